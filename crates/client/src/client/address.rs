@@ -24,7 +24,7 @@ const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
 /// A connection that adds the token to every request.
-pub(super) type Way = InterceptedService<Channel, Bearer>;
+pub(super) type Route = InterceptedService<Channel, Bearer>;
 
 /// Creates connections to nodes, with or without encryption.
 #[derive(Clone, Debug, Default)]
@@ -43,7 +43,7 @@ impl Dialer {
     }
 
     /// A connection to the node at `address`, established at the first request.
-    pub(super) fn way(&self, address: &str) -> Result<Way, Failure> {
+    pub(super) fn route(&self, address: &str) -> Result<Route, Failure> {
         let bearer = Bearer(self.credentials.clone());
         let channel = match &self.credentials {
             None => endpoint(address)?.connect_timeout(CONNECT).connect_lazy(),

@@ -120,10 +120,8 @@ impl Client {
         loop {
             let link = self.inner.directory.leader_or_next();
             let failure = match super::connecting::members(&link).await {
-                Ok(members) => {
-                    self.inner.directory.learn_members(&members);
-                    return Ok(members);
-                }
+                Ok(members) if self.inner.directory.learn_members(&members) => return Ok(members),
+                Ok(_) => super::connecting::foreign(&link),
                 Err(failure) => failure,
             };
             link.rest();

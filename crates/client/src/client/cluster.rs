@@ -10,7 +10,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Response, Status};
 
-use super::address::Way;
+use super::address::Route;
+use super::attempts::is_passing;
 use super::backoff::Backoff;
 use super::backup::BackupStream;
 use super::connecting::status;
@@ -162,7 +163,7 @@ impl<'c> Cluster<'c> {
     }
 
     /// Requests a change from the leader, and from the next leader if it changes.
-    async fn change<T, F>(self, ask: impl Fn(ClusterClient<Way>) -> F) -> Result<T, Failure>
+    async fn change<T, F>(self, ask: impl Fn(ClusterClient<Route>) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
@@ -171,13 +172,15 @@ impl<'c> Cluster<'c> {
         let mut backoff = Backoff::default();
         loop {
             let link = self.client.inner.directory.leader_or_next();
-            let status = match timeout_at(until, ask(link.cluster())).await {
-                Ok(Ok(answered)) => return Ok(answered.into_inner()),
-                Ok(Err(status)) => status,
-                Err(_) => return Err(advised(Failure::unknown_outcome("no answer in time"))),
+            let (never_left, failure) = match timeout_at(until, self.client.inner.check_member(&link)).await {
+                Ok(Ok(())) => match timeout_at(until, ask(link.cluster())).await {
+                    Ok(Ok(answered)) => return Ok(answered.into_inner()),
+                    Ok(Err(status)) => (never_left(&status), Failure::of_change(status)),
+                    Err(_) => return Err(advised(Failure::unknown_outcome("no answer in time"))),
+                },
+                Ok(Err(failure)) => (is_passing(&failure), Failure { outcome_unknown: false, ..failure }),
+                Err(_) => (true, Failure::new(FailureKind::TimedOut, "no answer in time")),
             };
-            let never_left = never_left(&status);
-            let failure = Failure::of_change(status);
             let pause = backoff.next();
             let is_refused = matches!(failure.kind(), FailureKind::NotLeader | FailureKind::Stopped);
             let is_leaderless = failure.leader.is_none() && begun.elapsed() >= LEADER_MAX;

@@ -162,7 +162,20 @@ pub(super) async fn members(link: &Link) -> Result<MembersResponse, Failure> {
     }
 }
 
+/// The failure for a node of another cluster. The next node may serve the call.
+pub(super) fn foreign(link: &Link) -> Failure {
+    let text = format!("{} belongs to another cluster now; connect again to use that one", link.address());
+    Failure::new(FailureKind::Unavailable, text)
+}
+
 impl Inner {
+    /// Checks that a node belongs to the cluster of this client, before a request that names no cluster.
+    pub(super) async fn check_member(&self, link: &Arc<Link>) -> Result<(), Failure> {
+        let theirs = cluster_of(&status(Arc::clone(link)).await.1?);
+        let ours = self.directory.cluster_id();
+        if ours.is_empty() || theirs.is_empty() || ours == theirs { Ok(()) } else { Err(foreign(link)) }
+    }
+
     /// Refuses the call if the given nodes belong to two clusters.
     pub(super) fn check_one_cluster(&self) -> Result<(), Failure> {
         self.is_split.get().map_or(Ok(()), |failure| Err(failure.clone()))
@@ -179,12 +192,9 @@ impl Inner {
                 inner.directory.links().into_iter().map(asked_for_members).collect();
             while let Some((link, answered)) = asked.next().await {
                 match answered {
-                    Ok(members) if members.leader_id.is_some() => {
-                        inner.directory.learn_members(&members);
-                        break;
-                    }
-                    Ok(_) => {}
-                    Err(_) => link.rest(),
+                    Ok(members) if members.leader_id.is_none() => {}
+                    Ok(members) if inner.directory.learn_members(&members) => break,
+                    Ok(_) | Err(_) => link.rest(),
                 }
             }
             inner.is_looking.store(false, Ordering::Release);

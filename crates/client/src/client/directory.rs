@@ -104,11 +104,14 @@ impl Directory {
         state.leader.is_some()
     }
 
-    /// Stores the members: adds new ones and removes former ones.
-    pub(super) fn learn_members(&self, members: &MembersResponse) {
+    /// Stores the members: adds new ones and removes former ones. Returns false, and changes nothing, if they
+    /// belong to another cluster.
+    pub(super) fn learn_members(&self, members: &MembersResponse) -> bool {
         let mut state = self.write();
-        if !members.cluster_id.is_empty() {
+        if state.cluster_id.is_empty() {
             state.cluster_id = members.cluster_id.clone();
+        } else if state.cluster_id != members.cluster_id {
+            return false;
         }
         for member in &members.members {
             // A member without an address cannot be reached.
@@ -123,6 +126,7 @@ impl Directory {
         });
         let leader = members.members.iter().find(|member| Some(member.id) == members.leader_id);
         state.leader = leader.and_then(|leader| state.link_to(&leader.address, &self.dialer));
+        true
     }
 
     fn read(&self) -> RwLockReadGuard<'_, State> {
@@ -172,6 +176,23 @@ mod tests {
         directory.learn_members(&members(vec![member(2, "b:1")], None));
         assert_eq!(addresses(&directory), ["a:1", "b:1"]);
         assert!(directory.read().leader.is_none());
+    }
+
+    /// A former member had been recovered into a cluster of its own. It answered the search for a leader first,
+    /// and the client sent its writes there from then on.
+    #[tokio::test]
+    async fn f23_a_client_does_not_change_over_to_another_cluster() {
+        let directory = Directory::new(&["a:1".to_owned()], Dialer::default()).unwrap();
+        for (cluster, address) in [("old", "a:1"), ("new", "c:1")] {
+            let members = vec![member(1, address)];
+            directory.learn_members(&MembersResponse {
+                members,
+                leader_id: Some(1),
+                cluster_id: cluster.into(),
+                ..MembersResponse::default()
+            });
+            assert_eq!((directory.cluster_id(), directory.leader_or_next().address()), ("old".into(), "a:1"));
+        }
     }
 
     #[tokio::test]

@@ -18,7 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
-use super::address::Way;
+use super::address::Route;
 use crate::failure::heard;
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::wire::keys_client::KeysClient;
@@ -77,12 +77,12 @@ struct Queued {
 impl Line {
     /// Opens a stream to a node. With a `cluster_id`, the node refuses the stream if it belongs to another
     /// cluster.
-    pub(super) async fn open(way: Way, cluster_id: Bytes) -> Result<Self, Failure> {
+    pub(super) async fn open(route: Route, cluster_id: Bytes) -> Result<Self, Failure> {
         let (queue, queued) = mpsc::unbounded_channel();
         let waiting = Arc::new(Waiting::default());
         let first = Some(Calls { cluster_id, ..Calls::default() });
         let outgoing = Outgoing { queued, held: None, waiting: Arc::clone(&waiting), number: 0, first };
-        let mut client = KeysClient::new(way)
+        let mut client = KeysClient::new(route)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let replies = client.exchange(outgoing).await.map_err(heard)?.into_inner();

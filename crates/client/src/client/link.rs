@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 
-use super::address::{Dialer, Way};
+use super::address::{Dialer, Route};
 use super::backoff::Backoff;
 use super::line::{Line, Lost, Outbound};
 use crate::limits::MESSAGE_BYTES_MAX;
@@ -23,7 +23,7 @@ const OPEN: Duration = Duration::from_secs(3);
 /// The connection to one node.
 pub(super) struct Link {
     address: String,
-    way: Way,
+    route: Route,
     dialer: Dialer,
     /// The open stream, and the generation of the credentials that it was opened with.
     line: Mutex<Option<(Arc<Line>, u64)>>,
@@ -63,7 +63,7 @@ impl Link {
     pub(super) fn new(address: &str, dialer: &Dialer) -> Result<Self, Failure> {
         Ok(Self {
             address: address.to_owned(),
-            way: dialer.way(address)?,
+            route: dialer.route(address)?,
             dialer: dialer.clone(),
             line: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
@@ -96,13 +96,13 @@ impl Link {
     }
 
     /// A client for the service `Cluster`.
-    pub(super) fn cluster(&self) -> ClusterClient<Way> {
-        ClusterClient::new(self.way.clone())
+    pub(super) fn cluster(&self) -> ClusterClient<Route> {
+        ClusterClient::new(self.route.clone())
     }
 
     /// A client for the methods of the service `Keys` that do not use the stream.
-    pub(super) fn keys(&self) -> KeysClient<Way> {
-        KeysClient::new(self.way.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    pub(super) fn keys(&self) -> KeysClient<Route> {
+        KeysClient::new(self.route.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// Sends a call and waits for the reply until the call's timeout.
@@ -165,7 +165,7 @@ impl Link {
                 return Ok::<_, Failure>(line);
             }
             let generation = self.dialer.generation();
-            let line = Arc::new(Line::open(self.way.clone(), cluster_id).await?);
+            let line = Arc::new(Line::open(self.route.clone(), cluster_id).await?);
             *locked(&self.line) = Some((Arc::clone(&line), generation));
             Ok(line)
         });

@@ -32,10 +32,13 @@ impl NewestFirst {
         let mut backoff = Backoff::default();
         loop {
             let link = client.inner.directory.leader_or_next();
-            let mut node = link.keys();
-            let failure = match timeout_at(until, node.newest_first(request.clone())).await {
+            let opened = async {
+                client.inner.check_member(&link).await?;
+                Ok(link.keys().newest_first(request.clone()).await?)
+            };
+            let failure = match timeout_at(until, opened).await {
                 Ok(Ok(opened)) => return Ok(Self { open: opened.into_inner(), rows: VecDeque::new() }),
-                Ok(Err(status)) => Failure::from(status),
+                Ok(Err(failure)) => failure,
                 Err(_) => {
                     let text = format!("{}: no answer in time", link.address());
                     return Err(Failure::new(FailureKind::TimedOut, text));

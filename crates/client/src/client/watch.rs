@@ -246,6 +246,7 @@ impl Watching {
             |address: &str| Failure::new(FailureKind::Unavailable, format!("{address}: no answer in time"));
         if self.open.is_none() {
             let link = self.client.inner.directory.next();
+            self.client.inner.check_member(&link).await.inspect_err(|_| link.rest())?;
             let mut node = link.keys();
             let watch = self.request.clone();
             let asked = timeout(SILENCE_MAX, async {

@@ -48,7 +48,7 @@ fn f23_a_survivor_of_a_lost_majority_is_a_new_cluster_with_all_that_it_had() {
     until("all three vote", || active(&processes) == 3);
     let stop = Arc::new(AtomicBool::new(false));
     let writing = writer(&processes.endpoints(), &stop);
-    std::thread::sleep(Duration::from_secs(3));
+    until("the writer is under way", || processes.pentad(&["get", "w51"]).status.success());
     for node in &mut processes.nodes {
         node.kill();
     }
