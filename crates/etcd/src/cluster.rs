@@ -5,7 +5,7 @@ use pentad_client::wire::Role;
 use tonic::{Request, Response, Status};
 
 use crate::fault;
-use crate::session::{Session, header_now};
+use crate::session::{Session, header_now, replica};
 use crate::wire::{
     AlarmRequest, AlarmResponse, AuthStatusRequest, AuthStatusResponse, AuthenticateRequest,
     AuthenticateResponse, DefragmentRequest, DefragmentResponse, Member, MemberListRequest,
@@ -55,10 +55,7 @@ impl Maintenance for Session {
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let guest = self.guest(&request).await?;
         let status = guest.status();
-        let extent =
-            pentad_client::wire::ExtentRequest { consistency: pentad_client::Consistency::Eventual.into() };
-        let store =
-            guest.replica_for(&pentad_client::wire::call::Kind::Extent(extent)).await.map_err(fault::of)?;
+        let store = replica(&guest).await?;
         let stats = store.stats();
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let errors = (!status.puts_refused.is_empty()).then(|| status.puts_refused.clone());

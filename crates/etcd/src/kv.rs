@@ -26,9 +26,12 @@ impl Kv for Session {
         let wanted =
             Wanted { bounds: Some(span.bounds()), consistency: consistency.into(), ..Wanted::default() };
         let store = guest.replica_for(&call::Kind::Range(wanted)).await.map_err(fault::of)?;
-        let mut response = tokio::task::spawn_blocking(move || answer(&store, &span, &request))
-            .await
-            .map_err(|_| Status::unavailable("etcdserver: server stopped"))??;
+        let mut response = match span.only() {
+            Some(_) => answer(&store, &span, &request)?,
+            None => tokio::task::spawn_blocking(move || answer(&store, &span, &request))
+                .await
+                .map_err(|_| Status::unavailable("etcdserver: server stopped"))??,
+        };
         response.header = header(&guest, response.header.unwrap_or_default().revision);
         Ok(Response::new(response))
     }
@@ -95,7 +98,8 @@ fn answer(
     request: &RangeRequest,
 ) -> Result<RangeResponse, Status> {
     let view = View::at(store, request.revision)?;
-    let now = revision(store.sequence().0);
+    // Clients watch from the revision after that of the header, so it must not be newer than the rows.
+    let now = if request.revision <= 0 { view.revision() } else { revision(store.sequence().0) };
     let header = Some(crate::wire::ResponseHeader { revision: now, ..Default::default() });
     if request.count_only {
         let count = i64::try_from(view.count(span)?).unwrap_or(i64::MAX);

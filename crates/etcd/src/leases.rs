@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_util::Stream;
 use pentad_client::wire::Bounds;
-use pentad_client::{Batch, Expect, Expiry, Keys, PageRequest, Within};
+use pentad_client::{Batch, Consistency, Expect, Expiry, Keys, PageRequest, Within};
 use pentad_cluster_backend::Guest;
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status, Streaming};
@@ -73,7 +73,7 @@ fn keys(guest: &Guest) -> Keys<Within<'_, &Guest>> {
     Keys::new(guest).in_namespace(NAMESPACE)
 }
 
-/// The keys that were written with a lease, and the pages of notes about them.
+/// The keys that were written with a lease.
 async fn attached(guest: &Guest, id: i64) -> Result<Vec<Bytes>, pentad_client::Failure> {
     let prefix = named(b'a', id, b"");
     let mut request = PageRequest { keys_only: true, ..PageRequest::new(Bounds::prefix(&prefix)) };
@@ -88,33 +88,46 @@ async fn attached(guest: &Guest, id: i64) -> Result<Vec<Bytes>, pentad_client::F
     }
 }
 
-/// The keys that have a lease now, each with the commit that wrote it.
-async fn held(guest: &Guest, id: i64) -> Result<Vec<(Bytes, u64)>, pentad_client::Failure> {
-    let mut held = Vec::new();
-    for key in attached(guest, id).await? {
-        let (Some(note), Some(entry)) =
-            (keys(guest).describe(note(&key)).await?, Keys::new(guest).describe(&key).await?)
-        else {
-            continue;
-        };
-        if note.modified_sequence == entry.modified_sequence {
-            held.push((key, entry.modified_sequence));
-        }
-    }
-    Ok(held)
+/// A key that was written with a lease.
+struct Attachment {
+    key: Bytes,
+    /// The commit that attached it.
+    sequence: u64,
+    /// False if the key was deleted since, or written with another lease or none.
+    is_held: bool,
 }
 
-/// Deletes the keys of a lease that has ended, and everything that is known of it.
+async fn attachments(guest: &Guest, id: i64) -> Result<Vec<Attachment>, pentad_client::Failure> {
+    let mut found = Vec::new();
+    // The listing has waited for the leader, so this replica is recent enough for the other reads.
+    for key in attached(guest, id).await? {
+        let Some(sequence) = written(guest, NAMESPACE, &named(b'a', id, &key)).await? else { continue };
+        let is_held = written(guest, "", &key).await? == Some(sequence);
+        found.push(Attachment { key, sequence, is_held });
+    }
+    Ok(found)
+}
+
+/// The commit that wrote a key, according to this replica.
+async fn written(guest: &Guest, namespace: &str, key: &[u8]) -> Result<Option<u64>, pentad_client::Failure> {
+    let keys = Keys::new(guest).reading(Consistency::Eventual).in_namespace(namespace);
+    Ok(keys.describe(key).await?.map(|entry| entry.modified_sequence))
+}
+
+/// Deletes a lease, its keys and its notes. The keeper deletes a key that is attached meanwhile.
 pub(crate) async fn end(guest: &Guest, id: i64) -> Result<(), pentad_client::Failure> {
-    // A key that was written meanwhile is not the lease's any more; the next round sees that.
     loop {
+        let attachments = attachments(guest, id).await?;
         let mut batch = Batch::new();
-        for (key, written) in held(guest, id).await? {
-            batch.require(&key, Expect::Unmodified(written)).delete(&key);
+        for Attachment { key, sequence, .. } in attachments.iter().filter(|it| it.is_held) {
+            batch.require(key, Expect::Unmodified(*sequence)).delete(key);
         }
         batch.in_namespace(NAMESPACE).delete(record(id));
-        for key in attached(guest, id).await? {
-            batch.delete(named(b'a', id, &key));
+        for Attachment { key, sequence, .. } in attachments {
+            let is_own_note = written(guest, NAMESPACE, &note(&key)).await? == Some(sequence);
+            for name in is_own_note.then(|| note(&key)).into_iter().chain([named(b'a', id, &key)]) {
+                batch.require(&name, Expect::Unmodified(sequence)).delete(&name);
+            }
         }
         if Keys::new(guest).commit(batch).await?.applied {
             return Ok(());
@@ -227,10 +240,8 @@ impl Lease for Session {
         let Some((granted, left)) = granted(&guest, id).await? else {
             return Ok(Response::new(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
         };
-        let keys = match with_keys {
-            true => held(&guest, id).await.map_err(fault::of)?.into_iter().map(|(key, _)| key).collect(),
-            false => Vec::new(),
-        };
+        let found = if with_keys { attachments(&guest, id).await.map_err(fault::of)? } else { Vec::new() };
+        let keys = found.into_iter().filter(|it| it.is_held).map(|it| it.key).collect();
         Ok(Response::new(LeaseTimeToLiveResponse { header, id, ttl: left, granted_ttl: granted, keys }))
     }
 

@@ -54,7 +54,7 @@ impl Span {
         self.end.as_ref().is_some_and(|end| end <= &self.start)
     }
 
-    /// What all keys here begin with.
+    /// The common prefix of all keys in the span.
     pub(crate) fn prefix(&self) -> Bytes {
         let end = self.end.as_deref().unwrap_or_default();
         let alike = self.start.iter().zip(end).take_while(|(start, end)| start == end).count();
@@ -102,9 +102,10 @@ impl View {
 
     /// As they were; revision 0 is the newest.
     pub(crate) fn at(store: &Store, wanted: i64) -> Result<Self, Status> {
-        let now = revision(store.sequence().0);
+        let present = Self::now(store)?;
+        let now = present.revision();
         if wanted <= 0 || wanted == now {
-            return Self::now(store);
+            return Ok(present);
         }
         if wanted > now {
             return Err(fault::future_revision());

@@ -12,7 +12,7 @@ use crate::wire::ResponseHeader;
 /// The metadata in which clients of etcd send their token.
 const TOKEN: &str = "token";
 
-/// What the services of a connection share.
+/// The shared state of the services of a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
     pub(crate) gateway: Gateway,
@@ -48,7 +48,16 @@ pub(crate) fn header_now(guest: &Guest) -> Option<ResponseHeader> {
 
 /// The replica of this node with everything that was acknowledged before.
 pub(crate) async fn newest(guest: &Guest) -> Result<Store, Status> {
-    let extent = ExtentRequest { consistency: Consistency::Linearizable.into() };
+    replica_at(guest, Consistency::Linearizable).await
+}
+
+/// The replica of this node as it is now, which may be behind the leader.
+pub(crate) async fn replica(guest: &Guest) -> Result<Store, Status> {
+    replica_at(guest, Consistency::Eventual).await
+}
+
+async fn replica_at(guest: &Guest, consistency: Consistency) -> Result<Store, Status> {
+    let extent = ExtentRequest { consistency: consistency.into() };
     guest.replica_for(&call::Kind::Extent(extent)).await.map_err(fault::of)
 }
 

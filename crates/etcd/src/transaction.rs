@@ -1,22 +1,27 @@
-//! Transactions: comparisons, and what is done if they hold or if they do not. Puts and deletes alone are transactions, too.
+//! Transactions: comparisons, and a branch of operations for each outcome. A single put or delete is a
+//! transaction too.
 //!
-//! Invariants: all answers are of one moment. The commit depends on every key that was compared or told, so a change by another client in
-//! the meantime makes the transaction begin again.
+//! Invariants: the commit depends on every key that was compared or read, so a change by another client makes
+//! the transaction begin again. A condition cannot cover keys that are added to a range. So if other commits
+//! came between the view and the commit, the answer is computed again from the revision just before the commit.
+//! The locks and elections of etcd's clients rely on that.
 
 use std::collections::BTreeMap;
+use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_client::wire::{Bounds, RangeRequest as Wanted, call};
 use pentad_client::{Batch, Expect};
 use pentad_cluster_backend::Guest;
+use pentad_engine::Store;
 use tonic::Status;
 
 use crate::fault;
 use crate::kv;
 use crate::leases;
 use crate::rows::{Span, View};
-use crate::session::{header, newest, revision, sequence};
+use crate::session::{header, newest, replica, revision, sequence};
 use crate::wire::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse, RequestOp,
     ResponseOp, TxnRequest, TxnResponse, compare, request_op::Request as Op, response_op::Response as Answer,
@@ -26,12 +31,13 @@ use crate::wire::{
 const OPERATIONS_MAX: usize = 128;
 /// How often a transaction begins again.
 const ATTEMPTS_MAX: u32 = 100;
-/// The revision of this transaction, until it is known.
-const OWN: i64 = -1;
+/// The revision of this transaction, until it is known. It sorts after all others.
+const OWN: i64 = i64::MAX;
 
-/// What a transaction has found and changed so far.
+/// The reads and changes of one attempt.
 struct Attempt<'a> {
     guest: &'a Guest,
+    store: &'a Store,
     view: &'a View,
     batch: Batch,
     /// Puts that have a lease.
@@ -41,11 +47,13 @@ struct Attempt<'a> {
     /// Keys as this transaction leaves them.
     changed: BTreeMap<Bytes, Option<KeyValue>>,
     has_writes: bool,
-    /// Whether there is one operation and no comparison, so that nobody asks for what it leaves behind.
+    /// Whether the answer shows more than the keys in `seen`.
+    has_unguarded_reads: bool,
+    /// Whether there is one operation and no comparison, so that nothing reads its changes.
     is_single: bool,
 }
 
-/// What a commit gave.
+/// The result of a commit.
 #[derive(Clone, Copy)]
 struct Committed {
     revision: i64,
@@ -56,37 +64,81 @@ struct Committed {
 pub(crate) async fn perform(guest: &Guest, request: &TxnRequest) -> Result<TxnResponse, Status> {
     check(request)?;
     for attempt in 0..ATTEMPTS_MAX {
-        let store = newest(guest).await?;
+        let store = if is_blind(request) { replica(guest).await? } else { newest(guest).await? };
         let view = View::now(&store)?;
-        let mut work = Attempt {
-            guest,
-            view: &view,
-            batch: Batch::new(),
-            leased: Vec::new(),
-            seen: BTreeMap::new(),
-            changed: BTreeMap::new(),
-            has_writes: false,
-            is_single: request.compare.is_empty() && request.success.len() == 1,
-        };
-        let mut response = work.run(request)?;
+        let mut work = Attempt::new(guest, &store, &view, request);
+        let mut path = Vec::new();
+        work.choose(request, &mut path)?;
+        let mut response = work.run(request, &mut path.iter())?;
+        let has_unguarded_reads = work.has_unguarded_reads;
         let now = view.revision();
         let Some(committed) = work.commit(now).await? else {
             let pause = getrandom::u64().unwrap_or(0) % (1_000 * u64::from(attempt.min(20) + 1));
             tokio::time::sleep(Duration::from_micros(pause)).await;
             continue;
         };
+        if has_unguarded_reads && committed.revision > now + 1 {
+            let again = async {
+                let store = newest(guest).await?;
+                let before = View::at(&store, committed.revision - 1)?;
+                Attempt::new(guest, &store, &before, request).run(request, &mut path.iter())
+            };
+            response = again.await.map_err(|status| {
+                let cause = status.message();
+                Status::unknown(format!(
+                    "etcdserver: the transaction was committed, but its answer is lost: {cause}"
+                ))
+            })?;
+        }
         settle(&mut response, guest, committed);
         return Ok(response);
     }
     Err(Status::unavailable("etcdserver: other clients changed the same keys meanwhile; try again"))
 }
 
-impl Attempt<'_> {
-    fn run(&mut self, request: &TxnRequest) -> Result<TxnResponse, Status> {
+/// Whether the request is one put that depends on nothing in the store, and so needs no read index.
+fn is_blind(request: &TxnRequest) -> bool {
+    let [RequestOp { request: Some(Op::RequestPut(put)) }] = &request.success[..] else { return false };
+    request.compare.is_empty() && put.lease == 0 && !(put.prev_kv || put.ignore_value || put.ignore_lease)
+}
+
+impl<'a> Attempt<'a> {
+    fn new(guest: &'a Guest, store: &'a Store, view: &'a View, request: &TxnRequest) -> Self {
+        let is_one =
+            matches!(&request.success[..], [only] if !matches!(only.request, Some(Op::RequestTxn(_))));
+        Self {
+            guest,
+            store,
+            view,
+            batch: Batch::new(),
+            leased: Vec::new(),
+            seen: BTreeMap::new(),
+            changed: BTreeMap::new(),
+            has_writes: false,
+            has_unguarded_reads: false,
+            is_single: request.compare.is_empty() && is_one,
+        }
+    }
+
+    /// Adds the outcome of the comparisons to `path`, then those of the nested transactions. As in etcd, no
+    /// comparison sees a write of the same request.
+    fn choose(&mut self, request: &TxnRequest, path: &mut Vec<bool>) -> Result<(), Status> {
         let mut succeeded = true;
         for compare in &request.compare {
             succeeded &= self.compare(compare)?;
         }
+        path.push(succeeded);
+        for operation in if succeeded { &request.success } else { &request.failure } {
+            if let Some(Op::RequestTxn(inner)) = &operation.request {
+                self.choose(inner, path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the branches that `path` selects.
+    fn run(&mut self, request: &TxnRequest, path: &mut slice::Iter<'_, bool>) -> Result<TxnResponse, Status> {
+        let succeeded = *path.next().expect("the path was chosen for this request");
         let branch = if succeeded { &request.success } else { &request.failure };
         let mut responses = Vec::with_capacity(branch.len());
         for operation in branch {
@@ -94,12 +146,15 @@ impl Attempt<'_> {
                 Some(Op::RequestRange(range)) => {
                     let span = Span::new(&range.key, &range.range_end)?;
                     self.permits(span.bounds())?;
-                    let found = self.rows(&span)?;
+                    let found = match range.revision {
+                        ..=0 => self.rows(&span)?,
+                        older => View::at(self.store, older)?.rows(&span, usize::MAX, true)?,
+                    };
                     Answer::ResponseRange(kv::select(range, found, None))
                 }
                 Some(Op::RequestPut(put)) => Answer::ResponsePut(self.put(put)?),
                 Some(Op::RequestDeleteRange(delete)) => Answer::ResponseDeleteRange(self.delete(delete)?),
-                Some(Op::RequestTxn(inner)) => Answer::ResponseTxn(self.run(inner)?),
+                Some(Op::RequestTxn(inner)) => Answer::ResponseTxn(self.run(inner, path)?),
                 None => return Err(Status::invalid_argument("etcdserver: an operation of no known kind")),
             };
             responses.push(ResponseOp { response: Some(answer) });
@@ -107,7 +162,7 @@ impl Attempt<'_> {
         Ok(TxnResponse { header: None, succeeded, responses })
     }
 
-    /// The commit checks what is written; what is only told has to be checked here.
+    /// Checks the token for a read. The commit checks it for the writes.
     fn permits(&self, bounds: Bounds) -> Result<(), Status> {
         let wanted = Wanted { bounds: Some(bounds), ..Wanted::default() };
         self.guest.permits(&call::Kind::Range(wanted)).map_err(fault::of)
@@ -115,6 +170,7 @@ impl Attempt<'_> {
 
     fn entry(&mut self, key: &Bytes) -> Result<Option<KeyValue>, Status> {
         if let Some(changed) = self.changed.get(key) {
+            self.has_unguarded_reads = true;
             return Ok(changed.clone());
         }
         let found = self.view.entry(key)?;
@@ -126,6 +182,7 @@ impl Attempt<'_> {
         if let Some(key) = span.only() {
             return Ok(self.entry(key)?.into_iter().collect());
         }
+        self.has_unguarded_reads = true;
         let found = self.view.rows(span, usize::MAX, true)?;
         for row in &found {
             self.seen.entry(row.key.clone()).or_insert(Some(row.mod_revision));
@@ -146,9 +203,9 @@ impl Attempt<'_> {
         self.permits(span.bounds())?;
         let rows = self.rows(&span)?;
         if rows.is_empty() {
-            // A key that is not there has no value, and 0 for all numbers. A range without keys fits everything but values.
+            // An absent key, and a range without keys, has no value and 0 for all numbers.
             let is_value = compare.target() == compare::CompareTarget::Value;
-            return Ok(!is_value && (span.only().is_none() || holds(compare, &KeyValue::default())));
+            return Ok(!is_value && holds(compare, &KeyValue::default()));
         }
         Ok(rows.iter().all(|row| holds(compare, row)))
     }
@@ -174,9 +231,6 @@ impl Attempt<'_> {
         let value = kept(put.ignore_value)?.map_or_else(|| put.value.clone(), |row| row.value);
         let lease = kept(put.ignore_lease)?.map_or(put.lease, |row| row.lease);
         if lease != 0 {
-            if !self.view.has_lease(lease)? {
-                return Err(fault::lease_not_found());
-            }
             self.leased.push((put.key.clone(), lease));
         }
         let known = match self.changed.get(&put.key) {
@@ -229,6 +283,11 @@ impl Attempt<'_> {
     async fn commit(mut self, now: i64) -> Result<Option<Committed>, Status> {
         if !self.has_writes {
             return Ok(Some(Committed { revision: now, deleted: 0 }));
+        }
+        for (_, lease) in &self.leased {
+            if !self.view.has_lease(*lease)? {
+                return Err(fault::lease_not_found());
+            }
         }
         let mut batch = Batch::new();
         for (key, seen) in &self.seen {
@@ -289,7 +348,7 @@ fn holds(compare: &Compare, row: &KeyValue) -> bool {
     }
 }
 
-/// Refuses what etcd refuses before it looks at any key.
+/// Refuses too many operations and two writes to one key, as etcd does.
 fn check(request: &TxnRequest) -> Result<(), Status> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     if longest > OPERATIONS_MAX {
@@ -322,7 +381,7 @@ fn collect(branch: &[RequestOp], puts: &mut Vec<Bytes>, deletes: &mut Vec<Span>)
     Ok(())
 }
 
-/// Fills in what was not known before the commit.
+/// Fills in the revision and the count of the commit.
 fn settle(response: &mut TxnResponse, guest: &Guest, committed: Committed) {
     let header = header(guest, committed.revision);
     response.header.clone_from(&header);

@@ -1,6 +1,6 @@
 //! Watches: many on one stream, each with an id.
 //!
-//! Invariant: a watch tells every change of its keys from its first revision on, in order, and all changes of a revision in one message. If
+//! Invariant: a watch sends every change of its keys from its first revision on, in order, and all changes of a revision in one message. If
 //! the history no longer has them, it is cancelled and says so.
 
 use std::collections::HashMap;
@@ -11,20 +11,18 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
-use pentad_client::wire::{
-    Change, ExtentRequest, WatchRequest as Wanted, call, watch_request::Filter, watch_response,
-};
-use pentad_client::{Consistency, FailureKind};
+use pentad_client::FailureKind;
+use pentad_client::wire::{Change, WatchRequest as Wanted, watch_request::Filter, watch_response};
 use pentad_cluster_backend::Guest;
 use pentad_engine::Store;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::fault;
 use crate::rows::{Span, View};
-use crate::session::{Session, header, header_now, revision, sequence};
+use crate::session::{Session, header, header_now, replica, revision, sequence};
 use crate::wire::event::EventType;
 use crate::wire::watch_create_request::FilterType;
 use crate::wire::watch_request::RequestUnion;
@@ -32,7 +30,7 @@ use crate::wire::{Event, KeyValue, WatchCreateRequest, WatchRequest, WatchRespon
 
 /// Messages that wait for the client.
 const WAITING_MAX: usize = 64;
-/// The id under which progress of a whole stream is told.
+/// The id under which progress of a whole stream is sent.
 const ALL: i64 = -1;
 
 type Messages = mpsc::Sender<Result<WatchResponse, Status>>;
@@ -40,8 +38,8 @@ type Messages = mpsc::Sender<Result<WatchResponse, Status>>;
 /// A watch of a stream.
 struct Watching {
     task: JoinHandle<()>,
-    /// Everything up to this revision was told.
-    told: Arc<AtomicI64>,
+    /// Everything up to this revision was sent.
+    sent: Arc<AtomicI64>,
 }
 
 impl Drop for Watching {
@@ -59,9 +57,9 @@ impl Watch for Session {
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let guest = self.guest(&request).await?;
-        let (messages, told) = mpsc::channel(WAITING_MAX);
+        let (messages, sent) = mpsc::channel(WAITING_MAX);
         tokio::spawn(listen(guest, request.into_inner(), messages));
-        Ok(Response::new(Box::pin(ReceiverStream::new(told))))
+        Ok(Response::new(Box::pin(ReceiverStream::new(sent))))
     }
 }
 
@@ -77,14 +75,20 @@ async fn listen(guest: Guest, mut requests: Streaming<WatchRequest>, messages: M
                         while watches.contains_key(&next_id) {
                             next_id += 1;
                         }
-                        next_id
+                        // An id is not used again after a cancellation.
+                        next_id += 1;
+                        next_id - 1
                     }
                     id => id,
                 };
                 if let Entry::Vacant(place) = watches.entry(id) {
-                    let told = Arc::new(AtomicI64::new(0));
-                    let watch = watch(guest.clone(), id, create, Arc::clone(&told), messages.clone());
-                    place.insert(Watching { task: tokio::spawn(watch), told });
+                    let sent = Arc::new(AtomicI64::new(0));
+                    let (answered, answer) = oneshot::channel::<()>();
+                    let watch =
+                        watch(guest.clone(), id, create, Arc::clone(&sent), messages.clone(), answered);
+                    place.insert(Watching { task: tokio::spawn(watch), sent });
+                    // Clients match the ids to their requests by the order of the answers.
+                    drop(answer.await);
                     None
                 } else {
                     Some(refused(&guest, ALL, "mvcc: duplicate watch ID provided on the WatchStream"))
@@ -99,10 +103,10 @@ async fn listen(guest: Guest, mut requests: Streaming<WatchRequest>, messages: M
                 })
             }
             Some(RequestUnion::ProgressRequest(_)) => {
-                let told = watches.values().map(|watch| watch.told.load(Ordering::Acquire)).min();
-                // Silence where a watch has not begun: it may be about to tell something older.
-                told.filter(|told| *told > 0).map(|told| WatchResponse {
-                    header: header(&guest, told),
+                let sent = watches.values().map(|watch| watch.sent.load(Ordering::Acquire)).min();
+                // Silence where a watch has not begun: it may be about to send something older.
+                sent.filter(|sent| (1..i64::MAX).contains(sent)).map(|sent| WatchResponse {
+                    header: header(&guest, sent),
                     watch_id: ALL,
                     ..WatchResponse::default()
                 })
@@ -115,6 +119,8 @@ async fn listen(guest: Guest, mut requests: Streaming<WatchRequest>, messages: M
             return;
         }
     }
+    // A client may close its side and keep listening.
+    messages.closed().await;
 }
 
 fn refused(guest: &Guest, watch_id: i64, why: &str) -> WatchResponse {
@@ -128,7 +134,15 @@ fn refused(guest: &Guest, watch_id: i64, why: &str) -> WatchResponse {
     }
 }
 
-async fn watch(guest: Guest, id: i64, create: WatchCreateRequest, told: Arc<AtomicI64>, messages: Messages) {
+/// Runs a watch. Drops `answered` when its first message is queued.
+async fn watch(
+    guest: Guest,
+    id: i64,
+    create: WatchCreateRequest,
+    sent: Arc<AtomicI64>,
+    messages: Messages,
+    answered: oneshot::Sender<()>,
+) {
     let span = match Span::new(&create.key, &create.range_end) {
         Ok(span) => span,
         Err(status) => {
@@ -136,7 +150,11 @@ async fn watch(guest: Guest, id: i64, create: WatchCreateRequest, told: Arc<Atom
             return;
         }
     };
-    let end = Teller { guest, id, create, span, told, messages }.run().await;
+    let mut unanswered = Some(answered);
+    let end =
+        Watcher { guest, id, create, span, sent: Arc::clone(&sent), messages }.run(&mut unanswered).await;
+    // A watch that has ended does not hold back the progress of the stream.
+    sent.store(i64::MAX, Ordering::Release);
     if let Some(last) = end {
         // The client may have gone.
         drop(last.0.send(Ok(last.1)).await);
@@ -144,33 +162,34 @@ async fn watch(guest: Guest, id: i64, create: WatchCreateRequest, told: Arc<Atom
 }
 
 /// One watch at work.
-struct Teller {
+struct Watcher {
     guest: Guest,
     id: i64,
     create: WatchCreateRequest,
     span: Span,
-    told: Arc<AtomicI64>,
+    sent: Arc<AtomicI64>,
     messages: Messages,
 }
 
-impl Teller {
-    /// Tells changes; returns the message that ends the watch, if the client is still there.
-    async fn run(self) -> Option<(Messages, WatchResponse)> {
+impl Watcher {
+    /// Sends changes; returns the message that ends the watch, if the client is still there.
+    async fn run(self, unanswered: &mut Option<oneshot::Sender<()>>) -> Option<(Messages, WatchResponse)> {
         let first = self.create.start_revision;
         let now = revision(self.guest.status().applied_sequence);
-        // A revision to come is waited for: the node tells from the next one on, and what is too early is left out.
-        let from = (first > 0 && first <= now).then(|| sequence(first));
+        // A watch of a future revision begins with the next one, and skips the events that are too early.
+        // Revision 1 has no commit.
+        let from = Some(sequence(if (1..=now).contains(&first) { first.max(2) } else { now + 1 }));
         let filter = match self.span.only() {
             Some(key) => Some(Filter::Key(key.clone())),
             None => Some(self.span.prefix()).filter(|prefix| !prefix.is_empty()).map(Filter::Prefix),
         };
         let mut wanted = Wanted { filter, from, previous: self.create.prev_kv, ..Wanted::default() };
-        let (mut is_created, mut events) = (false, Vec::new());
+        let mut events = Vec::new();
         loop {
             let mut watching = match self.guest.watch("", wanted.clone()).await {
                 Ok(watching) => watching,
                 Err(failure) if failure.kind() == FailureKind::Pruned => {
-                    if !is_created && !self.send(self.created()).await {
+                    if unanswered.is_some() && !self.send(self.created(now)).await {
                         return None;
                     }
                     return Some(self.compacted().await);
@@ -180,19 +199,17 @@ impl Teller {
                     return Some((self.messages, refused));
                 }
             };
-            if !is_created {
-                is_created = true;
-                if !self.send(self.created()).await {
-                    return None;
-                }
+            if unanswered.is_some() && !self.send(self.created(now)).await {
+                return None;
             }
+            *unanswered = None;
             while let Some(Ok(message)) = watching.next().await {
                 match message.event {
                     Some(
                         watch_response::Event::WatchingFrom(next) | watch_response::Event::ToldBefore(next),
                     ) => {
                         wanted.from = Some(next);
-                        self.told.store(revision(next.saturating_sub(1)), Ordering::Release);
+                        self.sent.store(revision(next.saturating_sub(1)), Ordering::Release);
                         if self.create.progress_notify
                             && !self.send(self.response(revision(next.saturating_sub(1)))).await
                         {
@@ -218,7 +235,7 @@ impl Teller {
                         {
                             return None;
                         }
-                        self.told.store(at, Ordering::Release);
+                        self.sent.store(at, Ordering::Release);
                     }
                     Some(watch_response::Event::Expired(expired)) => {
                         let at = revision(expired.sequence);
@@ -247,14 +264,13 @@ impl Teller {
         WatchResponse { header: header(&self.guest, at), watch_id: self.id, ..WatchResponse::default() }
     }
 
-    fn created(&self) -> WatchResponse {
-        WatchResponse { created: true, header: header_now(&self.guest), ..self.response(0) }
+    fn created(&self, at: i64) -> WatchResponse {
+        WatchResponse { created: true, ..self.response(at) }
     }
 
-    /// Tells that the history does not reach back to where the watch is.
+    /// Reports that the history does not reach back to where the watch is.
     async fn compacted(self) -> (Messages, WatchResponse) {
-        let extent = ExtentRequest { consistency: Consistency::Eventual.into() };
-        let store = self.guest.replica_for(&call::Kind::Extent(extent)).await.ok();
+        let store = replica(&self.guest).await.ok();
         let now = self.guest.status().applied_sequence;
         let oldest = store.and_then(|store| store.oldest_batch()).map_or(now, |oldest| oldest.0);
         let compact_revision = revision(oldest);
@@ -274,10 +290,9 @@ impl Teller {
         event.kv.as_ref().is_some_and(|row| self.span.holds(&row.key))
     }
 
-    /// The events of a revision, with everything that clients are told of a key.
+    /// The events of a revision, with the revisions and the lease of each key.
     async fn events(&self, at: i64, changes: Vec<Change>) -> Result<Vec<Event>, Status> {
-        let extent = ExtentRequest { consistency: Consistency::Eventual.into() };
-        let store = self.guest.replica_for(&call::Kind::Extent(extent)).await.map_err(fault::of)?;
+        let store = replica(&self.guest).await?;
         let mut events = Vec::with_capacity(changes.len());
         for change in changes.into_iter().filter(|change| self.span.holds(&change.key)) {
             let before = match change.previous {
@@ -304,7 +319,7 @@ fn deleted(key: Bytes, at: i64, prev_kv: Option<KeyValue>) -> Event {
     Event { r#type: EventType::Delete.into(), kv: Some(row), prev_kv }
 }
 
-/// What is known of a key with this value at a revision.
+/// The row of a key at a revision.
 fn described(store: &Store, at: i64, key: &Bytes, value: Bytes) -> Result<KeyValue, Status> {
     // Mostly nothing has happened to it since.
     let row = match View::now(store)?.entry(key)? {

@@ -127,21 +127,27 @@ impl Numbers {
         };
         let results =
             [CompareResult::Equal, CompareResult::NotEqual, CompareResult::Greater, CompareResult::Less];
+        let (key, range_end) =
+            if self.is(4) { ("a/", end_of("a/")) } else { (self.key(), bytes::Bytes::new()) };
         Compare {
             result: results[self.below(4)].into(),
             target: target.into(),
-            key: self.key().into(),
+            key: key.into(),
             target_union: Some(union),
-            range_end: bytes::Bytes::new(),
+            range_end,
         }
     }
 
     fn branch(&mut self, now: i64) -> Vec<RequestOp> {
         let count = self.below(4);
-        let operation = |numbers: &mut Self| match numbers.below(3) {
-            0 => Request::RequestPut(numbers.put()),
-            1 => Request::RequestDeleteRange(numbers.delete()),
-            _ => Request::RequestRange(RangeRequest { revision: 0, ..numbers.range(now) }),
+        let operation = |numbers: &mut Self| match numbers.below(6) {
+            0 | 1 => Request::RequestPut(numbers.put()),
+            2 => Request::RequestDeleteRange(numbers.delete()),
+            3 => Request::RequestTxn(TxnRequest {
+                compare: vec![numbers.compare(now)],
+                ..TxnRequest::default()
+            }),
+            _ => Request::RequestRange(numbers.range(now)),
         };
         (0..count).map(|_| RequestOp { request: Some(operation(self)) }).collect()
     }
@@ -170,7 +176,10 @@ fn plain_transaction(response: &mut TxnResponse) {
             Some(Response::ResponseRange(range)) => range.header = None,
             Some(Response::ResponsePut(put)) => put.header = None,
             Some(Response::ResponseDeleteRange(delete)) => delete.header = None,
-            Some(Response::ResponseTxn(inner)) => plain_transaction(inner),
+            Some(Response::ResponseTxn(inner)) => {
+                plain_transaction(inner);
+                inner.header = None;
+            }
             None => {}
         }
     }

@@ -5,13 +5,14 @@ use std::time::Duration;
 use pentad_cluster_backend::ClientApi as _;
 use pentad_etcd::wire::compare::{CompareTarget, TargetUnion};
 use pentad_etcd::wire::lease_client::LeaseClient;
+use pentad_etcd::wire::range_request::SortTarget;
 use pentad_etcd::wire::request_op::Request;
 use pentad_etcd::wire::response_op::Response;
 use pentad_etcd::wire::watch_client::WatchClient;
 use pentad_etcd::wire::watch_request::RequestUnion;
 use pentad_etcd::wire::{
-    CompactionRequest, Compare, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
-    RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+    CompactionRequest, Compare, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
+    RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use tokio_stream::StreamExt as _;
 
@@ -161,5 +162,70 @@ async fn keys_end_with_their_lease_unless_they_were_written_again() {
     };
     tokio::time::timeout(Duration::from_secs(30), gone).await.expect("the key ends with its lease");
     assert_eq!(&served.kv().range(get("b")).await.unwrap().into_inner().kvs[0].value[..], b"stays");
+    served.node.shutdown().await;
+}
+
+/// A lock of etcd's clients puts its key and reads the oldest key of the prefix in one transaction. Each client
+/// used to see its own key as the oldest, so all of them held the lock at once.
+#[tokio::test]
+async fn rivals_for_a_lock_all_see_the_same_owner() {
+    let served = Served::start().await;
+    let rivals = (0..16).map(|rival| {
+        let (mut kv, key) = (served.kv(), format!("lock/{rival}"));
+        let oldest = RangeRequest { sort_target: SortTarget::Create.into(), limit: 1, ..prefix("lock/") };
+        let success =
+            [Request::RequestPut(put(&key, "")), Request::RequestRange(oldest)].map(operation).into();
+        async move {
+            kv.txn(TxnRequest { compare: vec![unchanged_since(&key, 0)], success, failure: vec![] }).await
+        }
+    });
+    for answer in futures_util::future::join_all(rivals).await {
+        let answer = answer.unwrap().into_inner();
+        let Some(Response::ResponseRange(found)) = &answer.responses[1].response else {
+            panic!("{answer:?}")
+        };
+        assert_eq!((found.kvs[0].create_revision, found.count), (2, answer.header.unwrap().revision - 1));
+    }
+    served.node.shutdown().await;
+}
+
+/// A service that restarts registers its key under a new lease. The end of the old lease used to delete it.
+#[tokio::test]
+async fn a_key_ends_with_its_newest_lease_and_leaves_no_note() {
+    let served = Served::start().await;
+    let (mut kv, mut leases) = (served.kv(), LeaseClient::new(served.channel.clone()));
+    for id in [1, 2] {
+        leases.lease_grant(LeaseGrantRequest { ttl: 600, id }).await.unwrap();
+        kv.put(PutRequest { lease: id, ..put("service", "here") }).await.unwrap();
+    }
+    for (id, left) in [(1, Some(2)), (2, None)] {
+        leases.lease_revoke(LeaseRevokeRequest { id }).await.unwrap();
+        let found = kv.range(get("service")).await.unwrap().into_inner();
+        assert_eq!(found.kvs.first().map(|row| row.lease), left);
+    }
+    assert_eq!(served.node.store().unwrap().find_namespace("etcd-leases").unwrap().unwrap().len(), 0);
+    served.node.shutdown().await;
+}
+
+/// Watches used to end when the client had sent its last request.
+#[tokio::test]
+async fn watches_are_created_in_order_and_outlive_the_requests() {
+    let served = Served::start().await;
+    let requests = (0..8).map(|id| {
+        let create =
+            WatchCreateRequest { key: id.to_string().into(), start_revision: id % 2, ..Default::default() };
+        WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+    });
+    let mut client = WatchClient::new(served.channel.clone());
+    let mut watching = client.watch(tokio_stream::iter(requests)).await.unwrap().into_inner();
+    for id in 0..8 {
+        let answer = next(&mut watching).await;
+        assert_eq!((answer.watch_id, answer.created, answer.canceled), (id, true, false));
+    }
+    for id in [4, 7] {
+        served.kv().put(put(&id.to_string(), "")).await.unwrap();
+        let answer = next(&mut watching).await;
+        assert_eq!((answer.watch_id, answer.events.len()), (id, 1));
+    }
     served.node.shutdown().await;
 }
