@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::{Batch, Caller as _, Expect, Expiry, Failure, Keys, Within};
+use pentad_client::{Batch, Caller as _, Consistency, Expect, Expiry, Failure, Keys, Within};
 use pentad_cluster_backend::Guest;
 
 /// When a value ends.
@@ -37,7 +37,7 @@ struct Stored {
     sequence: u64,
 }
 
-/// What is to become of a key.
+/// A pending change of a key.
 #[derive(Clone, Debug)]
 enum Change {
     Put(Bytes, Deadline),
@@ -61,6 +61,9 @@ pub(crate) struct Transaction<'g> {
     now_ns: u64,
     /// Bytes of values that were read.
     read_bytes: usize,
+    /// The first read waits until the replica is current. All commands arrived before that, so the later reads
+    /// are linearizable without waiting.
+    consistency: Consistency,
     /// Whether plain reads have to be true when the changes are, as in a block of MULTI.
     pub(crate) is_atomic: bool,
 }
@@ -76,13 +79,14 @@ impl<'g> Transaction<'g> {
             changed: Vec::new(),
             now_ns: 0,
             read_bytes: 0,
+            consistency: Consistency::Linearizable,
             is_atomic: false,
         }
     }
 
     /// The keys in the store, without the changes.
     pub(crate) fn keys(&self) -> Keys<Within<'_, &Guest>> {
-        Keys::new(self.guest).in_namespace(self.namespace)
+        Keys::new(self.guest).reading(self.consistency).in_namespace(self.namespace)
     }
 
     /// The longest value that the node takes.
@@ -123,6 +127,7 @@ impl<'g> Transaction<'g> {
             return Ok(stored.clone());
         }
         let described = self.keys().describe(key).await?;
+        self.consistency = Consistency::Eventual;
         let stored = described.as_ref().map(|described| Stored {
             version: described.modified_sequence,
             deadline: described.deadline_ns.map_or(Deadline::Never, Deadline::AtNs),
@@ -132,37 +137,34 @@ impl<'g> Transaction<'g> {
         if let Some(described) = described {
             self.now_ns = described.now_ns;
         }
-        // A value that was read before may be of an older commit.
-        self.values.remove(key);
         self.stored.insert(key.clone(), stored.clone());
         Ok(stored)
     }
 
     /// The value for an answer. The commit depends on it only in an atomic transaction.
     pub(crate) async fn get(&mut self, key: &Bytes) -> Result<Option<Bytes>, Failure> {
-        if self.is_atomic || self.stored.contains_key(key) || self.changes.contains_key(key) {
+        if self.depends_on(key) {
             return self.read(key).await;
         }
-        if let Some(value) = self.values.get(key) {
-            return Ok(value.clone());
-        }
         let value = self.keys().get(key).await?;
-        self.remember(key, value.as_ref());
+        self.consistency = Consistency::Eventual;
+        self.read_bytes += value.as_ref().map_or(0, Bytes::len);
         Ok(value)
     }
 
-    fn remember(&mut self, key: &Bytes, value: Option<&Bytes>) {
-        self.read_bytes += value.map_or(0, Bytes::len);
-        self.values.insert(key.clone(), value.cloned());
+    fn depends_on(&self, key: &Bytes) -> bool {
+        self.is_atomic || self.stored.contains_key(key) || self.changes.contains_key(key)
     }
 
-    /// The values of several keys, as [`Transaction::get`] has them.
+    /// The values of several keys, all of one moment.
     pub(crate) async fn get_many(&mut self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Failure> {
-        if !self.is_atomic && self.stored.is_empty() && self.changes.is_empty() {
+        if !keys.iter().any(|key| self.depends_on(key)) {
             let values = self.keys().get_many(keys.to_vec()).await?;
             self.read_bytes += values.iter().flatten().map(Bytes::len).sum::<usize>();
             return Ok(values);
         }
+        // The commit checks that these single reads saw one moment.
+        self.is_atomic = true;
         let mut values = Vec::with_capacity(keys.len());
         for key in keys {
             values.push(self.get(key).await?);
@@ -182,7 +184,8 @@ impl<'g> Transaction<'g> {
             return Ok(value.clone());
         }
         let value = self.keys().at(stored.sequence).get(key).await?;
-        self.remember(key, value.as_ref());
+        self.read_bytes += value.as_ref().map_or(0, Bytes::len);
+        self.values.insert(key.clone(), value.clone());
         Ok(value)
     }
 

@@ -270,7 +270,8 @@ fn description(command: &Command) -> Reply {
 
 /// The settings that clients ask for: data is safe on the disk, and there is no limit of databases.
 fn config(arguments: &[Bytes]) -> Reply {
-    const SETTINGS: [(&str, &str); 3] = [("appendonly", "yes"), ("appendfsync", "always"), ("save", "")];
+    const SETTINGS: [(&str, &str); 4] =
+        [("appendonly", "yes"), ("appendfsync", "always"), ("save", ""), ("notify-keyspace-events", "KEg$x")];
     match arguments {
         [verb, names @ ..] if is(verb, "GET") => {
             let asked = |name: &str| {
@@ -281,6 +282,8 @@ fn config(arguments: &[Bytes]) -> Reply {
             let found = SETTINGS.iter().filter(|(name, _)| asked(name));
             Reply::Map(found.map(|(name, value)| (Reply::text(*name), Reply::text(*value))).collect())
         }
+        // Programs switch notifications on before they subscribe. Here they are always on.
+        [verb, name, _] if is(verb, "SET") && is(name, "NOTIFY-KEYSPACE-EVENTS") => Reply::OK,
         [verb, ..] => unknown_verb("CONFIG", verb),
         [] => Reply::error("wrong number of arguments for 'config' command"),
     }
