@@ -78,7 +78,7 @@ pub(crate) struct RunArguments {
     /// Only these engines, in any order; Pentad is added, because everything is compared with it
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) engines: Vec<EngineKind>,
-    /// Only these workloads: W1 to W10, mixed, churn, queue, sessions, stream; what they build on runs as well
+    /// Only these workloads: W1 to W10, mixed, churn, queue, sessions, stream, ordinary, ycsb
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) workloads: Vec<String>,
     /// Only these sizes
@@ -90,6 +90,9 @@ pub(crate) struct RunArguments {
     /// How often everything is run; the figures are medians
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
     pub(crate) passes: u32,
+    /// How long the session table runs; a tenth of it with --quick
+    #[arg(long, default_value_t = 120, value_name = "N", value_parser = clap::value_parser!(u64).range(40..=86_400))]
+    pub(crate) session_seconds: u64,
     /// Larger than memory: each stage may take only one part in so many of the bytes of keys and values, page cache included, and
     /// what this program itself needs beside the store
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(2..=64))]
@@ -127,6 +130,10 @@ pub(crate) struct StageArguments {
     /// The control group that limits its memory
     #[arg(long)]
     pub(crate) group: Option<PathBuf>,
+    #[arg(long)]
+    pub(crate) memory_part: Option<u64>,
+    #[arg(long)]
+    pub(crate) session_seconds: u64,
 }
 
 impl RunArguments {
@@ -172,6 +179,7 @@ impl RunArguments {
             (Size::V100, Shape::User),
             (Size::V100, Shape::Path),
             (Size::V8, Shape::Random16),
+            (Size::V1k, Shape::Random16),
             (Size::V4k, Shape::Random16),
             (Size::V100Ten, Shape::Random16),
         ];
@@ -220,7 +228,7 @@ mod tests {
     fn sizes_and_shapes_choose_data_sets() {
         let names = |line| run(line).data_sets().iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!(names("bench --quick"), ["v100 random16, a tenth"]);
-        assert_eq!(names("bench").len(), 6);
+        assert_eq!(names("bench").len(), 7);
         assert_eq!(names("bench --sizes v8,v4k"), ["v8 random16", "v4k random16"]);
         assert_eq!(names("bench --shapes path"), ["v100 path"]);
         assert_eq!(names("bench --sizes v8 --shapes user,path"), ["v8 user", "v8 path"]);

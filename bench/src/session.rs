@@ -72,7 +72,8 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
                 }
                 let begun = Instant::now();
                 flush(scratch.path())?;
-                let outcome = match run_stage(*kind, *stage, *data, &directory, limit.as_ref()) {
+                let limit = limit.as_ref().filter(|_| *stage != Stage::YcsbLoad);
+                let outcome = match run_stage(arguments, *kind, *stage, *data, &directory, limit) {
                     // A store that needs more than it may take is killed; the others go on.
                     Err(error @ Error::Child { .. }) if limit.is_some() => {
                         eprintln!("{error}; {} is left out from here on", kind.name());
@@ -111,6 +112,7 @@ fn allowed_bytes(data: DataSet, part: u64) -> u64 {
 
 /// Starts this program again for one stage.
 fn run_stage(
+    arguments: &RunArguments,
     kind: EngineKind,
     stage: Stage,
     data: DataSet,
@@ -123,8 +125,9 @@ fn run_stage(
     command.arg("stage").args(["--engine", kind.name()]).args(["--stage", &stage.to_string()]);
     command.args(["--size", data.size.name()]).args(["--shape", data.shape.name()]);
     command.arg("--directory").arg(directory);
-    if let Some(limit) = limit {
-        command.arg("--group").arg(limit.directory());
+    command.args(["--session-seconds", &arguments.session_seconds.to_string()]);
+    if let Some((limit, part)) = limit.zip(data.memory_part) {
+        command.arg("--group").arg(limit.directory()).args(["--memory-part", &part.to_string()]);
     }
     if data.quick {
         command.arg("--quick");

@@ -24,20 +24,30 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
             size: arguments.size,
             shape: arguments.shape,
             quick: arguments.quick,
-            memory_part: None,
+            memory_part: arguments.memory_part,
         },
         durable: arguments.stage == Stage::Durable,
-        retention_off: matches!(arguments.stage, Stage::Overwrite | Stage::Mixed | Stage::Churn),
+        retention_off: matches!(
+            arguments.stage,
+            Stage::Overwrite
+                | Stage::Mixed
+                | Stage::Churn
+                | Stage::Queue
+                | Stage::Sessions
+                | Stage::YcsbLoad
+                | Stage::Ycsb
+        ),
+        plain_calls: arguments.stage == Stage::Ordinary,
     };
     let outcome = match arguments.engine {
-        EngineKind::Pentad => run::<Pentad>(arguments.stage, &place),
-        EngineKind::Limit => run::<Limit>(arguments.stage, &place),
-        EngineKind::SimdRDrive => run::<SimdRDrive>(arguments.stage, &place),
-        EngineKind::Lmdb => run::<Lmdb>(arguments.stage, &place),
-        EngineKind::Redb => run::<Redb>(arguments.stage, &place),
-        EngineKind::Fjall => run::<Fjall>(arguments.stage, &place),
+        EngineKind::Pentad => run::<Pentad>(arguments, &place),
+        EngineKind::Limit => run::<Limit>(arguments, &place),
+        EngineKind::SimdRDrive => run::<SimdRDrive>(arguments, &place),
+        EngineKind::Lmdb => run::<Lmdb>(arguments, &place),
+        EngineKind::Redb => run::<Redb>(arguments, &place),
+        EngineKind::Fjall => run::<Fjall>(arguments, &place),
         #[cfg(feature = "rocksdb")]
-        EngineKind::RocksDb => run::<crate::engines::RocksDb>(arguments.stage, &place),
+        EngineKind::RocksDb => run::<crate::engines::RocksDb>(arguments, &place),
         #[cfg(not(feature = "rocksdb"))]
         EngineKind::RocksDb => Err(Error::Usage("this program was built without rocksdb".to_owned())),
     }?;
@@ -49,8 +59,8 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
         .map_err(|error| Error::System { what: "standard output", reason: error.to_string() })
 }
 
-fn run<E: Engine>(stage: Stage, place: &Place) -> Result<Outcome> {
-    stage.perform::<E>(place)
+fn run<E: Engine>(arguments: &StageArguments, place: &Place) -> Result<Outcome> {
+    arguments.stage.perform::<E>(place, arguments.session_seconds)
 }
 
 /// The settings of an engine, for the report.

@@ -95,11 +95,13 @@ const LAYERS: &[Layer] = &[
             "pentad-cluster-backend",
             "pentad-etcd",
             "pentad-redis",
+            "pentad-ycsb",
         ],
         tests_use: &["pentad", "pentad-traits"],
         only: None,
         never: &[],
     },
+    Layer { package: "pentad-ycsb", uses: &[], tests_use: &[], only: Some(&[]), never: &[] },
     Layer { package: "xtask", uses: &[], tests_use: &[], only: None, never: &[] },
 ];
 

@@ -6,8 +6,8 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use super::keys::Keys;
-use super::random::Random;
 use super::values::Values;
+use pentad_ycsb::Random;
 
 /// What keys look like.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum, Serialize, Deserialize)]
@@ -54,6 +54,8 @@ pub(crate) enum Size {
     V100,
     /// 1,000,000 values of 8 bytes.
     V8,
+    /// 1,000,000 values of 1,000 bytes, the size of a record of YCSB.
+    V1k,
     /// 100,000 values of 4,096 bytes.
     V4k,
     /// 10,000,000 values of 100 bytes.
@@ -68,6 +70,7 @@ impl Size {
         match self {
             Self::V100 => "v100",
             Self::V8 => "v8",
+            Self::V1k => "v1k",
             Self::V4k => "v4k",
             Self::V100Ten => "v100-10m",
         }
@@ -75,7 +78,7 @@ impl Size {
 
     fn entries(self) -> u64 {
         match self {
-            Self::V100 | Self::V8 => 1_000_000,
+            Self::V100 | Self::V8 | Self::V1k => 1_000_000,
             Self::V4k => 100_000,
             Self::V100Ten => 10_000_000,
         }
@@ -85,6 +88,7 @@ impl Size {
         match self {
             Self::V100 | Self::V100Ten => 100,
             Self::V8 => 8,
+            Self::V1k => 1000,
             Self::V4k => 4096,
         }
     }
@@ -118,6 +122,14 @@ impl DataSet {
     /// Keys and values together, in bytes, about.
     pub(crate) fn logical_bytes(self) -> u64 {
         self.entries() * (self.shape.key_bytes() + self.value_bytes() as u64)
+    }
+
+    /// The size for a store's own cache: room for all the data, or a quarter of the memory if that is limited.
+    pub(crate) fn cache_bytes(self) -> u64 {
+        match self.memory_part {
+            Some(part) => self.logical_bytes() / part / 4,
+            None => (self.logical_bytes() * 2).max(64 << 20),
+        }
     }
 
     /// The entries in the order in which they are loaded.

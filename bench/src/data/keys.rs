@@ -6,7 +6,7 @@
 use std::io::Write;
 
 use super::dataset::Shape;
-use super::random::mix;
+use pentad_ycsb::scramble;
 
 /// Many keys in one buffer.
 #[derive(Debug, Default)]
@@ -69,8 +69,8 @@ fn write_key(shape: Shape, number: u64, to: &mut Vec<u8>) {
     match shape {
         Shape::Random16 => {
             // `mix` is a bijection, so no two numbers share even the first half.
-            to.extend_from_slice(&mix(number.wrapping_add(0x5eed)).to_be_bytes());
-            to.extend_from_slice(&mix(number ^ 0xfeed_0000_0000).to_be_bytes());
+            to.extend_from_slice(&scramble(number.wrapping_add(0x5eed)).to_be_bytes());
+            to.extend_from_slice(&scramble(number ^ 0xfeed_0000_0000).to_be_bytes());
         }
         Shape::User => write!(to, "user:{number:012}").expect("memory takes every write"),
         Shape::Path => write_path(number, to),
@@ -92,7 +92,7 @@ fn write_path(number: u64, to: &mut Vec<u8>) {
         "specifications",
     ];
     // Neighbouring numbers, an entry and the absent key beside it, lie in one directory.
-    let draw = mix(number / 2);
+    let draw = scramble(number / 2);
     let pick = |from: &[&'static str], bits: u64| from[usize::try_from(bits).expect("few bits") % from.len()];
     let top = pick(&TOPS, draw & 0x3);
     let kind = pick(&KINDS, (draw >> 2) & 0x7);

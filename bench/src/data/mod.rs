@@ -5,12 +5,11 @@
 
 mod dataset;
 mod keys;
-mod random;
 mod sum;
 mod values;
 
 pub(crate) use dataset::{DataSet, Shape, Size};
 pub(crate) use keys::Keys;
-pub(crate) use random::Random;
+pub(crate) use pentad_ycsb::Random;
 pub(crate) use sum::Sum;
 pub(crate) use values::Values;

@@ -3,7 +3,7 @@
 //! The block is small enough to stay in the processor's cache and far larger than what a store compresses at a time,
 //! so that no store meets one stretch of it twice within its window.
 
-use super::random::{Random, mix};
+use pentad_ycsb::{Random, scramble};
 
 /// The block, in bytes.
 const POOL_BYTES: usize = 4 << 20;
@@ -21,7 +21,7 @@ impl Values {
         let mut random = Random::new(0x7a1e);
         let mut pool = Vec::with_capacity(POOL_BYTES + length);
         while pool.len() < POOL_BYTES + length {
-            pool.extend_from_slice(&random.next().to_le_bytes());
+            pool.extend_from_slice(&random.bits().to_le_bytes());
         }
         Self { pool, length }
     }
@@ -29,7 +29,7 @@ impl Values {
     /// The value of an entry after it was overwritten `version` times.
     #[inline]
     pub(crate) fn get(&self, index: u64, version: u64) -> &[u8] {
-        let draw = mix(index.wrapping_mul(31).wrapping_add(version.wrapping_mul(0x1_0000_0001)));
+        let draw = scramble(index.wrapping_mul(31).wrapping_add(version.wrapping_mul(0x1_0000_0001)));
         let start = usize::try_from(draw % POOL_BYTES as u64).expect("within the block");
         &self.pool[start..start + self.length]
     }

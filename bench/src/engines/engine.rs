@@ -20,6 +20,8 @@ pub(crate) struct Place {
     pub(crate) durable: bool,
     /// Whether no change log is kept, where a store could keep one.
     pub(crate) retention_off: bool,
+    /// Whether to use the calls of a store's tutorial, where it also has faster ones.
+    pub(crate) plain_calls: bool,
 }
 
 /// What not every store can do.

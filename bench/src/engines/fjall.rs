@@ -44,7 +44,7 @@ impl Engine for Fjall {
     type Reader<'a> = FjallReader<'a>;
 
     fn open(place: &Place) -> Result<Self> {
-        let cache = (place.data.logical_bytes() * 2).max(64 << 20);
+        let cache = place.data.cache_bytes();
         let database =
             Database::builder(&place.directory).cache_size(cache).open().during(NAME, "opening")?;
         let large = place.data.value_bytes() >= LARGE_BYTES;

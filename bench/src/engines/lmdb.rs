@@ -56,7 +56,8 @@ impl Engine for Lmdb {
         let bytes = (place.data.logical_bytes() * 16 + (4 << 30)).next_multiple_of(1 << 20);
         let bytes = usize::try_from(bytes).during(NAME, "sizing the map")?;
         let environment =
-            environment::open(&place.directory, bytes, place.durable).during(NAME, "opening")?;
+            environment::open(&place.directory, bytes, place.durable, place.data.memory_part.is_none())
+                .during(NAME, "opening")?;
         let environment: &'static Env<WithoutTls> = Box::leak(Box::new(environment));
         let transaction = environment.write_txn().during(NAME, "opening")?;
         let created = environment.create_databases_and_commit(transaction, |opener, transaction| {

@@ -24,17 +24,19 @@ const PIECE_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct Pentad {
     store: Store,
+    plain_calls: bool,
 }
 
 /// Reads the present; a store needs no transaction for it.
 #[derive(Debug)]
 pub(crate) struct PentadReader<'a> {
     store: &'a Store,
+    plain_calls: bool,
 }
 
 impl Engine for Pentad {
     const SETTINGS: &'static str = "defaults; durability Os with one sync at the end where nothing has to be durable \
-                                    before, else Disk; retention off for overwrites and churn";
+                                    before, else Disk; retention off where rows are overwritten, deleted or expire, except in `ordinary`";
 
     type Reader<'a> = PentadReader<'a>;
 
@@ -45,7 +47,7 @@ impl Engine for Pentad {
             options = options.retention(Retention::Commits(0));
         }
         let store = options.open(&place.directory).during(NAME, "opening")?;
-        Ok(Self { store })
+        Ok(Self { store, plain_calls: place.plain_calls })
     }
 
     fn close(self) -> Result<()> {
@@ -53,12 +55,18 @@ impl Engine for Pentad {
     }
 
     fn reader(&self) -> Result<Self::Reader<'_>> {
-        Ok(PentadReader { store: &self.store })
+        Ok(PentadReader { store: &self.store, plain_calls: self.plain_calls })
     }
 
     fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> Result<()> {
         let mut batch = Batch::new();
-        batch.put_all(rows);
+        if self.plain_calls {
+            for (key, value) in rows {
+                batch.put(key, *value);
+            }
+        } else {
+            batch.put_all(rows);
+        }
         self.store.commit(batch).map(drop).during(NAME, "committing")
     }
 
@@ -120,6 +128,9 @@ impl Engine for Pentad {
 
 impl Reader for PentadReader<'_> {
     fn get(&mut self, key: &[u8], sum: &mut Sum) -> Result<bool> {
+        if self.plain_calls {
+            return Ok(self.store.get(key).during(NAME, "getting")?.map(|value| sum.add(&value)).is_some());
+        }
         let found = self.store.with_value(key, |value| sum.add(value)).during(NAME, "getting")?;
         Ok(found.is_some())
     }
@@ -145,6 +156,18 @@ impl Reader for PentadReader<'_> {
             (Some(key), Direction::Forward) => self.store.range(key..),
             (Some(key), Direction::Backward) => self.store.range(..=key),
         };
+        if self.plain_calls {
+            let add = |rows, row: <pentad_engine::Range as Iterator>::Item| {
+                let (key, value) = row.during(NAME, "reading a range")?;
+                sum.add(&key);
+                sum.add(&value);
+                Ok(rows + 1)
+            };
+            return match direction {
+                Direction::Forward => range.take(rows_max).try_fold(0, add),
+                Direction::Backward => range.rev().take(rows_max).try_fold(0, add),
+            };
+        }
         let mut rows = 0;
         let add = |key: &[u8], value: &[u8]| {
             sum.add(key);

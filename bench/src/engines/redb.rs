@@ -45,7 +45,12 @@ impl Engine for Redb {
     type Reader<'a> = RedbReader;
 
     fn open(place: &Place) -> Result<Self> {
-        let database = Database::create(place.directory.join("store.redb")).during(NAME, "opening")?;
+        let mut builder = Database::builder();
+        if place.data.memory_part.is_some() {
+            builder
+                .set_cache_size(usize::try_from(place.data.cache_bytes()).during(NAME, "sizing the cache")?);
+        }
+        let database = builder.create(place.directory.join("store.redb")).during(NAME, "opening")?;
         let durability = if place.durable { Durability::Immediate } else { Durability::None };
         Ok(Self { database, durability })
     }

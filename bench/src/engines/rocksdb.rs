@@ -42,8 +42,7 @@ impl Engine for RocksDb {
     type Reader<'a> = RocksDbReader<'a>;
 
     fn open(place: &Place) -> Result<Self> {
-        let cache = usize::try_from((place.data.logical_bytes() * 2).max(64 << 20))
-            .during(NAME, "sizing the cache")?;
+        let cache = usize::try_from(place.data.cache_bytes()).during(NAME, "sizing the cache")?;
         let mut blocks = BlockBasedOptions::default();
         blocks.set_block_cache(&Cache::new_lru_cache(cache));
         blocks.set_bloom_filter(10.0, false);

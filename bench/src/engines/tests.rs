@@ -21,9 +21,19 @@ fn sum<'a>(rows: impl Iterator<Item = (&'a Vec<u8>, &'a Vec<u8>)>) -> Sum {
 }
 
 fn check<E: Engine>() {
+    check_calls::<E>(false);
+}
+
+fn check_calls<E: Engine>(plain_calls: bool) {
     let directory = tempfile::tempdir().unwrap();
     let data = DataSet { size: Size::V100, shape: Shape::Path, quick: true, memory_part: None };
-    let place = Place { directory: directory.path().to_owned(), data, durable: true, retention_off: true };
+    let place = Place {
+        directory: directory.path().to_owned(),
+        data,
+        durable: true,
+        retention_off: true,
+        plain_calls,
+    };
     let engine = E::open(&place).unwrap();
     let (keys, values) = (data.keys(0..ROWS), data.values());
     let mut model = Model::new();
@@ -92,6 +102,7 @@ fn check<E: Engine>() {
 #[test]
 fn pentad_answers_as_a_map_does() {
     check::<Pentad>();
+    check_calls::<Pentad>(true);
 }
 
 #[test]

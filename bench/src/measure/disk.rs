@@ -7,6 +7,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::syncfs;
 
@@ -69,6 +70,17 @@ pub(crate) fn free_bytes(path: &Path) -> Result<u64> {
 pub(crate) fn flush(path: &Path) -> Result<()> {
     let directory = File::open(path).map_err(Error::file(path))?;
     syncfs(directory).map_err(|error| Error::file(path)(error.into()))
+}
+
+/// Drops the files under `path` from the page cache. They must be flushed already.
+pub(crate) fn evict(path: &Path) -> Result<()> {
+    if path.is_dir() {
+        let mut entries = fs::read_dir(path).map_err(Error::file(path))?;
+        return entries.try_for_each(|entry| evict(&entry.map_err(Error::file(path))?.path()));
+    }
+    let file = File::open(path).map_err(Error::file(path))?;
+    posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)
+        .map_err(|error| Error::file(path)(error.into()))
 }
 
 #[cfg(test)]

@@ -26,6 +26,13 @@ pub(crate) struct Spent {
     pub(crate) cpu: Duration,
 }
 
+impl std::ops::AddAssign for Spent {
+    fn add_assign(&mut self, other: Self) {
+        self.wall += other.wall;
+        self.cpu += other.cpu;
+    }
+}
+
 impl Meter {
     /// Starts now.
     pub(crate) fn start() -> Result<Self> {

@@ -6,8 +6,8 @@ mod memory;
 mod memory_limit;
 mod meter;
 
-pub(crate) use disk::{allocated_bytes, flush, free_bytes, settled_bytes};
+pub(crate) use disk::{allocated_bytes, evict, flush, free_bytes, settled_bytes};
 pub(crate) use latency::Latencies;
-pub(crate) use memory::Memory;
+pub(crate) use memory::{Memory, anonymous_bytes};
 pub(crate) use memory_limit::MemoryLimit;
 pub(crate) use meter::{Meter, Spent};

@@ -5,6 +5,7 @@ mod bare_group_commit;
 mod batches;
 mod churn;
 mod mixed;
+mod ordinary;
 mod queue;
 mod raw_puts;
 mod sessions;
@@ -20,6 +21,7 @@ mod w07_get_many;
 mod w08_open;
 mod w09_disk;
 mod w10_memory;
+mod ycsb;
 
 #[cfg(feature = "cluster")]
 pub(crate) use raw_puts::{Kind as RawKind, RawFile};

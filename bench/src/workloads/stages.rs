@@ -7,8 +7,8 @@ use std::fmt;
 use clap::ValueEnum;
 
 use super::{
-    churn, mixed, queue, sessions, stream, w01_load, w02_durable_puts, w03_get, w04_absent, w05_ranges,
-    w06_overwrite, w07_get_many, w08_open,
+    churn, mixed, ordinary, queue, sessions, stream, w01_load, w02_durable_puts, w03_get, w04_absent,
+    w05_ranges, w06_overwrite, w07_get_many, w08_open, ycsb,
 };
 use crate::data::{DataSet, Size};
 use crate::engines::{Engine, Place};
@@ -16,9 +16,9 @@ use crate::error::Result;
 use crate::outcome::Outcome;
 
 /// The names that `--workloads` takes.
-pub(crate) const WORKLOADS: [&str; 15] = [
+pub(crate) const WORKLOADS: [&str; 17] = [
     "W1", "W2", "W3", "W4", "W5", "W6", "W7", "W8", "W9", "W10", "mixed", "churn", "queue", "sessions",
-    "stream",
+    "stream", "ordinary", "ycsb",
 ];
 
 /// What one process does.
@@ -51,11 +51,17 @@ pub(crate) enum Stage {
     StreamWrite,
     /// Reads it.
     StreamRead,
+    /// Loads, reads and overwrites with the plain calls, in a store of its own.
+    Ordinary,
+    /// Fills a store for YCSB.
+    YcsbLoad,
+    /// Runs YCSB A to F on it.
+    Ycsb,
 }
 
 impl Stage {
     /// In the order in which they run.
-    pub(crate) const ALL: [Self; 13] = [
+    pub(crate) const ALL: [Self; 16] = [
         Self::Load,
         Self::Open,
         Self::Read,
@@ -69,6 +75,9 @@ impl Stage {
         Self::Durable,
         Self::StreamWrite,
         Self::StreamRead,
+        Self::Ordinary,
+        Self::YcsbLoad,
+        Self::Ycsb,
     ];
 
     /// The workloads that it has figures of.
@@ -85,6 +94,8 @@ impl Stage {
             Self::Sessions => &["sessions"],
             Self::Durable => &["W2"],
             Self::StreamWrite | Self::StreamRead => &["stream"],
+            Self::Ordinary => &["ordinary"],
+            Self::YcsbLoad | Self::Ycsb => &["ycsb"],
         }
     }
 
@@ -95,6 +106,8 @@ impl Stage {
             Self::Sessions => "sessions",
             Self::Durable => "durable",
             Self::StreamWrite | Self::StreamRead => "stream",
+            Self::Ordinary => "ordinary",
+            Self::YcsbLoad | Self::Ycsb => "ycsb",
             _ => "rows",
         }
     }
@@ -125,7 +138,7 @@ impl Stage {
     }
 
     /// Does it. Only [`Stage::Kill`] leaves the store open.
-    pub(crate) fn perform<E: Engine>(self, place: &Place) -> Result<Outcome> {
+    pub(crate) fn perform<E: Engine>(self, place: &Place, session_seconds: u64) -> Result<Outcome> {
         let mut outcome = Outcome::default();
         match self {
             Self::Load => w01_load::run::<E>(place, &mut outcome)?,
@@ -144,10 +157,13 @@ impl Stage {
             Self::Mixed => mixed::run::<E>(place, &mut outcome)?,
             Self::Churn => churn::run::<E>(place, &mut outcome)?,
             Self::Queue => queue::run::<E>(place, &mut outcome)?,
-            Self::Sessions => sessions::run::<E>(place, &mut outcome)?,
+            Self::Sessions => sessions::run::<E>(place, session_seconds, &mut outcome)?,
             Self::Durable => w02_durable_puts::run::<E>(place, &mut outcome)?,
             Self::StreamWrite => stream::write::<E>(place, &mut outcome)?,
             Self::StreamRead => stream::read::<E>(place, &mut outcome)?,
+            Self::Ordinary => ordinary::run::<E>(place, &mut outcome)?,
+            Self::YcsbLoad => ycsb::load::<E>(place)?,
+            Self::Ycsb => ycsb::run::<E>(place, &mut outcome)?,
         }
         Ok(outcome)
     }

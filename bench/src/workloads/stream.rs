@@ -27,7 +27,7 @@ fn figure(row: &str, bytes: usize, spent: Spent, outcome: &mut Outcome) {
 pub(super) fn write<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
     let bytes = value_bytes(place);
     let mut random = Random::new(8);
-    let value: Vec<u8> = (0..bytes / 8).flat_map(|_| random.next().to_le_bytes()).collect();
+    let value: Vec<u8> = (0..bytes / 8).flat_map(|_| random.bits().to_le_bytes()).collect();
     let engine = E::open(place)?;
     let meter = Meter::start()?;
     engine.put_large(KEY, &value)?;

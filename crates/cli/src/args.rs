@@ -5,6 +5,7 @@
 //! were typed.
 
 mod backup;
+mod bench;
 mod cluster;
 mod config;
 mod entries;
@@ -22,6 +23,8 @@ use clap::{Args, Parser, Subcommand};
 use pentad_engine::Options;
 
 pub(crate) use self::backup::{BackupArgs, BackupsArgs, RestoreArgs};
+use self::bench::BENCH_AFTER_HELP;
+pub(crate) use self::bench::{BenchArgs, KeyShape};
 use self::cluster::{CLUSTER_AFTER_HELP, SERVE_AFTER_HELP};
 pub(crate) use self::cluster::{Certainty, ClusterArgs, ClusterVerb, LogForm, ServeArgs};
 use self::config::CONFIG_AFTER_HELP;
@@ -158,6 +161,9 @@ pub(crate) enum Verb {
     /// Make, list and revoke the tokens of clients
     #[command(after_help = TOKEN_AFTER_HELP)]
     Token(TokenArgs),
+    /// Measure a disk or a cluster with the workloads of YCSB
+    #[command(after_help = BENCH_AFTER_HELP)]
+    Bench(BenchArgs),
 }
 
 /// How verbs that read open the store.

@@ -46,5 +46,6 @@ fn run(arguments: &Arguments) -> Result<()> {
         Verb::Completions(arguments) => verbs::completions::run(arguments),
         Verb::Certs(arguments) => verbs::certs::run(global, arguments),
         Verb::Token(arguments) => verbs::token::run(global, arguments),
+        Verb::Bench(arguments) => verbs::bench::run(global, arguments),
     }
 }

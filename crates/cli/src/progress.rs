@@ -19,14 +19,22 @@ pub(crate) struct Progress {
 impl Progress {
     /// A bar for `verb` ("importing"), with `total` bytes if known.
     pub(crate) fn new(verb: &'static str, total: Option<u64>) -> Self {
+        Self::styled(verb.to_owned(), total, if total.is_some() { KNOWN } else { UNKNOWN })
+    }
+
+    /// A bar for work that is not counted in bytes.
+    pub(crate) fn of_steps(label: String, total: u64) -> Self {
+        Self::styled(label, Some(total), "{msg} [{bar:30}] {eta} left")
+    }
+
+    fn styled(label: String, total: Option<u64>, template: &str) -> Self {
         let target =
             if stderr().is_terminal() { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
         let bar = ProgressBar::with_draw_target(total, target);
-        let template = if total.is_some() { KNOWN } else { UNKNOWN };
         bar.set_style(
             ProgressStyle::with_template(template).expect("the templates are constants that parse"),
         );
-        bar.set_message(verb);
+        bar.set_message(label);
         if !bar.is_hidden() {
             bar.enable_steady_tick(Duration::from_millis(200));
         }

@@ -27,10 +27,11 @@ pub(crate) struct Arguments {
     /// runs
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     engines: Vec<String>,
-    /// Only these workloads, separated by commas: W1 to W10, mixed, churn, stream
+    /// Only these workloads, separated by commas: W1 to W10, mixed, churn, queue, sessions, stream,
+    /// ordinary, ycsb
     #[arg(long, value_name = "NAMES")]
     workloads: Option<String>,
-    /// Only these value sizes, separated by commas: v100, v8, v4k, v100-10m
+    /// Only these value sizes, separated by commas: v100, v8, v1k, v4k, v100-10m
     #[arg(long, value_name = "NAMES")]
     sizes: Option<String>,
     /// Only these kinds of keys, separated by commas: random16, user, path

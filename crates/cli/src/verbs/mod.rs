@@ -2,6 +2,7 @@
 //! verb.
 
 pub(crate) mod backup;
+pub(crate) mod bench;
 pub(crate) mod certs;
 pub(crate) mod cluster;
 pub(crate) mod compact;

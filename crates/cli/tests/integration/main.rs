@@ -8,6 +8,7 @@ mod container;
 mod support;
 
 mod backup;
+mod bench;
 mod both;
 #[cfg(unix)]
 mod bus_error;

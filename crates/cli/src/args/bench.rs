@@ -1,0 +1,87 @@
+//! The arguments of `bench`.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum, value_parser};
+use pentad_ycsb::{Distribution, Workload};
+
+use super::{Certainty, entries};
+
+pub(super) const BENCH_AFTER_HELP: &str = "\
+Workloads of YCSB:
+  a  50 % reads, 50 % updates          d  95 % reads of the latest rows, 5 % inserts
+  b  95 % reads, 5 % updates           e  95 % scans of up to 100 rows, 5 % inserts
+  c  reads only                        f  50 % reads, 50 % read-modify-writes
+
+--store names a new directory on the disk to measure. In a cluster the rows go into a new
+namespace, and their commits push older ones out of the batch log. Both are removed at the end,
+also after Ctrl-C.
+
+With --rate, a latency counts from the moment at which the operation was due.
+
+Examples:
+  pentad --store /srv/scratch bench
+  pentad --endpoints 127.0.0.1:7420 bench --workloads b --clients 64 --rate 5000 --time 1m";
+
+/// Arguments of `bench`.
+#[derive(Args, Debug)]
+pub(crate) struct BenchArgs {
+    /// The workloads, separated by commas
+    #[arg(long, value_name = "LETTERS", value_delimiter = ',', value_parser = workload, default_value = "a,b,c,f,d,e")]
+    pub(crate) workloads: Vec<Workload>,
+    /// The number of rows to load first
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = value_parser!(u64).range(1..=10_000_000_000))]
+    pub(crate) rows: u64,
+    /// The length of a value
+    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = value_parser!(u32).range(..=1 << 20))]
+    pub(crate) value_bytes: u32,
+    /// The form of the keys
+    #[arg(long, value_enum, value_name = "SHAPE", default_value_t = KeyShape::Random16)]
+    pub(crate) keys: KeyShape,
+    /// The duration of each workload
+    #[arg(long, value_name = "TIME", value_parser = entries::time, default_value = "3s")]
+    pub(crate) time: Duration,
+    /// The number of clients; each has one operation under way
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = value_parser!(u32).range(1..=1_024))]
+    pub(crate) clients: u32,
+    /// Operations per second, of all clients together [default: as many as possible]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    pub(crate) rate: Option<u32>,
+    /// The share of reads or scans [default: as in the workload]
+    #[arg(long, value_name = "PERCENT", value_parser = value_parser!(u8).range(..=100))]
+    pub(crate) reads: Option<u8>,
+    /// The choice of rows: zipfian, latest or uniform [default: as in the workload]
+    #[arg(long, value_name = "NAME", value_parser = distribution)]
+    pub(crate) distribution: Option<Distribution>,
+    /// With --store: do not wait for the disk after each write
+    #[arg(long)]
+    pub(crate) no_sync: bool,
+    /// With --endpoints: linearizable, lease or eventual [default: linearizable]
+    #[arg(long, value_enum, value_name = "LEVEL", hide_possible_values = true)]
+    pub(crate) consistency: Option<Certainty>,
+}
+
+/// The form of the keys.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum KeyShape {
+    /// 16 random bytes
+    Random16,
+    /// `user:` and twelve digits, ascending
+    User,
+    /// Long paths that begin alike
+    Path,
+}
+
+fn workload(text: &str) -> Result<Workload, &'static str> {
+    let is_named = |workload: &Workload| format!("{workload:?}").eq_ignore_ascii_case(text);
+    Workload::ALL.into_iter().find(is_named).ok_or("write a letter from a to f")
+}
+
+fn distribution(text: &str) -> Result<Distribution, &'static str> {
+    match text {
+        "zipfian" => Ok(Distribution::Zipfian),
+        "latest" => Ok(Distribution::Latest),
+        "uniform" => Ok(Distribution::Uniform),
+        _ => Err("write zipfian, latest or uniform"),
+    }
+}
