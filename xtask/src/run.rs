@@ -42,8 +42,14 @@ impl Tests {
 
     /// A note for the summary of `ci`.
     pub(crate) fn note(&self) -> String {
-        let passed = if self.passed == 1 { "1 test".to_owned() } else { format!("{} tests", self.passed) };
-        if self.ignored == 0 { passed } else { format!("{passed}, {} ignored", self.ignored) }
+        let mut note = if self.passed == 1 { "1 test".to_owned() } else { format!("{} tests", self.passed) };
+        if self.ignored > 0 {
+            note += &format!(", {} ignored", self.ignored);
+        }
+        if !self.skipped.is_empty() {
+            note += &format!(", {} skipped: {}", self.skipped.len(), self.skipped.join("; "));
+        }
+        note
     }
 }
 

@@ -57,3 +57,18 @@ fn need_input(package: &Package) -> Vec<&str> {
     let names = package.metadata.get("examples").and_then(|table| table.get("need-input"));
     names.and_then(|names| names.as_array()).into_iter().flatten().filter_map(|name| name.as_str()).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_code_of_the_readme_is_an_example() {
+        let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+        let example = words(include_str!("../../../crates/engine/examples/readme.rs"));
+        let blocks: Vec<_> = include_str!("../../../README.md").split("```rust").skip(1).collect();
+        assert!(!blocks.is_empty());
+        for block in blocks {
+            let (code, _) = block.split_once("```").unwrap();
+            assert!(example.contains(&words(code)), "{code}");
+        }
+    }
+}

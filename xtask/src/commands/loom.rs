@@ -29,8 +29,17 @@ fn task(workspace: &Workspace, arguments: &Arguments) -> Result<(Task, String)> 
     let target = workspace.target().join("loom");
     let target = target.to_str().ok_or(Error::MetadataLacks("target directory that is UTF-8"))?;
     let bound = env::var("LOOM_MAX_PREEMPTIONS").unwrap_or_else(|_| MAX_PREEMPTIONS.to_owned());
-    let mut line =
-        vec!["test", "--package", "pentad-engine", "--lib", "--release", "--locked", "--target-dir", target];
+    let mut line = vec![
+        "test",
+        "--package",
+        "pentad-engine",
+        "--lib",
+        "--profile",
+        "loom",
+        "--locked",
+        "--target-dir",
+        target,
+    ];
     match &arguments.test {
         Some(test) => line.extend([test, "--", "--nocapture"]),
         None => line.push("loom_"),

@@ -1,5 +1,6 @@
 //! The same random calls to a real etcd, where there is one: every answer has to be the same, revisions included.
 
+use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -217,7 +218,8 @@ async fn ask(kv: &mut KvClient<Channel>, call: &Request) -> String {
 #[tokio::test]
 async fn answers_are_those_of_etcd() {
     let Some(etcd) = Etcd::start().await else {
-        println!("skipped: etcd is not installed");
+        // Not `println!`, whose output the test runner hides.
+        std::io::stdout().write_all(b"\nskipped: etcd is not installed\n").unwrap();
         return;
     };
     let served = Served::start().await;

@@ -1,5 +1,6 @@
 //! The same random commands on a real Redis, where there is one: every reply has to be the same.
 
+use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -107,7 +108,8 @@ fn rounded(reply: &str) -> String {
 #[tokio::test]
 async fn replies_are_those_of_redis() {
     let Some(redis) = Redis::start().await else {
-        println!("skipped: redis-server is not installed");
+        // Not `println!`, whose output the test runner hides.
+        std::io::stdout().write_all(b"\nskipped: redis-server is not installed\n").unwrap();
         return;
     };
     let served = Served::start().await;

@@ -1,0 +1,11 @@
+//! The program of the README. `cargo xtask examples` runs it, and a test of that task compares the two.
+
+fn main() -> Result<(), pentad_engine::Error> {
+    let store = pentad_engine::Store::open("data.pentad")?;
+    store.put("user:1", "Ada")?; // durable when it returns
+    for row in store.prefix("user:") {
+        let (key, value) = row?; // the value is read where it lies, not copied
+        println!("{key:?} = {value:?}");
+    }
+    Ok(())
+}
