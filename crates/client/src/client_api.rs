@@ -1,13 +1,17 @@
 //! `ClientApi` for every caller.
 //!
-//! Invariant: each method is one call. Rust's orphan rule forbids an implementation of this trait for all
-//! callers at once, so a macro implements it for the network client and for the embedded node.
+//! Invariant: each method is one call, except that a scan reads the pages of one view. Rust's orphan rule
+//! forbids an implementation of this trait for all callers at once, so a macro implements it for the network
+//! client and for the embedded node.
 
-use pentad_traits::NodeMeta;
+use pentad_traits::{NodeMeta, ReadConsistencyPolicy, ScanResult};
 
 use crate::caller::Caller;
-use crate::wire::{Consistency, Failure};
-use pentad_traits::ReadConsistencyPolicy;
+use crate::keys::{Keys, PageRequest};
+use crate::wire::{Bounds, Consistency, Failure, FailureKind};
+
+/// How often a scan begins, if its view is dropped before the last page.
+const SCAN_ATTEMPTS_MAX: u32 = 4;
 
 /// Implements [`ClientApi`](crate::ClientApi) for a [`Caller`](crate::Caller).
 #[macro_export]
@@ -108,8 +112,48 @@ macro_rules! client_api_over_caller {
             ) -> $crate::ClientApiResult<Option<$crate::Bytes>> {
                 Ok($crate::Keys::new(self).reading($crate::Consistency::Eventual).get(key).await?)
             }
+
+            async fn scan_prefix(
+                &self,
+                prefix: impl AsRef<[u8]> + Send,
+            ) -> $crate::ClientApiResult<$crate::ScanResult> {
+                Ok($crate::Keys::new(self).scan_prefix(prefix.as_ref(), usize::MAX).await?)
+            }
         }
     };
+}
+
+impl<C: Caller> Keys<C> {
+    /// All entries whose keys start with `prefix`, in one consistent view, collected from its pages.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::page`]; `LIMIT_EXCEEDED` if the keys and values have more than `bytes_max` bytes.
+    pub async fn scan_prefix(&self, prefix: &[u8], bytes_max: usize) -> Result<ScanResult, Failure> {
+        for _ in 1..SCAN_ATTEMPTS_MAX {
+            match self.scan_once(prefix, bytes_max).await {
+                Err(failure) if failure.kind() == FailureKind::Pruned => {}
+                scanned => return scanned,
+            }
+        }
+        self.scan_once(prefix, bytes_max).await
+    }
+
+    async fn scan_once(&self, prefix: &[u8], bytes_max: usize) -> Result<ScanResult, Failure> {
+        let mut request = PageRequest { one_view: true, ..PageRequest::new(Bounds::prefix(prefix)) };
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        loop {
+            let page = self.page(request.clone()).await?;
+            bytes += page.rows.iter().map(|row| row.key.len() + row.value.len()).sum::<usize>();
+            if bytes > bytes_max {
+                let text = format!("the scan exceeds the limit of {bytes_max} bytes: use a longer prefix");
+                return Err(Failure::new(FailureKind::LimitExceeded, text));
+            }
+            entries.extend(page.rows.into_iter().map(|row| (row.key, row.value)));
+            let Some(next) = page.next else { return Ok(ScanResult { entries, revision: page.sequence }) };
+            request.token = Some(next);
+        }
+    }
 }
 
 impl From<ReadConsistencyPolicy> for Consistency {

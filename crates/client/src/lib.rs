@@ -53,5 +53,5 @@ pub use within::Within;
 pub use bytes::Bytes;
 pub use pentad_traits::{
     ClientApi, ClientApiError, ClientApiResult, ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta,
-    NodeRole, NodeStatus, ReadConsistencyPolicy, async_trait,
+    NodeRole, NodeStatus, ReadConsistencyPolicy, ScanResult, async_trait,
 };

@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use pentad_engine::{Expect, Expiry};
 use pentad_traits::{
-    ClientApi, ClientApiResult, NodeMeta, NodeRole, NodeStatus, ReadConsistencyPolicy, async_trait,
+    ClientApi, ClientApiResult, NodeMeta, NodeRole, NodeStatus, ReadConsistencyPolicy, ScanResult,
+    async_trait,
 };
 
 use crate::backend::LocalBackend;
@@ -112,5 +113,31 @@ impl ClientApi for LocalBackend {
 
     async fn get_eventual(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
         self.latest(key.as_ref())
+    }
+
+    async fn scan_prefix(&self, prefix: impl AsRef<[u8]> + Send) -> ClientApiResult<ScanResult> {
+        let view = self.store.snapshot().map_err(client_error)?;
+        let rows = view.prefix(prefix).map(|row| row.map(|(key, value)| (key, value.into())));
+        let entries = rows.collect::<Result<_, _>>().map_err(client_error)?;
+        Ok(ScanResult { entries, revision: view.sequence().0 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pentad_traits::conformance::block_on;
+
+    use super::*;
+
+    #[test]
+    fn a_scan_has_the_live_entries_of_its_prefix_in_order() {
+        let backend = LocalBackend::in_memory().unwrap();
+        for key in ["b/2", "a", "b/1", "b/3", "b0"] {
+            block_on(backend.put(key, key.to_uppercase())).unwrap();
+        }
+        block_on(backend.delete("b/3")).unwrap();
+        let entries = vec![("b/1".into(), "B/1".into()), ("b/2".into(), "B/2".into())];
+        assert_eq!(block_on(backend.scan_prefix("b/")), Ok(ScanResult { entries, revision: 6 }));
+        assert_eq!(block_on(backend.scan_prefix("")).unwrap().entries.len(), 4);
     }
 }

@@ -55,5 +55,5 @@ pub use pentad_engine::{
 };
 pub use pentad_traits::{
     AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, ClientApiError, EntryMetadata, ErrorCode,
-    KvBackend, KvError, NodeMeta, ReadConsistencyPolicy, StoreEngine,
+    KvBackend, KvError, NodeMeta, ReadConsistencyPolicy, ScanResult, StoreEngine,
 };

@@ -7,6 +7,7 @@ mod error;
 mod error_code;
 mod node;
 mod read_consistency_policy;
+mod scan_result;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -15,6 +16,7 @@ pub use error::{ClientApiError, ClientApiResult, LeaderHint};
 pub use error_code::{ErrorCode, UnknownNumber};
 pub use node::{NodeMeta, NodeRole, NodeStatus};
 pub use read_consistency_policy::ReadConsistencyPolicy;
+pub use scan_result::ScanResult;
 
 /// A client of a store. Keys and values are generic, so `b"key"`, `String` and `Bytes` can be passed
 /// directly; in return the trait is not dyn-compatible.
@@ -48,7 +50,15 @@ pub use read_consistency_policy::ReadConsistencyPolicy;
 ///
 /// # Where this differs from d-engine
 ///
-/// d-engine acknowledges a write from memory, and reports a timeout like a refusal. Pentad does neither.
+/// | d-engine | Pentad | reason |
+/// | --- | --- | --- |
+/// | acknowledges a write from memory | from the disk | a power cut must not lose it |
+/// | reports a timeout like a refusal | as an unknown outcome | the write may still be applied |
+/// | keys of any length | at most 65,535 bytes | the file format has this limit |
+/// | the order of a scan depends on the storage | scans are sorted | the index is ordered |
+/// | a revision is a Raft index | the sequence of a commit | local stores have sequences too |
+///
+/// `interop/d-engine/README.md` in the repository is the guide for moving data and code over.
 #[async_trait]
 pub trait ClientApi: Send + Sync {
     /// Stores `value` under `key` without a deadline.
@@ -115,4 +125,20 @@ pub trait ClientApi: Send + Sync {
 
     /// The value of `key` on the node that answers, which may lag behind.
     async fn get_eventual(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>>;
+
+    /// The live entries whose keys start with `prefix`, in byte order and one consistent view. Linearizable.
+    /// An empty prefix selects all entries.
+    ///
+    /// # Errors
+    ///
+    /// The other methods cannot list keys, so the default implementation refuses the call with
+    /// [`ErrorCode::InvalidRequest`]. `LocalBackend`, `Node` and `Client` override it.
+    async fn scan_prefix(&self, prefix: impl AsRef<[u8]> + Send) -> ClientApiResult<ScanResult> {
+        drop(prefix);
+        Err(ClientApiError::Business {
+            code: ErrorCode::InvalidRequest,
+            message: format!("{} does not implement scan_prefix", std::any::type_name::<Self>()),
+            required_action: None,
+        })
+    }
 }

@@ -37,7 +37,16 @@ pub use error::KvError;
 /// # Where this differs from zlayer-agent
 ///
 /// zlayer-agent leaves validation and expiry to each backend. Here the rules above fix them, so local and
-/// replicated stores behave alike.
+/// replicated stores behave alike. They differ from those of zlayer's own store:
+///
+/// | zlayer | Pentad | reason |
+/// | --- | --- | --- |
+/// | keys of letters, digits and `-_./:`, at most 1,024 bytes | any text, at most 65,535 bytes | keys of the other traits stay readable |
+/// | values of at most 1 MiB, at most 10,000 keys | these limits are options | the values are on a disk |
+/// | lists keys in any order | sorted | the index is ordered |
+///
+/// `interop/zlayer/README.md` in the repository is the guide for moving data and code over. Its adapter
+/// restores the limits and, on request, the key rules.
 #[async_trait]
 pub trait KvBackend: Send + Sync + Debug {
     /// The value of `key`, or `None` if it is absent or expired.

@@ -83,7 +83,7 @@ mod store_engine;
 pub use async_trait::async_trait;
 pub use client_api::{
     ClientApi, ClientApiError, ClientApiResult, ErrorCode, LeaderHint, NodeMeta, NodeRole, NodeStatus,
-    ReadConsistencyPolicy, UnknownNumber,
+    ReadConsistencyPolicy, ScanResult, UnknownNumber,
 };
 pub use data_store_reader::{AsyncDataStoreReader, EntryMetadata};
 pub use data_store_writer::AsyncDataStoreWriter;

@@ -23,6 +23,14 @@ use bytes::Bytes;
 ///
 /// An engine of exoware may keep no batch log, and the view of a call that reads several keys is unspecified.
 /// Here the log holds every commit of every trait, and each call reads one consistent view.
+///
+/// | exoware | Pentad | reason |
+/// | --- | --- | --- |
+/// | keeps batches until they are pruned | **drops old batches unasked**, unless opened with `Retention::All` | most programs never prune, and their disks would fill |
+/// | its server limits keys to 254 bytes | at most 65,535 bytes | all traits share the keys |
+///
+/// `interop/exoware/README.md` in the repository is the guide for moving data and code over. Its adapters
+/// retain all batches.
 pub trait StoreEngine: Send + Sync + 'static {
     /// Writes all pairs of `kvs` in one commit and returns its sequence once the commit is durable.
     ///

@@ -10,8 +10,10 @@ use std::collections::BTreeSet;
 
 use defect::{DEFECTS, Defect, Suite};
 use pentad_traits::conformance::{
-    Report, Verdict, block_on, client_api, data_store_reader, data_store_writer, kv_backend, store_engine,
+    Factory, Report, Verdict, block_on, client_api, data_store_reader, data_store_writer, kv_backend,
+    store_engine,
 };
+use pentad_traits::{ClientApi, ErrorCode};
 use reference::ReferenceFactory;
 
 fn run(suite: Suite, defect: Option<Defect>) -> Report {
@@ -94,4 +96,12 @@ fn run_all_passes_the_reference_store() {
         client_api::run_all(&factory).await;
     });
     store_engine::run_all(&factory);
+}
+
+#[test]
+fn an_implementation_without_scans_refuses_them_by_name() {
+    let store = block_on(ReferenceFactory::new(None).create());
+    let error = block_on(store.scan_prefix("a")).unwrap_err();
+    assert_eq!(error.code(), ErrorCode::InvalidRequest);
+    assert!(error.message().ends_with("Store does not implement scan_prefix"), "{error}");
 }
