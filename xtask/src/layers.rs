@@ -73,6 +73,13 @@ const LAYERS: &[Layer] = &[
         never: &["clap"],
     },
     Layer {
+        package: "pentad-d-engine",
+        uses: &["pentad-client", "pentad-cluster-backend"],
+        tests_use: &[],
+        only: None,
+        never: &["clap"],
+    },
+    Layer {
         package: "pentad-etcd",
         uses: &["pentad-client", "pentad-cluster-backend", "pentad-engine"],
         tests_use: &["pentad-etcd"],
@@ -93,6 +100,7 @@ const LAYERS: &[Layer] = &[
             "pentad-local-backend",
             "pentad-client",
             "pentad-cluster-backend",
+            "pentad-d-engine",
             "pentad-etcd",
             "pentad-redis",
         ],

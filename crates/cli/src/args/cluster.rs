@@ -70,6 +70,9 @@ pub(crate) struct ServeArgs {
     /// Host and port for clients of etcd, as in 127.0.0.1:2379 [default: none]
     #[arg(long, value_name = "ADDR")]
     pub(crate) etcd: Option<String>,
+    /// Host and port for clients of d-engine, as in 127.0.0.1:9081 [default: none]
+    #[arg(long, value_name = "ADDR")]
+    pub(crate) d_engine: Option<String>,
     /// Join the cluster of the node at this address; several may be named
     #[arg(long, value_name = "ADDR", value_delimiter = ',', conflicts_with = "wait")]
     pub(crate) join: Vec<String>,

@@ -3,6 +3,7 @@
 //! Invariant: standard output receives nothing before the node listens.
 
 use pentad_cluster_backend::{Node, Security};
+use pentad_d_engine::DEngine;
 use pentad_etcd::Etcd;
 use pentad_redis::Redis;
 use serde_json::json;
@@ -71,6 +72,10 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         if let Some(address) = &arguments.etcd {
             let address = node.serve_protocol(address, Etcd::default()).await?;
             tracing::info!(%address, "clients of etcd are served");
+        }
+        if let Some(address) = &arguments.d_engine {
+            let address = node.serve_protocol(address, DEngine::default()).await?;
+            tracing::info!(%address, "clients of d-engine are served");
         }
         say_where(global, &node)?;
         say_to_manager("READY=1");

@@ -1,0 +1,90 @@
+//! Converts failures so that the client of d-engine reports the fitting error.
+//!
+//! That client understands a few status codes and keeps their message. It understands every code in a
+//! response, but drops the message. So a failure becomes a status wherever a fitting one exists.
+//!
+//! Invariant: a write with an unknown outcome reaches the program as `ConnectionTimeout`, never as a refusal.
+
+use pentad_client::{ErrorCode, Failure, FailureKind};
+use tonic::{Code, Status};
+
+use crate::wire::{ClientResponse, ErrorMetadata};
+
+/// The status code that the client turns into the error for `failure`, if there is one.
+fn understood_code(failure: &Failure) -> Option<Code> {
+    match failure.kind() {
+        _ if failure.outcome_unknown => Some(Code::Cancelled),
+        _ if is_denied(failure) => None,
+        FailureKind::TimedOut => Some(Code::Cancelled),
+        FailureKind::NotLeader if failure.leader.is_some() => Some(Code::FailedPrecondition),
+        FailureKind::NotLeader
+        | FailureKind::LeaseNotHeld
+        | FailureKind::Unavailable
+        | FailureKind::Stopped => Some(Code::Unavailable),
+        FailureKind::InvalidInput | FailureKind::LimitExceeded => Some(Code::InvalidArgument),
+        _ => None,
+    }
+}
+
+fn is_denied(failure: &Failure) -> bool {
+    failure.code == i32::from(ErrorCode::StoragePermissionDenied)
+}
+
+/// Puts a failure into a response, unless a status expresses it better.
+#[expect(clippy::result_large_err, reason = "every call of a node has this error type")]
+pub(crate) fn in_response(failure: Failure) -> Result<ClientResponse, Failure> {
+    if understood_code(&failure).is_some() || failure.code == i32::from(ErrorCode::Success) {
+        return Err(failure);
+    }
+    let metadata =
+        ErrorMetadata { retry_after_ms: failure.retry_after_ms, debug_message: Some(failure.message) };
+    Ok(ClientResponse { error: failure.code, success: None, metadata: Some(metadata) })
+}
+
+/// The status for a client that reaches the leader through `address`.
+pub(crate) fn status(failure: Failure, address: &str) -> Status {
+    // The client would read PERMISSION_DENIED as "not the leader".
+    let code = understood_code(&failure).or(is_denied(&failure).then_some(Code::Unauthenticated));
+    let hint = failure
+        .leader
+        .as_ref()
+        .map(|leader| format!(r#"{{"leader_id":"{}","address":"{address}"}}"#, leader.id));
+    let native = Status::from(failure);
+    let mut status = Status::new(code.unwrap_or(native.code()), native.message());
+    if let Some(hint) = hint.and_then(|hint| hint.parse().ok()) {
+        status.metadata_mut().insert("x-raft-leader", hint);
+    }
+    status
+}
+
+#[cfg(test)]
+mod tests {
+    use pentad_client::wire::LeaderHint;
+
+    use super::*;
+
+    #[test]
+    fn f19_an_unknown_outcome_is_cancelled_whatever_its_cause() {
+        for kind in [FailureKind::Unavailable, FailureKind::Io] {
+            let failure = Failure { outcome_unknown: true, ..Failure::new(kind, "") };
+            assert_eq!(status(in_response(failure).unwrap_err(), "host:1").code(), Code::Cancelled);
+        }
+    }
+
+    #[test]
+    fn a_hint_has_the_id_of_the_leader_and_the_dialled_address() {
+        let leader = LeaderHint { id: 3, address: "other:7420".to_owned() };
+        let status = status(Failure::new(FailureKind::NotLeader, "").with_leader(Some(leader)), "host:1");
+        assert_eq!(status.code(), Code::FailedPrecondition);
+        assert_eq!(
+            status.metadata().get("x-raft-leader").unwrap(),
+            r#"{"leader_id":"3","address":"host:1"}"#
+        );
+    }
+
+    #[test]
+    fn a_full_disk_keeps_its_code_and_no_failure_reads_as_success() {
+        assert_eq!(in_response(Failure::new(FailureKind::DiskFull, "")).unwrap().error, 3001);
+        assert!(in_response(Failure::default()).is_err());
+    }
+}

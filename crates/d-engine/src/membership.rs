@@ -1,0 +1,100 @@
+//! The members of the cluster, once and as a stream.
+//!
+//! Invariant: on one node, the index of a snapshot grows exactly when its voters or learners change.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, stream};
+use pentad_client::wire::{MemberStatus, MembersResponse};
+use pentad_client::{Caller as _, Failure, Keys};
+use pentad_cluster_backend::{Gateway, Guest};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::wire::{ClusterMembership, MembershipSnapshot, NodeMeta};
+
+/// How often a stream looks for a change.
+const POLL: Duration = Duration::from_millis(500);
+/// How long the leader may take to confirm itself. By default a client has five seconds for all endpoints.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(1);
+
+/// The last observation of the members. An observation asks the other nodes, so all clients share it.
+#[derive(Debug, Default)]
+pub(crate) struct Membership {
+    last: Mutex<Option<Observation>>,
+}
+
+#[derive(Clone, Debug)]
+struct Observation {
+    time: Instant,
+    response: MembersResponse,
+    snapshot: MembershipSnapshot,
+}
+
+impl Membership {
+    /// An observation that ended at most `age_max` before this call.
+    async fn observe(&self, guest: &Guest, age_max: Duration) -> Result<Observation, Failure> {
+        let asked = Instant::now();
+        let mut last = self.last.lock().await;
+        if let Some(recent) = last.as_ref().filter(|last| last.time + age_max > asked) {
+            return Ok(recent.clone());
+        }
+        let response = guest.members().await?;
+        let ids = |votes: bool| -> Vec<u32> {
+            let chosen =
+                response.members.iter().filter(|member| (member.status() == MemberStatus::Active) == votes);
+            chosen.map(|member| member.id).collect()
+        };
+        let (voters, learners) = (ids(true), ids(false));
+        let mut snapshot = last.take().map(|last| last.snapshot).unwrap_or_default();
+        if snapshot.voters != voters || snapshot.learners != learners {
+            let committed_index =
+                guest.status().committed_index.unwrap_or(0).max(snapshot.committed_index + 1);
+            snapshot = MembershipSnapshot { voters, learners, committed_index };
+        }
+        Ok(last.insert(Observation { time: Instant::now(), response, snapshot }).clone())
+    }
+
+    /// The members, all at `address`. A node that is cut off names no leader, so that the client tries its
+    /// next endpoint.
+    pub(crate) async fn metadata(&self, guest: &Guest, address: &str) -> Result<ClusterMembership, Failure> {
+        let keys = Keys::new(guest);
+        let (confirmation, observation) =
+            tokio::join!(timeout(CONFIRMATION_MAX, keys.extent()), self.observe(guest, Duration::ZERO));
+        let Observation { response, snapshot, .. } = observation?;
+        let nodes = response.members.iter().map(|member| NodeMeta {
+            id: member.id,
+            address: address.to_owned(),
+            role: member.role,
+            status: member.status,
+        });
+        Ok(ClusterMembership {
+            version: snapshot.committed_index,
+            nodes: nodes.collect(),
+            current_leader_id: response.leader_id.filter(|_| matches!(confirmation, Ok(Ok(_)))),
+        })
+    }
+
+    /// The present snapshot, then one for each observed change, as long as the token is valid.
+    pub(crate) fn watch(
+        self: Arc<Self>,
+        gateway: Gateway,
+        token: Option<String>,
+    ) -> impl Stream<Item = Result<MembershipSnapshot, Failure>> {
+        stream::try_unfold(None, move |sent_index| {
+            let (membership, gateway, token) = (Arc::clone(&self), gateway.clone(), token.clone());
+            async move {
+                loop {
+                    let guest = gateway.admit(token.as_deref()).await?;
+                    let snapshot = membership.observe(&guest, POLL).await?.snapshot;
+                    let index = Some(snapshot.committed_index);
+                    if index != sent_index {
+                        return Ok(Some((snapshot, index)));
+                    }
+                    sleep(POLL).await;
+                }
+            }
+        })
+    }
+}

@@ -1,0 +1,56 @@
+//! Serves gRPC on one connection.
+
+use std::sync::Arc;
+
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use pentad_client::MESSAGE_BYTES_MAX;
+use pentad_cluster_backend::{Connection, Gateway, Protocol};
+use tonic::codec::CompressionEncoding::Gzip;
+use tonic::service::Routes;
+
+use crate::membership::Membership;
+use crate::service::Service;
+use crate::wire::cluster_management_service_server::ClusterManagementServiceServer;
+use crate::wire::raft_client_service_server::RaftClientServiceServer;
+
+/// Streams of one connection.
+const STREAMS_MAX: u32 = 1_024;
+
+/// The client protocol of d-engine, for [`Node::serve_protocol`](pentad_cluster_backend::Node::serve_protocol).
+#[derive(Debug, Default)]
+pub struct DEngine {
+    membership: Arc<Membership>,
+}
+
+impl Protocol for DEngine {
+    /// Two frames of HTTP/2: empty SETTINGS, and GOAWAY with INADEQUATE_SECURITY.
+    const PLAIN_REFUSAL: &'static [u8] =
+        b"\0\0\0\x04\0\0\0\0\0\0\0\x32\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cthis node takes encrypted connections only";
+
+    async fn serve(&self, connection: Connection, gateway: Gateway) {
+        let service = Service { gateway, membership: Arc::clone(&self.membership) };
+        let cluster = ClusterManagementServiceServer::new(service.clone()).accept_compressed(Gzip);
+        let client = RaftClientServiceServer::new(service)
+            .accept_compressed(Gzip)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let routes = TowerToHyperService::new(Routes::new(client).add_service(cluster));
+        // The services need the address that the client dialled, and tonic drops the URI.
+        let with_uri = service_fn(move |mut request: hyper::Request<Incoming>| {
+            let uri = request.uri().clone();
+            request.extensions_mut().insert(uri);
+            routes.call(request)
+        });
+        let served = http2::Builder::new(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .max_concurrent_streams(STREAMS_MAX)
+            .serve_connection(TokioIo::new(connection), with_uri)
+            .await;
+        if let Err(error) = served {
+            tracing::debug!(%error, "a connection of a d-engine client ended");
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The six calls: each one admits its client, and converts a failure for it.
+//!
+//! Invariant: a client is only ever sent to the address that it dialled. Every node forwards calls to the
+//! leader, and no other address is known to work from behind a tunnel or a proxy.
+
+use std::sync::Arc;
+
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
+use hyper::Uri;
+use pentad_client::Failure;
+use pentad_cluster_backend::{Gateway, Guest};
+use tonic::{Request, Response, Status};
+
+use crate::membership::Membership;
+use crate::wire::cluster_management_service_server::ClusterManagementService;
+use crate::wire::raft_client_service_server::RaftClientService;
+use crate::wire::{
+    ClientResponse, ClusterMembership, MembershipSnapshot, MetadataRequest, ReadRequest, ScanRequest,
+    ScanResponse, WatchMembershipRequest, WatchRequest, WatchResponse, WriteRequest,
+};
+use crate::{errors, keys, watch};
+
+type Answer<T> = Result<Response<T>, Status>;
+type Messages<T> = BoxStream<'static, Result<T, Status>>;
+
+/// Both services of a connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Service {
+    pub(crate) gateway: Gateway,
+    pub(crate) membership: Arc<Membership>,
+}
+
+impl Service {
+    /// The client of a request, and the address that it dialled.
+    async fn admit<T>(&self, request: &Request<T>) -> Result<(Guest, String), Status> {
+        let address =
+            dialled(request).ok_or_else(|| Status::invalid_argument("the request has no :authority"))?;
+        match self.gateway.admit(token(request)).await {
+            Ok(guest) => Ok((guest, address)),
+            Err(failure) => Err(errors::status(failure, &address)),
+        }
+    }
+}
+
+fn token<T>(request: &Request<T>) -> Option<&str> {
+    let (scheme, token) = request.metadata().get("authorization")?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+/// Host and port. Clients assume `http://`, so only the other scheme is spelled out.
+fn dialled<T>(request: &Request<T>) -> Option<String> {
+    let uri = request.extensions().get::<Uri>()?;
+    let scheme = if uri.scheme_str() == Some("https") { "https://" } else { "" };
+    Some(format!("{scheme}{}", uri.authority()?))
+}
+
+fn answer<T>(result: Result<T, Failure>, address: &str) -> Answer<T> {
+    result.map(Response::new).map_err(|failure| errors::status(failure, address))
+}
+
+fn messages<T>(
+    stream: impl Stream<Item = Result<T, Failure>> + Send + 'static,
+    address: String,
+) -> Messages<T> {
+    stream.map_err(move |failure| errors::status(failure, &address)).boxed()
+}
+
+#[tonic::async_trait]
+impl RaftClientService for Service {
+    type WatchStream = Messages<WatchResponse>;
+    type WatchMembershipStream = Messages<MembershipSnapshot>;
+
+    async fn handle_client_write(&self, request: Request<WriteRequest>) -> Answer<ClientResponse> {
+        let (guest, address) = self.admit(&request).await?;
+        answer(keys::write(guest, request.into_inner()).await.or_else(errors::in_response), &address)
+    }
+
+    async fn handle_client_read(&self, request: Request<ReadRequest>) -> Answer<ClientResponse> {
+        let (guest, address) = self.admit(&request).await?;
+        answer(keys::read(guest, request.into_inner()).await.or_else(errors::in_response), &address)
+    }
+
+    async fn handle_client_scan(&self, request: Request<ScanRequest>) -> Answer<ScanResponse> {
+        let (guest, address) = self.admit(&request).await?;
+        answer(keys::scan(guest, request.into_inner()).await, &address)
+    }
+
+    async fn watch(&self, request: Request<WatchRequest>) -> Answer<Self::WatchStream> {
+        let (guest, address) = self.admit(&request).await?;
+        let events = watch::start(guest, request.into_inner()).await;
+        answer(events.map(|events| messages(events, address.clone())), &address)
+    }
+
+    async fn watch_membership(
+        &self,
+        request: Request<WatchMembershipRequest>,
+    ) -> Answer<Self::WatchMembershipStream> {
+        let (_, address) = self.admit(&request).await?;
+        let token = token(&request).map(str::to_owned);
+        let snapshots = Arc::clone(&self.membership).watch(self.gateway.clone(), token);
+        Ok(Response::new(messages(snapshots, address)))
+    }
+}
+
+#[tonic::async_trait]
+impl ClusterManagementService for Service {
+    async fn get_cluster_metadata(&self, request: Request<MetadataRequest>) -> Answer<ClusterMembership> {
+        let (_, address) = self.admit(&request).await?;
+        // Every admitted client needs the leader, whichever keys its token covers.
+        answer(self.membership.metadata(&self.gateway.trusted(), &address).await, &address)
+    }
+}
