@@ -1,0 +1,7 @@
+//! Processes of `pentad serve` for the tests of this workspace.
+
+#![forbid(unsafe_code)]
+
+mod node;
+
+pub use node::{Node, PATIENCE, pentad, three_voters};
