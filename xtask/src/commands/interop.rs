@@ -13,7 +13,7 @@ use crate::workspace::{Workspace, cargo};
 const MANIFEST: &str = "interop/Cargo.toml";
 
 /// The systems, by the names of their directories in `interop`.
-const SYSTEMS: [&str; 5] = ["d-engine", "exoware", "exoware-2026.4", "simd-r-drive", "zlayer"];
+const SYSTEMS: [&str; 6] = ["clients", "d-engine", "exoware", "exoware-2026.4", "simd-r-drive", "zlayer"];
 
 /// The systems to test.
 #[derive(Debug, Args)]
