@@ -56,7 +56,6 @@ const LAYERS: &[Layer] = &[
         only: None,
         never: &["clap", "openraft", "pentad-engine"],
     },
-    // A workspace of its own; `cargo xtask object` checks it.
     Layer {
         package: "pentad-object-backend",
         uses: &["pentad-traits"],
@@ -94,6 +93,7 @@ const LAYERS: &[Layer] = &[
             "pentad-client",
             "pentad-cluster-backend",
             "pentad-etcd",
+            "pentad-object-backend",
             "pentad-redis",
         ],
         tests_use: &["pentad", "pentad-traits"],
@@ -126,12 +126,7 @@ struct Edge {
 
 /// Compares the graph with the table.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
-    check_of(workspace, "Cargo.toml")
-}
-
-/// The same for the workspace of another manifest, with its path from the root.
-pub(crate) fn check_of(workspace: &Workspace, manifest: &str) -> Result<String> {
-    let graph = Graph::of(&workspace.graph(manifest)?, workspace)?;
+    let graph = Graph::of(&workspace.graph("Cargo.toml")?, workspace)?;
     settle("layers", findings(&graph, LAYERS))?;
     Ok(format!("{} crates", graph.members.len()))
 }

@@ -69,8 +69,8 @@ enum Task {
     Sanitize(sanitize::Arguments),
     /// Plant each bug of the list in the engine, and check that the crash tests catch it
     Planted,
-    /// Check the backend for object storage, which is a workspace of its own
-    Object,
+    /// Check the backend for object storage, and the command with it
+    Object(object::Arguments),
     /// Run the same workloads on Pentad and on other stores; takes hours, or minutes with `--quick`
     Bench(bench::Arguments),
     /// Test Pentad against the published crates of the systems that its interfaces come from
@@ -111,7 +111,7 @@ fn perform(task: &Task) -> Result<()> {
         Task::Fuzz(arguments) => commands::tell(fuzz::perform(&workspace, arguments)),
         Task::Sanitize(arguments) => commands::tell(sanitize::perform(&workspace, arguments)),
         Task::Planted => commands::tell(planted::check(&workspace)),
-        Task::Object => commands::tell(object::check(&workspace)),
+        Task::Object(arguments) => commands::tell(object::perform(&workspace, arguments)),
         Task::Bench(arguments) => bench::perform(&workspace, arguments),
         Task::Interop(arguments) => commands::tell(interop::perform(&workspace, arguments)),
         Task::Examples => commands::tell(examples::check(&workspace)),

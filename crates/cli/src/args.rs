@@ -31,6 +31,7 @@ pub(crate) use self::namespaces::NamespacesArgs;
 pub(crate) use self::scan::ScanArgs;
 use self::security::{CERTS_AFTER_HELP, SecurityArgs, TOKEN_AFTER_HELP};
 pub(crate) use self::security::{CertsArgs, CertsVerb, ScopeName, TokenArgs, TokenVerb, check_host};
+use crate::bucket::url_of;
 use crate::decode;
 use crate::error::{Failure, Result};
 use crate::escape::{needless_escape, unescape};
@@ -53,7 +54,7 @@ pub(crate) struct Arguments {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Options of every verb")]
 pub(crate) struct Global {
-    /// The store's directory
+    /// The store's directory, or its URL in a bucket
     #[arg(long, value_name = "DIR", global = true)]
     store: Option<PathBuf>,
     /// A cluster instead of a directory: the addresses of some nodes, HOST:PORT,HOST:PORT
@@ -182,7 +183,7 @@ pub(crate) struct AsOf {
 /// Arguments of `import`.
 #[derive(Args, Debug)]
 pub(crate) struct ImportArgs {
-    /// A directory, file or FIFO; - is standard input
+    /// A directory, file, FIFO, or the URL of a store; - is standard input
     pub(crate) path: PathBuf,
     /// The format of the input [default: from the path]
     #[arg(long, value_enum)]
@@ -219,12 +220,12 @@ pub(crate) struct ImportArgs {
 /// Arguments of `export`.
 #[derive(Args, Debug)]
 pub(crate) struct ExportArgs {
-    /// The directory or file to write; - is standard output
+    /// The directory or file to write, or the URL of a store; - is standard output
     pub(crate) path: PathBuf,
     /// The format of the output [default: from the path]
     #[arg(long, value_enum)]
     pub(crate) format: Option<Format>,
-    /// Write into a directory that is not empty, or over a file
+    /// Write into a directory or store that is not empty, or over a file
     #[arg(long)]
     pub(crate) force: bool,
     /// Skip and name entries with damaged values, and exit with 3
@@ -350,11 +351,30 @@ impl Global {
     /// [`Failure::Usage`] when it was not named.
     pub(crate) fn store(&self) -> Result<&Path> {
         self.check_no_endpoints()?;
+        if self.store.as_deref().and_then(url_of).is_some() {
+            let text = "this is about the files of a store, so --store must name a directory; `import URL` and \
+                        `export URL` copy entries from and to a bucket";
+            return Err(Failure::Usage(text.to_owned()));
+        }
         self.store.as_deref().ok_or_else(|| {
             let text =
                 "which store? name its directory with --store DIR, or a cluster with --endpoints HOST:PORT,…";
             Failure::Usage(text.to_owned())
         })
+    }
+
+    /// The URL of the store, if it is on object storage.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure::Usage`] when a namespace of such a store was named.
+    pub(crate) fn bucket(&self) -> Result<Option<&str>> {
+        let url = self.store.as_deref().and_then(url_of).filter(|_| self.endpoints.is_empty());
+        if url.is_some() && self.namespace.is_some() {
+            let text = "a store on object storage has no namespaces; give each one a URL of its own";
+            return Err(Failure::Usage(text.to_owned()));
+        }
+        Ok(url)
     }
 
     /// What a store is opened with.

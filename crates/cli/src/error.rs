@@ -42,6 +42,15 @@ pub(crate) enum Failure {
     /// A node refused a change of the cluster, or could not be reached.
     #[error("{0}")]
     Cluster(String),
+    /// The object store failed, or a store on it refused the request.
+    #[cfg_attr(not(feature = "object"), expect(dead_code, reason = "this build opens no bucket"))]
+    #[error("{text}")]
+    Bucket {
+        /// The message.
+        text: String,
+        /// Whether a write may have taken effect.
+        outcome_unknown: bool,
+    },
     /// The operating system returned an error.
     #[error("{doing}: {error}")]
     Io {
@@ -101,6 +110,7 @@ impl Failure {
     pub(crate) fn is_outcome_unknown(&self) -> bool {
         match self {
             Self::Remote(failure) => failure.outcome_unknown,
+            Self::Bucket { outcome_unknown, .. } => *outcome_unknown,
             // The next open finds out what reached the disk.
             Self::Store(error) => error.kind() == ErrorKind::Poisoned,
             Self::Partial { cause, .. } => cause.is_outcome_unknown(),

@@ -42,6 +42,7 @@ fn code(failure: &Failure) -> u8 {
         | Failure::Remote(_)
         | Failure::NoStore(_)
         | Failure::Cluster(_)
+        | Failure::Bucket { .. }
         | Failure::Io { .. }
         | Failure::Damage(_)
         | Failure::Incomplete(_) => STORE,

@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 mod args;
+mod bucket;
 mod command;
 mod decode;
 mod error;
@@ -28,6 +29,7 @@ mod payload;
 mod place;
 mod progress;
 mod real_path;
+mod repository;
 mod session;
 mod settings;
 mod target;

@@ -35,6 +35,8 @@ pub(crate) enum Place {
     File(Vec<u8>),
     /// Behind so many bytes of a container.
     Byte(u64),
+    /// Under this key of another store.
+    Key(bytes::Bytes),
 }
 
 impl fmt::Display for Place {
@@ -42,6 +44,7 @@ impl fmt::Display for Place {
         match self {
             Self::Line(number) => write!(f, "line {}", count(*number)),
             Self::File(path) => f.write_str(&escape(path)),
+            Self::Key(key) => write!(f, "key {}", escape(key)),
             Self::Byte(offset) => write!(f, "byte {}", count(*offset)),
         }
     }

@@ -1,8 +1,6 @@
 //! Copies values of any length into and out of a store: short ones through memory, long ones as streams.
 
-use std::io::{ErrorKind, Read, Write as _};
-
-use pentad_engine::Store;
+use std::io::{ErrorKind, Read, Write};
 
 use crate::error::{Failure, Result};
 use crate::interrupt;
@@ -24,13 +22,14 @@ pub(crate) struct Staged {
 }
 
 /// Reads `source` to its end. Holds at most [`STREAM_BYTES_MIN`] bytes in memory; a longer value goes to the
-/// disk at once and becomes visible with the commit. Calls `advance` for every piece.
+/// stream of `open` at once and becomes visible with the commit. Calls `advance` for every piece.
 ///
 /// # Errors
 ///
 /// Errors of the source, converted by `broken`; errors of the store; and [`Failure::Interrupted`].
-pub(crate) fn stage(
-    store: &Store,
+pub(crate) fn stage<W: Write>(
+    open: impl FnOnce() -> Result<W>,
+    finish: impl FnOnce(W) -> Result<Content>,
     source: &mut dyn Read,
     broken: &dyn Fn(std::io::Error) -> Failure,
     advance: &dyn Fn(u64),
@@ -42,7 +41,7 @@ pub(crate) fn stage(
     if length <= STREAM_BYTES_MIN {
         return Ok(Staged { content: Content::Bytes(start.into()), length, held_bytes: length });
     }
-    let mut stream = store.stream()?;
+    let mut stream = open()?;
     let refused = |error| Failure::Io { doing: "cannot write to the store".to_owned(), error };
     stream.write_all(&start).map_err(refused)?;
     let mut block = start;
@@ -60,14 +59,14 @@ pub(crate) fn stage(
         length += read as u64;
         advance(read as u64);
     }
-    Ok(Staged { content: Content::Staged(stream.finish()?), length, held_bytes: 0 })
+    Ok(Staged { content: finish(stream)?, length, held_bytes: 0 })
 }
 
 /// Copies a stored value to `target`, block by block, and returns the number of bytes. `broken` converts
 /// errors of the value, `refused` errors of the target.
 pub(crate) fn copy_out(
     value: &mut dyn Read,
-    target: &mut dyn std::io::Write,
+    target: &mut dyn Write,
     broken: &dyn Fn(std::io::Error) -> Failure,
     refused: &dyn Fn(std::io::Error) -> Failure,
 ) -> Result<u64> {

@@ -5,9 +5,10 @@
 
 use std::path::Path;
 
-use pentad_engine::{ErrorKind, Sequence, Skipped, Snapshot, Store};
+use pentad_engine::{ErrorKind, Options, Sequence, Skipped, Snapshot, Store};
 
 use crate::args::{AsOf, Global, Reading};
+use crate::bucket;
 use crate::error::{Failure, Result, not_there};
 use crate::human;
 use crate::node_directory::{check_writable, store_to_read};
@@ -25,6 +26,13 @@ pub(crate) fn look<T>(
         if reading.consistency.is_some() {
             return Err(Failure::Usage("--consistency is for a cluster, --endpoints HOST:PORT".to_owned()));
         }
+        if let Some(url) = global.bucket()? {
+            return match (reading.damaged, as_of.at) {
+                (true, _) => Err(not_in_a_bucket("--damaged")),
+                (_, Some(_)) => Err(not_in_a_bucket("--at")),
+                _ => bucket::look(url, work),
+            };
+        }
         let name = global.store()?;
         return read_view(global, reading, as_of, |store, view| work(&LocalLook { store, view, name }));
     };
@@ -37,6 +45,9 @@ pub(crate) fn look<T>(
 
 /// The same for work that needs the history, not only the list of commits.
 pub(crate) fn look_back<T>(global: &Global, work: impl FnOnce(&dyn Look) -> Result<T>) -> Result<T> {
+    if global.bucket()?.is_some() {
+        return Err(not_in_a_bucket("--previous"));
+    }
     match global.endpoints() {
         None => {
             let name = global.store()?;
@@ -50,6 +61,9 @@ pub(crate) fn look_back<T>(global: &Global, work: impl FnOnce(&dyn Look) -> Resu
 
 /// Runs `work` on the place that the arguments name, for writing. Does not create a missing store.
 pub(crate) fn alter<T>(global: &Global, work: impl FnOnce(&dyn Alter) -> Result<T>) -> Result<T> {
+    if let Some(url) = global.bucket()? {
+        return bucket::alter(url, false, work);
+    }
     match global.endpoints() {
         None => {
             let name = global.store()?;
@@ -63,6 +77,9 @@ pub(crate) fn alter<T>(global: &Global, work: impl FnOnce(&dyn Alter) -> Result<
 
 /// The same, but creates a missing store or namespace.
 pub(crate) fn alter_or_create<T>(global: &Global, work: impl FnOnce(&dyn Alter) -> Result<T>) -> Result<T> {
+    if let Some(url) = global.bucket()? {
+        return bucket::alter(url, true, work);
+    }
     match global.endpoints() {
         None => {
             let name = global.store()?;
@@ -77,6 +94,11 @@ pub(crate) fn alter_or_create<T>(global: &Global, work: impl FnOnce(&dyn Alter) 
 /// The refusal of an option that applies only to files.
 pub(crate) fn only_with_a_directory(option: &str) -> Failure {
     Failure::Usage(format!("{option} is for a store in a directory, --store DIR, and not for --endpoints"))
+}
+
+/// The refusal of something that a store on object storage does not have.
+pub(crate) fn not_in_a_bucket(what: &str) -> Failure {
+    Failure::Usage(format!("{what} is not available for a store on object storage"))
 }
 
 /// Runs `work` on an existing store, beside other readers. Opens a damaged store only if the user asked for
@@ -115,7 +137,15 @@ pub(crate) fn read_view<T>(
 
 /// Runs `work` on an existing store with its whole history.
 pub(crate) fn read_whole<T>(global: &Global, work: impl FnOnce(&Store) -> Result<T>) -> Result<T> {
-    let options = global.options().whole_history(true);
+    read_with(global, &global.options().whole_history(true), work)
+}
+
+/// Runs `work` on an existing store that is opened for reading with `options`.
+pub(crate) fn read_with<T>(
+    global: &Global,
+    options: &Options,
+    work: impl FnOnce(&Store) -> Result<T>,
+) -> Result<T> {
     let path = &*store_to_read(global.store()?)?;
     let store = options.open_read_only(path).map_err(|error| unopened(global, path, error))?;
     run(&store, |store| work(&global.part_of(store)?))

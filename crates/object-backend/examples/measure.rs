@@ -1,8 +1,9 @@
 //! Measures a new store at a URL: durable puts, a load, random gets, a scan, and the memory that they took.
 //!
-//!     cargo run --manifest-path crates/object-backend/Cargo.toml --features s3 --example measure -- URL MIB
+//!     cargo run --release -p pentad-object-backend --features s3 --example measure -- URL MIB MEMORY_MIB
 //!
-//! `MIB` is the size of the load. The figures of `docs/growing.md` come from this program. It reads every value
+//! `MIB` is the size of the load. The program fails if its resident memory ever exceeds `MEMORY_MIB`.
+//! The figures of `docs/growing.md` come from this program. It reads every value
 //! again and compares it, and leaves the store where it is.
 
 use std::env;
@@ -19,16 +20,21 @@ const PUTS: u64 = 200;
 const THREADS: u64 = 64;
 const PUTS_EACH: u64 = 20;
 /// The length of a value of the load, and the number of values in a commit.
-const VALUE_BYTES: u64 = 8 << 10;
-const VALUES_EACH: u64 = 128;
+const VALUE_BYTES: usize = 256 << 10;
+const VALUES_EACH: u64 = 4;
+const CACHE_BYTES: usize = 16 << 20;
 /// Random gets after the load.
-const GETS: u64 = 1_000;
+const GETS: u64 = 300;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = env::args().skip(1).collect();
-    let [url, mib] = &arguments[..] else { return Err("usage: measure URL MIB".into()) };
+    let [url, mib, memory_mib] = &arguments[..] else {
+        return Err("usage: measure URL MIB MEMORY_MIB".into());
+    };
     let commits = mib.parse::<u64>()?;
-    let store = ObjectBackend::open(url)?;
+    let memory_mib = memory_mib.parse::<u64>()?;
+    let options = ObjectBackend::options().cache_bytes(CACHE_BYTES);
+    let store = options.open(url)?;
     if store.current_sequence() > 0 {
         return Err(format!("there is a store at {url} already; name a new place").into());
     }
@@ -36,7 +42,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut times = Vec::new();
     for number in 0..PUTS {
         let begun = Instant::now();
-        store.put_batch(&[(key("single", number), value(number).slice(..100))])?;
+        store.put_batch(&[(key("single", number), Bytes::from_static(&[7; 100]))])?;
         times.push(begun.elapsed());
     }
     report("durable puts of 100 bytes, one after the other", &mut times);
@@ -48,7 +54,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             move || {
                 (0..PUTS_EACH).try_for_each(|number| {
                     let key = key("shared", thread * PUTS_EACH + number);
-                    store.put_batch(&[(key, value(number).slice(..100))]).map(drop)
+                    store.put_batch(&[(key, Bytes::from_static(&[7; 100]))]).map(drop)
                 })
             }
         };
@@ -64,6 +70,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         store.put_batch(&pairs)?;
     }
     rate("load in commits of 1 MiB", commits, "MiB", begun.elapsed());
+    // After this, every value comes from the object store.
+    store.close()?;
+    drop(store);
+    let store = options.open(url)?;
 
     let mut times = Vec::new();
     for draw in 0..GETS {
@@ -75,12 +85,12 @@ fn main() -> Result<(), Box<dyn Error>> {
             return Err(format!("the value of load-{number} is not the one that was put").into());
         }
     }
-    report("random gets of 8 KiB", &mut times);
+    report("random gets of 256 KiB", &mut times);
 
     let begun = Instant::now();
     let mut next = 0;
     while next < commits * VALUES_EACH {
-        let rows = store.range_scan(&key("load", next), b"load~", 1_024, true)?;
+        let rows = store.range_scan(&key("load", next), b"load~", 16, true)?;
         for (found, bytes) in &rows {
             if *found != key("load", next) || *bytes != value(next) {
                 return Err(format!("the scan returned {} for load-{next}", found.escape_ascii()).into());
@@ -94,20 +104,27 @@ fn main() -> Result<(), Box<dyn Error>> {
     rate("scan of the load", commits, "MiB", begun.elapsed());
     store.close()?;
 
-    // Linux alone tells it.
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).map_or("unknown", str::trim);
-    println!("most memory of this process: {peak}");
+    let peak_mib = peak_kib().ok_or("only Linux tells the peak of memory")?.div_ceil(1 << 10);
+    println!("most memory of this process: {peak_mib} MiB");
+    if peak_mib > memory_mib {
+        return Err(format!("that is more than {memory_mib} MiB").into());
+    }
     Ok(())
+}
+
+fn peak_kib() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    status.split_once("VmHWM:")?.1.split_whitespace().next()?.parse().ok()
 }
 
 fn key(kind: &str, number: u64) -> Bytes {
     format!("{kind}-{number:012}").into()
 }
 
-/// Bytes that do not compress and that only `number` decides.
+/// Bytes that only `number` decides. They repeat, but the store compresses nothing.
 fn value(number: u64) -> Bytes {
-    (0..VALUE_BYTES / 8).flat_map(|at| mixed(number << 20 | at).to_le_bytes()).collect()
+    let page: Vec<u8> = (0..512).flat_map(|at| mixed(number << 20 | at).to_le_bytes()).collect();
+    page.repeat(VALUE_BYTES / page.len()).into()
 }
 
 /// The generator `SplitMix64` (G. Steele and others, 2014).

@@ -8,7 +8,37 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-use tokio::runtime::Handle;
+use tokio::runtime::{Builder, Handle, Runtime};
+
+use crate::error::{Error, ErrorKind, Result};
+
+/// The owner of a runtime. Unlike the runtime itself, it can be dropped inside another one.
+#[derive(Debug)]
+pub(crate) struct Threads {
+    pub(crate) background: Background,
+    /// `None` only during the drop.
+    runtime: Option<Runtime>,
+}
+
+impl Threads {
+    /// Starts the threads for the place `name`.
+    pub(crate) fn start(name: &str) -> Result<Self> {
+        let runtime =
+            Builder::new_multi_thread().worker_threads(2).thread_name("pentad-object").enable_all().build();
+        let runtime = runtime.map_err(|error| {
+            Error::new(ErrorKind::Internal, format!("cannot start threads for {name}: {error}"))
+        })?;
+        Ok(Self { background: Background(runtime.handle().clone()), runtime: Some(runtime) })
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
 
 /// A handle to the runtime of a store.
 #[derive(Clone, Debug)]
@@ -18,7 +48,8 @@ impl Background {
     /// Runs `future` to its end on the calling thread, which sleeps between the polls.
     pub(crate) fn wait<F: Future>(&self, future: F) -> F::Output {
         let _around = self.0.enter();
-        let mut future = pin!(future);
+        // A task of Tokio gets a new budget only when it yields, and this call does not yield.
+        let mut future = pin!(tokio::task::unconstrained(future));
         let waker = Waker::from(Arc::new(Unpark(thread::current())));
         let mut context = Context::from_waker(&waker);
         loop {

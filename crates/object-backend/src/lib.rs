@@ -1,5 +1,17 @@
-//! All five interfaces of Pentad over object storage: a bucket of S3, a directory, or memory.
+//! All five interfaces of Pentad over object storage: a bucket, a directory, or memory.
 //!
+//! The crate is empty without a feature.
+//!
+//! | feature | URLs |
+//! | --- | --- |
+//! | `s3` | `s3://bucket/prefix`, also of other services than Amazon's |
+//! | `gcs` | `gs://bucket/prefix` |
+//! | `azure` | `az://container/prefix` |
+//! | `base`, a part of the others | `file:///directory`, `memory:///` |
+//!
+
+#![forbid(unsafe_code)]
+#![cfg(feature = "base")]
 //! [`ObjectBackend`] implements the traits of `pentad-traits` on [SlateDB](https://slatedb.io), an LSM tree whose
 //! files are objects. A program for `LocalBackend` runs on a bucket after one changed line:
 //!
@@ -16,8 +28,8 @@
 //! # runtime.block_on(example()).unwrap();
 //! ```
 //!
-//! [`ObjectBackend::store`] has more than the traits: conditional batches, snapshots, entries by age. Buckets need
-//! the feature `s3`.
+//! [`ObjectBackend::store`] has more than the traits: conditional batches, snapshots, entries by age.
+//! [`Archive`] keeps files in a bucket; the command stores backups with it.
 //!
 //! # One writer, any number of readers
 //!
@@ -33,8 +45,7 @@
 //!
 //! A store has its own threads. The futures of the traits run on any runtime, or without one.
 
-#![forbid(unsafe_code)]
-
+mod archive;
 mod backend;
 mod background;
 mod client_api;
@@ -49,6 +60,7 @@ mod store;
 mod store_engine;
 mod trait_errors;
 
+pub use archive::{Archive, ArchiveFile};
 pub use backend::ObjectBackend;
 pub use error::{Error, ErrorKind, Result};
 pub use options::{Durability, KEY_BYTES_MAX, ObjectOptions, Retention, VALUE_BYTES_MAX};

@@ -3,6 +3,15 @@
 //! Invariants: names in messages contain no secret. Only servers that the URL, the options or the environment name are
 //! contacted. The metadata service of the machine is contacted only if an option asks for it.
 
+#[cfg(feature = "azure")]
+mod azure;
+#[cfg(feature = "cloud")]
+mod cloud;
+#[cfg(feature = "gcs")]
+mod gcs;
+#[cfg(feature = "s3")]
+mod s3;
+
 use std::fs;
 use std::sync::Arc;
 
@@ -14,6 +23,9 @@ use url::Url;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::ObjectOptions;
+
+/// The schemes of buckets, and the features that they need.
+const FEATURES: [(&str, &str); 3] = [("s3", "s3"), ("gs", "gcs"), ("az", "azure")];
 
 /// The place of a store.
 #[derive(Clone, Debug)]
@@ -37,15 +49,14 @@ impl Location {
     }
 
     /// The place that a URL names. Creates a missing directory if `create` is set.
+    #[cfg_attr(not(feature = "cloud"), expect(unused_variables, reason = "only buckets have options"))]
     pub(crate) fn of_url(text: &str, options: &ObjectOptions, create: bool) -> Result<Self> {
-        let known = "write s3://BUCKET/PREFIX, file:///DIRECTORY or memory:///";
+        let known =
+            "write s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY";
+        // The text is not repeated before it is known to hold no secret.
         let url =
-            Url::parse(text).map_err(|error| invalid(&format!("{text:?} is no URL ({error}); {known}")))?;
-        if !url.username().is_empty() || url.password().is_some() {
-            let text =
-                "a URL with credentials in it ends up in logs; give them as options or in the environment";
-            return Err(invalid(text));
-        }
+            Url::parse(text).map_err(|error| invalid(&format!("the place is no URL ({error}); {known}")))?;
+        check_no_secret(&url)?;
         let location = match url.scheme() {
             "memory" => Self {
                 objects: Arc::new(InMemory::new()),
@@ -54,11 +65,18 @@ impl Location {
                 replaces_conditionally: true,
             },
             "file" => Self::of_directory(text, &url, create)?,
-            "s3" => Self { replaces_conditionally: true, ..of_bucket(text, &url, options)? },
+            #[cfg(feature = "s3")]
+            "s3" => cloud::locate(text, &url, options, s3::connect)?,
+            #[cfg(feature = "gcs")]
+            "gs" => cloud::locate(text, &url, options, gcs::connect)?,
+            #[cfg(feature = "azure")]
+            "az" => cloud::locate(text, &url, options, azure::connect)?,
             scheme => {
-                return Err(invalid(&format!(
-                    "{text:?} begins with {scheme}:, which is not known here; {known}"
-                )));
+                let why = match FEATURES.iter().find(|(known, _)| *known == scheme) {
+                    Some((_, feature)) => format!("this program was built without the feature `{feature}`"),
+                    None => format!("{scheme}: is not known here; {known}"),
+                };
+                return Err(invalid(&format!("cannot open {text}: {why}")));
             }
         };
         Ok(location)
@@ -89,73 +107,17 @@ impl Location {
     }
 }
 
+fn check_no_secret(url: &Url) -> Result<()> {
+    if url.username().is_empty() && url.password().is_none() && url.query().or(url.fragment()).is_none() {
+        return Ok(());
+    }
+    Err(invalid(
+        "a URL takes no credentials, no ? and no #; give credentials as options or in the environment",
+    ))
+}
+
 fn invalid(text: &str) -> Error {
     Error::new(ErrorKind::InvalidInput, text)
-}
-
-#[cfg(not(feature = "s3"))]
-fn of_bucket(text: &str, _: &Url, _: &ObjectOptions) -> Result<Location> {
-    Err(invalid(&format!(
-        "cannot open {text}: this program was built without the feature `s3` of pentad-object-backend"
-    )))
-}
-
-#[cfg(feature = "s3")]
-fn of_bucket(text: &str, url: &Url, options: &ObjectOptions) -> Result<Location> {
-    use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
-    use object_store::{ClientOptions, RetryConfig, StaticCredentialProvider};
-
-    let Some(bucket) = url.host_str() else {
-        return Err(invalid(&format!("{text:?} names no bucket; write s3://BUCKET/PREFIX")));
-    };
-    let prefix = Path::from_url_path(url.path()).map_err(|error| invalid(&format!("{text:?}: {error}")))?;
-    #[expect(deprecated, reason = "the replacement needs `aws-lc-rs`, which takes minutes to build")]
-    let provider = rustls::crypto::ring::default_provider();
-    // Fails if the program has chosen a provider already. That one is used then.
-    let _chosen_before = provider.install_default();
-
-    let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
-    if let Some(region) = &options.region {
-        builder = builder.with_region(region);
-    }
-    if let Some(endpoint) = &options.endpoint {
-        // `AWS_ENDPOINT_URL_S3` would otherwise take precedence.
-        builder = builder.with_endpoint(endpoint).with_config(Key::S3Endpoint, endpoint);
-    }
-    if let Some((key_id, secret_key)) = &options.credentials {
-        // As a whole, so that a session token from the environment is not added to them.
-        let credential =
-            AwsCredential { key_id: key_id.clone(), secret_key: secret_key.clone(), token: None };
-        builder = builder.with_credentials(Arc::new(StaticCredentialProvider::new(credential)));
-    }
-    let has =
-        |key: Key| builder.get_config_value(&key).is_some_and(|value| !value.is_empty() && value != "false");
-    let has_credentials = options.credentials.is_some()
-        || has(Key::AccessKeyId)
-        || has(Key::SecretAccessKey)
-        || (has(Key::WebIdentityTokenFile) && has(Key::RoleArn))
-        || has(Key::ContainerCredentialsRelativeUri)
-        || (has(Key::ContainerCredentialsFullUri) && has(Key::ContainerAuthorizationTokenFile))
-        || has(Key::SkipSignature)
-        || has(Key::MetadataEndpoint);
-    if !has_credentials && !options.machine_credentials {
-        let text = format!(
-            "cannot open {text}: there are no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give them as \
-             options. On a machine with credentials of its own, set AWS_METADATA_ENDPOINT to its metadata service"
-        );
-        return Err(invalid(&text));
-    }
-    let endpoint =
-        builder.get_config_value(&Key::S3Endpoint).or_else(|| builder.get_config_value(&Key::Endpoint));
-    let is_plain = endpoint.is_some_and(|endpoint| endpoint.starts_with("http://"));
-    let client = ClientOptions::new()
-        .with_allow_http(is_plain)
-        .with_connect_timeout(options.patience.min(std::time::Duration::from_secs(5)))
-        .with_timeout(options.patience);
-    let retry = RetryConfig { retry_timeout: options.patience, ..RetryConfig::default() };
-    let objects = builder.with_client_options(client).with_retry(retry).build();
-    let objects = objects.map_err(|error| invalid(&format!("cannot open {text}: {error}")))?;
-    Ok(Location { objects: Arc::new(objects), prefix, name: text.into(), replaces_conditionally: true })
 }
 
 #[cfg(test)]
@@ -183,7 +145,10 @@ mod tests {
 
     #[test]
     fn credentials_in_a_url_are_refused_and_not_repeated() {
-        let text = refused("s3://id:secret@bucket/orders");
-        assert!(!text.contains("secret") && text.contains("options"), "{text}");
+        for url in ["s3://id:secret@bucket/orders", "az://container/orders?sig=secret"] {
+            let text = refused(url);
+            assert!(!text.contains("secret") && text.contains("options"), "{text}");
+        }
+        assert!(!refused("s3://id:secret/x@bucket/orders").contains("secret"));
     }
 }

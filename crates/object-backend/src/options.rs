@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use object_store::ObjectStore;
 
+use crate::archive::Archive;
 use crate::backend::ObjectBackend;
 use crate::clock::{self, Source};
 use crate::error::Result;
-use crate::store::Store;
+use crate::location::Location;
+use crate::store::{Snapshot, Store};
 
 /// Longest key in bytes.
 pub const KEY_BYTES_MAX: usize = 65_535;
@@ -73,6 +75,8 @@ pub struct ObjectOptions {
     pub(crate) durability: Durability,
     pub(crate) retention: Retention,
     pub(crate) refresh: Duration,
+    /// Whether a reader refreshes at all.
+    pub(crate) follows: bool,
     pub(crate) create: bool,
     pub(crate) clock: Source,
     pub(crate) limits: Limits,
@@ -95,7 +99,6 @@ impl fmt::Debug for ObjectOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ObjectOptions")
             .field("region", &self.region)
-            .field("endpoint", &self.endpoint)
             .field("durability", &self.durability)
             .field("retention", &self.retention)
             .field("limits", &self.limits)
@@ -116,6 +119,7 @@ impl Default for ObjectOptions {
             durability: Durability::default(),
             retention: Retention::default(),
             refresh: Duration::from_secs(1),
+            follows: true,
             create: true,
             clock: clock::of_the_machine(),
             limits: Limits {
@@ -134,13 +138,14 @@ impl ObjectOptions {
         Self::default()
     }
 
-    /// The region of the bucket. Default: `AWS_REGION` or `AWS_DEFAULT_REGION`, else `us-east-1`.
+    /// The region of a bucket of S3. Default: `AWS_REGION` or `AWS_DEFAULT_REGION`, else `us-east-1`.
     pub fn region(mut self, region: impl Into<String>) -> Self {
         self.region = Some(region.into());
         self
     }
 
-    /// The URL of the object store. Default: `AWS_ENDPOINT_URL`, else Amazon's URL for the region. Connections to a URL
+    /// The URL of the object store. Default: `AWS_ENDPOINT_URL`, `GOOGLE_BASE_URL` or
+    /// `AZURE_STORAGE_ENDPOINT`, else the URL of the vendor. Connections to a URL
     /// with `http://` are not encrypted.
     pub fn endpoint(mut self, url: impl Into<String>) -> Self {
         self.endpoint = Some(url.into());
@@ -149,13 +154,16 @@ impl ObjectOptions {
 
     /// The id of an access key and its secret. Default: those of the environment, as `AWS_ACCESS_KEY_ID` and
     /// `AWS_SECRET_ACCESS_KEY`, a web identity or a container's credentials.
+    ///
+    /// For Azure they are the account and its key. For Google Cloud the secret is a bearer token, and
+    /// the id is not used.
     pub fn credentials(mut self, key_id: impl Into<String>, secret_key: impl Into<String>) -> Self {
         self.credentials = Some((key_id.into(), secret_key.into()));
         self
     }
 
     /// Asks the metadata service of the machine for credentials if the environment has none. Off by default, because
-    /// only Amazon's machines have this service, and others would wait for it in vain.
+    /// only machines in a cloud have this service, and others would wait for it in vain.
     pub fn machine_credentials(mut self, ask: bool) -> Self {
         self.machine_credentials = ask;
         self
@@ -194,9 +202,10 @@ impl ObjectOptions {
         self
     }
 
-    /// How often a reader beside the writer looks for new commits. Default: every second.
+    /// How often a reader looks for new commits, and a writer for tables to compact. Each look costs
+    /// requests. Default: every second; at least a millisecond.
     pub fn refresh(mut self, interval: Duration) -> Self {
-        self.refresh = interval;
+        self.refresh = interval.max(Duration::from_millis(1));
         self
     }
 
@@ -251,8 +260,7 @@ impl ObjectOptions {
         Ok(self.backend(Store::open(url.as_ref(), None, self)?))
     }
 
-    /// Opens the store below `prefix` of the caller's object store. This is for services that have no URL here, such as
-    /// Azure and Google Cloud.
+    /// Opens the store below `prefix` of the caller's object store. This is for services that have no URL here.
     ///
     /// # Errors
     ///
@@ -279,6 +287,28 @@ impl ObjectOptions {
     /// Those of [`ObjectOptions::open_reader`].
     pub fn open_reader_on(&self, objects: Arc<dyn ObjectStore>, prefix: &str) -> Result<ObjectBackend> {
         Ok(self.backend(Store::open_reader(prefix, Some(objects), self)?))
+    }
+
+    /// Opens the store at `url` as of its last durable commit. Writes nothing, so credentials for
+    /// reading are enough.
+    ///
+    /// The writer does not know of this snapshot, and removes replaced tables 15 minutes after a
+    /// compaction at the earliest. Reads of those tables then fail.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`ObjectOptions::open_reader`].
+    pub fn open_snapshot(&self, url: impl AsRef<str>) -> Result<Snapshot> {
+        Store::open_reader(url.as_ref(), None, &Self { follows: false, ..self.clone() })?.snapshot()
+    }
+
+    /// Opens the files at `url`. An empty place is an archive without files.
+    ///
+    /// # Errors
+    ///
+    /// If the place holds other objects, if its index is damaged, or if the object store fails.
+    pub fn open_archive(&self, url: impl AsRef<str>) -> Result<Archive> {
+        Archive::open(Location::of_url(url.as_ref(), self, self.create)?)
     }
 
     fn backend(&self, store: Store) -> ObjectBackend {

@@ -13,7 +13,7 @@ pub(crate) fn perform(workspace: &Workspace) -> Result<()> {
         .run()?;
     // Last, because the suggestions of clippy are not always formatted.
     workspace.cargo(&["fmt", "--all"]).run()?;
-    for manifest in ["bench/Cargo.toml", "fuzz/Cargo.toml", "crates/object-backend/Cargo.toml"] {
+    for manifest in ["bench/Cargo.toml", "fuzz/Cargo.toml"] {
         workspace.cargo(&["fmt", "--all", "--manifest-path", manifest]).run()?;
     }
     println!("Mended what can be mended; see `git diff`. `cargo xtask ci` says what is left.");

@@ -7,7 +7,7 @@ use clap::Args;
 /// Arguments of `backup`.
 #[derive(Args, Debug)]
 pub(crate) struct BackupArgs {
-    /// The directory of the backups
+    /// The directory of the backups, or their URL in a bucket
     pub(crate) to: PathBuf,
     /// Then delete all but the newest N backups
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -17,14 +17,14 @@ pub(crate) struct BackupArgs {
 /// Arguments of `backups`.
 #[derive(Args, Debug)]
 pub(crate) struct BackupsArgs {
-    /// The directory of the backups
+    /// The directory of the backups, or their URL in a bucket
     pub(crate) from: PathBuf,
 }
 
 /// Arguments of `restore`.
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
-    /// The directory of the backups
+    /// The directory of the backups, or their URL in a bucket
     pub(crate) from: PathBuf,
     /// Which backup [default: the newest]
     #[arg(long, value_name = "N")]

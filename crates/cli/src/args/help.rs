@@ -5,6 +5,9 @@ Keys and values are bytes. The output shows unprintable bytes as \\xNN (hexadeci
 command line are read the same way. Values are stored as typed; `pentad put --help` describes the one exception. --raw
 turns \\xNN and \\\\ off everywhere.
 
+--store s3://BUCKET/PREFIX (also gs://, az://) is a store on object storage, in a build with the feature s3, gcs or azure.
+Credentials come from the environment. A verb that writes shuts out any other program that writes to this store.
+
 Exit codes:
   0    success (also when the reader of a pipe closes it)
   1    a key does not exist, or a condition does not hold
@@ -41,6 +44,9 @@ The output of `scan` is tsv with escapes, which --escaped reads:
   pentad --store demo scan > rows.tsv
   pentad --store copy import rows.tsv --escaped
 
+A URL as PATH is a store on object storage. Its entries are copied as of one commit, with their deadlines:
+  pentad --store demo import s3://bucket/demo
+
 An existing key gets the new value. Keys that the input does not contain do not change.
 
 A file of rows is checked before any row is stored, so a bad row leaves the store unchanged. From a pipe, the rows before the
@@ -58,6 +64,9 @@ Exports the keyspace of the store, or with --namespace NAME that namespace. A no
 
 The formats are those of import, and import reads them back. Without --format, the extension of PATH decides; a path without one
 becomes a directory. PATH - writes to standard output.
+
+A URL as PATH is a store on object storage, which is created. It gets the entries with their deadlines, batch by batch:
+  pentad --store demo export s3://bucket/demo
 
 If a format cannot hold an entry, the export stops and names the key:
   dir    cannot hold keys with empty, . or .. components, a leading /, or NUL, nor a key that would be both a file and a
@@ -100,7 +109,7 @@ With --json, one object: {\"keys\", \"sequence\", \"oldest_batch\" (null if no c
 \"unfinished_tail_bytes\", \"namespaces_fault\" (why some namespaces are unknown, or null), \"scrub\": null without a scrub, or
 {\"bytes_per_second\", \"done_bytes\", \"total_bytes\", \"passes\", \"last_pass_ns\" (null before the first pass), \"found\",
 \"findings\": like \"damage\" of verify}}. With --endpoints only \"keys\", \"sequence\", \"oldest_batch\", \"oldest_readable\" and
-\"namespaces_fault\"; the other figures differ between nodes.";
+\"namespaces_fault\"; the other figures differ between nodes. In a bucket only the first three.";
 
 pub(super) const PRUNE: &str = "\
 No entry changes. `log`, `watch` and --at can no longer go back to the pruned commits, and compaction can free their space:
@@ -214,6 +223,8 @@ meanwhile. A program that has it open calls `Store::backup`, which works during 
 With --endpoints it backs up the cluster as of one moment, with every write that was acknowledged before. Writes continue. A directory holds the
 backups of one store or of one cluster. The command asks the node of the last backup first, which sends only new data.
   pentad --endpoints 127.0.0.1:7420,127.0.0.1:7421 backup backups --keep 14
+
+TO can be s3://BUCKET/PREFIX (also gs://, az://), in a build with the feature s3, gcs or azure. Credentials come from the environment.
 
 On the same file system, finished files are linked instead of copied, which takes neither time nor space. Such a backup survives the
 loss of the store's directory, but not of the disk.

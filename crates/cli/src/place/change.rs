@@ -57,6 +57,9 @@ pub(crate) enum Content {
     Bytes(Bytes),
     /// In a stream segment of the store that the commit writes to.
     Staged(StagedStream),
+    /// In the bucket of the store that the commit writes to.
+    #[cfg_attr(not(feature = "object"), expect(dead_code, reason = "this build opens no bucket"))]
+    Uploaded(crate::bucket::Upload),
 }
 
 impl From<Vec<u8>> for Content {

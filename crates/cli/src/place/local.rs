@@ -7,7 +7,7 @@ use std::path::Path;
 use bytes::Bytes;
 use pentad_engine::{
     Batch, Durability, Entry, ErrorKind, Expect, Order, Outcome, PageToken, Sequence, Snapshot, Store,
-    Timestamp, WatchEvent, WatchFilter,
+    StreamWriter, Timestamp, WatchEvent, WatchFilter,
 };
 use serde_json::Value;
 
@@ -219,7 +219,8 @@ impl Alter for LocalAlter<'_> {
         broken: &dyn Fn(std::io::Error) -> Failure,
         advance: &dyn Fn(u64),
     ) -> Result<Staged> {
-        stage(self.store, source, broken, advance)
+        let finish = |stream: StreamWriter| Ok(Content::Staged(stream.finish()?));
+        stage(|| Ok(self.store.stream()?), finish, source, broken, advance)
     }
 
     fn prune(&self, kept: Kept) -> Result<(u64, Option<u64>)> {
@@ -271,6 +272,11 @@ impl Changes for LocalChanges<'_> {
             }
             Change::PutNamed { key, value: Content::Staged(value) } => {
                 batch.delete_with_hashed(&key).put(key, value)
+            }
+            Change::Put { value: Content::Uploaded(_), .. }
+            | Change::PutHashed { value: Content::Uploaded(_), .. }
+            | Change::PutNamed { value: Content::Uploaded(_), .. } => {
+                unreachable!("the value was staged for a bucket")
             }
             Change::Delete { key } => batch.delete(key),
             Change::DeleteRange { bounds } => batch.delete_range::<Vec<u8>>(bounds),

@@ -387,8 +387,8 @@ impl Changes for RemoteChanges<'_> {
             }
             // A cluster stores nothing under a hash alone.
             Change::PutNamed { key, value: Content::Bytes(value) } => batch.put(key, value),
-            Change::Put { key, value: Content::Staged(_), .. }
-            | Change::PutNamed { key, value: Content::Staged(_) } => {
+            Change::Put { key, value: Content::Staged(_) | Content::Uploaded(_), .. }
+            | Change::PutNamed { key, value: Content::Staged(_) | Content::Uploaded(_) } => {
                 unreachable!("the value of {} was staged for another store", escape_key(&key))
             }
             Change::PutHashed { hash, .. } => {

@@ -1,7 +1,7 @@
 //! The traits through which verbs use a place.
 
 use std::fmt::Debug;
-use std::io::Read;
+use std::io::{Cursor, Read};
 use std::ops::ControlFlow;
 use std::path::Path;
 
@@ -15,6 +15,9 @@ use crate::payload::Staged;
 
 /// The rows of a listing, in its order. Rows after an unreadable one still follow.
 pub(crate) type Rows<'a> = Box<dyn Iterator<Item = Result<Seen>> + 'a>;
+
+/// Rows without their values, each with a reader for its value.
+pub(crate) type Readers<'a> = Box<dyn Iterator<Item = Result<(Seen, Box<dyn Read>)>> + 'a>;
 
 /// A row.
 #[derive(Debug)]
@@ -80,6 +83,15 @@ pub(crate) trait Look {
     fn info(&self, key: &[u8]) -> Result<Option<Info>>;
 
     fn rows(&self, listing: &Listing) -> Result<Rows<'_>>;
+
+    /// All entries with their deadlines, for values of any length.
+    fn readers(&self) -> Result<Readers<'_>> {
+        Ok(Box::new(self.rows(&Listing { deadlines: true, ..Listing::all() })?.map(|row| {
+            let mut row = row?;
+            let value = Cursor::new(std::mem::take(&mut row.value));
+            Ok((row, Box::new(value) as Box<dyn Read>))
+        })))
+    }
 
     fn count(&self, bounds: &Bounds) -> Result<u64>;
 
@@ -212,7 +224,7 @@ pub(crate) trait Changes: Debug {
 }
 
 /// The first of the `count` newest commits, if `last` is the newest.
-pub(super) fn first_of_newest(count: u64, last: u64) -> u64 {
+pub(crate) fn first_of_newest(count: u64, last: u64) -> u64 {
     (last + 1).saturating_sub(count)
 }
 

@@ -5,23 +5,25 @@ mod of_cluster;
 use pentad_engine::{BackupInfo, BackupReport, ErrorKind};
 use serde_json::{Map, Value};
 
-use crate::args::{BackupArgs, BackupsArgs, Global, Reading};
+use crate::args::{BackupArgs, BackupsArgs, Global};
 use crate::error::{Failure, Result};
 use crate::human;
 use crate::interrupt;
 use crate::output::Output;
 use crate::progress::Progress;
+use crate::repository::Repository;
 use crate::session;
 use crate::time::rfc3339;
 
 /// Takes a backup, and removes old ones if the user asked for that.
 pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
     interrupt::watch()?;
+    let to = Repository::at(global, &arguments.to, true)?;
     let progress = Progress::new("backing up", Some(0));
     let taken = match global.endpoints() {
-        Some(endpoints) => of_cluster::take(global, endpoints, &arguments.to, &progress),
-        None => session::read(global, Reading::default(), |store| {
-            let taken = store.backup(&arguments.to, &mut |done| {
+        Some(endpoints) => of_cluster::take(global, endpoints, &to, &progress),
+        None => session::read_with(global, &to.options, |store| {
+            let taken = store.backup(to.path, &mut |done| {
                 progress.set(done.done_bytes, done.total_bytes);
                 interrupt::flow()
             });
@@ -33,17 +35,17 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
     };
     progress.clear();
     let taken = taken?;
+    to.publish()?;
     let given_up = match arguments.keep {
         None => 0,
         Some(count) => {
             let count = usize::try_from(count).unwrap_or(usize::MAX);
-            global
-                .options()
-                .open_backups(&arguments.to)
-                .and_then(|backups| backups.keep_newest(count))
-                .map_err(refusal)?
+            to.backups().and_then(|backups| backups.keep_newest(count)).map_err(refusal)?
         }
     };
+    if given_up > 0 {
+        to.publish()?;
+    }
     let mut output = Output::new();
     if global.json {
         output.json(&taken_object(&taken, given_up))?;
@@ -56,8 +58,10 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
 /// Lists the backups.
 pub(crate) fn list(global: &Global, arguments: &BackupsArgs) -> Result<()> {
     global.check_no_endpoints()?;
-    let backups =
-        global.options().open_backups(&arguments.from).and_then(|backups| backups.list()).map_err(refusal)?;
+    let backups = Repository::at(global, &arguments.from, false)?
+        .backups()
+        .and_then(|backups| backups.list())
+        .map_err(refusal)?;
     let mut output = Output::new();
     for backup in &backups {
         if global.json {

@@ -1,4 +1,4 @@
-//! `export`: writes one consistent view of a keyspace to files or rows.
+//! `export`: writes one consistent view of a keyspace to files, rows, or a store in a bucket.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -7,21 +7,34 @@ use pentad_engine::escape_key;
 use serde_json::{Map, json};
 
 use crate::args::{AsOf, ExportArgs, Global};
+use crate::bucket::{self, url_of};
 use crate::error::{Failure, Result};
 use crate::formats::dir::{Policy, Unpacked, unpack};
 use crate::formats::{Dialect, Entry, Format, ROW_VALUE_BYTES_MAX, WriteError, WriteRows, writer};
 use crate::human;
 use crate::interrupt;
 use crate::json::insert_bytes;
+use crate::loader::Loader;
 use crate::output::{Output, warn};
 use crate::place::{Listing, Look, Seen};
 use crate::progress::Progress;
 use crate::real_path::real_path;
 use crate::session;
 use crate::target::Target;
+use crate::verbs::import::{Examples, copy};
+
+/// The most entries in one commit to a bucket.
+const BATCH_ROWS: u64 = 1_000;
 
 /// Writes all entries.
 pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
+    if arguments.skip_damaged && global.bucket()?.is_some() {
+        // A scan of such a store cannot continue after a damaged block.
+        return Err(session::not_in_a_bucket("--skip-damaged"));
+    }
+    if let Some(url) = url_of(&arguments.path) {
+        return export(global, arguments, |place| write_store(place, url, arguments));
+    }
     let format = format(arguments)?;
     let dialect = Dialect {
         escaped: arguments.escaped,
@@ -30,18 +43,28 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
         ..Dialect::EXACT
     };
     let policy = Policy { force: arguments.force, skip_damaged: arguments.skip_damaged };
-    interrupt::watch()?;
-    let begun = Instant::now();
-    let writer = writer(format, dialect);
-    let (exported, sequence, others) = session::look(global, arguments.reading, AsOf::default(), |place| {
-        place.pin()?;
+    export(global, arguments, |place| {
         let progress = Progress::new("exporting", None);
-        let exported = match writer {
+        let exported = match writer(format, dialect) {
             None => unpack(place, &arguments.path, policy, &progress),
             Some(rows) => write_rows(place, rows, (format, dialect), &arguments.path, policy, &progress),
         };
         progress.clear();
-        let exported = exported?;
+        exported
+    })
+}
+
+/// Runs `write` on one view, and reports the result.
+fn export(
+    global: &Global,
+    arguments: &ExportArgs,
+    write: impl FnOnce(&dyn Look) -> Result<Unpacked>,
+) -> Result<()> {
+    interrupt::watch()?;
+    let begun = Instant::now();
+    let (exported, sequence, others) = session::look(global, arguments.reading, AsOf::default(), |place| {
+        place.pin()?;
+        let exported = write(place)?;
         let others = if global.namespace().is_none() { place.namespaces()?.0 } else { Vec::new() };
         Ok((exported, place.sequence()?, others))
     })?;
@@ -164,6 +187,27 @@ fn is_other_file(path: &Path) -> bool {
 
 fn is_standard(path: &Path) -> bool {
     path == Path::new("-")
+}
+
+/// Copies the entries into the store at `url`.
+fn write_store(place: &dyn Look, url: &str, arguments: &ExportArgs) -> Result<Unpacked> {
+    let ExportArgs { format: None, escaped: false, no_header: false, drop_keys: false, .. } = arguments
+    else {
+        return Err(Failure::Usage("a URL names a store, which takes no options of formats".to_owned()));
+    };
+    if arguments.skip_damaged {
+        return Err(session::not_in_a_bucket("--skip-damaged"));
+    }
+    // This check only reads, so a refused export does not shut out the writer of that store.
+    if !arguments.force && bucket::has_entries(url)? {
+        return Err(Failure::Refused(format!(
+            "cannot export to {url}: it has entries already; name another prefix, or --force to add to them"
+        )));
+    }
+    let loaded = bucket::alter(url, true, |into| {
+        copy(place, into, Loader::new(into, BATCH_ROWS, None), &mut Examples::default())
+    })?;
+    Ok(Unpacked { entries: loaded.entries, bytes: loaded.bytes, ..Unpacked::default() })
 }
 
 fn write_rows(

@@ -13,6 +13,7 @@ use crate::session;
 pub(crate) fn run(global: &Global, arguments: &NamespacesArgs) -> Result<()> {
     match &arguments.drop {
         None => list(global),
+        Some(_) if global.bucket()?.is_some() => Err(session::not_in_a_bucket("a namespace")),
         Some(name) => drop(global, name),
     }
 }

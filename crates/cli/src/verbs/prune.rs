@@ -16,6 +16,10 @@ use crate::session;
 
 /// Prunes the batch log and prints what remains.
 pub(crate) fn run(global: &Global, arguments: &PruneArgs) -> Result<()> {
+    // Refused before the store is opened, which would shut out its writer.
+    if matches!(kept(arguments), Kept::Window(_)) && global.bucket()?.is_some() {
+        return Err(session::not_in_a_bucket("pruning by bytes or seconds"));
+    }
     let (pruned, oldest) = session::alter(global, |place| place.prune(kept(arguments)))?;
     let mut output = Output::new();
     if global.json {

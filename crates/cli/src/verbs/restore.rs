@@ -15,6 +15,7 @@ use crate::interrupt;
 use crate::node_directory::check_writable;
 use crate::output::Output;
 use crate::progress::Progress;
+use crate::repository::Repository;
 
 /// Makes the store. Fails if the backup is damaged.
 pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
@@ -22,7 +23,7 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
     check_writable(path)?;
     let begun = Instant::now();
     interrupt::watch()?;
-    let backups = global.options().open_backups(&arguments.from).map_err(refusal)?;
+    let backups = Repository::at(global, &arguments.from, false)?.backups().map_err(refusal)?;
     let progress = Progress::new("restoring", Some(0));
     let mut tell = |done: pentad_engine::Progress| {
         progress.set(done.done_bytes, done.total_bytes);

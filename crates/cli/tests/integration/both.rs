@@ -10,7 +10,7 @@ use crate::support::Sandbox;
 pub(crate) struct Both {
     pub(crate) sandbox: Sandbox,
     node: Child,
-    address: String,
+    pub(crate) address: String,
 }
 
 impl Both {
@@ -86,7 +86,7 @@ impl Drop for Both {
 }
 
 /// The parts that must be equal: exit code, output and messages, but not the times of commits.
-fn settled(ran: &Ran) -> String {
+pub(crate) fn settled(ran: &Ran) -> String {
     let output = match str::from_utf8(&ran.bytes) {
         Ok(text) => text.to_owned(),
         Err(_) => ran.bytes.escape_ascii().to_string(),

@@ -26,6 +26,8 @@ mod help;
 mod large_value;
 mod namespaces;
 mod node_files;
+#[cfg(feature = "object")]
+mod object;
 mod refusals;
 mod repair;
 mod rows;
@@ -38,3 +40,5 @@ mod tree;
 mod typed;
 mod waiting;
 mod watch;
+#[cfg(not(feature = "object"))]
+mod without_object;

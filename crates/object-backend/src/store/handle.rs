@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 use slatedb::DbReader;
-use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
 use super::batch::{Batch, Outcome};
@@ -18,7 +17,7 @@ use super::snapshot::Snapshot;
 use super::source::Source;
 use super::stream::{Pieces, Stream};
 use super::view::{self, View};
-use crate::background::{Around, Background};
+use crate::background::{Around, Background, Threads};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
@@ -40,8 +39,7 @@ pub struct Store {
 struct Shared {
     location: Location,
     background: Background,
-    /// `None` only while the last handle is dropped.
-    runtime: Option<Runtime>,
+    _threads: Threads,
     side: Side,
 }
 
@@ -70,9 +68,9 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    pub(super) fn new(location: Location, runtime: Runtime, side: Side) -> Self {
-        let background = Background(runtime.handle().clone());
-        Self { shared: Arc::new(Shared { location, background, runtime: Some(runtime), side }) }
+    pub(super) fn new(location: Location, threads: Threads, side: Side) -> Self {
+        let background = threads.background.clone();
+        Self { shared: Arc::new(Shared { location, background, _threads: threads, side }) }
     }
 
     /// The URL of the store.
@@ -194,6 +192,7 @@ impl Store {
     /// A view of the store at this moment.
     ///
     /// A snapshot of a reader changes when the reader [refreshes](crate::ObjectOptions::refresh).
+    /// [`open_snapshot`](crate::ObjectOptions::open_snapshot) returns one that does not.
     ///
     /// # Errors
     ///
@@ -292,10 +291,6 @@ impl Drop for Shared {
                     tracing::warn!("{error}");
                 }
             }
-        }
-        if let Some(runtime) = self.runtime.take() {
-            // Dropping a runtime waits for its threads, and panics on a thread of another runtime.
-            runtime.shutdown_background();
         }
     }
 }

@@ -8,6 +8,7 @@
 //! | `stream.rs` | values that are longer than memory |
 //! | `open.rs`, `handle.rs`, `snapshot.rs` | opening, and the interface to all of it |
 //! | `block_cache.rs` | the memory that blocks are kept in |
+//! | `tickless.rs` | the clock of a reader that stays at one commit |
 
 mod batch;
 mod block_cache;
@@ -22,6 +23,7 @@ mod source;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod tickless;
 mod view;
 mod writer;
 

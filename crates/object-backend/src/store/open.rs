@@ -11,9 +11,11 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _, PutMode};
-use slatedb::config::{DbReaderOptions, GarbageCollectorOptions, ObjectStoreCacheOptions, Settings};
+use slatedb::config::{
+    CompactionWorkerOptions, CompactorOptions, DbReaderOptions, GarbageCollectorOptions,
+    ObjectStoreCacheOptions, Settings,
+};
 use slatedb::{Db, DbReader, DbReaderMode};
-use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 
 use super::block_cache::BlockCache;
@@ -21,8 +23,9 @@ use super::handle::{Side, Store};
 use super::layout::FORMAT;
 use super::leader::{Leader, Published};
 use super::stream::{self, Pieces};
+use super::tickless::Tickless;
 use super::view;
-use crate::background::Background;
+use crate::background::{Background, Threads};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
@@ -31,10 +34,12 @@ use crate::options::ObjectOptions;
 /// The name of the marker below the store's prefix.
 const MARKER: &str = "pentad-store";
 /// Memory for the table that takes new rows, and for all tables that are not in the object store yet.
-const TABLE_BYTES: usize = 32 << 20;
-const UNWRITTEN_BYTES_MAX: usize = 128 << 20;
-/// How often a writer looks for changes by other processes. It notices a new writer at its next write anyway.
-const MANIFEST_INTERVAL: Duration = Duration::from_secs(5);
+const TABLE_BYTES: usize = 16 << 20;
+const UNWRITTEN_BYTES_MAX: usize = 40 << 20;
+/// The size of a table that compaction writes.
+const COMPACTED_TABLE_BYTES: usize = 32 << 20;
+/// With two compactions, a long one does not hold up new tables. Each more costs memory.
+const COMPACTIONS_MAX: usize = 2;
 
 impl Store {
     /// Opens the store at `place`, a URL, or a prefix of `objects`, for writing.
@@ -47,10 +52,10 @@ impl Store {
             Some(objects) => Location::on(objects, place)?,
             None => Location::of_url(place, options, options.create)?,
         };
-        let runtime = runtime(&location.name)?;
-        let background = Background(runtime.handle().clone());
+        let threads = Threads::start(&location.name)?;
+        let background = threads.background.clone();
         let side = background.wait(writing_side(&location, options, &background))?;
-        Ok(Self::new(location, runtime, side))
+        Ok(Self::new(location, threads, side))
     }
 
     /// Opens the store at `place`, a URL, or a prefix of `objects`, for reading.
@@ -63,18 +68,11 @@ impl Store {
             Some(objects) => Location::on(objects, place)?,
             None => Location::of_url(place, options, false)?,
         };
-        let runtime = runtime(&location.name)?;
-        let background = Background(runtime.handle().clone());
+        let threads = Threads::start(&location.name)?;
+        let background = threads.background.clone();
         let side = background.wait(reading_side(&location, options))?;
-        Ok(Self::new(location, runtime, side))
+        Ok(Self::new(location, threads, side))
     }
-}
-
-fn runtime(name: &str) -> Result<Runtime> {
-    let runtime =
-        Builder::new_multi_thread().worker_threads(2).thread_name("pentad-object").enable_all().build();
-    runtime
-        .map_err(|error| Error::new(ErrorKind::Internal, format!("cannot start threads for {name}: {error}")))
 }
 
 async fn writing_side(location: &Location, options: &ObjectOptions, background: &Background) -> Result<Side> {
@@ -82,7 +80,10 @@ async fn writing_side(location: &Location, options: &ObjectOptions, background: 
     mark(location, options.create).await?;
     let failed = |error| Error::slate(format!("cannot open {name}"), &error);
     let settings = Settings {
-        manifest_poll_interval: MANIFEST_INTERVAL,
+        manifest_poll_interval: options.refresh,
+        compactor_options: Some(compactor(options.refresh)),
+        // Each upload holds a second copy of its table.
+        l0_flush_parallelism: 1,
         l0_sst_size_bytes: TABLE_BYTES,
         max_unflushed_bytes: UNWRITTEN_BYTES_MAX,
         garbage_collector_options: Some(GarbageCollectorOptions {
@@ -129,6 +130,26 @@ async fn writing_side(location: &Location, options: &ObjectOptions, background: 
     })
 }
 
+/// Compaction in bounded memory. Its parts talk through the object store, and poll at `interval`.
+fn compactor(interval: Duration) -> CompactorOptions {
+    let worker = CompactionWorkerOptions {
+        max_concurrent_compactions: COMPACTIONS_MAX,
+        compactions_poll_interval: interval,
+        max_sst_size: COMPACTED_TABLE_BYTES,
+        max_fetch_tasks: 2,
+        bytes_to_fetch: 1 << 20,
+        max_subcompactions: 1,
+        ..CompactionWorkerOptions::default()
+    };
+    CompactorOptions {
+        poll_interval: interval,
+        commit_compacted_interval: interval,
+        max_concurrent_compactions: COMPACTIONS_MAX,
+        worker: Some(worker),
+        ..CompactorOptions::default()
+    }
+}
+
 async fn reading_side(location: &Location, options: &ObjectOptions) -> Result<Side> {
     let name = &location.name;
     mark(location, false).await?;
@@ -139,8 +160,13 @@ async fn reading_side(location: &Location, options: &ObjectOptions) -> Result<Si
         object_store_max_retries: Some(RETRIES),
         ..DbReaderOptions::default()
     };
-    let reader = DbReader::builder(location.prefix.clone(), Arc::clone(&location.objects))
-        .with_reader_mode(DbReaderMode::ManagedCheckpoint)
+    let builder = DbReader::builder(location.prefix.clone(), Arc::clone(&location.objects));
+    let builder = if options.follows {
+        builder.with_reader_mode(DbReaderMode::ManagedCheckpoint)
+    } else {
+        builder.with_reader_mode(DbReaderMode::FollowLatest).with_system_clock(Arc::new(Tickless::default()))
+    };
+    let reader = builder
         .with_options(reader_options)
         .with_db_cache(Arc::new(BlockCache::new(options.cache_bytes)), 0)
         .build()

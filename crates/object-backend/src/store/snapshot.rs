@@ -131,14 +131,18 @@ impl Snapshot {
     pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
         let open = async {
             let Some(entry) = self.view.entry_of_key(key.as_ref()).await? else { return Ok(None) };
-            let left = entry.value.length();
-            let (piece, rest) = match entry.value {
-                Stored::Here(value) => (value, None),
-                Stored::Long(long) => (Bytes::new(), Some(self.view.pieces(long).await?)),
-            };
-            Ok(Some(ValueReader { store: self.store.clone(), piece, rest, left }))
+            self.reader_of(entry).await.map(Some)
         };
         self.store.wait(open)
+    }
+
+    async fn reader_of(&self, entry: Entry) -> Result<ValueReader> {
+        let left = entry.value.length();
+        let (piece, rest) = match entry.value {
+            Stored::Here(value) => (value, None),
+            Stored::Long(long) => (Bytes::new(), Some(self.view.pieces(long).await?)),
+        };
+        Ok(ValueReader { store: self.store.clone(), piece, rest, left })
     }
 
     /// How many live entries there are.
@@ -208,6 +212,22 @@ pub struct Rows {
     snapshot: Snapshot,
     range: Range,
     with_values: bool,
+}
+
+impl Rows {
+    /// The next row without its value, and a reader for the value.
+    ///
+    /// # Errors
+    ///
+    /// As [`Snapshot::get`].
+    pub fn next_reader(&mut self) -> Result<Option<(Row, ValueReader)>> {
+        let Self { snapshot, range, .. } = self;
+        snapshot.store.wait(async {
+            let Some((key, entry)) = range.next(&snapshot.view).await? else { return Ok(None) };
+            let row = Row { key, value: Bytes::new(), info: EntryInfo::from(&entry) };
+            Ok(Some((row, snapshot.reader_of(entry).await?)))
+        })
+    }
 }
 
 impl Iterator for Rows {

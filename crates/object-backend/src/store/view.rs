@@ -111,7 +111,8 @@ impl View {
 
     /// How many live entries there are.
     pub(crate) async fn len(&self) -> Result<u64> {
-        Ok(self.state.entries - reading::expired(&self.rows, self.now_ns).await?)
+        // The rows of a reader can be newer than its counters; its caller then reads again.
+        Ok(self.state.entries.saturating_sub(reading::expired(&self.rows, self.now_ns).await?))
     }
 
     /// The entries in a range of keys. With `few`, the scan does not read ahead.
@@ -163,7 +164,7 @@ pub(super) async fn state<R: slatedb::DbReadOps + Sync>(rows: &R) -> Result<Stat
 }
 
 /// Whether no row can be within the bounds. SlateDB refuses such bounds.
-fn is_empty((start, end): &reading::RowBounds) -> bool {
+pub(super) fn is_empty((start, end): &reading::RowBounds) -> bool {
     match (start, end) {
         (Bound::Included(start), Bound::Included(end)) => start > end,
         (Bound::Included(start) | Bound::Excluded(start), Bound::Excluded(end) | Bound::Included(end)) => {

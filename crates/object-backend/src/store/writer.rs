@@ -303,6 +303,9 @@ impl<'t> Writer<'t> {
 
     async fn delete_range(&mut self, commit: &mut Commit, bounds: &super::KeyBounds) -> Result<()> {
         let bounds = super::rows_of_keys(bounds);
+        if super::view::is_empty(&bounds) {
+            return Ok(());
+        }
         let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, false).await?;
         let mut keys = Vec::new();
         while let Some((key, _)) = reading::next(&mut found).await? {
@@ -335,6 +338,7 @@ impl<'t> Writer<'t> {
         self.share(&entry.value, 2).await?;
         self.remove(&source, &entry).await?;
         commit.log.put(to, &entry.value, entry.deadline_ns);
+        commit.log.delete(from);
         self.insert(commit, &target, old, entry.value, entry.checksum, entry.deadline_ns).await
     }
 

@@ -1,7 +1,7 @@
 //! Compares the example with that of the local backend: a program moves to a bucket by one changed line.
 
 const LOCAL: &str = include_str!("../../../local-backend/examples/five_interfaces.rs");
-const OBJECT: &str = include_str!("../../examples/five_interfaces.rs");
+const OBJECT: &str = include_str!("../../examples/one_changed_line.rs");
 
 /// The lines of a program without the description at its top.
 fn code(program: &str) -> Vec<&str> {

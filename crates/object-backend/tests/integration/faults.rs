@@ -23,6 +23,7 @@ use pentad_object_backend::object_store::{
     PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use pentad_object_backend::{Batch, ErrorKind, ObjectBackend, StoreEngine};
+use pentad_traits::conformance::block_on;
 
 use crate::stores::Stores;
 
@@ -202,7 +203,8 @@ fn commits_that_wait_for_a_slow_object_store_share_its_puts() {
     });
     let took = begun.elapsed();
     assert!(took >= slow * 10, "a commit was acknowledged before it was stored: {took:?}");
-    assert!(took < slow * 80, "each commit waited for a put of its own: {took:?}");
+    let log = block_on(objects.list_with_delimiter(Some(&"s/wal".into()))).unwrap().objects.len() as u64;
+    assert!((COMMITS..THREADS * COMMITS).contains(&log), "the commits took {log} puts");
     // The second writer comes while the first one is open, as after a crash.
     let next = ObjectBackend::options().open_on(objects, "s").unwrap();
     assert_eq!(next.current_sequence(), THREADS * COMMITS);
@@ -288,7 +290,11 @@ fn damaged_objects_are_an_error_or_make_no_difference() {
                     Ok(found) => {
                         assert_eq!(found, Some(value(number).to_vec()), "a flip at {at} of {path:?}")
                     }
-                    Err(_) => refused += 1,
+                    // One refusal is enough: SlateDB repeats each failed read, with pauses.
+                    Err(_) => {
+                        refused += 1;
+                        break;
+                    }
                 }
             }
         }

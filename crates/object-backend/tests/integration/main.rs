@@ -2,12 +2,16 @@
 
 #![forbid(unsafe_code)]
 
+mod archive;
 #[cfg(feature = "s3")]
 mod bucket;
+#[cfg(all(feature = "s3", feature = "gcs", feature = "azure"))]
+mod clouds;
 mod conformance;
 mod example;
 mod faults;
 mod keyspace;
+mod runtimes;
 #[cfg(feature = "s3")]
 mod server;
 mod stores;

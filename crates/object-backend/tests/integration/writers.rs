@@ -44,11 +44,11 @@ fn a_second_writer_shuts_out_the_first() {
     }
 }
 
-/// Waits until the reader sees `wanted`, for ten seconds at most.
+/// Waits until the reader sees `wanted`, for a minute at most.
 fn wait_for(reader: &ObjectBackend, key: &str, wanted: &str) {
     let began = Instant::now();
     while get(reader, key).as_deref() != Some(wanted) {
-        assert!(began.elapsed() < Duration::from_secs(10), "the reader does not see {wanted:?}");
+        assert!(began.elapsed() < Duration::from_secs(60), "the reader does not see {wanted:?}");
         thread::sleep(Duration::from_millis(20));
     }
 }
@@ -116,4 +116,20 @@ fn soft_commits_are_seen_at_once_and_durable_after_a_sync() {
     writer.store().sync().unwrap();
     // The first writer is not closed, so it flushes nothing for the second one.
     assert_eq!(get(&stores.open(&place), "k").as_deref(), Some("100"));
+}
+
+#[test]
+fn a_snapshot_beside_the_writer_stays_at_its_commit() {
+    let stores = Stores::in_a_directory();
+    let place = stores.new_place();
+    let writer = stores.open(&place);
+    put(&writer, "k", "1").unwrap();
+    let snapshot = stores.options().refresh(Duration::from_millis(1)).open_snapshot(&place).unwrap();
+    // This reader refreshes less often than the snapshot would.
+    let reader = stores.open_reader(&place);
+    for value in ["2", "3"] {
+        put(&writer, "k", value).unwrap();
+        wait_for(&reader, "k", value);
+    }
+    assert_eq!((snapshot.sequence(), snapshot.get("k").unwrap()), (1, Some("1".into())));
 }

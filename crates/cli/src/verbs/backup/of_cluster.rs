@@ -1,10 +1,9 @@
-//! `backup` with `--endpoints`: copies one replica of a cluster through its node to a local directory of
+//! `backup` with `--endpoints`: copies one replica of a cluster through its node to a repository of
 //! backups.
 //!
 //! Invariant: the replica from which the newest backup came is asked first. Replicas have equal contents but
 //! different files, so only that replica can send just the new parts.
 
-use std::path::Path;
 use std::time::Duration;
 
 use pentad_client::wire::{BackupRequest, Role, StatusResponse};
@@ -17,6 +16,7 @@ use crate::error::{Failure, Result};
 use crate::interrupt;
 use crate::output::warn;
 use crate::progress::Progress;
+use crate::repository::Repository;
 
 /// How long a node may take to begin: its snapshot waits for a compaction.
 const BEGIN_MAX: Duration = Duration::from_secs(300);
@@ -27,17 +27,18 @@ const NEXT_MAX: Duration = Duration::from_secs(60);
 pub(super) fn take(
     global: &Global,
     endpoints: &[String],
-    to: &Path,
+    to: &Repository<'_>,
     progress: &Progress,
 ) -> Result<BackupReport> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    // The worker answers the pings of the node while this thread waits for an upload.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime =
         runtime.map_err(|error| Failure::Io { doing: "cannot start a runtime".to_owned(), error })?;
     runtime.block_on(async {
         let client = global.client().connect(endpoints.iter().cloned()).await?;
         let mut last = None;
         for (address, _) in in_order(&client, to).await? {
-            match bring(global, &client, &address, to, progress).await {
+            match bring(&client, &address, to, progress).await {
                 // Another node may succeed.
                 Err(Failure::Remote(failure)) if failure.kind() != FailureKind::InvalidInput => {
                     let message = format!("{address}: {}", failure.message);
@@ -55,8 +56,8 @@ pub(super) fn take(
 
 /// The members that answer: first the source of the newest backup, last the leader, which has the most other
 /// work.
-async fn in_order(client: &Client, to: &Path) -> Result<Vec<(String, StatusResponse)>> {
-    let known = Backups::open(to).and_then(|backups| backups.list()).ok();
+async fn in_order(client: &Client, to: &Repository<'_>) -> Result<Vec<(String, StatusResponse)>> {
+    let known = to.backups().and_then(|backups| backups.list()).ok();
     let newest = known.and_then(|backups| Some(backups.last()?.incarnation));
     let members = client.cluster().members().await?.members;
     let mut answering = Vec::new();
@@ -73,17 +74,16 @@ async fn in_order(client: &Client, to: &Path) -> Result<Vec<(String, StatusRespo
 }
 
 async fn bring(
-    global: &Global,
     client: &Client,
     address: &str,
-    to: &Path,
+    to: &Repository<'_>,
     progress: &Progress,
 ) -> Result<BackupReport> {
     let mut sent = client.with_deadline(BEGIN_MAX).cluster().backup_from(address).await?;
     let cluster_id = <[u8; 16]>::try_from(&sent.cluster_id()[..]);
     let cluster_id =
         cluster_id.map_err(|_| Failure::Cluster(format!("{address} does not say which cluster it is of")))?;
-    let mut arriving = Backups::receive(to, cluster_id, sent.record(), &global.options()).map_err(refusal)?;
+    let mut arriving = Backups::receive(to.path, cluster_id, sent.record(), &to.options).map_err(refusal)?;
     receive(&mut sent, &mut arriving, progress).await?;
     arriving.finish().map_err(refusal)
 }

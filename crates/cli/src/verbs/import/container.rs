@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use crate::bucket::url_of;
 use crate::error::{Failure, Result};
 use crate::formats::simd_r_drive::{Contents, Names};
 use crate::human::counted;
@@ -76,8 +77,10 @@ impl Container {
         let unnamed = (contents.stored.len() - named) as u64;
         let mut skipped = Skipped { unnamed, ..Skipped::default() };
         if unnamed > 0 && into.directory().is_none() {
+            let is_bucket = url_of(Path::new(&into.name())).is_some();
+            let place = if is_bucket { "an import into a bucket" } else { "a cluster" };
             return Err(Failure::Usage(format!(
-                "a cluster stores no entry without its key, and the keys of {} are not known; name them with --keys FILE",
+                "{place} stores no entry without its key, and the keys of {} are not known; name them with --keys FILE",
                 counted(unnamed, "entry", "entries")
             )));
         }

@@ -7,6 +7,7 @@
 use std::time::{Duration, Instant};
 
 use crate::args::{Global, ImportArgs};
+use crate::bucket::{self, url_of};
 use crate::error::{Failure, Result};
 use crate::formats::dir::Tree;
 use crate::human;
@@ -23,12 +24,16 @@ use crate::verbs::import::plan::{Plan, START_BYTES};
 use crate::verbs::import::remarks::Remarks;
 use crate::verbs::import::report::{self, Examples};
 use crate::verbs::import::source::Source;
+use crate::verbs::import::store::copy;
 
 /// How long to wait for the beginning of a pipe after its first bytes.
 const LOOK_AHEAD_MAX: Duration = Duration::from_millis(250);
 
 /// Imports a path.
 pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
+    if let Some(url) = url_of(&arguments.path) {
+        return from_bucket(global, arguments, url);
+    }
     let mut source = Source::find(arguments)?;
     interrupt::watch()?;
     let begun = Instant::now();
@@ -52,15 +57,58 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
             source.keep_off(&real_path(directory)?)?;
         }
         let (loaded, skipped) = load(global, arguments, (source, plan), place, &mut examples)?;
-        let option = if place.directory().is_some() { "--store" } else { "--endpoints" };
-        Ok((loaded, skipped, report::Named { option, name: place.name() }))
+        Ok((loaded, skipped, name_of(global, place)))
     })?;
-    let time = begun.elapsed();
+    conclude(global, (loaded, skipped), begun.elapsed(), &named, &examples)
+}
+
+/// Imports a store on object storage. It is opened first, so that a wrong URL creates nothing.
+fn from_bucket(global: &Global, arguments: &ImportArgs, url: &str) -> Result<()> {
+    let ImportArgs {
+        format: None,
+        all: false,
+        escaped: false,
+        header: false,
+        no_header: false,
+        separator: None,
+        encoding: None,
+        exact: false,
+        keys: None,
+        ..
+    } = arguments
+    else {
+        return Err(Failure::Usage("a URL names a store, which takes no options of formats".to_owned()));
+    };
+    interrupt::watch()?;
+    let begun = Instant::now();
+    let mut examples = Examples::default();
+    let (loaded, named) = bucket::look(url, |from| {
+        session::alter_or_create(global, |into| {
+            let loader = Loader::new(into, arguments.batch, global.json.then(Output::new));
+            Ok((copy(from, into, loader, &mut examples)?, name_of(global, into)))
+        })
+    })?;
+    conclude(global, (loaded, Skipped::default()), begun.elapsed(), &named, &examples)
+}
+
+fn name_of(global: &Global, place: &dyn Alter) -> report::Named {
+    let option = if global.endpoints().is_some() { "--endpoints" } else { "--store" };
+    report::Named { option, name: place.name() }
+}
+
+/// Prints the report. Fails if a part of the input is missing.
+fn conclude(
+    global: &Global,
+    (loaded, skipped): (Loaded, Skipped),
+    time: Duration,
+    named: &report::Named,
+    examples: &Examples,
+) -> Result<()> {
     let mut output = Output::new();
     if global.json {
-        output.json(&report::object(&loaded, skipped, time, &named))?;
+        output.json(&report::object(&loaded, skipped, time, named))?;
     } else {
-        for line in report::lines(&loaded, skipped, time, &named, &examples) {
+        for line in report::lines(&loaded, skipped, time, named, examples) {
             output.line(&line)?;
         }
     }
@@ -143,10 +191,10 @@ fn feed(
 }
 
 /// Makes durable what can be, and adds to the failure which entries were imported.
-fn stop(failure: Failure, loader: &mut Loader<'_>) -> Failure {
+pub(super) fn stop(failure: Failure, loader: &mut Loader<'_>) -> Failure {
     let settled = match failure {
         // The store refused a batch. Earlier ones may still become durable.
-        Failure::Store(_) | Failure::Remote(_) => loader.salvage(),
+        Failure::Store(_) | Failure::Remote(_) | Failure::Bucket { .. } => loader.salvage(),
         _ => loader.settle(),
     };
     let mut state = loader.state();

@@ -1,6 +1,6 @@
 //! One entry, read and written through all five interfaces of one store on object storage.
 //!
-//!     cargo run --manifest-path crates/object-backend/Cargo.toml --example five_interfaces
+//!     cargo run -p pentad-object-backend --features base --example one_changed_line
 //!
 //! This is the example of `pentad-local-backend` with one changed line: the one that opens the store.
 //! `s3://bucket/prefix` in place of the directory is a store in a bucket.

@@ -1,0 +1,40 @@
+//! `Repository`: the place of backups, a directory or a bucket.
+//!
+//! Invariant: a verb reports a change only after [`Repository::publish`].
+
+use std::path::Path;
+
+use pentad_engine::{Backups, Options};
+
+use crate::args::Global;
+use crate::bucket::{Mount, url_of};
+use crate::error::Result;
+
+/// The place of backups.
+pub(crate) struct Repository<'a> {
+    pub(crate) path: &'a Path,
+    /// The engine reaches `path` with these options.
+    pub(crate) options: Options,
+    mount: Option<Mount>,
+}
+
+impl<'a> Repository<'a> {
+    /// The repository at a path or URL. `create` allows a new one.
+    pub(crate) fn at(global: &Global, path: &'a Path, create: bool) -> Result<Self> {
+        let mount = url_of(path).map(|url| Mount::open(url, create)).transpose()?;
+        let options = match &mount {
+            Some(mount) => mount.attach(global.options()),
+            None => global.options(),
+        };
+        Ok(Self { path, options, mount })
+    }
+
+    pub(crate) fn backups(&self) -> pentad_engine::Result<Backups> {
+        self.options.open_backups(self.path)
+    }
+
+    /// Makes the changes in a bucket durable. Those in a directory are durable already.
+    pub(crate) fn publish(&self) -> Result<()> {
+        self.mount.as_ref().map_or(Ok(()), Mount::publish)
+    }
+}

@@ -1,0 +1,26 @@
+//! Moves and backups with a real server that speaks S3. Skipped where none is installed.
+
+use super::backups::backups_come_back;
+use super::server::{KEY_ID, SECRET_KEY, Server};
+use super::shell::Shell;
+use super::stores::entries_move;
+
+#[test]
+fn f25_entries_and_backups_come_back_from_a_bucket() {
+    let Some(mut server) = Server::start("f25_entries_and_backups_come_back_from_a_bucket") else { return };
+    let shell = |server: &Server, secret: &str| {
+        let variables = vec![
+            ("AWS_ENDPOINT_URL", server.endpoint()),
+            ("AWS_ACCESS_KEY_ID", KEY_ID.to_owned()),
+            ("AWS_SECRET_ACCESS_KEY", secret.to_owned()),
+        ];
+        Shell { url: server.url(), variables, ..Shell::new() }
+    };
+    entries_move(&shell(&server, SECRET_KEY));
+    backups_come_back(&shell(&server, SECRET_KEY));
+    server.kill();
+    server.restart();
+    shell(&server, SECRET_KEY).done("--store new restore URL/of-c --cluster");
+    let refused = shell(&server, "mistyped").ends("--store store backup URL/other", 3, "403");
+    assert!(!refused.errors.contains("mistyped"), "{refused:?}");
+}

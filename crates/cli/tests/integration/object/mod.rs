@@ -1,0 +1,10 @@
+//! Stores and backups on object storage: in a directory of objects, and in a real server.
+
+mod backups;
+#[cfg(feature = "s3")]
+mod bucket;
+#[cfg(feature = "s3")]
+#[path = "../../../../object-backend/tests/integration/server.rs"]
+mod server;
+mod shell;
+mod stores;

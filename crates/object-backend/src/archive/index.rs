@@ -1,0 +1,106 @@
+//! `Index`: the names and chunks of the files of an archive.
+//!
+//! The index is text, so that a person can put a file together without this program:
+//!
+//! ```text
+//! Pentad archive, format 1
+//! file
+//! name NAME             once for each name of the file
+//! chunk NAME LENGTH     once for each chunk, in their order
+//! checksum XXXXXXXX     after the last file: CRC-32 of all lines before
+//! ```
+
+use std::collections::BTreeMap;
+
+const HEAD: &str = "Pentad archive, format 1\n";
+
+/// A part of a file, in an object of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Chunk {
+    pub(super) name: String,
+    /// Its range in the file.
+    pub(super) start: u64,
+    pub(super) end: u64,
+}
+
+/// All files.
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    /// For each name, a position in `files`.
+    pub(super) names: BTreeMap<String, usize>,
+    pub(super) files: Vec<Vec<Chunk>>,
+}
+
+/// The length of the file with these chunks.
+pub(super) fn length_of(chunks: &[Chunk]) -> u64 {
+    chunks.last().map_or(0, |chunk| chunk.end)
+}
+
+impl Index {
+    /// The files that have names.
+    pub(super) fn named(&self) -> impl Iterator<Item = (Vec<&str>, &[Chunk])> {
+        let mut names: BTreeMap<usize, Vec<&str>> = BTreeMap::new();
+        for (name, file) in &self.names {
+            names.entry(*file).or_default().push(name);
+        }
+        names.into_iter().map(|(file, names)| (names, &self.files[file][..]))
+    }
+
+    pub(super) fn encode(&self) -> String {
+        let mut text = HEAD.to_owned();
+        for (names, chunks) in self.named() {
+            text.push_str("file\n");
+            text.extend(names.iter().map(|name| format!("name {name}\n")));
+            text.extend(
+                chunks.iter().map(|chunk| format!("chunk {} {}\n", chunk.name, chunk.end - chunk.start)),
+            );
+        }
+        format!("{text}checksum {:08x}\n", crc32fast::hash(text.as_bytes()))
+    }
+
+    /// Returns `None` if the bytes are damaged, or of another format.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (text, checksum) = str::from_utf8(bytes).ok()?.rsplit_once("checksum ")?;
+        if checksum != format!("{:08x}\n", crc32fast::hash(text.as_bytes())) {
+            return None;
+        }
+        let mut index = Self::default();
+        for line in text.strip_prefix(HEAD)?.lines() {
+            if line == "file" {
+                index.files.push(Vec::new());
+            } else if let Some(name) = line.strip_prefix("name ") {
+                index.names.insert(name.to_owned(), index.files.len().checked_sub(1)?);
+            } else {
+                let (name, length) = line.strip_prefix("chunk ")?.split_once(' ')?;
+                let chunks = index.files.last_mut()?;
+                let start = length_of(chunks);
+                chunks.push(Chunk {
+                    name: name.to_owned(),
+                    start,
+                    end: start.checked_add(length.parse().ok()?)?,
+                });
+            }
+        }
+        Some(index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Index;
+
+    const GOLDEN: &str =
+        "Pentad archive, format 1\nfile\nname a\nname b\nchunk x 3\nchunk y 4\nchecksum a1105efb\n";
+
+    #[test]
+    fn the_format_stays_and_every_cut_or_changed_byte_is_noticed() {
+        let index = Index::decode(GOLDEN.as_bytes()).unwrap();
+        assert_eq!(index.files[index.names["b"]][1].end, 7);
+        assert_eq!(index.encode(), GOLDEN);
+        for at in 0..GOLDEN.len() {
+            let mut bytes = GOLDEN.as_bytes().to_vec();
+            bytes[at] ^= 1;
+            assert!(Index::decode(&bytes).is_none() && Index::decode(&bytes[..at]).is_none(), "{at}");
+        }
+    }
+}

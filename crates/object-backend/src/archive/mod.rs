@@ -1,0 +1,15 @@
+//! Files in an object store: they grow at their end, have several names, and change all at once.
+//!
+//! | object | contents |
+//! | --- | --- |
+//! | `chunks/GENERATION-RANDOM` | up to 8 MiB of one file |
+//! | `index/GENERATION` | the names and chunks of all files; the highest generation is valid |
+//!
+//! No object is ever replaced, and nobody holds a lock. `index.rs` has the format, `objects.rs` the
+//! order of requests, and `files.rs` the interface.
+
+mod files;
+mod index;
+mod objects;
+
+pub use files::{Archive, ArchiveFile};

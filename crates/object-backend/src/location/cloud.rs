@@ -1,0 +1,81 @@
+//! The common steps of connecting to S3, Google Cloud Storage and Azure. None of them sends a request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::path::Path;
+use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
+use url::Url;
+
+use super::{Location, check_no_secret, invalid};
+use crate::error::Result;
+use crate::options::ObjectOptions;
+
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+
+/// The client of a bucket, or the reason why the settings make none.
+pub(super) type Connected = Result<Arc<dyn ObjectStore>, Box<dyn std::error::Error>>;
+
+/// The place that the URL of a bucket names.
+pub(super) fn locate(
+    text: &str,
+    url: &Url,
+    options: &ObjectOptions,
+    connect: fn(&str, &ObjectOptions) -> Connected,
+) -> Result<Location> {
+    let is_name =
+        |name: &&str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    let Some(bucket) = url.host_str().filter(is_name).filter(|_| url.port().is_none()) else {
+        return Err(invalid(&format!("{text:?} names no bucket; write {}://BUCKET/PREFIX", url.scheme())));
+    };
+    let prefix = Path::from_url_path(url.path()).map_err(|error| invalid(&format!("{text:?}: {error}")))?;
+    #[expect(deprecated, reason = "the replacement needs `aws-lc-rs`, which takes minutes to build")]
+    let provider = rustls::crypto::ring::default_provider();
+    // Fails if the program has chosen a provider already. That one is used then.
+    let _chosen_before = provider.install_default();
+    let objects = connect(bucket, options).map_err(|why| invalid(&format!("cannot open {text}: {why}")))?;
+    Ok(Location { objects, prefix, name: text.into(), replaces_conditionally: true })
+}
+
+/// The settings of the HTTP client. Others, such as a proxy, stay as the environment has them.
+pub(super) fn client_settings(
+    endpoint: Option<String>,
+    options: &ObjectOptions,
+) -> Result<[(ClientConfigKey, String); 3]> {
+    let mut is_plain = false;
+    if let Some(endpoint) = endpoint {
+        let url = Url::parse(&endpoint).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        let url =
+            url.filter(|_| endpoint.contains("://") && endpoint.bytes().all(|byte| byte.is_ascii_graphic()));
+        let url = url.ok_or_else(|| invalid("the endpoint is no URL; write https://HOST:PORT"))?;
+        check_no_secret(&url)?;
+        is_plain = url.scheme() == "http";
+    }
+    let time = |time: Duration| format!("{}ms", time.as_millis());
+    Ok([
+        (ClientConfigKey::AllowHttp, is_plain.to_string()),
+        (ClientConfigKey::ConnectTimeout, time(options.patience.min(CONNECT_MAX))),
+        (ClientConfigKey::Timeout, time(options.patience)),
+    ])
+}
+
+pub(super) fn retry(options: &ObjectOptions) -> RetryConfig {
+    // The time ends the retries, not their number.
+    RetryConfig { retry_timeout: options.patience, max_retries: 1_000, ..RetryConfig::default() }
+}
+
+/// Whether a setting has a value that does not turn it off.
+pub(super) fn is_set(value: Option<String>) -> bool {
+    value.is_some_and(|value| !["", "0", "false", "off", "no", "n"].contains(&&*value.to_lowercase()))
+}
+
+/// Refuses to go on without credentials, because `object_store` would ask the metadata service.
+pub(super) fn check_credentials(are_set: bool, options: &ObjectOptions, variables: &str) -> Result<()> {
+    if are_set || options.credentials.is_some() || options.machine_credentials {
+        return Ok(());
+    }
+    Err(invalid(&format!(
+        "there are no credentials; set {variables}. For the credentials of a machine in a cloud, the command \
+         takes PENTAD_MACHINE_CREDENTIALS=1, and a program the option `machine_credentials`"
+    )))
+}
