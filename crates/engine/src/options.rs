@@ -98,7 +98,9 @@ pub struct Options {
     pub(crate) verify_reads: VerifyReads,
     pub(crate) create: bool,
     pub(crate) auto_compact: bool,
+    pub(crate) auto_sort: bool,
     pub(crate) checkpoint_bytes: u64,
+    pub(crate) index_memory_bytes: Option<u64>,
     pub(crate) scrub_bytes_per_second: u64,
     pub(crate) key_bytes_max: usize,
     pub(crate) value_bytes_max: u64,
@@ -129,7 +131,9 @@ impl Options {
             verify_reads: VerifyReads::default(),
             create: true,
             auto_compact: true,
+            auto_sort: true,
             checkpoint_bytes: 64 << 20,
+            index_memory_bytes: None,
             scrub_bytes_per_second: 0,
             key_bytes_max: KEY_BYTES_MAX,
             value_bytes_max: VALUE_BYTES_MAX,
@@ -209,6 +213,18 @@ impl Options {
         self
     }
 
+    /// Whether the store puts cold entries into key order while it has few writes, so that ranges read
+    /// neighbouring pages. Default yes, unless [`Options::auto_compact`] is off.
+    ///
+    /// A sort writes its entries twice, and a checkpoint. All sorts together write at most four bytes of
+    /// entries for each byte that the store held at the open or has appended since. Entries stay in place if
+    /// the [retention](Options::retention) covers them, if they are in order already, or if they have more
+    /// than 2 KiB on average. Turn it off if you read no ranges.
+    pub fn auto_sort(mut self, auto: bool) -> Self {
+        self.auto_sort = auto;
+        self
+    }
+
     /// Writes a checkpoint of the indexes in the background after this many bytes of log, or after as many
     /// bytes as the last checkpoint has if that is more. An open then reads at most about that much of the
     /// log. Default 64 MiB; 0 writes a checkpoint whenever something was written, and [`u64::MAX`] never
@@ -219,6 +235,22 @@ impl Options {
     /// written.
     pub fn checkpoint_bytes(mut self, bytes: u64) -> Self {
         self.checkpoint_bytes = bytes;
+        self
+    }
+
+    /// The most memory for the ordered index, which has 16 bytes per key, and for the long lists of opens and
+    /// compactions. The rest lives in unnamed, mapped files beside the store, of which the system keeps the
+    /// pages in use. Default 512 MiB; no limit for a store that is open for reading only.
+    ///
+    /// The limit does not cover the slot table (8 to 12 bytes per key), which lets a `get` go straight to its
+    /// entry. Nor does it cover deadlines, the history, arrays below 1 MiB, and one bit per 8 bytes of the
+    /// segments that were read.
+    ///
+    /// The files need Linux and a file system that overwrites in place, such as ext4 or XFS. Elsewhere, and
+    /// on a full disk, the index stays in memory, and
+    /// [`Stats::upkeep_failures`](crate::Stats::upkeep_failures) says why it exceeds a limit that was set.
+    pub fn index_memory_bytes(mut self, bytes: u64) -> Self {
+        self.index_memory_bytes = Some(bytes);
         self
     }
 

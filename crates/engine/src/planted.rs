@@ -123,6 +123,12 @@ bugs! {
     SmallLeftOut,
     /// Ignores a damaged key or value in the registration of a namespace.
     RegistrationPassedOver,
+    /// Writes packed entries without announcing them, so that older programs take them for damage.
+    PackingNotAnnounced,
+    /// Leaves the items of a growing array behind when it moves into a file.
+    SpillLosesItems,
+    /// Drops tombstones in the merge of a sort while other segments still have older entries of their keys.
+    SortLosesTombstones,
 }
 
 #[cfg(feature = "sim")]

@@ -2,6 +2,7 @@
 //! This module does not touch values.
 
 use super::bytes::{array_at, put_at, u16_at, u32_at, u64_at};
+use super::packed::Packed;
 use super::{CHUNK_BYTES, NUMBERS_END, UNIT, align_up};
 use crate::keyspace::Keyspace;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
@@ -15,8 +16,10 @@ const HASH_ONLY: u16 = 1 << 4;
 const EXTERNAL: u16 = 1 << 5;
 const CHUNKED: u16 = 1 << 6;
 const LINEAGE: u16 = 1 << 11;
-/// The length of the fields of a moved entry. The lineage is at their end.
-pub(crate) const MOVED_BYTES: u64 = 32;
+/// Every packed entry is a moved one, so that flag announces its lineage instead.
+const PACKED_LINEAGE: u16 = MOVED;
+/// The length of the fields of a moved entry that is not packed. The lineage is at their end.
+const MOVED_BYTES: u64 = 32;
 const KNOWN: u16 = TOMBSTONE | DEADLINE | MOVED | NAMESPACE | HASH_ONLY | EXTERNAL | CHUNKED | LINEAGE;
 
 /// The most bytes of an entry before the padding of its value: fixed part, optional fields and key.
@@ -66,7 +69,8 @@ pub(crate) enum Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Moved {
     pub(crate) sequence: Sequence,
-    pub(crate) time: Timestamp,
+    /// The time of the commit. Without it the entry is packed, if its numbers allow that.
+    pub(crate) time: Option<Timestamp>,
     /// The number of the entry within its commit, from 0.
     pub(crate) ordinal: u32,
 }
@@ -166,10 +170,19 @@ pub(crate) struct Plain {
     pub(crate) payload: u64,
     pub(crate) payload_length: u64,
     pub(crate) checksum: u32,
-    /// In an entry that compaction has moved here: the offset of its commit's sequence.
-    pub(crate) sequence: Option<u64>,
+    commit: Commit,
     /// The offset of the lineage, if the entry records it.
     pub(crate) lineage: Option<u64>,
+}
+
+/// Where a plain entry records its commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Commit {
+    /// Nowhere: the entry stands in the frame of its commit.
+    Frame,
+    /// Behind the fixed part.
+    Field,
+    Packed(Packed),
 }
 
 impl Plain {
@@ -177,32 +190,58 @@ impl Plain {
     pub(crate) const BYTES: u64 = FIXED as u64;
 
     /// The layout of the entry at `start` of its segment, if the entry is plain.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn decode(fixed: &[u8], start: u64, alignment: u64) -> Option<Self> {
         let fixed = fixed.first_chunk::<FIXED>()?;
         let flags = u16_at(fixed, 0);
-        let payload_length = u64::from(u32_at(fixed, 4));
+        let mut key_length = u64::from(u16_at(fixed, 2));
+        let mut payload_length = u64::from(u32_at(fixed, 4));
         let optional = start + FIXED as u64;
-        let (key, sequence, lineage) = match flags {
-            0 => (optional, None, None),
-            LINEAGE => (optional + Lineage::BYTES, None, Some(optional)),
-            MOVED => (optional + MOVED_BYTES, Some(optional), Some(optional + MOVED_BYTES - Lineage::BYTES)),
-            _ => return None,
+        let (key, commit, lineage) = match flags {
+            0 => (optional, Commit::Frame, None),
+            LINEAGE => (optional + Lineage::BYTES, Commit::Frame, Some(optional)),
+            MOVED => (optional + MOVED_BYTES, Commit::Field, Some(optional + MOVED_BYTES - Lineage::BYTES)),
+            _ => {
+                let word = Packed::of(fixed)?;
+                (key_length, payload_length) = (word.key_length(), word.payload_length());
+                let behind = optional + word.rank_bytes();
+                match word.flags() {
+                    0 => (behind, Commit::Packed(word), None),
+                    PACKED_LINEAGE => (behind + Lineage::BYTES, Commit::Packed(word), Some(behind)),
+                    _ => return None,
+                }
+            }
         };
         if payload_length > super::CHUNKED_ABOVE {
             return None;
         }
-        let key_length = u64::from(u16_at(fixed, 2));
         let payload = align_up(key + key_length, if payload_length == 0 { UNIT } else { alignment });
-        Some(Self { key, key_length, payload, payload_length, checksum: u32_at(fixed, 8), sequence, lineage })
+        Some(Self { key, key_length, payload, payload_length, checksum: u32_at(fixed, 8), commit, lineage })
+    }
+
+    /// Whether compaction has moved the entry here. Without a recorded lineage it is then the first version
+    /// of its key.
+    #[inline]
+    pub(crate) fn is_moved(&self) -> bool {
+        self.commit != Commit::Frame
+    }
+
+    /// The commit of a moved entry, if it is valid. `behind` reads the word behind the fixed part.
+    #[inline(always)]
+    pub(crate) fn sequence(&self, behind: impl FnOnce() -> Option<u64>) -> Option<Sequence> {
+        let sequence = match self.commit {
+            Commit::Frame => return None,
+            Commit::Field => Sequence(behind()?),
+            Commit::Packed(word) => word.rank(behind)?.0,
+        };
+        (sequence.0 < NUMBERS_END).then_some(sequence)
     }
 
     /// The same, but only if there are no optional fields, which could contradict each other. This is the
     /// first version of a key.
     #[inline]
     pub(crate) fn decode_first(fixed: &[u8], start: u64, alignment: u64) -> Option<Self> {
-        Self::decode(fixed, start, alignment)
-            .filter(|plain| plain.lineage.is_none() && plain.sequence.is_none())
+        Self::decode(fixed, start, alignment).filter(|plain| plain.lineage.is_none() && !plain.is_moved())
     }
 
     /// The general layout of this entry, which starts at `start`.
@@ -259,7 +298,89 @@ pub(crate) enum EntryFault {
     Unknown,
 }
 
+/// The fixed part of an entry, packed or not.
+struct Fixed {
+    /// The optional fields. A packed entry has none for [`MOVED`].
+    flags: u16,
+    key_length: u16,
+    inline: u64,
+    packed: Option<Packed>,
+}
+
+impl Fixed {
+    #[inline]
+    fn decode(bytes: &[u8]) -> Result<Self, EntryFault> {
+        if bytes.len() < FIXED {
+            return Err(EntryFault::Short);
+        }
+        if let Some(word) = Packed::of(bytes) {
+            let lineage = if word.flags() & PACKED_LINEAGE == 0 { 0 } else { LINEAGE };
+            let flags = word.flags() & !PACKED_LINEAGE | lineage;
+            let key_length = u16::try_from(word.key_length()).map_err(|_| EntryFault::Malformed)?;
+            return Ok(Self { flags, key_length, inline: word.payload_length(), packed: Some(word) });
+        }
+        let flags = u16_at(bytes, 0);
+        if flags & !KNOWN != 0 {
+            return Err(EntryFault::Unknown);
+        }
+        Ok(Self { flags, key_length: u16_at(bytes, 2), inline: u32_at(bytes, 4).into(), packed: None })
+    }
+
+    #[inline]
+    fn head_length(&self) -> u64 {
+        let has = |flag: u16, length: u64| if self.flags & flag != 0 { length } else { 0 };
+        FIXED as u64
+            + self.packed.map_or(0, Packed::rank_bytes)
+            + has(DEADLINE, 8)
+            + has(MOVED, MOVED_BYTES)
+            + has(LINEAGE, Lineage::BYTES)
+            + has(HASH_ONLY, 8)
+            + has(EXTERNAL, 16)
+            + has(NAMESPACE, NAMESPACE_BYTES)
+            + u64::from(self.key_length)
+    }
+}
+
+/// The parts of a head that only a packed entry has.
+struct Packing {
+    word: Packed,
+    /// The rank, if the word has no room for it.
+    rank: Option<u64>,
+    /// The lineage, unless it is the implied one.
+    lineage: Option<Lineage>,
+}
+
 impl<'a> EntryHead<'a> {
+    /// The key without its namespace.
+    fn bare_key(&self) -> &'a [u8] {
+        match self.subject {
+            Subject::Key(key) | Subject::System(key) => key,
+            Subject::Named(full) => full.get(Keyspace::BYTES..).unwrap_or_default(),
+            Subject::Hash(_) | Subject::NamedHash(..) => b"",
+        }
+    }
+
+    /// Whether the entry is a value of a user, which alone has a lineage.
+    fn counts_versions(&self) -> bool {
+        !self.is_tombstone() && !matches!(self.subject, Subject::System(_))
+    }
+
+    /// The packed form, if the entry has one.
+    fn packing(&self) -> Option<Packing> {
+        let moved = self.moved.filter(|moved| moved.time.is_none() && moved.sequence.0 > 0)?;
+        let inline = match self.place {
+            Place::None => 0,
+            Place::Inline { length, .. } if length <= super::CHUNKED_ABOVE => length,
+            Place::Inline { .. } | Place::External { .. } => return None,
+        };
+        let lineage = Some(self.lineage.unwrap_or(Lineage::UNKNOWN))
+            .filter(|lineage| self.counts_versions() && *lineage != Lineage::first(moved.sequence));
+        let flags = self.flags(false) & !MOVED | lineage.map_or(0, |_| PACKED_LINEAGE);
+        let lengths = (self.bare_key().len() as u64, inline);
+        let (word, rank) = Packed::new(flags, lengths, (moved.sequence, moved.ordinal))?;
+        Some(Packing { word, rank, lineage })
+    }
+
     fn flags(&self, chunked: bool) -> u16 {
         let mut flags = 0;
         let mut set = |condition: bool, flag: u16| {
@@ -296,7 +417,9 @@ impl<'a> EntryHead<'a> {
         FIXED as u64
             + if self.deadline.is_some() { 8 } else { 0 }
             + match (self.moved, self.lineage) {
-                (Some(_), _) => MOVED_BYTES,
+                (Some(_), _) => self.packing().map_or(MOVED_BYTES, |packing| {
+                    packing.word.rank_bytes() + packing.lineage.map_or(0, |_| Lineage::BYTES)
+                }),
                 (None, Some(_)) => Lineage::BYTES,
                 (None, None) => 0,
             }
@@ -320,23 +443,28 @@ impl<'a> EntryHead<'a> {
             Place::Inline { length, checksum } => (length, checksum),
             Place::External { checksum, .. } => (0, checksum),
         };
-        let key: &[u8] = match self.subject {
-            Subject::Key(key) | Subject::System(key) => key,
-            Subject::Named(full) => full.get(Keyspace::BYTES..).unwrap_or_default(),
-            Subject::Hash(_) | Subject::NamedHash(..) => b"",
-        };
+        let key = self.bare_key();
         let mut fixed = [0; FIXED];
         put_at(&mut fixed, 0, &self.flags(inline > super::CHUNKED_ABOVE).to_le_bytes());
         put_at(&mut fixed, 2, &u16::try_from(key.len()).expect("key lengths are checked").to_le_bytes());
         put_at(&mut fixed, 4, &u32::try_from(inline).expect("value lengths are checked").to_le_bytes());
         put_at(&mut fixed, 8, &checksum.to_le_bytes());
+        let packing = self.packing();
+        if let Some(Packing { word, .. }) = packing {
+            put_at(&mut fixed, 0, &word.encode());
+        }
         buffer.extend_from_slice(&fixed);
+        if let Some(Packing { rank: Some(rank), .. }) = packing {
+            buffer.extend_from_slice(&rank.to_le_bytes());
+        }
         if let Some(deadline) = self.deadline {
             buffer.extend_from_slice(&deadline.0.to_le_bytes());
         }
-        if let Some(moved) = self.moved {
+        if let Some(Packing { lineage, .. }) = packing {
+            buffer.extend(lineage.into_iter().flat_map(Lineage::encode));
+        } else if let Some(moved) = self.moved {
             buffer.extend_from_slice(&moved.sequence.0.to_le_bytes());
-            buffer.extend_from_slice(&moved.time.0.to_le_bytes());
+            buffer.extend_from_slice(&moved.time.unwrap_or_default().0.to_le_bytes());
             buffer.extend_from_slice(&moved.ordinal.to_le_bytes());
             buffer.extend_from_slice(&self.lineage.unwrap_or(Lineage::UNKNOWN).encode());
         } else if let Some(lineage) = self.lineage {
@@ -360,35 +488,18 @@ impl<'a> EntryHead<'a> {
 
     /// The length of the head, from its first [`FIXED_BYTES`] bytes.
     pub(crate) fn head_length_of(fixed: &[u8]) -> Result<u64, EntryFault> {
-        if fixed.len() < FIXED {
-            return Err(EntryFault::Short);
-        }
-        let flags = u16_at(fixed, 0);
-        if flags & !KNOWN != 0 {
-            return Err(EntryFault::Unknown);
-        }
-        let has = |flag: u16, length: u64| if flags & flag != 0 { length } else { 0 };
-        let key = u64::from(u16_at(fixed, 2));
-        Ok(FIXED as u64
-            + has(DEADLINE, 8)
-            + has(MOVED, MOVED_BYTES)
-            + has(LINEAGE, Lineage::BYTES)
-            + has(HASH_ONLY, 8)
-            + has(EXTERNAL, 16)
-            + has(NAMESPACE, NAMESPACE_BYTES)
-            + key)
+        Ok(Fixed::decode(fixed)?.head_length())
     }
 
     /// Decodes the entry at `start` of its segment. `bytes` begin there and contain at least the head.
     pub(crate) fn decode(bytes: &'a [u8], start: u64, alignment: u64) -> Result<(Self, Layout), EntryFault> {
-        let head_length = Self::head_length_of(bytes)?;
+        let fixed = Fixed::decode(bytes)?;
+        let head_length = fixed.head_length();
         if (bytes.len() as u64) < head_length {
             return Err(EntryFault::Short);
         }
-        let flags = u16_at(bytes, 0);
-        let has = |flag: u16| flags & flag != 0;
-        let key_length = usize::from(u16_at(bytes, 2));
-        let inline = u64::from(u32_at(bytes, 4));
+        let has = |flag: u16| fixed.flags & flag != 0;
+        let (key_length, inline) = (usize::from(fixed.key_length), fixed.inline);
         let checksum = u32_at(bytes, 8);
         let head_end = usize::try_from(head_length).map_err(|_| EntryFault::Malformed)?;
         let mut at = FIXED;
@@ -397,15 +508,17 @@ impl<'a> EntryHead<'a> {
             at += length;
             here
         };
+        let rank = fixed.packed.and_then(|word| word.rank(|| Some(u64_at(bytes, field(8)))));
         let deadline = has(DEADLINE).then(|| Timestamp(u64_at(bytes, field(8))));
         let moved = has(MOVED).then(|| {
             let here = field(20);
             Moved {
                 sequence: Sequence(u64_at(bytes, here)),
-                time: Timestamp(u64_at(bytes, here + 8)),
+                time: Some(Timestamp(u64_at(bytes, here + 8))),
                 ordinal: u32_at(bytes, here + 16),
             }
         });
+        let moved = moved.or(rank.map(|(sequence, ordinal)| Moved { sequence, time: None, ordinal }));
         let lineage = (has(MOVED) || has(LINEAGE)).then(|| Lineage::decode(&array_at(bytes, field(12))));
         let hash = has(HASH_ONLY).then(|| u64_at(bytes, field(8)));
         let external = has(EXTERNAL).then(|| {
@@ -443,8 +556,16 @@ impl<'a> EntryHead<'a> {
             (Some(namespace), Some(hash)) => Subject::NamedHash(namespace, hash),
         };
         let layout = Layout::new(start, start + head_length, inline, chunked, alignment);
-        let lineage = lineage.flatten();
-        Ok((Self { subject, place, deadline, moved, lineage }, layout))
+        let mut head = Self { subject, place, deadline, moved, lineage: lineage.flatten() };
+        if let Some((sequence, _)) = rank {
+            let implied = if head.counts_versions() { Lineage::first(sequence) } else { Lineage::UNKNOWN };
+            head.lineage.get_or_insert(implied);
+            // Only the shortest form is valid.
+            if head.packing().map(|packing| packing.word) != fixed.packed {
+                return Err(EntryFault::Malformed);
+            }
+        }
+        Ok((head, layout))
     }
 
     /// Whether the entry is a tombstone.

@@ -19,6 +19,11 @@ fn place() -> impl Strategy<Value = Place> {
     ]
 }
 
+/// Numbers of every width up to `bits`.
+fn number(bits: u32) -> impl Strategy<Value = u64> {
+    (0..1_u64 << bits, 0..=bits).prop_map(|(number, shift)| number >> shift)
+}
+
 proptest! {
     #[test]
     fn heads_round_trip(
@@ -36,7 +41,7 @@ proptest! {
             subject: hash.map_or(Subject::Key(&key), Subject::Hash),
             place,
             deadline: deadline.filter(|_| place != Place::None).map(Timestamp),
-            moved: moved.map(|(s, t, ordinal)| Moved { sequence: Sequence(s), time: Timestamp(t), ordinal }),
+            moved: moved.map(|(s, t, ordinal)| Moved { sequence: Sequence(s), time: Some(Timestamp(t)), ordinal }),
             // A moved entry always has a lineage, and a tombstone never has one.
             lineage: match lineage.filter(|_| place != Place::None) {
                 None => moved.map(|_| Lineage::UNKNOWN),
@@ -63,7 +68,7 @@ proptest! {
             prop_assert_eq!(first, Some(plain).filter(|_| head.lineage.is_none()));
             let checksum = plain.checksum;
             prop_assert_eq!(Place::Inline { length: plain.payload_length, checksum }, place);
-            let sequence = plain.sequence.map(|at| u64_at(&bytes, usize::try_from(at - start).unwrap()));
+            let sequence = plain.sequence(|| Some(u64_at(&bytes, 12))).map(|sequence| sequence.0);
             prop_assert_eq!(sequence, moved.map(|(sequence, ..)| sequence));
             let lineage = plain.lineage.map(|at| array_at(&bytes, usize::try_from(at - start).unwrap()));
             prop_assert_eq!(lineage.and_then(|bytes| Lineage::decode(&bytes)), head.lineage);
@@ -73,6 +78,52 @@ proptest! {
         }
         prop_assert_eq!(layout.end % 8, 0);
         prop_assert_eq!(EntryHead::decode(&bytes[..bytes.len() - 1], start, alignment), Err(EntryFault::Short));
+    }
+
+    #[test]
+    fn packed_heads_round_trip_and_are_at_most_a_word_longer_than_in_the_log(
+        (key, length, sequence, ordinal) in (number(16), number(20), number(42), number(20)),
+        (kind, is_tombstone, ends, is_first) in (0..5, any::<bool>(), any::<bool>(), any::<bool>()),
+        flipped in 0..64_usize,
+    ) {
+        let full = vec![7; 4 + usize::try_from(key).unwrap()];
+        let subject = match kind {
+            0 => Subject::Key(&full[4..]),
+            1 => Subject::Named(&full),
+            2 => Subject::Hash(key),
+            3 => Subject::NamedHash(crate::keyspace::Keyspace::of_full(&full), key),
+            _ => Subject::System(&full[4..]),
+        };
+        let (sequence, ordinal) = (Sequence(sequence + 1), u32::try_from(ordinal).unwrap());
+        let is_value = kind < 4 && !is_tombstone;
+        let logged = EntryHead {
+            subject,
+            place: if is_tombstone { Place::None } else { Place::Inline { length, checksum: 9 } },
+            deadline: (ends && is_value).then_some(Timestamp(3)),
+            moved: None,
+            lineage: (is_value && !is_first).then(|| Lineage::first(Sequence(1)).next()),
+        };
+        let implied = if is_value { Lineage::first(sequence) } else { Lineage::UNKNOWN };
+        let moved = Some(Moved { sequence, time: None, ordinal });
+        let head = EntryHead { moved, lineage: logged.lineage.or(Some(implied)), ..logged };
+        let mut bytes = Vec::new();
+        head.encode(&mut bytes);
+        prop_assert_eq!(bytes.len() as u64, head.head_length());
+        proptest::prop_assert!([0, 8].contains(&(head.head_length() - logged.head_length())));
+        prop_assert_eq!(EntryHead::decode(&bytes, 128, 8), Ok((head, head.layout(128, 8))));
+
+        let plain = Plain::decode(&bytes, 128, 8);
+        let seen = plain.map(|plain| (plain.layout(128), plain.sequence(|| Some(u64_at(&bytes, 12)))));
+        let is_plain = kind == 0 && is_value && !ends;
+        prop_assert_eq!(seen, is_plain.then(|| (head.layout(128, 8), Some(sequence))));
+
+        // No other bytes mean the same.
+        bytes[flipped / 8] ^= 1 << (flipped % 8);
+        if let Ok((other, _)) = EntryHead::decode(&bytes, 128, 8) {
+            let mut again = Vec::new();
+            other.encode(&mut again);
+            proptest::prop_assert!(bytes.starts_with(&again));
+        }
     }
 
     #[test]
@@ -107,7 +158,7 @@ fn f15_an_entry_with_a_number_that_no_store_reaches_is_malformed() {
         subject: Subject::Key(b"key"),
         place: Place::External { segment: SegmentId(2), length: 3, checksum: 4 },
         deadline: None,
-        moved: Some(Moved { sequence: Sequence(5), time: Timestamp(u64::MAX), ordinal: 6 }),
+        moved: Some(Moved { sequence: Sequence(5), time: Some(Timestamp(u64::MAX)), ordinal: 6 }),
         lineage: Some(Lineage::first(Sequence(4))),
     };
     let decoded = |head: EntryHead<'_>| {
@@ -116,7 +167,7 @@ fn f15_an_entry_with_a_number_that_no_store_reaches_is_malformed() {
         EntryHead::decode(&bytes, 128, 8).map(|_| ())
     };
     assert_eq!(decoded(sound), Ok(()));
-    let late = Moved { sequence: Sequence(NUMBERS_END), time: Timestamp(0), ordinal: 0 };
+    let late = Moved { sequence: Sequence(NUMBERS_END), time: None, ordinal: 0 };
     let lineage = |created, versions| Some(Lineage { created: Sequence(created), versions });
     let unmoved = EntryHead { moved: None, ..sound };
     assert_eq!(decoded(unmoved), Ok(()));

@@ -89,8 +89,10 @@ impl Features {
     pub(crate) const NAMED_ENTRIES: u64 = 1;
     /// Incompatible: the directory is a record log and must not be opened as a store.
     const RECORD_LOG: u64 = 1 << 1;
+    /// Incompatible: moved entries may be packed.
+    pub(crate) const PACKED_ENTRIES: u64 = 1 << 2;
     /// The incompatible features that this version knows.
-    const KNOWN: u64 = Self::NAMED_ENTRIES | Self::RECORD_LOG;
+    const KNOWN: u64 = Self::NAMED_ENTRIES | Self::RECORD_LOG | Self::PACKED_ENTRIES;
 
     /// The features of a new directory.
     pub(crate) fn of(kind: LogKind) -> Self {
@@ -246,8 +248,8 @@ mod tests {
     #[test]
     fn unknown_incompatible_features_are_refused() {
         let mut identity = sample();
-        identity.features.incompatible = 4;
-        assert_eq!(Identity::decode(&identity.encode()), Err(IdentityFault::Features(4)));
+        identity.features.incompatible = 8;
+        assert_eq!(Identity::decode(&identity.encode()), Err(IdentityFault::Features(8)));
         identity.features = Features { compatible: 1, read_only_compatible: 2, incompatible: 0 };
         assert_eq!(Identity::decode(&identity.encode()), Ok(identity));
     }

@@ -12,6 +12,7 @@ pub(crate) mod entry;
 pub(crate) mod frame;
 pub(crate) mod identity;
 pub(crate) mod names;
+mod packed;
 pub(crate) mod range;
 pub(crate) mod segment_header;
 mod units;

@@ -13,6 +13,7 @@ use crate::address::Address;
 use crate::format::entry::Lineage;
 use crate::numbers::{Sequence, Timestamp};
 use crate::payload::InPlace;
+use crate::seams::Scratch;
 
 /// An entry of the log, as far as the index is concerned.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +60,11 @@ pub(crate) type Rank = (Sequence, u32);
 pub(crate) trait Entries: Debug + Send + Sync {
     /// Calls `read` with the entry at `address`; `None` when its segment has gone.
     fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R>;
+
+    /// The home of long arrays.
+    fn scratch(&self) -> &Scratch {
+        Scratch::unbounded()
+    }
 
     /// A look at the log for many reads that follow each other; every read costs least.
     fn look(&self) -> impl Look;
@@ -117,6 +123,10 @@ impl<E: Entries> Keys for SpaceKeys<'_, E> {
             Ok(read(entry.key))
         });
         shown.unwrap_or(Err(Missing::Gone))
+    }
+
+    fn scratch(&self) -> &Scratch {
+        self.entries.scratch()
     }
 
     fn toucher(&self) -> impl FnMut(Address) {

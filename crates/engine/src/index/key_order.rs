@@ -10,12 +10,13 @@ use crate::address::Address;
 const WORD: usize = 8;
 
 /// Eight bytes of a key, padded with zeros, and how many of them are of the key: 9 when it goes on behind them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, bytemuck::Pod, bytemuck::Zeroable)]
+#[repr(C)]
 pub(crate) struct KeyPiece {
     word: u64,
-    length: u8,
-    /// Set by [`sort`]: the key is that of the entry before.
-    is_same: bool,
+    length: u32,
+    /// Set to 1 by [`sort`]: the key is that of the entry before.
+    is_same: u32,
 }
 
 impl KeyPiece {
@@ -29,20 +30,20 @@ impl KeyPiece {
         let length = rest.len().min(WORD);
         let mut word = [0; WORD];
         word[..length].copy_from_slice(&rest[..length]);
-        let length = u8::try_from(rest.len().min(WORD + 1)).expect("at most nine");
-        Self { word: u64::from_be_bytes(word), length, is_same: false }
+        let length = u32::try_from(rest.len().min(WORD + 1)).expect("at most nine");
+        Self { word: u64::from_be_bytes(word), length, is_same: 0 }
     }
 
     /// After sorting: whether the key is the same as that of the entry before.
     pub(crate) fn is_same_key(self) -> bool {
-        self.is_same
+        self.is_same == 1
     }
 
     fn goes_on(self) -> bool {
-        usize::from(self.length) > WORD
+        u64::from(self.length) > WORD as u64
     }
 
-    fn rank(self) -> (u64, u8) {
+    fn rank(self) -> (u64, u32) {
         (self.word, self.length)
     }
 }
@@ -75,7 +76,7 @@ pub(super) fn sort<T>(
                 open.push((start + group, start + group + length, depth + WORD));
             } else {
                 for entry in &mut part[group + 1..group + length] {
-                    piece(entry).is_same = true;
+                    piece(entry).is_same = 1;
                 }
             }
             group += length;

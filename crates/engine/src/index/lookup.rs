@@ -89,20 +89,21 @@ impl<E: Entries> Index<E> {
     /// long range is read by calling again with the last key as an excluded bound. A row that cannot be read has the key
     /// `""` and is never the last one, but at the end. The cost follows the rows
     /// returned and the keys passed over because they are dead, or not there yet, at this view.
-    pub(crate) fn page_in(
+    pub(crate) fn page_in<K>(
         &self,
         space: Space,
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
         view: View,
         limit: usize,
         direction: Direction,
-    ) -> Vec<(Arc<[u8]>, Version)> {
-        let mut rows = Vec::new();
+        copy: impl Fn(&[u8]) -> K,
+    ) -> Vec<(K, Version)> {
+        let mut rows = Vec::with_capacity(limit.min(512));
         if limit == 0 {
             return rows;
         }
         self.scan(space, bounds, view, direction, |address, entry| {
-            rows.push((Arc::from(entry.key), Version::of(address, entry)));
+            rows.push((copy(entry.key), Version::of(address, entry)));
             // Behind one that cannot be read nobody could go on.
             let is_end = rows.len() >= limit && !entry.is_damaged;
             if is_end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

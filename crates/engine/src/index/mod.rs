@@ -66,7 +66,7 @@ pub(crate) use key_order::KeyPiece;
 pub(crate) use ordered::Direction;
 pub(crate) use quick_look::{Begun, Newest};
 pub(crate) use range_tombstones::{Hidden, KeySpan, Losses, RangeId, RangeTombstone};
-pub(crate) use rebuild::Met;
+pub(crate) use rebuild::{Met, MetEntries};
 pub(crate) use resolve::Before;
 pub(crate) use runs::{Run, RunShape};
 pub(crate) use version::{Born, Extent, Version, VersionKind, View};

@@ -38,6 +38,13 @@ impl<E: Entries> Index<E> {
         }
     }
 
+    /// Keeps the coming relocations within the limit of memory. Costs a merge, once after an open.
+    pub(crate) fn prepare_moves(&self) {
+        for space in Space::ALL {
+            self.ordered(space).prepare_moves(&self.keys_of(space), &self.drops_of(space));
+        }
+    }
+
     /// Notes that compaction copied the entry at `from` to `to`; returns the bytes that it takes there, or `None` if nobody
     /// wants it any more. See [`Index::relocate`].
     pub(crate) fn relocate_entry(&self, from: Address, to: Address) -> Option<u64> {
@@ -56,6 +63,20 @@ impl<E: Entries> Index<E> {
             let _writer = self.writer();
             self.ordered(entry.space).relocate(entry.key, from, to)
         });
+    }
+
+    /// Shows the addresses in about `count` evenly spread ranges of `length` keys. Returns the number of
+    /// versions that each range stands for. Reads nothing in the log.
+    pub(crate) fn sample_ranges(
+        &self,
+        count: usize,
+        length: usize,
+        show: &mut dyn FnMut(&[Address]),
+    ) -> usize {
+        let spaces = [&self.keys, &self.named];
+        let step = (spaces.iter().map(|space| space.present_records()).sum::<usize>() / count).max(length);
+        spaces.iter().for_each(|space| space.sample(step, length, show));
+        step
     }
 
     /// Shows the entry at `address`; `None` when its segment has gone.

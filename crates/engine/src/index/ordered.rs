@@ -251,6 +251,18 @@ impl Ordered {
         !self.runs.are_rotten()
     }
 
+    /// Rewrites the runs of a checkpoint if relocations in them could take more memory than is left.
+    pub(super) fn prepare_moves(&self, keys: &impl Keys, keep: &impl Keep) {
+        if !keys.scratch().has_memory_for(self.runs.copy_on_write_bytes()) {
+            self.runs.maintain(keys, keep, Effort::Rewrite);
+        }
+    }
+
+    /// See [`Runs::sample`].
+    pub(super) fn sample(&self, step: usize, length: usize, show: &mut dyn FnMut(&[Address])) {
+        self.runs.sample(step, length, show);
+    }
+
     /// The versions of a key, newest first.
     pub(super) fn versions(&self, key: &[u8], keys: &impl Keys) -> Vec<Address> {
         self.runs.find(key, keys).into_iter().map(|(address, _)| address).collect()

@@ -17,6 +17,7 @@ use super::slots::Set;
 use super::version::{Extent, Version};
 use crate::address::Address;
 use crate::numbers::{Sequence, Timestamp};
+use crate::seams::{Growing, Scratch};
 
 /// An entry that was met in the log.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +32,61 @@ pub(crate) struct Met {
     pub(crate) space: Space,
 }
 
+/// A [`Met`] as plain numbers, which a file can hold.
+#[derive(Clone, Copy, Debug, bytemuck::Pod, bytemuck::Zeroable)]
+#[repr(C)]
+struct Stored {
+    address: u64,
+    sequence: u64,
+    hash: u64,
+    piece: KeyPiece,
+    ordinal: u32,
+    padding: u32,
+}
+
+impl Stored {
+    fn met(self, space: Space) -> Met {
+        let Self { address, sequence, hash, piece, ordinal, .. } = self;
+        Met { address: Address::new(address), sequence: Sequence(sequence), hash, piece, ordinal, space }
+    }
+}
+
+/// The entries that were met, by space.
+#[derive(Debug)]
+pub(crate) struct MetEntries([Growing<Stored>; Space::ALL.len()]);
+
+impl MetEntries {
+    pub(crate) fn new(scratch: &Scratch) -> Self {
+        Self(Space::ALL.map(|_| Growing::new(scratch)))
+    }
+
+    pub(crate) fn push(&mut self, met: Met) {
+        let Met { address, sequence, hash, piece, ordinal, space } = met;
+        let (address, sequence) = (address.get(), sequence.0);
+        self.0[space as usize].push(Stored { address, sequence, hash, piece, ordinal, padding: 0 });
+    }
+
+    /// Replaces every address, and drops the entries that get none.
+    pub(crate) fn readdress(&mut self, new: impl Fn(Address) -> Option<Address>) {
+        for entries in &mut self.0 {
+            entries.retain_mut(|met| {
+                let Some(address) = new(Address::new(met.address)) else { return false };
+                met.address = address.get();
+                true
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+impl FromIterator<Met> for MetEntries {
+    fn from_iter<I: IntoIterator<Item = Met>>(entries: I) -> Self {
+        let mut all = Self::new(Scratch::unbounded());
+        entries.into_iter().for_each(|met| all.push(met));
+        all
+    }
+}
+
 impl<E: Entries> Index<E> {
     /// The index over the entries that were met, as of `now`: what has expired is not counted. `secret` is a random number of
     /// the store's own; who knows it can make lookups slow. Views at `oldest` and later can be read; what no such view sees is
@@ -39,24 +95,24 @@ impl<E: Entries> Index<E> {
     pub(crate) fn rebuild(
         secret: u64,
         entries: E,
-        mut met: Vec<Met>,
+        met: MetEntries,
         (oldest, now): (Sequence, Timestamp),
         kept: &mut dyn FnMut(&Extent),
     ) -> Self {
         let mut index = Self::new(secret, entries);
         let mut waste = Vec::new();
-        for space in Space::ALL {
-            let mut found: Vec<Met> = met.iter().filter(|met| met.space == space).copied().collect();
-            met.retain(|met| met.space != space);
+        for (space, mut found) in Space::ALL.into_iter().zip(met.0) {
             if found.is_empty() {
                 continue;
             }
-            sort(&mut found, &index.keys_of(space), |met| met.address, |met| &mut met.piece);
-            let mut held = Vec::with_capacity(found.len());
+            sort(&mut found, &index.keys_of(space), |met| Address::new(met.address), |met| &mut met.piece);
+            let mut held = Growing::with_capacity(found.len(), index.entries.scratch());
             for versions in found.chunk_by_mut(|_, next| next.piece.is_same_key()) {
                 versions.sort_unstable_by_key(|met| Reverse((met.sequence, met.ordinal, met.address)));
+                let versions = versions.iter().map(|stored| stored.met(space));
                 index.take_in(versions, oldest, &mut held, &mut waste, kept);
             }
+            drop(found);
             let loaded = Ordered::load(&held, &index.keys_of(space));
             *index.ordered_mut(space) = loaded.expect("segments do not go while a store is opened");
         }
@@ -68,9 +124,9 @@ impl<E: Entries> Index<E> {
     /// Enters the versions of one key that a view at `oldest` or later can see; they come newest first.
     fn take_in(
         &self,
-        versions: &[Met],
+        versions: impl Iterator<Item = Met>,
         oldest: Sequence,
-        held: &mut Vec<Entry>,
+        held: &mut Growing<Entry>,
         waste: &mut Vec<Waiting>,
         kept: &mut dyn FnMut(&Extent),
     ) {
@@ -91,9 +147,9 @@ impl<E: Entries> Index<E> {
                 waste.push(Waiting { due, hash: None, extent: version.extent() });
             }
             if newer.is_none() {
-                self.enter_newest(met, version);
+                self.enter_newest(&met, version);
             }
-            held.push(Entry { address: version.address, mark: mark(version.kind) });
+            held.push(Entry::new(version.address, mark(version.kind)));
             kept(&version.extent());
             newer = Some(met.sequence);
             if decides {

@@ -24,12 +24,15 @@ pub(crate) enum News {
     Lineages,
     /// Range tombstones can delete whole ranges.
     RangeTombstones,
+    /// Moved entries can be packed.
+    PackedEntries,
 }
 
 impl News {
     fn is_in(self, identity: &Identity) -> bool {
         match self {
             Self::NamedEntries => identity.features.has_named_entries(),
+            Self::PackedEntries => identity.features.incompatible & Features::PACKED_ENTRIES != 0,
             Self::Lineages => identity.version >= FormatVersion::LINEAGES,
             Self::RangeTombstones => identity.version >= FormatVersion::RANGE_TOMBSTONES,
         }
@@ -38,6 +41,7 @@ impl News {
     fn put_into(self, identity: &mut Identity) {
         match self {
             Self::NamedEntries => identity.features.incompatible |= Features::NAMED_ENTRIES,
+            Self::PackedEntries => identity.features.incompatible |= Features::PACKED_ENTRIES,
             Self::Lineages => identity.version = identity.version.max(FormatVersion::LINEAGES),
             Self::RangeTombstones => identity.version = identity.version.max(FormatVersion::RANGE_TOMBSTONES),
         }
@@ -52,6 +56,7 @@ pub(crate) struct Announced {
     named_entries: AtomicBool,
     lineages: AtomicBool,
     range_tombstones: AtomicBool,
+    packed_entries: AtomicBool,
 }
 
 impl Announced {
@@ -65,6 +70,7 @@ impl Announced {
             named_entries: both_say(News::NamedEntries),
             lineages: both_say(News::Lineages),
             range_tombstones: both_say(News::RangeTombstones),
+            packed_entries: both_say(News::PackedEntries),
         }
     }
 
@@ -73,6 +79,7 @@ impl Announced {
             News::NamedEntries => &self.named_entries,
             News::Lineages => &self.lineages,
             News::RangeTombstones => &self.range_tombstones,
+            News::PackedEntries => &self.packed_entries,
         }
     }
 

@@ -119,7 +119,7 @@ fn f03_a_frame_behind_a_damaged_header_is_found() {
 #[test]
 fn an_entry_that_was_moved_says_itself_which_commit_wrote_it() {
     let dir = tempfile::tempdir().unwrap();
-    let moved = Moved { sequence: Sequence(77), time: Timestamp(7), ordinal: 7 };
+    let moved = Moved { sequence: Sequence(77), time: None, ordinal: 7 };
     let (segment, places) = written(dir.path(), 3, Some(moved));
     for (_, layouts) in &places {
         assert_eq!(sequence_at(&segment, ALIGNMENT, layouts[0].start), Some(Sequence(77)));

@@ -103,6 +103,12 @@ impl Segment {
             };
             let next = at + header.frame_length();
             if next > region {
+                if header.frame_length() > 4 * REGION
+                    && header.body_length < u64::from(header.entries) * REGION
+                {
+                    // Every page has a key. One request replaces a page fault for each.
+                    map.fetch(at, header.frame_length());
+                }
                 let is_whole =
                     matches!(frames.judge(at, Depth::Keys), Ok(Verdict::Whole(_) | Verdict::BadPayloads(..)));
                 whole_from = if is_whole { whole_from.or(Some(at)) } else { None };

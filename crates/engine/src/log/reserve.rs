@@ -124,7 +124,7 @@ impl Reserve {
     }
 
     /// The free space on the disk; `None` if unknown, which counts as enough.
-    fn free_bytes(&self) -> Option<u64> {
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
         self.disk.free_bytes(&self.dir).ok().flatten()
     }
 

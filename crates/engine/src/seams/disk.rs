@@ -9,7 +9,7 @@ use std::fmt::Debug;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{Map, PrivateMap};
+use super::{Map, PrivateMap, ScratchMap};
 
 /// The kind of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +76,12 @@ pub trait Disk: Debug + Send + Sync + 'static {
     fn free_bytes(&self, _dir: &Path) -> io::Result<Option<u64>> {
         Ok(None)
     }
+    /// Maps a new, unnamed file of `length` bytes in the file system of `dir`. The file ends with the map.
+    /// The default fails with `Unsupported`, and the store then keeps its indexes in memory.
+    fn scratch(&self, _dir: &Path, _length: u64) -> io::Result<ScratchMap> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "the disk has no unnamed files"))
+    }
+
     /// Takes a lock on an existing file without waiting. Returns `None` if another holder, in this process or
     /// another, prevents it.
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>>;

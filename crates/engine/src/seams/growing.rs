@@ -1,68 +1,130 @@
-//! Builds a long array of words that never moves afterwards. Short arrays are on the heap, long ones in a
-//! mapping of their own.
+//! An array that may become longer than the memory. Short arrays are on the heap, long ones in a mapping of
+//! their own, which [`Scratch`] may put into a file.
 //!
-//! Invariant: the result has the pushed words, wherever they were stored meanwhile.
+//! Invariant: the array has the pushed items, wherever they were stored meanwhile.
 
+use std::ops::{Deref, DerefMut};
 use std::sync::atomic::AtomicU64;
 
+use bytemuck::Pod;
 use memmap2::MmapMut;
 
 use super::private_map::{Slab, large_memory};
+use super::scratch::{Scratch, Share};
+use crate::planted::{Bug, planted};
 
-/// Arrays of at least this many words, 1 MiB, get a mapping of their own.
-const MANY: usize = 128 << 10;
+/// Arrays of at least this many bytes get a mapping of their own.
+const MAPPED_BYTES: usize = 1 << 20;
 
-/// An array of words under construction.
-#[derive(Debug, Default)]
-pub(crate) struct Growing {
-    few: Vec<u64>,
+/// An array under construction.
+#[derive(Debug)]
+pub(crate) struct Growing<T = u64> {
+    few: Vec<T>,
     /// The mapping of a long array.
     place: Option<MmapMut>,
-    /// How many bytes of the mapping are used.
-    filled: usize,
+    length: usize,
+    capacity: usize,
+    share: Option<Share>,
+    scratch: Scratch,
+}
+
+impl<T: Pod> Growing<T> {
+    /// An empty array.
+    pub(crate) fn new(scratch: &Scratch) -> Self {
+        Self::with_capacity(0, scratch)
+    }
+
+    /// Reserves room for this many items.
+    pub(crate) fn with_capacity(capacity: usize, scratch: &Scratch) -> Self {
+        let bytes = capacity.saturating_mul(size_of::<T>());
+        let (share, file) = scratch.place(bytes as u64);
+        // If the mapping fails, the items go to the heap.
+        let place = file.or_else(|| (bytes >= MAPPED_BYTES).then(|| large_memory(bytes).ok())?);
+        let few = Vec::with_capacity(if place.is_some() { 0 } else { capacity });
+        Self { few, place, length: 0, capacity, share, scratch: scratch.clone() }
+    }
+
+    /// Appends an item.
+    #[inline]
+    pub(crate) fn push(&mut self, item: T) {
+        self.extend_from_slice(&[item]);
+    }
+
+    /// Appends items.
+    #[inline(always)]
+    pub(crate) fn extend_from_slice(&mut self, items: &[T]) {
+        if items.len() > self.capacity - self.length {
+            self.grow(items.len());
+        }
+        match &mut self.place {
+            Some(place) => place[self.length * size_of::<T>()..][..size_of_val(items)]
+                .copy_from_slice(bytemuck::cast_slice(items)),
+            None => self.few.extend_from_slice(items),
+        }
+        self.length += items.len();
+    }
+
+    #[cold]
+    fn grow(&mut self, more: usize) {
+        let mut longer = Self::with_capacity(2 * (self.length + more), &self.scratch);
+        if !(planted(Bug::SpillLosesItems) && longer.share.as_ref().is_some_and(|share| share.is_file)) {
+            longer.extend_from_slice(self);
+        }
+        *self = longer;
+    }
+
+    /// Keeps the items for which `keep` is true, in their order.
+    pub(crate) fn retain_mut(&mut self, mut keep: impl FnMut(&mut T) -> bool) {
+        let (items, mut kept) = (&mut **self, 0);
+        for at in 0..items.len() {
+            if keep(&mut items[at]) {
+                items[kept] = items[at];
+                kept += 1;
+            }
+        }
+        self.few.truncate(kept);
+        self.length = kept;
+    }
+}
+
+impl<T: Pod> Deref for Growing<T> {
+    type Target = [T];
+
+    #[inline]
+    fn deref(&self) -> &[T] {
+        match &self.place {
+            Some(place) => bytemuck::cast_slice(&place[..self.length * size_of::<T>()]),
+            None => &self.few,
+        }
+    }
+}
+
+impl<T: Pod> DerefMut for Growing<T> {
+    fn deref_mut(&mut self) -> &mut [T] {
+        match &mut self.place {
+            Some(place) => bytemuck::cast_slice_mut(&mut place[..self.length * size_of::<T>()]),
+            None => &mut self.few,
+        }
+    }
 }
 
 impl Growing {
-    /// Reserves memory for about this many words.
-    pub(crate) fn with_capacity(words: usize) -> Self {
-        let is_many = words >= MANY && cfg!(target_endian = "little");
-        // If the mapping fails, the words go to the heap.
-        let place = words.checked_mul(8).filter(|_| is_many).and_then(|bytes| large_memory(bytes).ok());
-        let few = Vec::with_capacity(if place.is_some() { 0 } else { words });
-        Self { few, place, filled: 0 }
-    }
-
-    /// Appends a word.
-    #[inline]
-    pub(crate) fn push(&mut self, word: u64) {
-        let end = self.filled + 8;
-        match self.place.as_mut().and_then(|place| place.get_mut(self.filled..end)) {
-            Some(bytes) => {
-                bytes.copy_from_slice(&word.to_le_bytes());
-                self.filled = end;
-            }
-            None => self.push_to_heap(word),
-        }
-    }
-
-    fn push_to_heap(&mut self, word: u64) {
-        if let Some(full) = self.place.take() {
-            let words = full[..self.filled].as_chunks::<8>().0;
-            self.few = words.iter().map(|bytes| u64::from_le_bytes(*bytes)).collect();
-        }
-        self.few.push(word);
-    }
-
     /// The finished array.
-    pub(crate) fn into_words(mut self) -> Slab<u64> {
-        let beside = self.place.take().and_then(|place| Slab::beside(place, self.filled / 8));
-        beside.unwrap_or_else(|| self.few.into())
+    pub(crate) fn into_words(self) -> Slab<u64> {
+        let slab = match self.place {
+            Some(place) => Slab::beside(place, self.length),
+            None => self.few.into(),
+        };
+        slab.counted(self.share)
     }
 
     /// The finished array as atomic words.
-    pub(crate) fn into_cells(mut self) -> Slab<AtomicU64> {
-        let beside = self.place.take().and_then(|place| Slab::beside(place, self.filled / 8));
-        beside.unwrap_or_else(|| self.few.into_iter().map(AtomicU64::new).collect::<Vec<_>>().into())
+    pub(crate) fn into_cells(self) -> Slab<AtomicU64> {
+        let slab = match self.place {
+            Some(place) => Slab::beside(place, self.length),
+            None => self.few.into_iter().map(AtomicU64::new).collect::<Vec<_>>().into(),
+        };
+        slab.counted(self.share)
     }
 }
 
@@ -70,12 +132,16 @@ impl Growing {
 mod tests {
     use std::sync::atomic::Ordering;
 
-    use super::{Growing, MANY};
+    use super::{Growing, MAPPED_BYTES, Scratch};
+
+    const MANY: usize = MAPPED_BYTES / 8;
 
     #[test]
     fn few_and_many_words_come_out_as_they_went_in_and_more_than_were_expected_too() {
+        let scratch = Scratch::default();
         for (expected, pushed) in [(0, 3), (10, 10), (MANY, MANY - 1), (MANY, MANY), (MANY, MANY + 5)] {
-            let (mut words, mut cells) = (Growing::with_capacity(expected), Growing::with_capacity(expected));
+            let (mut words, mut cells) =
+                (Growing::with_capacity(expected, &scratch), Growing::with_capacity(expected, &scratch));
             for word in 0..pushed as u64 {
                 words.push(word * 3);
                 cells.push(word * 5);

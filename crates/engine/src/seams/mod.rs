@@ -20,6 +20,8 @@ mod random;
 mod real_disk;
 mod region;
 mod remembering_disk;
+mod scratch;
+mod scratch_map;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
 mod store_file;
@@ -47,3 +49,5 @@ pub use random::{OsRandom, Random};
 pub use real_disk::RealDisk;
 pub use region::Region;
 pub(crate) use remembering_disk::RememberingDisk;
+pub(crate) use scratch::Scratch;
+pub use scratch_map::ScratchMap;

@@ -21,6 +21,7 @@ use std::sync::{Arc, PoisonError};
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
 
 use super::lock::Mutex;
+use super::scratch::Share;
 
 /// A private, writable map of the beginning of a file that is no longer written. Clones share it.
 #[derive(Clone, Debug)]
@@ -124,7 +125,7 @@ impl PrivateMap {
     fn lend<T: Word>(&self, offset: u64, count: usize) -> Option<*const T> {
         let start = usize::try_from(offset).ok()?;
         let end = count.checked_mul(8)?.checked_add(start)?;
-        let fits = end <= self.memory.map.len() && start.is_multiple_of(8) && cfg!(target_endian = "little");
+        let fits = end <= self.memory.map.len() && start.is_multiple_of(8);
         if !fits {
             return None;
         }
@@ -190,7 +191,7 @@ impl Zeros {
         // SAFETY: `add` requires a result in the same allocation or at its end. The end of the range was
         // checked to be inside the map, and so is its start.
         let start = unsafe { self.memory.map.as_ptr().add(place(taken)?) }.cast();
-        Some(Slab { start, length: count, home: Home::Beside(Arc::clone(&self.memory)) })
+        Some(Slab { start, length: count, home: Home::Beside(Arc::clone(&self.memory)), share: None })
     }
 }
 
@@ -199,6 +200,8 @@ pub(crate) struct Slab<T> {
     start: *const T,
     length: usize,
     home: Home,
+    /// Its share in the memory or the files of its store. Boxed, because few slabs have one.
+    share: Option<Box<Share>>,
 }
 
 /// The memory of a slab.
@@ -224,22 +227,34 @@ impl<T: Word> Slab<T> {
     /// The `count` little-endian words at `offset` of a map. Returns `None` if they are not all mapped, are
     /// not aligned, or overlap another slab with a different kind of access.
     pub(crate) fn in_map(map: &PrivateMap, offset: u64, count: usize) -> Option<Self> {
-        let start = map.lend(offset, count)?;
-        Some(Self { start, length: count, home: Home::File(Arc::clone(&map.memory)) })
+        let start = map.lend(offset, count).filter(|_| cfg!(target_endian = "little"))?;
+        Some(Self { start, length: count, home: Home::File(Arc::clone(&map.memory)), share: None })
     }
 
     /// The first words of `memory`, which the slab takes over.
-    pub(super) fn beside(memory: MmapMut, count: usize) -> Option<Self> {
+    pub(super) fn beside(memory: MmapMut, count: usize) -> Self {
         let map = PrivateMap::from(memory);
-        let start = map.lend(0, count)?;
-        Some(Self { start, length: count, home: Home::Beside(map.memory) })
+        let start = map.lend(0, count).expect("the words were written into this memory");
+        Self { start, length: count, home: Home::Beside(map.memory), share: None }
     }
 }
 
 impl<T> Slab<T> {
     /// The memory of the slab in bytes; 0 if it is in a file.
     pub(crate) fn heap_bytes(&self) -> usize {
-        if matches!(self.home, Home::File(_)) { 0 } else { self.length * size_of::<T>() }
+        let is_file = self.is_copy_on_write() || self.share.as_ref().is_some_and(|share| share.is_file);
+        if is_file { 0 } else { self.length * size_of::<T>() }
+    }
+
+    /// Whether it is in a private map, where every changed page takes memory.
+    pub(crate) fn is_copy_on_write(&self) -> bool {
+        matches!(self.home, Home::File(_))
+    }
+
+    /// The same slab, which holds `share` as long as it lives.
+    pub(super) fn counted(mut self, share: Option<Share>) -> Self {
+        self.share = share.map(Box::new);
+        self
     }
 }
 
@@ -247,7 +262,7 @@ impl<T> From<Vec<T>> for Slab<T> {
     fn from(items: Vec<T>) -> Self {
         let boxed = items.into_boxed_slice();
         let length = boxed.len();
-        Self { start: Box::into_raw(boxed).cast_const().cast(), length, home: Home::Heap }
+        Self { start: Box::into_raw(boxed).cast_const().cast(), length, home: Home::Heap, share: None }
     }
 }
 

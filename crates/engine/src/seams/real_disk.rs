@@ -11,7 +11,7 @@ use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
 use super::store_file;
-use super::{Access, Disk, File, Lock, LockMode, Map, PathKind, PrivateMap};
+use super::{Access, Disk, File, Lock, LockMode, Map, PathKind, PrivateMap, ScratchMap};
 
 /// Uses `pread`, `pwrite`, `fallocate`, `fdatasync` and `mmap` for files, and `flock` for locks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -73,6 +73,10 @@ impl Disk for RealDisk {
     fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
         let found = rustix::fs::statvfs(dir)?;
         Ok(Some(found.f_bavail.saturating_mul(found.f_frsize)))
+    }
+
+    fn scratch(&self, dir: &Path, length: u64) -> io::Result<ScratchMap> {
+        ScratchMap::in_directory(dir, length)
     }
 
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {

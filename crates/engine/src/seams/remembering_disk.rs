@@ -13,7 +13,7 @@ use std::sync::{Arc, PoisonError};
 
 use rustix::io::Errno;
 
-use super::{Access, Disk, File, Lock, LockMode, PathKind};
+use super::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap};
 use crate::error::Error;
 use crate::seams::lock::{Mutex, OnceLock};
 
@@ -97,6 +97,10 @@ impl Disk for RememberingDisk {
 
     fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
         self.disk.free_bytes(dir)
+    }
+
+    fn scratch(&self, dir: &Path, length: u64) -> io::Result<ScratchMap> {
+        self.disk.scratch(dir, length)
     }
 
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {

@@ -32,6 +32,14 @@ pub(super) fn map_private(file: &fs::File, length: u64) -> io::Result<PrivateMap
     unsafe { PrivateMap::of_store_file(file, length) }
 }
 
+/// Maps a whole file that never had a name, for reading and writing.
+#[cfg(target_os = "linux")]
+pub(super) fn map_unnamed(file: fs::File) -> io::Result<memmap2::MmapMut> {
+    // SAFETY: `map_mut` requires that the file changes only through the map. Nobody can open the file, and
+    // its only descriptor is closed here.
+    unsafe { memmap2::MmapMut::map_mut(&file) }
+}
+
 impl dyn File + '_ {
     /// [`File::map`] for the store to which the file belongs.
     pub(crate) fn map_for_store(&self, length: u64) -> io::Result<StoreMap> {

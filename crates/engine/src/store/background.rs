@@ -177,10 +177,14 @@ fn compact_until(core: &Core, stop: &Stop) {
     const TICKS: u32 = 2;
     /// After this many checks without a write, the store counts as idle.
     const IDLE_LOOKS: u32 = 2;
-    let (mut seen, mut quiet) = (core.published.tail(), 0);
+    /// After this many checks with few writes, cold segments are sorted.
+    const CALM_LOOKS: u32 = 10;
+    let (mut seen, mut quiet, mut calm) = (core.published.tail(), 0, 0_u32);
     while !stop.wait(TICKS) {
         let now = core.published.tail();
         quiet = if now == seen { quiet + 1 } else { 0 };
+        let is_calm = now.0.saturating_sub(seen.0) <= core.options.segment_bytes / 64;
+        calm = if is_calm { calm.saturating_add(1) } else { 0 };
         seen = now;
         let limit = if quiet >= IDLE_LOOKS { Limit::Idle } else { Limit::Busy };
         // Closing the store waits for this lock, so nobody else has opened the directory yet.
@@ -197,6 +201,14 @@ fn compact_until(core: &Core, stop: &Stop) {
         if core.options.auto_compact && core.compaction_is_due(limit) {
             // A failure leaves the store unchanged or poisons it. The work is retried.
             core.upkeep.note("compacting", core.compact_garbage(limit, Some(&|time| !stop.wait_for(time))));
+        }
+        // Garbage and checkpoints wait for a sort, so it stops resting once a segment has been written.
+        let is_late = || core.published.tail().0.saturating_sub(now.0) > core.options.segment_bytes;
+        if calm >= CALM_LOOKS
+            && let Some(sorted) = core.sort_if_due(Some(&|time| is_late() || !stop.wait_for(time)))
+        {
+            core.upkeep.note("sorting", sorted);
+            calm = 0;
         }
         if core.checkpoint_is_due(limit) {
             core.upkeep.note("writing a checkpoint", core.checkpoint());
@@ -230,6 +242,7 @@ impl Core {
         if self.options.auto_compact && self.compaction_is_due(Limit::Idle) {
             self.poison_on_panic("compacting", || self.compact_garbage(Limit::Idle, None))?;
         }
+        self.poison_on_panic("sorting", || self.sort_if_due(None)).transpose()?;
         if self.checkpoint_is_due(Limit::Idle) {
             self.poison_on_panic("writing a checkpoint", || self.checkpoint())?;
         }

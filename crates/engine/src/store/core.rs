@@ -38,7 +38,7 @@ use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{LogWriter, Shared};
 use crate::options::{Options, Retention};
 use crate::seams::lock::{Mutex, MutexGuard, OnceLock};
-use crate::seams::{Environment, Lock};
+use crate::seams::{Environment, Lock, Scratch};
 
 /// The shared state of an open store.
 #[derive(Debug)]
@@ -63,6 +63,8 @@ pub(crate) struct Core {
     /// The parts for creating segments; `None` if the store is open for reading only.
     pub(crate) shared: Option<Shared>,
     pub(crate) index: Index<LogEntries>,
+    /// The home of the long arrays of the index and of compactions.
+    pub(crate) scratch: Scratch,
     pub(crate) batches: BatchLog,
     /// The current retention, which begins with that of the options.
     pub(crate) retention: Mutex<Retention>,

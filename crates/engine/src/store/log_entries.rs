@@ -5,27 +5,29 @@ use std::sync::Arc;
 
 use arc_swap::Guard;
 
-use super::row::{FETCH_BYTES, Row};
+use super::row::{FETCH_BYTES, Lanes, Row};
 use crate::address::Address;
-use crate::format::NUMBERS_END;
 use crate::format::entry::{EntryHead, HEAD_BYTES_MAX, Layout, Lineage, Place, Plain};
+use crate::format::segment_header::SegmentKind;
 use crate::index::{Born, Entries, Entry, Look, Name, Rank, Space, Spelled, VersionKind};
 use crate::log::frame_of::{frame_of, lineage_of_silent};
 use crate::log::segment::Segment;
 use crate::log::segment_table::{Held, SegmentTable, Table};
 use crate::numbers::Sequence;
 use crate::payload::InPlace;
+use crate::seams::Scratch;
 
 /// The log as the indexes read it.
 #[derive(Clone, Debug)]
 pub(crate) struct LogEntries {
     segments: Arc<SegmentTable>,
     alignment: u64,
+    scratch: Scratch,
 }
 
 impl LogEntries {
-    pub(crate) fn new(segments: Arc<SegmentTable>, alignment: u64) -> Self {
-        Self { segments, alignment }
+    pub(crate) fn new(segments: Arc<SegmentTable>, alignment: u64, scratch: Scratch) -> Self {
+        Self { segments, alignment, scratch }
     }
 }
 
@@ -36,8 +38,17 @@ impl Entries for LogEntries {
         Some(show_in(table.in_slot(address.slot())?, address, self.alignment, read))
     }
 
+    fn scratch(&self) -> &Scratch {
+        &self.scratch
+    }
+
     fn look(&self) -> impl Look {
-        LogLook { held: self.segments.for_reads(), row: Row::default(), alignment: self.alignment }
+        LogLook {
+            held: self.segments.for_reads(),
+            row: Row::default(),
+            lanes: Lanes::default(),
+            alignment: self.alignment,
+        }
     }
 
     #[inline]
@@ -62,6 +73,7 @@ impl Entries for LogEntries {
 struct LogLook<'t> {
     held: Held<'t>,
     row: Row,
+    lanes: Lanes,
     alignment: u64,
 }
 
@@ -78,7 +90,7 @@ impl Look for LogLook<'_> {
 
     #[inline]
     fn fetch(&mut self, address: Address) {
-        fetch_in(self.held.table(), address, &mut self.row);
+        fetch_in(self.held.table(), address, &mut self.row, &mut self.lanes);
     }
 
     fn lineage(&self, address: Address) -> Option<Lineage> {
@@ -123,7 +135,7 @@ impl Look for LogGlance<'_> {
     }
 
     fn fetch(&mut self, address: Address) {
-        fetch_in(self.table(), address, &mut Row::default());
+        reach_in(self.table(), address);
     }
 
     fn lineage(&self, address: Address) -> Option<Lineage> {
@@ -161,13 +173,18 @@ fn reach_in(table: &Table, address: Address) {
 }
 
 #[inline]
-fn fetch_in(table: &Table, address: Address, row: &mut Row) {
-    if let Some(start) = row.goes_on(address)
-        && let Some(map) = table.in_slot(address.slot()).and_then(|segment| segment.kept_map())
-    {
+fn fetch_in(table: &Table, address: Address, row: &mut Row, lanes: &mut Lanes) {
+    let Some(segment) = table.in_slot(address.slot()) else { return };
+    let Some(map) = segment.kept_map() else { return };
+    if segment.kind == SegmentKind::Compacted {
+        if let Some(start) = lanes.goes_on(address) {
+            map.fetch(start, Lanes::FETCH_BYTES);
+        }
+    } else if let Some(start) = row.goes_on(address) {
         map.fetch(start, FETCH_BYTES);
     }
-    reach_in(table, address);
+    map.prefetch::<LINES_AHEAD>(address.offset());
+    segment.touched().prefetch(address.offset());
 }
 
 /// Calls `read` with the entry at an address of this segment.
@@ -186,18 +203,18 @@ fn show_in<R>(segment: &Segment, address: Address, alignment: u64, read: impl Fn
 fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
     let map = segment.kept_map().filter(|_| segment.holds(offset, alignment))?;
     let plain = Plain::decode(map.slice(offset, Plain::BYTES)?, offset, alignment)?;
-    let born = match plain.sequence {
-        None => Born::At(segment.log_offset(offset)),
-        Some(at) => {
-            let sequence = u64::from_le_bytes(*map.slice(at, 8)?.first_chunk()?);
-            Born::In(Sequence(Some(sequence).filter(|sequence| *sequence < NUMBERS_END)?))
-        }
+    let (born, implied) = if plain.is_moved() {
+        let behind = || Some(u64::from_le_bytes(*map.slice(offset + Plain::BYTES, 8)?.first_chunk()?));
+        let sequence = plain.sequence(behind)?;
+        (Born::In(sequence), Some(Lineage::first(sequence)))
+    } else {
+        (Born::At(segment.log_offset(offset)), None)
     };
-    // One bounds check for both: the value follows the key.
     let lineage = match plain.lineage {
-        None => None,
+        None => implied,
         Some(at) => Some(Lineage::decode(map.slice(at, Lineage::BYTES)?.first_chunk()?)?),
     };
+    // One bounds check for both: the value follows the key.
     let key = map
         .slice(plain.key, plain.payload_end() - plain.key)?
         .get(..usize::try_from(plain.key_length).ok()?)?;

@@ -2,9 +2,8 @@
 
 use std::collections::VecDeque;
 use std::ops::{Bound, ControlFlow, RangeBounds};
-use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use super::handle::Store;
 use super::read::{Hit, Target};
@@ -51,8 +50,8 @@ pub struct Range {
     /// Bounds of full keys.
     lower: Bound<Vec<u8>>,
     upper: Bound<Vec<u8>>,
-    front: VecDeque<(Arc<[u8]>, Version)>,
-    back: VecDeque<(Arc<[u8]>, Version)>,
+    front: VecDeque<Row>,
+    back: VecDeque<Row>,
     page: usize,
     /// Whether the index has no rows left between those fetched from both ends.
     exhausted: bool,
@@ -179,7 +178,7 @@ impl Range {
             let visited = match in_place {
                 Some(value) => Ok(visit(key, value)),
                 None if entry.is_damaged => self
-                    .row((Arc::from(entry.key), Version::of(address, entry)))
+                    .row((Bytes::copy_from_slice(entry.key), Version::of(address, entry)))
                     .map(|(key, value)| visit(&key, &value)),
                 None => self.value_of(key).map(|value| visit(key, &value)),
             };
@@ -203,18 +202,18 @@ impl Range {
         }
     }
 
+    /// Fetches the next page for an end that has no rows left.
     fn fetch(&mut self, direction: Direction) {
         if self.exhausted {
             return;
         }
-        let borrowed = |bound: &'_ Bound<Vec<u8>>| bound.as_ref().map(|key| key.to_vec());
-        let (lower, upper) = (borrowed(&self.lower), borrowed(&self.upper));
         let rows = self.pinned.core.index.page_in(
             self.pinned.keyspace.keys(),
-            (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice)),
+            (self.lower.as_ref().map(Vec::as_slice), self.upper.as_ref().map(Vec::as_slice)),
             self.pinned.view,
             self.page,
             direction,
+            Bytes::copy_from_slice,
         );
         let is_end = rows.last().is_none_or(|(_, last)| !last.is_readable());
         self.exhausted = is_end || rows.len() < self.page;
@@ -227,8 +226,8 @@ impl Range {
             }
         }
         match direction {
-            Direction::Forward => self.front.extend(rows),
-            Direction::Backward => self.back.extend(rows),
+            Direction::Forward => self.front = rows.into(),
+            Direction::Backward => self.back = rows.into(),
         }
     }
 
@@ -269,13 +268,25 @@ impl Range {
     }
 
     /// The key without the number of its namespace.
-    fn own_key(&self, full: Arc<[u8]>) -> Bytes {
+    fn own_key(&self, mut full: Bytes) -> Bytes {
         let start = full.len() - self.pinned.keyspace.strip(&full).len();
-        Bytes::from_owner(full).slice(start..)
+        full.advance(start);
+        full
     }
 
     fn row(&self, row: Row) -> Result<(Bytes, Value)> {
-        self.read(row, |hit| self.pinned.core.value_of(hit))
+        let core = &self.pinned.core;
+        core.check_open()?;
+        let in_place = core.index.show(row.1.address, |entry| {
+            let place = entry.value.filter(|_| *entry.key == *row.0)?;
+            place.verified(core.options.verify_reads)?;
+            Some(Value::new(place.map.clone(), place.start, place.length))
+        });
+        match in_place.flatten() {
+            Some(value) => Ok((self.own_key(row.0), value)),
+            // The value is large, damaged, or has moved.
+            None => self.read(row, |hit| core.value_of(hit)),
+        }
     }
 }
 
@@ -325,7 +336,7 @@ impl IntoIterator for &Snapshot {
 }
 
 /// A key and its version.
-type Row = (Arc<[u8]>, Version);
+type Row = (Bytes, Version);
 
 impl Iterator for Range {
     type Item = Result<(Bytes, Value)>;

@@ -70,6 +70,10 @@ pub struct Stats {
     pub written_bytes: u64,
     /// Memory of the indexes, in bytes.
     pub index_bytes: u64,
+    /// Bytes of the unnamed files that hold the index beyond
+    /// [`Options::index_memory_bytes`](crate::Options::index_memory_bytes). They are not part of
+    /// `disk_bytes`, and end with the last handle.
+    pub index_file_bytes: u64,
     /// Number of snapshots and ranges in use.
     pub snapshots: u64,
     /// The oldest commit that a snapshot or range in use sees.
@@ -121,6 +125,9 @@ impl Store {
         let [commits, groups, syncs, compactions] = core.counters.read();
         let [compaction_read_bytes, compaction_written_bytes, compaction_reclaimed_bytes] =
             core.counters.compacted();
+        let mut upkeep_failures = core.upkeep.failures();
+        upkeep_failures
+            .extend(core.scratch.failure().map(|error| format!("moving the index into files: {error}")));
         let running = core.counters.compaction_progress();
         Stats {
             keys: self.len(),
@@ -148,6 +155,7 @@ impl Store {
             syncs,
             written_bytes: core.counters.appended(self.tail()),
             index_bytes: core.index.memory_bytes() + touched_bytes,
+            index_file_bytes: core.scratch.file_bytes(),
             snapshots: core.pins.count(),
             oldest_snapshot: oldest.map(|(sequence, _)| sequence),
             oldest_snapshot_age: oldest
@@ -158,7 +166,7 @@ impl Store {
             compaction_reclaimed_bytes,
             compaction_progress: (running.total_bytes > 0).then_some(running),
             recovered_tail_bytes: core.counters.torn_bytes.load(Ordering::Relaxed),
-            upkeep_failures: core.upkeep.failures(),
+            upkeep_failures,
             scrub: core.scrub_stats(),
             namespaces_fault: core.namespaces.fault().map(|fault| fault.to_string()),
             poisoned: core.poisoned.get().is_some(),

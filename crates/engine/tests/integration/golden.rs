@@ -73,14 +73,20 @@ fn lineage(info: &EntryInfo) -> String {
 
 /// All images: the version, the history, the name in snapshots, and the files.
 fn images() -> impl Iterator<Item = (u32, &'static History, String, Image)> {
-    let all = HISTORIES.iter().flat_map(|history| (1..=TODAY).map(move |version| (version, history)));
-    all.map(|(version, history)| {
-        let name = history.name;
-        let called = if version == 1 { name.to_owned() } else { format!("v{version}_{name}") };
-        let is_new = version == TODAY && is_written_anew();
-        let image = if is_new { (history.write)() } else { committed(version, name) };
-        (version, history, called, image)
+    HISTORIES.iter().flat_map(|history| {
+        let first = (1..=TODAY).map(|version| (version, history.name.to_owned()));
+        first.chain(history.packs.then(|| (TODAY, newest_name(history)))).map(move |(version, name)| {
+            let is_new = version == TODAY && name == newest_name(history) && is_written_anew();
+            let image = if is_new { (history.write)() } else { committed(version, &name) };
+            let called = if version == 1 { name } else { format!("v{version}_{}", name.replace('-', "_")) };
+            (version, history, called, image)
+        })
     })
+}
+
+/// The name of the image that this version writes for a history.
+fn newest_name(history: &History) -> String {
+    format!("{}{}", history.name, if history.packs { "-packed" } else { "" })
 }
 
 /// Everything that a user can see of a store.
@@ -137,7 +143,8 @@ fn is_written_anew() -> bool {
 
 #[test]
 fn the_images_are_what_this_version_writes() {
-    for History { name, write, .. } in HISTORIES {
+    for history in HISTORIES {
+        let (name, write) = (&newest_name(history), history.write);
         let image = write();
         assert_eq!(image, write(), "{name}: the history is not deterministic");
         if is_written_anew() {

@@ -14,6 +14,7 @@ mod found_by_fuzzing;
 mod golden;
 mod harness;
 mod in_memory;
+mod index_files;
 mod lineage;
 mod listing;
 mod namespaces;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, Once};
 
 use crate::harness::{
-    backups, forged, namespace_rot, namespaces, ranges, record_log_faults, record_logs, scenarios,
+    backups, forged, namespace_rot, namespaces, ranges, record_log_faults, record_logs, scenarios, sorting,
     system_entries, transactions,
 };
 use pentad_engine::planted::{Bug, with};
@@ -18,7 +18,7 @@ use pentad_engine::planted::{Bug, with};
 type Scenario = fn(u64);
 
 /// Every scenario, by name.
-const SCENARIOS: [(&str, Scenario); 21] = [
+const SCENARIOS: [(&str, Scenario); 22] = [
     ("power_cuts", scenarios::power_cuts),
     ("kills_and_power_cuts", scenarios::kills_and_power_cuts),
     ("failing_disk", scenarios::failing_disk),
@@ -40,6 +40,7 @@ const SCENARIOS: [(&str, Scenario); 21] = [
     ("namespaces", namespaces::namespaces),
     ("namespace_rot", namespace_rot::namespace_rot),
     ("ranges", ranges::ranges),
+    ("sorting", sorting::sorting),
 ];
 
 /// How many seeds to try with each scenario before a bug counts as missed. `PENTAD_SIM_SEEDS` overrides it.
@@ -62,6 +63,7 @@ const MET_LATER: &[(Bug, &str, u64)] = &[
     (Bug::RangeRetiredTooEarly, "namespaces", 1),
     (Bug::RegistrationPassedOver, "namespace_rot", 1),
     (Bug::SmallLeftOut, "record_log_cuts", 79),
+    (Bug::SortLosesTombstones, "sorting", 0),
     (Bug::StaleCheckpointBelieved, "namespaces", 4),
     (Bug::SystemEntriesApart, "ranges", 1),
 ];

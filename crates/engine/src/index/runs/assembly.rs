@@ -7,7 +7,7 @@ use super::cell::Cell;
 use super::run::{BLOCK, Block, Run};
 use super::stem::STEM_MAX;
 use super::window::Window;
-use crate::seams::Growing;
+use crate::seams::{Growing, Scratch};
 
 /// Offsets in the arena are 32 bits wide. Blocks past 4 GiB do without fences of their own, and are told apart by
 /// reading the log.
@@ -38,12 +38,12 @@ pub(super) struct Assembly {
 
 impl Assembly {
     /// A run of about `records` records whose keys all begin with `prefix`.
-    pub(super) fn new(prefix: Box<[u8]>, records: usize) -> Self {
+    pub(super) fn new(prefix: Box<[u8]>, records: usize, scratch: &Scratch) -> Self {
         let blocks = records.div_ceil(BLOCK);
         Self {
             prefix,
-            pieces: Growing::with_capacity(records),
-            cells: Growing::with_capacity(records),
+            pieces: Growing::with_capacity(records, scratch),
+            cells: Growing::with_capacity(records, scratch),
             blocks: Vec::with_capacity(blocks),
             fences: Vec::with_capacity(blocks),
             arena: Vec::new(),
@@ -150,7 +150,8 @@ mod tests {
 
     #[test]
     fn blocks_behind_a_full_arena_are_told_apart_by_the_log() {
-        let mut assembly = Assembly { arena_max: 270, ..Assembly::new(Box::default(), 0) };
+        let mut assembly =
+            Assembly { arena_max: 270, ..Assembly::new(Box::default(), 0, Numbered.scratch()) };
         let count = 30 * BLOCK;
         for start in (0..count).step_by(BLOCK) {
             let numbers = start as u64 + 1..=(start + BLOCK) as u64;

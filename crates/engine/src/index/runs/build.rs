@@ -12,12 +12,21 @@ use super::run::{BLOCK, Run};
 use super::stem::shared;
 use super::window::Window;
 use crate::address::Address;
+use crate::seams::Scratch;
 
 /// A record whose key is in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
-    pub(crate) address: Address,
-    pub(crate) mark: Mark,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, bytemuck::Pod, bytemuck::Zeroable)]
+#[repr(transparent)]
+pub(crate) struct Entry(u64);
+
+impl Entry {
+    pub(crate) fn new(address: Address, mark: Mark) -> Self {
+        Self(Cell::new(address, mark).bits())
+    }
+
+    pub(super) fn address(self) -> Address {
+        Cell::of_bits(self.0).address()
+    }
 }
 
 /// Records in order, with their keys.
@@ -61,32 +70,31 @@ impl<K: Keys> Sorted for InLog<'_, K> {
     }
 
     fn cell(&self, record: usize) -> Cell {
-        let Entry { address, mark } = self.entries[record];
-        Cell::new(address, mark)
+        Cell::of_bits(self.entries[record].0)
     }
 
     fn key<R>(&self, record: usize, read: impl FnOnce(&[u8]) -> R) -> Option<R> {
-        self.keys.key(self.entries[record].address, read).ok()
+        self.keys.key(self.entries[record].address(), read).ok()
     }
 
     fn touch(&self, records: Range<usize>) {
-        self.entries[records].iter().map(|entry| entry.address).for_each(self.keys.toucher());
+        self.entries[records].iter().map(|entry| entry.address()).for_each(self.keys.toucher());
     }
 }
 
 impl Run {
     /// A run of records in order whose keys are in the log. `None` when one of them cannot be read.
     pub(crate) fn from_sorted(entries: &[Entry], keys: &impl Keys) -> Option<Self> {
-        build(&InLog { entries, keys })
+        build(&InLog { entries, keys }, keys.scratch())
     }
 }
 
 /// Builds a run. `None` when a key cannot be read.
-pub(super) fn build(sorted: &(impl Sorted + ?Sized)) -> Option<Run> {
+pub(super) fn build(sorted: &(impl Sorted + ?Sized), scratch: &Scratch) -> Option<Run> {
     let count = sorted.len();
     let Some(last) = count.checked_sub(1) else { return Some(Run::default()) };
     let prefix = sorted.key(0, |first| sorted.key(last, |last| first[..shared(first, last)].into()))??;
-    let mut assembly = Assembly::new(prefix, count);
+    let mut assembly = Assembly::new(prefix, count, scratch);
     // The last key before the block, and the first and last within it.
     let (mut before, mut first, mut end) = (Vec::new(), Vec::new(), Vec::new());
     sorted.touch(0..count.min(BLOCK));

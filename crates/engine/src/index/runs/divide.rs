@@ -11,8 +11,21 @@ use super::keys::Keys;
 use super::list::{List, Runs};
 use super::run::Run;
 use super::seek::Reading;
+use crate::address::Address;
 
 impl Runs {
+    /// Shows the addresses of `length` neighbouring records out of every `step` in the runs of the present.
+    pub(crate) fn sample(&self, step: usize, length: usize, show: &mut dyn FnMut(&[Address])) {
+        let mut addresses = Vec::with_capacity(length);
+        for run in self.all().iter().filter(|run| !run.is_past()) {
+            for end in (step.midpoint(length)..=run.len()).step_by(step) {
+                addresses.clear();
+                addresses.extend((end - length..end).map(|record| run.cell(record).address()));
+                show(&addresses);
+            }
+        }
+    }
+
     /// Records between the bounds, versions of one key counted one by one. Costs a search in every run.
     pub(crate) fn count_between<K: Keys>(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>, keys: &K) -> usize {
         let list = self.list();

@@ -19,9 +19,14 @@ use super::run::{BLOCK, Run};
 use super::stem::shared;
 use super::weave::Rotten;
 use super::window::{Lens, Window};
+use crate::seams::Scratch;
 
 /// Records sorted at a time: what they take fits into the second-level cache. Few in tests, so that there are several.
 const SLICE: usize = if cfg!(test) { 200 } else { 16_384 };
+/// A slice has more records only if most of their windows are equal. It would take memory without a bound.
+const SLICE_MAX: usize = 32 * SLICE;
+/// Samples of the runs for each slice.
+const SAMPLES: usize = 8;
 /// Leading bytes shared by all windows of a block from which on a longer stem would be worth it.
 const WASTED_MIN: usize = 5;
 /// Neighbours of a block that its windows do not tell apart, from which on other windows would be worth it.
@@ -61,17 +66,20 @@ pub(super) fn merge(
     let mut flat = Flat {
         sources: &sources,
         parting: Parting::new(runs, scope),
-        present: Strand::new(&sources, records),
-        past: Strand::new(&sources, 0),
+        present: Strand::new(&sources, records, keys.scratch()),
+        past: Strand::new(&sources, 0, keys.scratch()),
         asked: Vec::new(),
         gaps: DeletedPieces::behind(&runs[0].prefix[..sources.place], keep),
     };
     let mut from = vec![0; runs.len()];
     let mut items = Vec::with_capacity(records.min(SLICE + SLICE / 4));
-    for bound in sources.bounds(records) {
+    for bound in sources.bounds() {
         items.clear();
         for (number, from) in from.iter_mut().enumerate() {
             let end = bound.map_or(runs[number].len(), |bound| sources.below(number, *from, bound));
+            if items.len() + (end - *from) > SLICE_MAX {
+                return Err(Halt::Poor);
+            }
             sources.gather(number, *from..end, &mut items);
             *from = end;
         }
@@ -106,12 +114,15 @@ impl<'a> Sources<'a> {
     }
 
     /// The pieces at which slices end; `None` for the last.
-    fn bounds(&self, records: usize) -> Vec<Option<u64>> {
-        let longest = (0..self.runs.len()).max_by_key(|run| self.runs[*run].len()).unwrap_or_default();
-        let length = self.runs[longest].len();
-        let slices = records.div_ceil(SLICE).max(1);
-        let mut bounds: Vec<_> =
-            (1..slices).map(|slice| Some(self.window(longest, slice * length / slices).piece)).collect();
+    fn bounds(&self) -> Vec<Option<u64>> {
+        // Of every run, because runs of ascending keys do not overlap.
+        let mut samples = Vec::new();
+        for (number, run) in self.runs.iter().enumerate() {
+            let records = (SLICE / SAMPLES..run.len()).step_by(SLICE / SAMPLES);
+            samples.extend(records.map(|record| self.window(number, record).piece));
+        }
+        samples.sort_unstable();
+        let mut bounds: Vec<_> = samples.into_iter().skip(SAMPLES - 1).step_by(SAMPLES).map(Some).collect();
         bounds.dedup();
         bounds.push(None);
         bounds
@@ -299,10 +310,10 @@ impl Flat<'_> {
 }
 
 impl<'a> Strand<'a> {
-    fn new(sources: &'a Sources<'a>, records: usize) -> Self {
+    fn new(sources: &'a Sources<'a>, records: usize, scratch: &Scratch) -> Self {
         Self {
             sources,
-            assembly: Assembly::new(sources.runs[0].prefix[..sources.place].into(), records),
+            assembly: Assembly::new(sources.runs[0].prefix[..sources.place].into(), records, scratch),
             block: Vec::with_capacity(BLOCK),
             before: None,
             blocks: 0,

@@ -5,6 +5,7 @@
 
 use crate::address::Address;
 use crate::index::version::View;
+use crate::seams::Scratch;
 
 /// Why there is no key behind an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +26,11 @@ pub(crate) trait Keys {
     ///
     /// Without a call, when there is no key to be read.
     fn key<R>(&self, address: Address, read: impl FnOnce(&[u8]) -> R) -> Result<R, Missing>;
+
+    /// The home of long arrays.
+    fn scratch(&self) -> &Scratch {
+        Scratch::unbounded()
+    }
 
     /// Something to call with addresses whose keys are read soon; an implementation may fetch them into the cache.
     fn toucher(&self) -> impl FnMut(Address) {

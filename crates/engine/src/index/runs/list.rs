@@ -117,7 +117,7 @@ impl Runs {
         if records.is_empty() {
             return;
         }
-        let run = Arc::new(build(records).expect("keys in memory do not go"));
+        let run = Arc::new(build(records, keys.scratch()).expect("keys in memory do not go"));
         let mut writer = self.writer();
         let old = self.list.load();
         let mut list = Vec::with_capacity(old.len() + 1);
@@ -231,6 +231,12 @@ impl Runs {
     /// Whether this run is in the list still, so that its cells are up to date.
     pub(super) fn is_current(&self, run: &Arc<Run>) -> bool {
         contains(&self.list.load(), run)
+    }
+
+    /// The memory that relocations can take in the runs of a checkpoint.
+    pub(crate) fn copy_on_write_bytes(&self) -> u64 {
+        let list = self.list.load();
+        list.iter().filter(|run| run.cells.is_copy_on_write()).map(|run| 8 * run.shape().records).sum()
     }
 
     /// What views of now look at.
@@ -365,12 +371,10 @@ fn scope(list: &List, range: &Range<usize>) -> Scope {
 /// Puts what came of a merge in the place of the runs that it took in.
 fn replace(list: &mut List, range: Range<usize>, merged: Merged, keep: &impl Keep) {
     let Merged { present, mut past } = merged;
-    let merged = &list[range.clone()];
-    past.hidden_from = if merged.iter().any(|run| !run.is_past()) {
-        Some(keep.parting())
-    } else {
-        merged.iter().filter_map(|run| run.hidden_from).reduce(View::max)
-    };
+    // While this merge waited for its turn, another one may have parted versions at a later view.
+    let parting = (!list[range.start].is_past()).then(|| keep.parting());
+    past.hidden_from =
+        list[range.start..].iter().filter_map(|run| run.hidden_from).chain(parting).reduce(View::max);
     let runs = [present, past].into_iter().filter(|run| run.len() > 0).map(Arc::new);
     list.splice(range, runs);
 }

@@ -119,7 +119,7 @@ impl Run {
         self.pieces.len()
     }
 
-    /// Bytes of memory held, but for what lies in a checkpoint.
+    /// Bytes of memory held, without the parts in files.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
             + self.prefix.len()

@@ -17,6 +17,7 @@ use super::parting::{Fate, Goes, Merged, Parting, Scope};
 use super::run::{BLOCK, Run};
 use super::stem::shared;
 use super::window::{Lens, Window};
+use crate::seams::Scratch;
 
 /// Neighbours in a block that only the log tells apart; from here on its windows are read anew from the log, if they
 /// can be moved back.
@@ -50,7 +51,8 @@ pub(super) fn merge(
 fn contested(runs: &[Arc<Run>], keys: &impl Keys, keep: &impl Keep, scope: Scope) -> Result<Merged, Rotten> {
     let mut contest = Contest::new(Direction::Forward, runs.iter().map(|run| 0..run.len()).enumerate());
     let records = runs.iter().map(|run| run.len()).sum();
-    let (mut present, mut past) = (Weave::new(runs, records), Weave::new(runs, 0));
+    let (mut present, mut past) =
+        (Weave::new(runs, records, keys.scratch()), Weave::new(runs, 0, keys.scratch()));
     let mut parting = Parting::new(runs, scope);
     let gaps = DeletedPieces::behind(present.assembly.prefix(), keep);
     let mut versions = Vec::new();
@@ -143,11 +145,11 @@ struct Weave<'a> {
 
 impl<'a> Weave<'a> {
     /// A run of about `records` records.
-    fn new(runs: &'a [Arc<Run>], records: usize) -> Self {
+    fn new(runs: &'a [Arc<Run>], records: usize, scratch: &Scratch) -> Self {
         let prefix = runs.iter().map(|run| &*run.prefix).reduce(|left, right| &left[..shared(left, right)]);
         Self {
             runs,
-            assembly: Assembly::new(prefix.unwrap_or_default().into(), records),
+            assembly: Assembly::new(prefix.unwrap_or_default().into(), records, scratch),
             picks: Vec::with_capacity(BLOCK),
             windows: Vec::with_capacity(BLOCK),
             origins: Vec::new(),

@@ -35,6 +35,6 @@ impl<E: Entries> Index<E> {
         limit: usize,
         direction: Direction,
     ) -> Vec<(Arc<[u8]>, Version)> {
-        self.page_in(Space::Keys, (lower, upper), view, limit, direction)
+        self.page_in(Space::Keys, (lower, upper), view, limit, direction, |key| key.into())
     }
 }

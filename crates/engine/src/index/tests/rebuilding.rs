@@ -29,7 +29,7 @@ fn reopen(store: &mut Store, first: usize, now: u64) -> Vec<u64> {
 fn reopen_to(store: &mut Store, first: usize, (oldest, now): (u64, u64)) -> Vec<u64> {
     let (log, met) = (store.log.clone(), met(&store.log, first));
     let until = (Sequence(oldest), Timestamp(now));
-    names(|kept| store.index = Index::rebuild(7, log, met, until, kept))
+    names(|kept| store.index = Index::rebuild(7, log, met.into_iter().collect(), until, kept))
 }
 
 #[test]

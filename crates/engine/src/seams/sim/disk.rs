@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
 use crate::seams::lock::{Mutex, MutexGuard};
-use crate::seams::{Access, Disk, File, Lock, LockMode, PathKind};
+use crate::seams::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap};
 
 use super::content::{Content, size};
 use super::crash::{PendingPart, survive};
@@ -289,6 +289,10 @@ impl Disk for SimDisk {
 
     fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
         self.on_path(Op::Look, dir, |state| Ok(state.capacity_bytes.map(|_| state.free_bytes())))
+    }
+
+    fn scratch(&self, dir: &Path, length: u64) -> io::Result<ScratchMap> {
+        self.on_path(Op::Map, dir, |_| ScratchMap::in_memory(length))
     }
 
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {

@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::sort::Sorts;
 use crate::error::Result;
-use crate::format::entry::MOVED_BYTES;
+use crate::format::UNIT;
 use crate::format::segment_header::{self, SegmentKind};
 use crate::log::segment::Segment;
 use crate::log::writer::{PAGE_BYTES, Purpose};
@@ -72,14 +73,16 @@ impl Garbage {
 }
 
 /// Bytes of garbage that the last compaction under each limit could do nothing about, which is no reason for another one.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Left {
     busy: u64,
     idle: u64,
+    /// The same for sorts: they do not repeat work either.
+    pub(super) sorts: Sorts,
 }
 
 impl Left {
-    fn under(self, limit: Limit) -> u64 {
+    fn under(&self, limit: Limit) -> u64 {
         match limit {
             Limit::Busy => self.busy,
             Limit::Idle => self.idle,
@@ -240,7 +243,8 @@ impl Core {
         let (mut before, mut after) = (0, 0);
         for segment in logs {
             let live = segment.live_bytes();
-            let copy = live + live / entry_bytes * MOVED_BYTES;
+            // A packed entry may need a word more for its rank.
+            let copy = live + live / entry_bytes * UNIT;
             if copy > room {
                 return false;
             }

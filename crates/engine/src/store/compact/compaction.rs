@@ -246,7 +246,7 @@ impl Core {
     }
 
     /// Compacts these segments and no others: what they hold of the index is found by reading them.
-    fn compact_part(
+    pub(super) fn compact_part(
         &self,
         inputs: &[Arc<Segment>],
         damaged: &mut BTreeSet<SegmentId>,
@@ -256,25 +256,35 @@ impl Core {
         let failed = |error: &Error, segment: &Segment| note_damage(error, segment.id, damaged);
         self.expect_work(inputs);
         let scan = Scan::read(self, inputs, hides, pace, failed)?;
-        self.write(inputs, damaged, pace, |output, damaged| {
-            for kept in scan.kept() {
-                let shown = self.index.show(kept.address, |entry| {
-                    let subject = entry.space.draft_subject(entry.key);
-                    (!entry.is_damaged).then(|| (subject, Version::of(kept.address, entry)))
-                });
-                let draft = match shown.flatten() {
-                    Some((subject, version)) => {
-                        let kind = if kept.hides { VersionKind::Tombstone } else { version.kind };
-                        self.moved_draft(subject, &Version { kind, ..version }, &scan.sources)
-                    }
-                    None => Err(unreadable(kept.address, &scan.sources)),
-                };
-                let draft =
-                    draft.inspect_err(|error| note_damage_at(error, kept.address, &scan.sources, damaged))?;
-                output.add(draft, kept.origin(), pace)?;
-            }
-            Ok(())
-        })
+        self.write(inputs, damaged, pace, |output, damaged| self.write_kept(&scan, output, damaged, pace))
+    }
+
+    /// Copies the entries that a scan has found, in key order, into an empty output.
+    pub(super) fn write_kept(
+        &self,
+        scan: &Scan,
+        output: &mut Output<'_>,
+        damaged: &mut BTreeSet<SegmentId>,
+        pace: &Pace<'_>,
+    ) -> Result<()> {
+        output.expect_entries(scan.len());
+        for kept in scan.kept() {
+            let shown = self.index.show(kept.address, |entry| {
+                let subject = entry.space.draft_subject(entry.key);
+                (!entry.is_damaged).then(|| (subject, Version::of(kept.address, entry)))
+            });
+            let draft = match shown.flatten() {
+                Some((subject, version)) => {
+                    let kind = if kept.hides { VersionKind::Tombstone } else { version.kind };
+                    self.moved_draft(subject, &Version { kind, ..version }, &scan.sources)
+                }
+                None => Err(unreadable(kept.address, &scan.sources)),
+            };
+            let draft =
+                draft.inspect_err(|error| note_damage_at(error, kept.address, &scan.sources, damaged))?;
+            output.add(draft, kept.origin(), pace)?;
+        }
+        Ok(())
     }
 
     /// Compacts inputs that leave out no compacted segment, but for damaged ones.
@@ -299,7 +309,7 @@ impl Core {
     }
 
     /// Makes an output, has it filled, and puts it in place of the inputs.
-    fn write(
+    pub(super) fn write(
         &self,
         inputs: &[Arc<Segment>],
         damaged: &mut BTreeSet<SegmentId>,
@@ -437,7 +447,7 @@ impl Core {
                     let Name { space, key, hash } = Name::of(head.subject, &mut spelled);
                     let moved = head.moved.unwrap_or(Moved {
                         sequence: header.rank_of(head.subject),
-                        time: header.time,
+                        time: Some(header.time),
                         ordinal: 0,
                     });
                     let slot = tombstones.entry((space, key.to_vec())).or_insert((hash, moved));

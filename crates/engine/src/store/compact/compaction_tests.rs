@@ -130,7 +130,7 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
     assert!(cold.iter().all(|id| now.contains(id)), "of {cold:?} only {now:?} is left");
     assert!(store.core().segments.now().logs().len() <= 2, "the log was compacted");
     let hiding: u64 = store.core().segments.all().iter().map(|segment| segment.hiding_bytes()).sum();
-    assert!(hiding >= 60 * 40, "{hiding} bytes of tombstones are kept");
+    assert!(hiding >= 60 * 24, "{hiding} bytes of tombstones are kept");
     let expected = |number: u32| match number {
         3000.. => Some(19),
         _ if number.is_multiple_of(50) => None,
@@ -235,4 +235,54 @@ fn live_bytes_stay_true_over_many_compactions_of_parts() {
     store.close().unwrap();
     let fresh = options.open(STORE).unwrap().stats();
     assert_eq!((counted.live_bytes, counted.keys), (fresh.live_bytes, fresh.keys));
+}
+
+/// A store without garbage once grew by a third, because each moved entry took 32 bytes more.
+#[test]
+fn compaction_does_not_make_a_store_larger() {
+    for (key_bytes, value_bytes) in [(4, 0), (16, 64), (20, 104), (300, 8), (12, 5000)] {
+        let store = world().options.segment_bytes(4 << 20).open(STORE).unwrap();
+        for commit in 0..30 {
+            let mut batch = Batch::new();
+            // The last commits overwrite the first ones.
+            for number in (commit * 20..).take(20) {
+                batch.put(format!("{:0key_bytes$}", number * 7 % 590), vec![1; value_bytes]);
+            }
+            store.commit(batch).unwrap();
+        }
+        let live = store.stats().live_bytes;
+        let report = store.compact().unwrap();
+        assert_eq!(report.entries, 590);
+        assert!(report.bytes_after <= report.bytes_before, "{key_bytes} and {value_bytes}: {report:?}");
+        assert!(store.stats().live_bytes <= live, "{key_bytes} and {value_bytes}: entries grew");
+    }
+}
+
+/// A compaction copied a deleted value for a snapshot. The snapshot ended before the compaction came to the
+/// tombstone, which was then left out, and the next open without a checkpoint found the value again.
+#[test]
+fn f11_f12_a_key_stays_deleted_when_its_last_reader_leaves_during_a_compaction() {
+    let comes_back = |is_whole: bool| {
+        let options = world().options.checkpoint_bytes(u64::MAX);
+        let store = options.open(STORE).unwrap();
+        fill(&store, 0..200, 1);
+        let mut snapshot = Some(store.snapshot().unwrap());
+        delete(&store, 0..1);
+        let core = store.core();
+        core.roll_if_compactable().unwrap();
+        let mut leave = |_| {
+            drop(snapshot.take());
+            core.let_go();
+            std::ops::ControlFlow::Continue(())
+        };
+        let compact = if is_whole { super::Core::compact_inputs } else { super::Core::compact_part };
+        let mut damaged = std::collections::BTreeSet::new();
+        compact(core, &core.inputs(&damaged), &mut damaged, &super::Pace::told(core, &mut leave)).unwrap();
+        store.close().unwrap();
+        options.open(STORE).unwrap().contains_key(key(0)).unwrap()
+    };
+    assert!(!comes_back(false) && !comes_back(true));
+    let without_tombstone =
+        crate::planted::with(crate::planted::Bug::PartLosesTombstones, || comes_back(false));
+    assert!(without_tombstone, "the snapshot did not end between the value and its tombstone");
 }

@@ -10,6 +10,7 @@ use crate::format::catalog::{Sealed, SegmentRecord};
 use crate::format::frame::{self, FrameHeader, FrameKind};
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentKind};
+use crate::log::announce::News;
 use crate::log::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
 use crate::log::failure::Failure;
 use crate::log::frame_writer::{Draft, DraftValue, FrameWriter};
@@ -17,6 +18,8 @@ use crate::log::reserve::Room;
 use crate::log::segment::Segment;
 use crate::log::writer::Shared;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence};
+use crate::planted::{Bug, planted};
+use crate::seams::Growing;
 use crate::store::core::Core;
 use crate::store::pace::Pace;
 
@@ -26,9 +29,10 @@ const FRAME_BYTES: u64 = 256 << 10;
 const SYNC_BYTES: u64 = 8 << 20;
 
 /// An entry that was copied, in 16 bytes: a compaction can move very many.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, bytemuck::Pod, bytemuck::Zeroable)]
+#[repr(C)]
 pub(crate) struct MovedEntry {
-    pub(crate) from: Address,
+    from: u64,
     /// The finished segment that it was copied to.
     segment: u32,
     /// Where it stands there, in units of [`UNIT`] bytes, and [`HIDES`].
@@ -50,14 +54,25 @@ pub(super) enum Origin {
 const HIDES: u32 = 1 << 31;
 
 impl MovedEntry {
+    /// Where it stood.
+    pub(crate) fn from(self) -> Address {
+        Address::new(self.from)
+    }
+
     pub(crate) fn hides(self) -> bool {
         self.start & HIDES != 0
     }
 
     /// Where it stands now, once the segments of the output are in the table.
     pub(crate) fn to<'a>(self, output: &'a Output<'_>) -> (&'a Arc<Segment>, Address) {
+        let (segment, offset) = self.place(output);
+        (segment, segment.address(offset))
+    }
+
+    /// Its segment in the output, and its offset there.
+    pub(super) fn place<'a>(self, output: &'a Output<'_>) -> (&'a Arc<Segment>, u64) {
         let segment = &output.segments[usize::try_from(self.segment).expect("it was counted in memory")].1;
-        (segment, segment.address(u64::from(self.start & !HIDES) * UNIT))
+        (segment, u64::from(self.start & !HIDES) * UNIT)
     }
 }
 
@@ -70,10 +85,12 @@ pub(crate) struct Output<'a> {
     base: LogOffset,
     /// The reserve of disk suffices for all of it, so that its use is not in vain.
     relief: bool,
+    /// Whether entries are packed.
+    packs: bool,
     /// The finished segments.
     pub(crate) segments: Vec<(SegmentRecord, Arc<Segment>)>,
     /// What was copied, and where it stands now.
-    pub(crate) moved: Vec<MovedEntry>,
+    pub(crate) moved: Growing<MovedEntry>,
     /// Stream segments that copied entries refer to.
     pub(crate) streams: BTreeSet<SegmentId>,
     current: Option<Current>,
@@ -88,6 +105,7 @@ struct Current {
     new: NewSegment,
     end: u64,
     frame: FrameNumber,
+    frame_starts: Vec<u64>,
     last_sequence: Sequence,
     streams: BTreeSet<SegmentId>,
     /// Bytes of what only hides something.
@@ -100,14 +118,16 @@ impl<'a> Output<'a> {
     /// An output for about so many bytes of entries.
     pub(crate) fn new(core: &'a Core, base: LogOffset, bytes: u64) -> Result<Self> {
         let shared = core.shared.as_ref().ok_or_else(|| core.closed_error())?;
+        let packs = core.announced.has(News::PackedEntries) || (bytes > 0 && announce_packing(core)?);
         Ok(Self {
             core,
             shared,
             epoch: core.catalog.current().epoch,
             base,
+            packs,
             relief: bytes <= shared.reserve.room_for_relief(),
             segments: Vec::new(),
-            moved: Vec::new(),
+            moved: Growing::new(&core.scratch),
             streams: BTreeSet::new(),
             current: None,
             pending: Vec::new(),
@@ -115,8 +135,17 @@ impl<'a> Output<'a> {
         })
     }
 
+    /// Makes room in the list of an empty output, so that the list is not copied as it grows.
+    pub(super) fn expect_entries(&mut self, count: usize) {
+        debug_assert!(self.moved.is_empty(), "entries were written already");
+        self.moved = Growing::with_capacity(count, &self.core.scratch);
+    }
+
     /// Adds a copy of an entry.
-    pub(super) fn add(&mut self, draft: Draft, from: Origin, pace: &Pace<'_>) -> Result<()> {
+    pub(super) fn add(&mut self, mut draft: Draft, from: Origin, pace: &Pace<'_>) -> Result<()> {
+        if let Some(moved) = &mut draft.moved {
+            moved.time = if self.packs { None } else { Some(moved.time.unwrap_or_default()) };
+        }
         let bytes = draft.bytes_max(self.core.identity.alignment.bytes());
         self.pending_bytes += bytes;
         self.pending.push((draft, from));
@@ -161,6 +190,7 @@ impl<'a> Output<'a> {
         let alignment = self.core.identity.alignment.bytes();
         let mut frames = FrameWriter::new(current.new.record.nonce, alignment, current.end);
         current.frame = current.frame.next();
+        current.frame_starts.push(current.end);
         let header = FrameHeader {
             kind: FrameKind::Moved,
             entries: 0,
@@ -191,7 +221,7 @@ impl<'a> Output<'a> {
             }
             if let Origin::Held(from) | Origin::Hiding(from) = from {
                 let start = u32::try_from(place.start / UNIT).expect("an address has 28 bits for it");
-                self.moved.push(MovedEntry { from, segment: number, start: start | mark });
+                self.moved.push(MovedEntry { from: from.get(), segment: number, start: start | mark });
             }
         }
         self.core.counters.compaction_wrote(frames.position() - current.end);
@@ -242,6 +272,7 @@ impl<'a> Output<'a> {
             new,
             end: segment_header::LENGTH,
             frame: FrameNumber(0),
+            frame_starts: Vec::new(),
             last_sequence: Sequence(0),
             streams: BTreeSet::new(),
             hiding_bytes: 0,
@@ -264,6 +295,7 @@ impl<'a> Output<'a> {
         let record = SegmentRecord { sealed: Some(sealed), ..current.new.record };
         let segment = Segment::mapped(&self.core.dir, &record, current.new.map);
         current.streams.iter().for_each(|&stream| segment.refer(stream));
+        current.frame_starts.iter().for_each(|&start| segment.frame_starts().note(start));
         segment.count_hiding(current.hiding_bytes);
         segment.read_here_and_there();
         self.base = segment.log_offset(current.end);
@@ -271,4 +303,17 @@ impl<'a> Output<'a> {
         self.segments.push((record, Arc::new(segment)));
         Ok(())
     }
+}
+
+/// Announces packed entries. Returns `false` if the disk has no room for that: compaction has to make room.
+fn announce_packing(core: &Core) -> Result<bool> {
+    if planted(Bug::PackingNotAnnounced) {
+        return Ok(true);
+    }
+    let say = |_| core.announced.say(News::PackedEntries, &*core.environment.disk, &core.dir, &core.catalog);
+    core.at_log_end(|_| match core.reserve.relieve(say) {
+        Ok(()) => Ok(true),
+        Err(Failure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
+        Err(failure) => Err(failure),
+    })
 }

@@ -12,9 +12,9 @@ use super::source::{Source, Sources, Visit};
 use crate::address::Address;
 use crate::error::{Error, Result};
 use crate::format::entry::{EntryHead, Layout};
-use crate::index::{KeyPiece, Name, Space, Spelled, View};
+use crate::index::{Born, KeyPiece, Name, Space, Spelled, View};
 use crate::log::segment::Segment;
-use crate::numbers::{Sequence, Timestamp};
+use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
 use crate::store::core::Core;
 use crate::store::pace::Pace;
@@ -47,7 +47,6 @@ struct Reading<'a> {
     /// Whether older entries may stand elsewhere.
     hides: bool,
     horizon: View,
-    now: Timestamp,
     segment: Arc<Segment>,
     /// Entries of the frame that are not the newest of their keys.
     others: Vec<(Space, Kept)>,
@@ -72,13 +71,20 @@ impl Visit for Reading<'_> {
         if index.is_newest(space, key, hash, kept.address) {
             return self.keep(space, kept);
         }
-        let is_void = head.is_tombstone() || head.deadline.is_some_and(|deadline| deadline <= self.now);
+        // The time is read now: the entry may have expired and left the index since the scan began.
+        let is_void =
+            head.is_tombstone() || head.deadline.is_some_and(|deadline| deadline <= self.core.time.now());
         // What the oldest view in use sees is kept, and hides what is older from it and from all others.
         let is_bare = || match space {
             Space::System => index.get_system(key, hash).is_none(),
             space => index.find(space, key, hash, self.horizon).is_none(),
         };
-        let hides = self.hides && is_void && is_bare() && !planted(Bug::PartLosesTombstones);
+        // An older version may have been kept for a view that has ended since the scan began.
+        let born = head
+            .moved
+            .map_or(Born::At(self.segment.log_offset(layout.start)), |moved| Born::In(moved.sequence));
+        let is_recent = space.is_versioned() && !self.horizon.includes(born);
+        let hides = is_void && (is_recent || (self.hides && is_bare())) && !planted(Bug::PartLosesTombstones);
         self.others.push((space, Kept { hides, ..kept }));
         self.places.push((hash, kept.address));
     }
@@ -109,11 +115,13 @@ impl Scan {
         mut failed: impl FnMut(&Error, &Segment),
     ) -> Result<Self> {
         let Some(first) = inputs.first() else { return Err(core.closed_error()) };
+        let horizon = core.index.horizon();
+        core.index.collect(horizon, &mut |version| core.count_dead(version));
         let mut reading = Reading {
             core,
             hides,
-            horizon: core.index.horizon(),
-            now: core.time.now(),
+            horizon,
+
             segment: Arc::clone(first),
             others: Vec::new(),
             places: Vec::new(),
@@ -131,6 +139,11 @@ impl Scan {
             core.index.sort_by_key(*space, kept, |kept| kept.address, |kept| &mut kept.piece);
         }
         Ok(Self { sources, kept })
+    }
+
+    /// The most entries that [`Scan::kept`] returns.
+    pub(super) fn len(&self) -> usize {
+        self.kept.values().map(Vec::len).sum()
     }
 
     /// What is kept in key order; of what only hides something, the newest of each key.

@@ -150,7 +150,7 @@ impl Source {
         let behind = self.commits.partition_point(|commit| commit.first <= at);
         let commit = self.commits.get(behind.checked_sub(1)?)?;
         let sequence = rank_in(commit.number, commit.sequence, head.subject);
-        let moved = Moved { sequence, time: commit.time, ordinal: at - commit.first };
+        let moved = Moved { sequence, time: Some(commit.time), ordinal: at - commit.first };
         let is_value = !head.is_tombstone() && !matches!(head.subject, Subject::System(_));
         let is_first = commit.keeps_lineages && is_value;
         let silent = if is_first { Lineage::first(commit.sequence) } else { Lineage::UNKNOWN };

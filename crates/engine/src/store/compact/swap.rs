@@ -13,6 +13,7 @@ use crate::commit::job::Job;
 use crate::error::Result;
 use crate::format::catalog::Catalog;
 use crate::format::segment_header::SegmentKind;
+use crate::index::Look;
 use crate::log::create::discard;
 use crate::log::failure::Failure;
 use crate::log::segment::Segment;
@@ -32,6 +33,9 @@ impl Core {
         damaged: &BTreeSet<SegmentId>,
         pace: &Pace<'_>,
     ) -> Result<CompactReport> {
+        if !output.moved.is_empty() {
+            self.index.prepare_moves();
+        }
         let gone: BTreeSet<SegmentId> = inputs.iter().map(|segment| segment.id).collect();
         let unused = self.unused_streams(&gone, &output);
         let floor = self.batches.oldest_or_next();
@@ -67,16 +71,20 @@ impl Core {
             ..CompactReport::default()
         };
         self.segments.change(output.segments.iter().map(|(_, segment)| Arc::clone(segment)), &[]);
-        for entry in &output.moved {
+        // A long output has left the page cache by now.
+        let mut ahead = self.index.look();
+        for entry in output.moved.iter() {
             let (segment, to) = entry.to(&output);
+            ahead.fetch(to);
             if entry.hides() {
-                self.index.relocate_hiding(entry.from, to);
-            } else if let Some(bytes) = self.index.relocate_entry(entry.from, to) {
+                self.index.relocate_hiding(entry.from(), to);
+            } else if let Some(bytes) = self.index.relocate_entry(entry.from(), to) {
                 segment.count_live(bytes.cast_signed());
             }
             report.entries += 1;
             pace.rest(ENTRY_BYTES);
         }
+        drop(ahead);
         self.index.moves_are_done();
         // What was left out because the horizon had passed it must be forgotten before its segment goes: afterwards nobody can
         // tell whose it was.

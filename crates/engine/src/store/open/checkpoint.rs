@@ -21,7 +21,7 @@ use crate::log::policy::Policy;
 use crate::log::recovery::{Checkpointed, Recovered, recover};
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::Sequence;
-use crate::seams::{Disk, Slab};
+use crate::seams::{Disk, Scratch, Slab};
 use crate::store::log_entries::LogEntries;
 
 /// The facts from the checkpoints of a store.
@@ -93,10 +93,11 @@ pub(super) fn recover_from(
     identity: &Identity,
     policy: &mut Policy,
     secret: u64,
+    scratch: &Scratch,
 ) -> Result<Read> {
     let FoundCheckpoint { mut said, file: mut checkpoint, .. } = found;
     loop {
-        let mut builder = IndexBuilder::new(secret);
+        let mut builder = IndexBuilder::new(secret, scratch);
         if checkpoint.is_some() {
             builder = builder.behind_checkpoint();
         }
@@ -111,7 +112,7 @@ pub(super) fn recover_from(
         // First the segments whose slots are known.
         recovered.segments.sort_by_key(|segment| segment.known_slot().is_none());
         segments.change(recovered.segments.iter().cloned(), &[]);
-        let entries = LogEntries::new(Arc::clone(&segments), identity.alignment.bytes());
+        let entries = LogEntries::new(Arc::clone(&segments), identity.alignment.bytes(), scratch.clone());
         if let Some(hiding) = hiding_ranges(&file)
             && let Some(index) = index_of(&file, secret, entries)
         {

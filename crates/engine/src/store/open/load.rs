@@ -29,7 +29,7 @@ use crate::log::writer::{PAGE_BYTES, Shared};
 use crate::numbers::{LogOffset, SegmentId, Sequence};
 use crate::options::{Options, Retention};
 use crate::seams::lock::{Mutex, OnceLock};
-use crate::seams::{Lock, LockMode, RememberingDisk};
+use crate::seams::{Lock, LockMode, RememberingDisk, Scratch};
 use crate::store::background::Upkeep;
 use crate::store::batch_log::BatchLog;
 use crate::store::checkpoint::Checkpoints;
@@ -108,9 +108,11 @@ pub(super) fn load(
         }
         Policy::Skip(_) => FoundCheckpoint::default(),
     };
+    let scratch = scratch_of(options, &dir, read_only);
     let unread = found.unread.take();
-    let read = checkpoint::recover_from(found, &environment.disk, &dir, &identity, &mut policy, secret)
-        .map_err(with_next_step)?;
+    let read =
+        checkpoint::recover_from(found, &environment.disk, &dir, &identity, &mut policy, secret, &scratch)
+            .map_err(with_next_step)?;
     let Read { recovered, segments, mut builder, checkpoint, held, hiding } = read;
     let mut ranges = Ranges::of_checkpoint(&dir, &identity, held.as_ref(), &hiding, policy.skips())
         .map_err(with_next_step)?;
@@ -198,6 +200,7 @@ pub(super) fn load(
         reserve,
         shared,
         index,
+        scratch,
         batches,
         retention: Mutex::new(options.retention),
         time,
@@ -232,6 +235,15 @@ pub(super) fn load(
     core.retain(tail);
     core.index.collect(core.horizon(), &mut |version| core.count_dead(version));
     Ok(core)
+}
+
+/// The home of long arrays. A reader creates no files unless the options ask for a limit.
+fn scratch_of(options: &Options, dir: &Path, read_only: bool) -> Scratch {
+    if read_only && options.index_memory_bytes.is_none() {
+        return Scratch::default();
+    }
+    let least = (options.segment_bytes / 64).min(1 << 20);
+    Scratch::new(Arc::clone(&options.environment.disk), dir.to_owned(), options.index_memory_bytes, least)
 }
 
 /// The commits from `floor` up to `next` that the log contains.

@@ -7,19 +7,21 @@ use super::tail::Tail;
 use crate::address::Address;
 use crate::format::entry::{EntryHead, Layout, Place};
 use crate::format::frame::{FrameHeader, rank_in};
-use crate::index::{Index, KeyPiece, Met, Name, Spelled, View};
+use crate::index::{Index, KeyPiece, Met, MetEntries, Name, Spelled, View};
 use crate::log::recovery::Replay;
 use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
+use crate::seams::Scratch;
 use crate::store::log_entries::LogEntries;
 
 /// Collects the replayed frames and entries.
 #[derive(Debug)]
 pub(crate) struct IndexBuilder {
     secret: u64,
+    scratch: Scratch,
     /// The entries. The slots in their addresses are positions in `segments`.
-    met: Vec<Met>,
+    met: MetEntries,
     segments: Vec<SegmentId>,
     places: HashMap<SegmentId, u32>,
     /// The number and the sequence of the current frame.
@@ -32,10 +34,11 @@ pub(crate) struct IndexBuilder {
 }
 
 impl IndexBuilder {
-    pub(crate) fn new(secret: u64) -> Self {
+    pub(crate) fn new(secret: u64, scratch: &Scratch) -> Self {
         Self {
             secret,
-            met: Vec::new(),
+            scratch: scratch.clone(),
+            met: MetEntries::new(scratch),
             segments: Vec::new(),
             places: HashMap::new(),
             number: FrameNumber(0),
@@ -47,7 +50,7 @@ impl IndexBuilder {
 
     /// The same for frames after a checkpoint, whose index has everything before them.
     pub(crate) fn behind_checkpoint(self) -> Self {
-        Self { tail: Some(Tail::default()), ..self }
+        Self { tail: Some(Tail::new(&self.scratch)), ..self }
     }
 
     /// Builds the indexes as of `now`. Without `held`, they serve views at the commit `oldest` and later.
@@ -67,13 +70,9 @@ impl IndexBuilder {
         // Entries of a segment that recovery has replaced were replayed again from the new one.
         let slots: Vec<Option<u32>> =
             self.segments.iter().map(|id| segments.get(*id).map(|segment| segment.slot())).collect();
-        self.met.retain_mut(|met| {
-            let Some(slot) = slots[met.address.slot()] else { return false };
-            met.address = Address::at(slot, met.address.offset());
-            true
-        });
+        self.met.readdress(|met| Some(Address::at(slots[met.slot()]?, met.offset())));
         let table = segments.now();
-        let entries = LogEntries::new(Arc::clone(segments), alignment);
+        let entries = LogEntries::new(Arc::clone(segments), alignment, self.scratch);
         Index::rebuild(self.secret, entries, self.met, (oldest, now.time), &mut |version| {
             if let Some(segment) = table.in_slot(version.address.slot()) {
                 segment.count_live(version.bytes.cast_signed());

@@ -10,6 +10,7 @@ use crate::harness::program::{Mix, step};
 use crate::harness::request::Request;
 use crate::harness::scenarios::{CARE, Care, cut_everywhere, cuts_in_care, without_checkpoints};
 use crate::harness::small_programs::PROGRAMS;
+use crate::harness::sorting::{scatter, sorting};
 use crate::harness::world::{Cut, World};
 
 /// A closed store of several segments with much garbage.
@@ -155,4 +156,18 @@ fn f11_f12_readers_keep_their_view_over_compaction_and_prune() {
         world.check();
         world.close().unwrap();
     });
+}
+
+#[test]
+fn f11_a_sort_cut_at_every_operation() {
+    let mut world = World::opened(12);
+    scatter(&mut world).unwrap();
+    world.close().unwrap();
+    let operations = cut_everywhere(&world, CARE[4], |operations| vec![operations]);
+    assert!(operations > 35, "done after {operations} operations: no runs were merged");
+}
+
+#[test]
+fn f11_f12_sorts_survive_cuts_and_failures_beside_readers() {
+    each_seed("f11_rearranging::f11_f12_sorts_survive_cuts_and_failures_beside_readers", 24, sorting);
 }

@@ -19,15 +19,17 @@ pub(crate) struct History {
     pub(crate) name: &'static str,
     /// Keys whose hashes are looked up.
     pub(crate) probes: &'static [&'static str],
+    /// It compacts. Its first images are from before entries were packed.
+    pub(crate) packs: bool,
     pub(crate) write: fn() -> BTreeMap<PathBuf, Vec<u8>>,
 }
 
 pub(crate) const HISTORIES: &[History] = &[
-    History { name: "closed", probes: &["alpha", "bare", "none"], write: closed },
-    History { name: "killed", probes: &["k3"], write: killed },
-    History { name: "compacted", probes: &["bare", "gone", "stays"], write: compacted },
-    History { name: "aligned", probes: &["odd"], write: aligned },
-    History { name: "named", probes: &["odd"], write: named },
+    History { name: "closed", probes: &["alpha", "bare", "none"], packs: false, write: closed },
+    History { name: "killed", probes: &["k3"], packs: false, write: killed },
+    History { name: "compacted", probes: &["bare", "gone", "stays"], packs: true, write: compacted },
+    History { name: "aligned", probes: &["odd"], packs: false, write: aligned },
+    History { name: "named", probes: &["odd"], packs: true, write: named },
 ];
 
 pub(crate) fn environment(disk: &SimDisk, clock: &SimClock) -> Environment {

@@ -162,9 +162,28 @@ fn frames(out: &mut String, page: &str, name: &str, segment: &[Field], bytes: &[
         print(out, &format!("{name} frame at {offset}"), &header, frame);
         let body = size(get(&header, frame, "length of the body in bytes"));
         if get(&header, frame, "number of entries") > 0 {
-            print(out, &format!("{name} first entry at {}", offset + 64), &entry, &frame[64..]);
+            let title = format!("{name} first entry at {}", offset + 64);
+            if frame[65] & 0x80 == 0 {
+                print(out, &title, &entry, &frame[64..]);
+            } else {
+                print_packed(out, &title, page, number(&frame[64..72]));
+            }
         }
         offset += 64 + body;
     }
     assert!(offset > 128 || name.ends_with(".log"), "{name}: a compacted segment has a frame");
+}
+
+/// Shows the first word of a packed entry, decoded with the widths on the page.
+fn print_packed(out: &mut String, title: &str, page: &str, word: u64) {
+    let (_, widths) = page.split_once("stand for widths of ").expect("the page lists the widths");
+    let widths: Vec<u32> = widths.split([',', ' ']).filter_map(|width| width.parse().ok()).take(8).collect();
+    writeln!(out, "{title}, packed\n  flags = {}\n  wide = {}", word & 31, word >> 14 & 1).unwrap();
+    let mut rest = word >> 16;
+    for (name, at) in [("key length", 5), ("payload length", 8), ("number in its commit", 11)] {
+        let width = widths[size(word >> at & 7)];
+        writeln!(out, "  {name} = {}", rest % (1 << width)).unwrap();
+        rest >>= width;
+    }
+    writeln!(out, "  commit sequence = {rest}").unwrap();
 }

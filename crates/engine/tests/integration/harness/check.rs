@@ -211,3 +211,15 @@ pub(crate) fn check_touched(store: &Store, state: &State, request: &Request, con
         }
     }
 }
+
+/// Checks that the identity announces packed entries if a compacted segment of the catalog begins with one.
+pub(crate) fn check_announced(image: &super::images::Image, context: &str) {
+    let file = |name: &str| image.get(&std::path::Path::new(super::world::STORE).join(name));
+    let (Some(identity), Some(catalog)) = (file("identity"), file("catalog.0")) else { return };
+    for record in catalog.get(256..).unwrap_or_default().chunks_exact(96) {
+        let id = u64::from_le_bytes(*record.first_chunk().expect("a record begins with its id"));
+        let flags = file(&format!("{id:016x}.compacted")).and_then(|bytes| bytes.get(128 + 64 + 1));
+        let is_packed = flags.is_some_and(|flags| flags & 0x80 != 0);
+        assert!(!is_packed || identity[40] & 4 != 0, "{context}: segment {id} is packed unannounced");
+    }
+}

@@ -22,6 +22,7 @@ pub(crate) mod record_logs;
 pub(crate) mod request;
 pub(crate) mod scenarios;
 pub(crate) mod small_programs;
+pub(crate) mod sorting;
 pub(crate) mod stop;
 pub(crate) mod system_entries;
 pub(crate) mod transactions;

@@ -158,7 +158,7 @@ pub(crate) fn work_on_a_failing_disk(world: &mut World, mix: Mix) {
     finish(world);
 }
 
-fn random_fault(rng: &mut Rng) -> Fault {
+pub(crate) fn random_fault(rng: &mut Rng) -> Fault {
     const KINDS: [std::io::ErrorKind; 3] =
         [std::io::ErrorKind::Other, std::io::ErrorKind::StorageFull, std::io::ErrorKind::PermissionDenied];
     const OPS: [Op; 12] = [

@@ -10,7 +10,7 @@ use pentad_engine::seams::Environment;
 use pentad_engine::seams::sim::{Rng, SimClock, SimDisk, SimRandom, Traced};
 use pentad_engine::{Durability, Error, Options, Outcome, Retention, Sequence, Store};
 
-use super::check::{check_all, check_sound, check_touched};
+use super::check::{check_all, check_announced, check_sound, check_touched};
 use super::followers::Follower;
 use super::history::{Commit, History};
 use super::model::{Entry, State, Verdict};
@@ -152,6 +152,8 @@ impl World {
             .segment_bytes(self.segment_bytes)
             .checkpoint_bytes(self.checkpoint_bytes)
             .retention(retention)
+            // Every other open keeps its index in files.
+            .index_memory_bytes(if (self.seed ^ self.opens) & 1 == 0 { 0 } else { u64::MAX })
             .create(!self.created)
             .environment(self.environment_on(disk))
     }
@@ -442,6 +444,7 @@ impl World {
     pub(crate) fn look(&mut self) {
         let context = format!("{}, looking after a cut", self.context());
         let before = self.disk.image();
+        check_announced(&before, &context);
         if self.created {
             let report = pentad_engine::verify(Path::new(STORE), &self.options_on(&self.disk), &mut |_| {})
                 .unwrap_or_else(|error| panic!("{context}: verify: {error}"));

@@ -333,7 +333,7 @@ fn entries_of_every_shape_are_built_into_a_run() {
         }
         expected.sort();
         let entries: Vec<_> =
-            expected.iter().map(|(_, address)| Entry { address: address.0, mark: Mark::Value }).collect();
+            expected.iter().map(|(_, address)| Entry::new(address.0, Mark::Value)).collect();
         let runs = Runs::of([Run::from_sorted(&entries, &log).unwrap()]);
         let mut pair = Pair { runs, log, ..Pair::default() };
         for (key, address) in expected {
@@ -350,10 +350,10 @@ fn a_rebuild_that_misses_a_key_says_so() {
     let entries: Vec<_> = (0..200)
         .map(|number| {
             let key = format!("a key that is shared, then {number:04}").into_bytes();
-            Entry { address: log.append(&key), mark: Mark::Value }
+            Entry::new(log.append(&key), Mark::Value)
         })
         .collect();
-    log.remove(entries[70].address);
+    log.remove(entries[70].address());
     assert!(Run::from_sorted(&entries, &log).is_none());
 }
 
@@ -397,4 +397,37 @@ fn versions_stay_in_their_order_when_some_are_set_apart_and_others_have_gone() {
         assert_eq!(found[..2], [versions[3], versions[2]]);
         assert_eq!(runs.present().records, 1, "the others are seen by older views alone, if by any");
     }
+}
+
+/// A rewrite waited for a merge that parted versions at a later view than its own. It then hid these
+/// versions from its own view on, and snapshots between the two views lost their keys.
+#[test]
+fn f12_a_rewrite_with_an_older_parting_view_hides_nothing_from_later_views() {
+    use crate::index::View;
+
+    struct PartingAt(View);
+
+    impl Keep for PartingAt {
+        fn superseded(&self, _newer: Address, _older: Address) -> Sight {
+            Sight::Older
+        }
+
+        fn ended(&self, address: Address) -> Option<(Sight, bool)> {
+            KeepAll.ended(address)
+        }
+
+        fn parting(&self) -> View {
+            self.0
+        }
+    }
+
+    let view = |sequence| View { sequence: crate::Sequence(sequence), ..View::default() };
+    let (log, runs) = (Log::default(), Runs::default());
+    for _ in 0..2 {
+        runs.push(&[(b"key", log.append(b"key"), Mark::Value)], &log, &KeepAll);
+    }
+    runs.maintain(&log, &PartingAt(view(2)), Effort::Part);
+    runs.maintain(&log, &PartingAt(view(1)), Effort::Rewrite);
+    let seen = |at| runs.all().iter().filter(|run| run.is_seen_at(Some(&view(at)))).count();
+    assert_eq!((seen(1), seen(2)), (2, 1));
 }

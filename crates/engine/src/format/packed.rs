@@ -1,0 +1,102 @@
+//! The first word of a packed entry (`docs/format.md` §6).
+//!
+//! A moved entry has to record its rank. Most lengths are short, so the rank fits into the bits that the
+//! lengths leave free, and the entry is as long as it was in the log.
+
+use super::bytes::u64_at;
+use crate::numbers::Sequence;
+
+/// The bit that distinguishes a packed entry from all others.
+const PACKED: u16 = 1 << 15;
+/// The rank stands behind the fixed part, because the word has no room for it.
+const WIDE: u64 = 1 << 14;
+/// The bits that remain flags.
+const FLAGS: u64 = 0x1f;
+/// The widths in bits that a number can have, by their codes.
+const WIDTHS: [u32; 8] = [0, 3, 5, 7, 10, 13, 16, 21];
+/// The first bit of the three codes, and the width of each.
+const CODES_AT: u32 = 5;
+const CODE_BITS: u32 = 3;
+/// The first bit of the numbers.
+const NUMBERS_AT: u32 = 16;
+
+/// The word with the flags, the lengths and, if there is room, the rank.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Packed(u64);
+
+impl Packed {
+    /// Packs the numbers of an entry. Also returns the rank if the word has no room for it. `None` if a
+    /// number is too large for a packed entry.
+    pub(super) fn new(
+        flags: u16,
+        (key_length, payload_length): (u64, u64),
+        (sequence, ordinal): (Sequence, u32),
+    ) -> Option<(Self, Option<u64>)> {
+        let mut word = u64::from(PACKED | flags);
+        let mut width = |field: u32, number: u64| {
+            let (code, width) = (0_u64..).zip(WIDTHS).find(|(_, width)| number >> width == 0)?;
+            word |= code << (CODES_AT + field * CODE_BITS);
+            Some(width)
+        };
+        let payload_at = NUMBERS_AT + width(0, key_length)?;
+        let rank_at = payload_at + width(1, payload_length)?;
+        let rank = sequence.0.checked_mul(1 << width(2, ordinal.into())?)? | u64::from(ordinal);
+        word |= key_length << NUMBERS_AT | payload_length << payload_at;
+        Some(if rank.leading_zeros() >= rank_at {
+            (Self(word | rank << rank_at), None)
+        } else {
+            (Self(word | WIDE), Some(rank))
+        })
+    }
+
+    /// The word at the beginning of a fixed part, if the entry is packed.
+    #[inline]
+    pub(super) fn of(fixed: &[u8]) -> Option<Self> {
+        Some(Self(u64_at(fixed, 0))).filter(|word| word.0 & u64::from(PACKED) != 0)
+    }
+
+    pub(super) fn encode(self) -> [u8; 8] {
+        self.0.to_le_bytes()
+    }
+
+    #[inline]
+    pub(super) fn flags(self) -> u16 {
+        (self.0 & FLAGS) as u16
+    }
+
+    /// The length of the rank behind the fixed part: 0 or 8 bytes.
+    #[inline]
+    pub(super) fn rank_bytes(self) -> u64 {
+        if self.0 & WIDE == 0 { 0 } else { 8 }
+    }
+
+    #[inline]
+    pub(super) fn key_length(self) -> u64 {
+        low(self.0 >> NUMBERS_AT, self.width(0))
+    }
+
+    #[inline]
+    pub(super) fn payload_length(self) -> u64 {
+        low(self.0 >> (NUMBERS_AT + self.width(0)), self.width(1))
+    }
+
+    /// The sequence of the entry's commit, and its number there. `behind` reads the word behind the fixed
+    /// part.
+    #[inline]
+    pub(super) fn rank(self, behind: impl FnOnce() -> Option<u64>) -> Option<(Sequence, u32)> {
+        let rank_at = NUMBERS_AT + self.width(0) + self.width(1);
+        let rank = if self.0 & WIDE == 0 { self.0 >> rank_at } else { behind()? };
+        Some((Sequence(rank >> self.width(2)), u32::try_from(low(rank, self.width(2))).ok()?))
+    }
+
+    #[inline]
+    fn width(self, field: u32) -> u32 {
+        WIDTHS[(self.0 >> (CODES_AT + field * CODE_BITS) & 7) as usize]
+    }
+}
+
+/// The lowest `width` bits.
+#[inline]
+fn low(word: u64, width: u32) -> u64 {
+    word & ((1 << width) - 1)
+}

@@ -1,0 +1,101 @@
+//! Tests of sorting: when it happens, the order that it leaves, and its price.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use crate::seams::Environment;
+use crate::{Batch, Durability, Options, Retention, Store};
+
+fn options() -> Options {
+    Options::new()
+        .environment(Environment { background: false, ..Environment::real() })
+        .segment_bytes(32 << 10)
+        .retention(Retention::Commits(0))
+        .durability(Durability::Os)
+}
+
+fn mixed(number: u64) -> u64 {
+    crate::key_hash(&number.to_le_bytes())
+}
+
+fn load(store: &Store, numbers: Range<u64>, order: fn(u64) -> u64, value_bytes: usize) {
+    for first in numbers.step_by(50) {
+        let mut batch = Batch::new();
+        for number in first..first + 50 {
+            batch.put(format!("a/long/path/{:020}", order(number)), vec![1; value_bytes]);
+        }
+        store.commit(batch).unwrap();
+    }
+}
+
+/// The mean number of pages that a range of 256 keys reads.
+fn pages(store: &Store) -> usize {
+    let (mut ranges, mut pages) = (0, 0);
+    store.core().index.sample_ranges(64, 256, &mut |addresses| {
+        ranges += 1;
+        pages += addresses.iter().map(|at| (at.slot(), at.offset() / 4096)).collect::<BTreeSet<_>>().len();
+    });
+    pages / ranges
+}
+
+#[test]
+fn a_load_in_random_order_is_sorted_once() {
+    let store = options().open_in_memory().unwrap();
+    let named = store.namespace("named").unwrap();
+    load(&store, 0..5000, mixed, 64);
+    load(&named, 0..5000, mixed, 64);
+    let rows = || store.iter().chain(named.iter()).collect::<Result<Vec<_>, _>>().unwrap();
+    let (before, scattered) = (rows(), pages(&store));
+    for _ in 0..3 {
+        store.maintain().unwrap();
+    }
+    let stats = store.stats();
+    assert_eq!(stats.compactions, 1);
+    assert!(stats.compaction_written_bytes <= 2 * stats.written_bytes, "{stats:?}");
+    assert!(pages(&store) <= 14 && scattered > 20, "from {scattered} pages to {}", pages(&store));
+    assert!(before == rows());
+    let files = store.core().environment.disk.list(&store.core().dir).unwrap();
+    let segments = files.iter().filter_map(|name| crate::format::names::parse_segment(name.to_str()?));
+    assert_eq!(segments.count() as u64, stats.segments, "the runs are gone");
+}
+
+#[test]
+fn nothing_is_sorted_that_is_in_order_long_retained_or_not_wanted() {
+    let is_sorted = |options: Options, rows, order: fn(u64) -> u64, value_bytes| {
+        let store = options.open_in_memory().unwrap();
+        load(&store, 0..rows, order, value_bytes);
+        store.maintain().unwrap();
+        store.stats().compactions > 0
+    };
+    assert!(is_sorted(options(), 3000, mixed, 64));
+    assert!(!is_sorted(options(), 3000, |number| number, 64));
+    assert!(!is_sorted(options(), 3000, |number| !number, 64));
+    assert!(!is_sorted(options(), 600, mixed, 5000));
+    assert!(!is_sorted(options().retention(Retention::All), 3000, mixed, 64));
+    assert!(!is_sorted(options().auto_sort(false), 3000, mixed, 64));
+    assert!(!is_sorted(options().auto_compact(false), 3000, mixed, 64));
+}
+
+#[test]
+fn a_growing_store_stays_in_order_within_the_budget() {
+    let store = options().checkpoint_bytes(u64::MAX).open_in_memory().unwrap();
+    for first in (0..40_000).step_by(500) {
+        load(&store, first..first + 500, mixed, 64);
+        store.maintain().unwrap();
+        let stats = store.stats();
+        assert!(stats.compaction_written_bytes <= 4 * stats.written_bytes, "{stats:?}");
+        assert!(pages(&store) <= 64, "{} pages after {first} rows", pages(&store));
+    }
+}
+
+#[test]
+fn f09_a_sort_does_not_begin_on_a_disk_with_little_room() {
+    let disk = crate::seams::sim::SimDisk::new(1);
+    let environment =
+        Environment { disk: std::sync::Arc::new(disk.clone()), background: false, ..Environment::real() };
+    let store = options().environment(environment).open("/store").unwrap();
+    load(&store, 0..3000, mixed, 64);
+    disk.set_capacity(Some(3 * store.disk_bytes()));
+    store.maintain().unwrap();
+    assert_eq!(store.stats().compaction_written_bytes, 0);
+}

@@ -1,0 +1,87 @@
+//! An ordered index that is larger than its limit of memory.
+
+use std::sync::Arc;
+
+use pentad_engine::seams::Environment;
+use pentad_engine::seams::sim::{Fault, Op, Repeat, SimDisk};
+use pentad_engine::{Batch, Durability, Options, Retention, Store};
+
+const ROWS: u64 = 20_000;
+
+fn options(environment: Environment) -> Options {
+    Options::new()
+        .environment(Environment { background: false, ..environment })
+        .durability(Durability::Os)
+        .segment_bytes(256 << 10)
+        .retention(Retention::Commits(0))
+        .auto_compact(false)
+        .index_memory_bytes(64 << 10)
+}
+
+fn load(store: &Store) {
+    for first in (0..ROWS).step_by(500) {
+        let mut batch = Batch::new();
+        for number in (first..first + 500).map(|number| number * 7919 % ROWS) {
+            batch.put(number.to_be_bytes(), number.to_le_bytes().to_vec());
+        }
+        store.commit(batch).unwrap();
+    }
+}
+
+fn check(store: &Store) {
+    let rows = store.iter().map(Result::unwrap).map(|(key, value)| [&key[..], &value[..]].concat());
+    assert!(rows.eq((0..ROWS).map(|number| [number.to_be_bytes(), number.to_le_bytes()].concat())));
+}
+
+#[test]
+fn the_index_moves_into_unnamed_files_after_a_load_a_compaction_and_a_rebuild() {
+    let dir = tempfile::tempdir().unwrap();
+    let environment = Environment::real();
+    let has_files = environment.disk.scratch(dir.path(), 4096).is_ok();
+    let options = options(environment);
+    let is_bounded = |store: &Store| {
+        check(store);
+        let stats = store.stats();
+        // A file system without such files has to be reported.
+        assert_eq!(stats.index_file_bytes, if has_files { 16 * ROWS } else { 0 });
+        assert_eq!(stats.upkeep_failures.is_empty(), has_files, "{:?}", stats.upkeep_failures);
+    };
+    let store = options.open(dir.path()).unwrap();
+    load(&store);
+    store.maintain().unwrap();
+    is_bounded(&store);
+    store.close().unwrap();
+
+    let store = options.open(dir.path()).unwrap();
+    assert_eq!(store.stats().index_file_bytes, 0, "the checkpoint is the file");
+    store.compact().unwrap();
+    is_bounded(&store);
+    store.close().unwrap();
+
+    is_bounded(&options.whole_history(true).open(dir.path()).unwrap());
+}
+
+#[test]
+fn f09_an_index_that_gets_no_file_stays_in_memory_and_says_so() {
+    let disk = SimDisk::new(1);
+    let environment = Environment { disk: Arc::new(disk.clone()), ..Environment::real() };
+    let store = options(environment).open("/store").unwrap();
+    load(&store);
+    disk.inject(Fault {
+        repeat: Repeat::Always,
+        ..Fault::error(Op::Map, 1, std::io::ErrorKind::StorageFull)
+    });
+    store.maintain().unwrap();
+    check(&store);
+    let before = store.stats();
+    assert_eq!(before.index_file_bytes, 0);
+    assert!(before.upkeep_failures.concat().contains("moving the index into files"), "{before:?}");
+
+    disk.take_faults();
+    store.put(0_u64.to_be_bytes(), vec![0; 8]).unwrap();
+    store.maintain().unwrap();
+    check(&store);
+    let after = store.stats();
+    assert!(after.upkeep_failures.is_empty(), "{after:?}");
+    assert!(after.index_bytes + 15 * ROWS < before.index_bytes, "{before:?}, {after:?}");
+}
