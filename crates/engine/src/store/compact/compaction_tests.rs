@@ -260,6 +260,7 @@ fn compaction_does_not_make_a_store_larger() {
 
 /// A compaction copied a deleted value for a snapshot. The snapshot ended before the compaction came to the
 /// tombstone, which was then left out, and the next open without a checkpoint found the value again.
+#[cfg(feature = "sim")]
 #[test]
 fn f11_f12_a_key_stays_deleted_when_its_last_reader_leaves_during_a_compaction() {
     let comes_back = |is_whole: bool| {
