@@ -217,7 +217,7 @@ impl Range {
         );
         let is_end = rows.last().is_none_or(|(_, last)| !last.is_readable());
         self.exhausted = is_end || rows.len() < self.page;
-        self.page = (self.page * 4).min(PAGE_MAX);
+        self.page = (self.page * 2).min(PAGE_MAX);
         if let Some((last, _)) = rows.last() {
             let bound = Bound::Excluded(last.to_vec());
             match direction {
