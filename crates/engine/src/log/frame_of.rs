@@ -115,8 +115,10 @@ pub(crate) fn sequence_at(segment: &Segment, alignment: u64, offset: u64) -> Opt
     if let Some(moved) = head.moved {
         return Some(moved.sequence);
     }
-    let frame = frame_of(segment, alignment, offset).ok()??;
-    Some(frame.header.sequence)
+    // Not `frame_of`, which walks over all entries of the frame.
+    let mut frames = Frames::up_to(segment, map, alignment, segment.end());
+    let (_, header) = frame_around(&mut frames, segment, offset).ok()??;
+    Some(header.rank_of(head.subject))
 }
 
 #[cfg(test)]

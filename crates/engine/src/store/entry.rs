@@ -53,7 +53,9 @@ impl Core {
     /// The commit that wrote a version; 0 if its frame is no longer readable. Costs a short walk over the
     /// log.
     pub(crate) fn sequence_of(&self, version: &Version) -> Sequence {
-        self.index.rank(version).0
+        let (alignment, offset) = (self.identity.alignment.bytes(), version.address.offset());
+        let sequence = self.segment_of(version).and_then(|segment| sequence_at(&segment, alignment, offset));
+        sequence.unwrap_or_default()
     }
 
     /// The segment that contains a version; `None` if compaction has moved the entry since.
