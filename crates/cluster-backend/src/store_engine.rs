@@ -8,14 +8,13 @@
 //!   call: once for the decision of the cluster, once for this replica.
 //! - An error tells whether the write took place. A replica that lags behind does not undo a decided write.
 
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_client::wire::{self, call, operation, reply};
 use pentad_engine::{Sequence, Store, Value};
-use pentad_traits::StoreEngine;
+use pentad_traits::{StoreEngine, scan_bounds};
 
 use crate::error::{Error, ErrorKind};
 use crate::node::Node;
@@ -122,12 +121,8 @@ impl StoreEngine for Node {
         limit: usize,
         forward: bool,
     ) -> Result<Vec<(Bytes, Bytes)>, String> {
-        // An empty end means no bound, so it is not below `start`.
-        if limit == 0 || (!end.is_empty() && start > end) {
-            return Ok(Vec::new());
-        }
-        let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Included(end) };
-        let rows = self.replica()?.range::<&[u8]>((Bound::Included(start), upper));
+        let Some(bounds) = scan_bounds(start, end, limit) else { return Ok(Vec::new()) };
+        let rows = self.replica()?.range::<&[u8]>(bounds);
         if forward { rows.take(limit).map(row).collect() } else { rows.rev().take(limit).map(row).collect() }
     }
 

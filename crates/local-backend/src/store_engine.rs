@@ -3,11 +3,9 @@
 //! Invariant: every call is one commit or reads one consistent view. Returned values are `Bytes` that borrow
 //! from the store's memory map.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
 use pentad_engine::{Batch, Error, Sequence, Value};
-use pentad_traits::StoreEngine;
+use pentad_traits::{StoreEngine, scan_bounds};
 
 use crate::backend::LocalBackend;
 use crate::errors::text;
@@ -49,12 +47,8 @@ impl StoreEngine for LocalBackend {
         limit: usize,
         forward: bool,
     ) -> Result<Vec<(Bytes, Bytes)>, String> {
-        // An empty `end` means no upper bound, so it is not below `start`.
-        if limit == 0 || (!end.is_empty() && start > end) {
-            return Ok(Vec::new());
-        }
-        let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Included(end) };
-        let rows = self.store.range::<&[u8]>((Bound::Included(start), upper));
+        let Some(bounds) = scan_bounds(start, end, limit) else { return Ok(Vec::new()) };
+        let rows = self.store.range::<&[u8]>(bounds);
         if forward { rows.take(limit).map(row).collect() } else { rows.rev().take(limit).map(row).collect() }
     }
 

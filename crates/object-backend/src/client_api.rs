@@ -2,11 +2,13 @@
 //!
 //! Invariant: every read sees the latest commit, at all levels of consistency.
 
+use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_traits::{
-    ClientApi, ClientApiResult, NodeMeta, NodeRole, NodeStatus, ReadConsistencyPolicy, async_trait,
+    ClientApi, ClientApiResult, NodeMeta, NodeRole, NodeStatus, ReadConsistencyPolicy, ScanResult,
+    async_trait,
 };
 
 use crate::backend::ObjectBackend;
@@ -105,6 +107,21 @@ impl ClientApi for ObjectBackend {
 
     async fn get_lease(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
         self.latest(key.as_ref()).await
+    }
+
+    async fn scan_prefix(&self, prefix: impl AsRef<[u8]> + Send) -> ClientApiResult<ScanResult> {
+        let prefix = prefix.as_ref();
+        let scan = self.store.read(|view| async move {
+            let bounds = (Bound::Included(prefix.to_vec()), Bound::Unbounded);
+            let (mut range, mut entries) = (view.range(&bounds, false, false).await?, Vec::new());
+            while let Some((key, entry)) = range.next(&view).await?
+                && key.starts_with(prefix)
+            {
+                entries.push((key, view.value(&entry).await?));
+            }
+            Ok(ScanResult { entries, revision: view.state.sequence })
+        });
+        self.store.around(scan).await.map_err(client_error)
     }
 
     async fn get_eventual(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {

@@ -2,10 +2,8 @@
 //!
 //! Invariant: every call is one commit, or reads one consistent view.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
-use pentad_traits::StoreEngine;
+use pentad_traits::{StoreEngine, scan_bounds};
 
 use crate::backend::ObjectBackend;
 use crate::store::Batch;
@@ -46,12 +44,7 @@ impl StoreEngine for ObjectBackend {
         limit: usize,
         forward: bool,
     ) -> Result<Vec<(Bytes, Bytes)>, String> {
-        // An empty end means that there is no upper bound.
-        if limit == 0 || (!end.is_empty() && start > end) {
-            return Ok(Vec::new());
-        }
-        let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Included(end.to_vec()) };
-        let bounds = &(Bound::Included(start.to_vec()), upper);
+        let Some(bounds) = &scan_bounds(start.to_vec(), end.to_vec(), limit) else { return Ok(Vec::new()) };
         let scan = self.store.read(|view| async move {
             let mut range = view.range(bounds, !forward, limit <= FEW_ROWS).await?;
             let mut rows = Vec::new();

@@ -88,4 +88,4 @@ pub use client_api::{
 pub use data_store_reader::{AsyncDataStoreReader, EntryMetadata};
 pub use data_store_writer::AsyncDataStoreWriter;
 pub use kv_backend::{KvBackend, KvError};
-pub use store_engine::StoreEngine;
+pub use store_engine::{StoreEngine, scan_bounds};

@@ -3,7 +3,18 @@
 //! Invariant: the commit that [`StoreEngine::current_sequence`] returns is readable, and every number up to
 //! it belongs to exactly one commit.
 
+use std::ops::Bound;
+
 use bytes::Bytes;
+
+/// For implementations: the keys that [`StoreEngine::range_scan`] covers; `None` if it can return no row.
+///
+/// Both ends are included, and an empty `end` means that there is no upper bound.
+pub fn scan_bounds<K: AsRef<[u8]>>(start: K, end: K, limit: usize) -> Option<(Bound<K>, Bound<K>)> {
+    let is_open = end.as_ref().is_empty();
+    let has_rows = limit > 0 && (is_open || start.as_ref() <= end.as_ref());
+    has_rows.then(|| (Bound::Included(start), if is_open { Bound::Unbounded } else { Bound::Included(end) }))
+}
 
 /// An ordered store with a batch log. Synchronous and dyn-compatible; usually held as `Arc<dyn StoreEngine>`.
 ///

@@ -11,12 +11,9 @@ use crate::programs::{self, Program};
 use crate::run::{Task, Tests};
 use crate::workspace::Workspace;
 
-const SELECTION: &str =
-    "--locked -p pentad -p pentad-object-backend --features pentad/s3,pentad/gcs,pentad/azure";
-/// SlateDB turns on features of basic crates, so cargo builds their dependents again. These take long
-/// to optimise, and do little work here.
-const UNOPTIMISED: &str = "axum figment h2 openraft pentad-engine pentad-etcd pentad-redis rcgen rust_decimal \
-    rustls serde_yaml sysinfo toml_edit tonic tonic-health tonic-reflection tracing-subscriber";
+/// SlateDB turns on features of basic crates, so cargo builds the engine again. It does little work here.
+const SELECTION: &str = "--locked -p pentad -p pentad-object-backend --features pentad/s3,pentad/gcs,pentad/azure \
+    --config=profile.dev.package.pentad-engine.opt-level=0";
 /// The load of `--measure` in MiB, and the bound on its memory.
 const MEASURED: [&str; 2] = ["2560", "256"];
 
@@ -33,13 +30,7 @@ pub(crate) struct Arguments {
 
 /// Runs the example, the tests and the lints, or the measurement.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
-    let levels: Vec<_> = UNOPTIMISED
-        .split(' ')
-        .map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"))
-        .collect();
-    let line = |task: &'static str| -> Vec<&str> {
-        task.split(' ').chain(SELECTION.split(' ')).chain(levels.iter().map(String::as_str)).collect()
-    };
+    let line = |task: &'static str| -> Vec<&str> { task.split(' ').chain(SELECTION.split(' ')).collect() };
     let built = programs::of(workspace, &line("build --examples --test integration"), |artifact| {
         !artifact.target.is_kind(TargetKind::Bin)
     })?;
@@ -58,7 +49,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
         tests.add(workspace.cargo(&line("test --doc")).run_tests()?);
         workspace.cargo(&[line("clippy --all-targets"), vec!["--", "--deny", "warnings"]].concat()).run()?;
     }
-    Ok(note(&tests))
+    Ok(tests.note())
 }
 
 /// The tests of object storage in `program`. Those in a module `bucket` start a server.
@@ -72,23 +63,4 @@ fn test(program: &Program, quick: bool) -> Task {
         arguments.extend(["--skip", "bucket::"]);
     }
     Task::program(&program.path, &arguments).directory(&program.directory)
-}
-
-/// The number of tests, and the tests that cannot run on this machine.
-fn note(tests: &Tests) -> String {
-    let skipped = tests.skipped.iter().map(|skipped| format!("\nskipped: {skipped}"));
-    tests.note() + &skipped.collect::<String>()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::note;
-    use crate::run::Tests;
-
-    #[test]
-    fn skipped_tests_are_named_with_their_reasons() {
-        let skipped = vec!["in_a_bucket: no server".to_owned()];
-        let tests = Tests { passed: 3, ignored: 0, skipped };
-        assert_eq!(note(&tests), "3 tests\nskipped: in_a_bucket: no server");
-    }
 }

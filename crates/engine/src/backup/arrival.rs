@@ -36,14 +36,14 @@ pub struct ArrivingBackup {
     backups: Backups,
     _lock: Box<dyn Lock>,
     record: BackupRecord,
-    missing: Vec<(MissingPart, Way)>,
+    missing: Vec<(MissingPart, Delivery)>,
     open: Option<Open>,
     report: BackupReport,
 }
 
 /// How to create the file of a segment.
 #[derive(Debug)]
-enum Way {
+enum Delivery {
     /// Write a new file.
     Whole(PathBuf),
     /// Extend the file of an earlier backup, which has the first `known` bytes, and link it under a second
@@ -107,9 +107,9 @@ impl ArrivingBackup {
             let name = names::backed_up(segment);
             let (start, way) = match self.backups.beginning_of(segment)? {
                 Some((earlier, known)) => {
-                    (known.saturating_sub(COMPARED_BYTES), Way::Longer { earlier, known, to })
+                    (known.saturating_sub(COMPARED_BYTES), Delivery::Longer { earlier, known, to })
                 }
-                None => (0, Way::Whole(to)),
+                None => (0, Delivery::Whole(to)),
             };
             self.missing.push((MissingPart { name, start, end }, way));
         }
@@ -142,7 +142,7 @@ impl ArrivingBackup {
         if bytes.len() as u64 > part.end - open.at {
             return refused("a part of the backup is longer than it should be");
         }
-        if let Way::Longer { known, .. } = way
+        if let Delivery::Longer { known, .. } = way
             && open.at < *known
         {
             let both = usize::try_from(known - open.at).unwrap_or(usize::MAX).min(bytes.len());
@@ -174,8 +174,8 @@ impl ArrivingBackup {
         };
         let disk = self.backups.disk();
         let (path, access) = match way {
-            Way::Whole(to) => (unfinished(to), Access::CreateNew),
-            Way::Longer { earlier, .. } => (earlier.clone(), Access::Write),
+            Delivery::Whole(to) => (unfinished(to), Access::CreateNew),
+            Delivery::Longer { earlier, .. } => (earlier.clone(), Access::Write),
         };
         if access == Access::CreateNew {
             match disk.remove_file(&path) {
@@ -200,8 +200,8 @@ impl ArrivingBackup {
         drop(file);
         let disk = self.backups.disk();
         match way {
-            Way::Whole(to) => disk.rename(&path, to).map_err(|e| Error::io("write", to, &e))?,
-            Way::Longer { to, .. } => {
+            Delivery::Whole(to) => disk.rename(&path, to).map_err(|e| Error::io("write", to, &e))?,
+            Delivery::Longer { to, .. } => {
                 // If the file system has no hard links, the segment is copied, because the earlier backup
                 // needs its own file.
                 if disk.link(&path, to).is_err() {

@@ -5,7 +5,7 @@
 //! from numbers in the record, not taken from it.
 
 use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::report::RestoreReport;
 use super::repository::{Backups, info};
@@ -16,6 +16,7 @@ use crate::format::identity::{Identity, IdentityFault, LogKind};
 use crate::format::names;
 use crate::log::catalog_file::{self, write_file};
 use crate::log::create::{make_lock, remove_known};
+use crate::log::directory::free_parent;
 use crate::log::failure::Failure;
 use crate::seams::{LockMode, uninterrupted};
 use crate::store::{Answer, Damage, Progress, VerifyReport, verify};
@@ -82,7 +83,12 @@ impl Restoration<'_> {
         };
         let record = self.backups.record(number)?;
         let disk = self.backups.disk();
-        let parent = self.free_parent(to)?;
+        let parent = free_parent(
+            self.backups.disk(),
+            to,
+            "restore to",
+            (&self.backups.dir, "it is among the backups, which are not written to"),
+        )?;
         let mut suffix = [0; 8];
         let random = &self.backups.options.environment.random;
         random.fill(&mut suffix).map_err(|e| Error::io("draw a name for", to, &e))?;
@@ -106,33 +112,6 @@ impl Restoration<'_> {
             Damage { file, ..damage }
         };
         Ok(RestoreReport { backup: info(&record), entries, damage: damage.into_iter().map(moved).collect() })
-    }
-
-    /// The directory around `to`, after checking that a store can be created there.
-    fn free_parent(&self, to: &Path) -> Result<PathBuf> {
-        let disk = self.backups.disk();
-        let refused = |why: &str| {
-            let text = format!("cannot restore to {}: {why}", to.display());
-            Err(Error::new(ErrorKind::InvalidInput, text))
-        };
-        if disk.kind(to).map_err(|e| Error::io("look at", to, &e))?.is_some() {
-            return refused("something is there already; name a new directory");
-        }
-        if to.file_name().is_none() {
-            return refused("the path ends in no name");
-        }
-        let parent = match to.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent,
-            _ => Path::new("."),
-        };
-        if disk.kind(parent).map_err(|e| Error::io("look at", parent, &e))?.is_none() {
-            return refused("the directory that it is to be in does not exist");
-        }
-        let parent = disk.canonicalize(parent).map_err(|e| Error::io("resolve", parent, &e))?;
-        if parent.starts_with(&self.backups.dir) {
-            return refused("it is among the backups, which are not written to");
-        }
-        Ok(parent)
     }
 
     /// Creates the store in `dir`, the identity last, and verifies all of it.

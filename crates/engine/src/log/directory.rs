@@ -139,3 +139,28 @@ pub(crate) fn take_lock(disk: &dyn Disk, dir: &Path, mode: LockMode) -> Result<B
 pub(crate) fn canonical(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
     disk.canonicalize(path).map_err(|e| Error::io("resolve", path, &e))
 }
+
+/// The directory around `to`, after checking that a copy of a store can be created there. `source` is the
+/// directory that is copied, with the reason for refusing a path inside it.
+pub(crate) fn free_parent(
+    disk: &dyn Disk,
+    to: &Path,
+    action: &str,
+    source: (&Path, &str),
+) -> Result<PathBuf> {
+    let refused = |why: &str| {
+        Err(Error::new(ErrorKind::InvalidInput, format!("cannot {action} {}: {why}", to.display())))
+    };
+    if disk.kind(to).map_err(|e| Error::io("look at", to, &e))?.is_some() {
+        return refused("something is there already; name a new directory");
+    }
+    if to.file_name().is_none() {
+        return refused("the path ends in no name");
+    }
+    let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if disk.kind(parent).map_err(|e| Error::io("look at", parent, &e))?.is_none() {
+        return refused("the directory that it is to be in does not exist");
+    }
+    let parent = disk.canonicalize(parent).map_err(|e| Error::io("resolve", parent, &e))?;
+    if parent.starts_with(source.0) { refused(source.1) } else { Ok(parent) }
+}

@@ -21,6 +21,7 @@ use crate::format::segment_header::SegmentKind;
 use crate::index::{Born, Rank, Space, Version};
 use crate::keyspace::Keyspace;
 use crate::log::create::remove_known;
+use crate::log::directory::free_parent;
 use crate::log::policy::Skipped;
 use crate::options::{Durability, KEY_BYTES_MAX, Options, VALUE_BYTES_MAX, VerifyReads};
 use crate::payload::PayloadRef;
@@ -90,7 +91,8 @@ pub fn repair<A: Answer>(
     let disk = &environment.disk;
     // The checksum of every value is verified, once.
     let source = options.clone().verify_reads(VerifyReads::Always).open_damaged(from)?;
-    let parent = free_parent(&source, to, options)?;
+    let inside = (source.path(), "it is inside the damaged store, which is not written to");
+    let parent = free_parent(&*options.environment.disk, to, "make a store at", inside)?;
     let mut suffix = [0; 8];
     environment.random.fill(&mut suffix).map_err(|e| Error::io("draw a name for", to, &e))?;
     let sibling = parent.join(format!("{REPAIRING_SIBLING}{:016x}", u64::from_le_bytes(suffix)));
@@ -107,33 +109,6 @@ pub fn repair<A: Answer>(
     let report = made?;
     closed?;
     Ok(report)
-}
-
-/// The directory around `to`, after checking that a store can be created there.
-fn free_parent(source: &Store, to: &Path, options: &Options) -> Result<PathBuf> {
-    let disk = &*options.environment.disk;
-    let refused = |why: &str| {
-        let text = format!("cannot make a store at {}: {why}", to.display());
-        Err(Error::new(ErrorKind::InvalidInput, text))
-    };
-    if disk.kind(to).map_err(|e| Error::io("look at", to, &e))?.is_some() {
-        return refused("something is there already; name a new directory");
-    }
-    if to.file_name().is_none() {
-        return refused("the path ends in no name");
-    }
-    let parent = match to.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    };
-    if disk.kind(parent).map_err(|e| Error::io("look at", parent, &e))?.is_none() {
-        return refused("the directory that it is to be in does not exist");
-    }
-    let parent = disk.canonicalize(parent).map_err(|e| Error::io("resolve", parent, &e))?;
-    if parent.starts_with(source.path()) {
-        return refused("it is inside the damaged store, which is not written to");
-    }
-    Ok(parent)
 }
 
 fn fill(

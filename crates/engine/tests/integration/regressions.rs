@@ -1,14 +1,13 @@
 //! Defects found in review, each told as the sequence of events in which it did harm.
 
-use std::ffi::OsString;
-use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::io::Write as _;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use pentad_engine::seams::sim::{SimClock, SimDisk, SimRandom};
-use pentad_engine::seams::{Access, Disk, Environment, File, Lock, LockMode, PathKind, RealDisk};
+use pentad_engine::seams::sim::{HookedDisk, Op, SimClock, SimDisk, SimRandom};
+use pentad_engine::seams::{Access, Disk, Environment, RealDisk};
 use pentad_engine::{Batch, ErrorKind, Expiry, Options, Retention, StagedStream, Store};
 
 const STORE: &str = "/store";
@@ -172,57 +171,13 @@ type Meanwhile = fn(&SimDisk) -> Option<Store>;
 
 /// A disk on which another process gets in first: `meanwhile` runs just before the first file is created or
 /// the first lock is taken.
-#[derive(Debug)]
-struct Raced {
-    disk: SimDisk,
-    meanwhile: Meanwhile,
-    begun: AtomicBool,
-    alive: Mutex<Option<Store>>,
-}
-
-impl Disk for Raced {
-    fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
-        self.disk.kind(path)
-    }
-    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        self.disk.list(dir)
-    }
-    fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
-        self.disk.canonicalize(path)
-    }
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk.create_dir(dir)
-    }
-    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
-        if access == Access::CreateNew {
-            self.happen();
+fn raced(disk: &SimDisk, meanwhile: Meanwhile) -> HookedDisk {
+    let (theirs, alive) = (disk.clone(), OnceLock::new());
+    HookedDisk::new(disk.clone(), move |op, _| {
+        if matches!(op, Op::Create | Op::Lock) {
+            alive.get_or_init(|| meanwhile(&theirs));
         }
-        self.disk.open(path, access)
-    }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk.rename(from, to)
-    }
-    fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove_file(path)
-    }
-    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk.remove_dir(dir)
-    }
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk.sync_dir(dir)
-    }
-    fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
-        self.happen();
-        self.disk.lock(path, mode)
-    }
-}
-
-impl Raced {
-    fn happen(&self) {
-        if !self.begun.swap(true, Ordering::Relaxed) {
-            *self.alive.lock().unwrap() = (self.meanwhile)(&self.disk);
-        }
-    }
+    })
 }
 
 /// One process read the identity file and waited for the lock. Meanwhile another one announced namespaces in
@@ -241,8 +196,7 @@ fn f06_what_is_announced_while_an_open_waits_for_the_lock_stays_announced() {
         store.close().unwrap();
         None
     };
-    let raced =
-        Raced { disk: disk.clone(), meanwhile, begun: AtomicBool::new(false), alive: Mutex::new(None) };
+    let raced = raced(&disk, meanwhile);
     let environment = Environment {
         disk: Arc::new(raced),
         clock: Arc::new(clock.clone()),
@@ -278,8 +232,7 @@ fn f06_two_that_make_one_store_do_not_wipe_each_others() {
         let disk = SimDisk::new(1);
         disk.create_dir(Path::new(STORE)).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
-        let raced =
-            Raced { disk: disk.clone(), meanwhile, begun: AtomicBool::new(false), alive: Mutex::new(None) };
+        let raced = raced(&disk, meanwhile);
         let mut options = simulated(&disk, &SimClock::new(SECOND));
         let environment = Environment {
             disk: Arc::new(raced),

@@ -2,14 +2,13 @@
 //! store.
 #![expect(clippy::disallowed_methods, reason = "the thread runs in real time")]
 
-use std::ffi::OsString;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use pentad_engine::seams::{Access, Disk, Environment, File, Lock, LockMode, Map, PathKind, RealDisk};
+use pentad_engine::seams::sim::{HookedDisk, Op};
+use pentad_engine::seams::{Environment, RealDisk};
 use pentad_engine::{Batch, Durability, Options, Retention, Store};
 
 /// Waits until `what` holds, and panics after a long time.
@@ -78,7 +77,9 @@ fn a_scrub_finds_nothing_while_writers_prune_and_compaction_run() {
 fn commits_prunes_and_compaction_go_on_while_a_read_of_the_scrub_hangs() {
     let root = tempfile::tempdir().unwrap();
     let gate = Gate::default();
-    let environment = Environment { disk: Arc::new(GatedDisk { gate: gate.clone() }), ..Environment::real() };
+    let hook = gate.clone();
+    let disk = HookedDisk::new(RealDisk, move |op, path| hook.pass(op, path));
+    let environment = Environment { disk: Arc::new(disk), ..Environment::real() };
     let options = Options::new().scrub(1 << 30).retention(Retention::Commits(1)).environment(environment);
     let store = options.open(root.path().join("store")).unwrap();
     for number in 0..10u32 {
@@ -120,8 +121,9 @@ impl Gate {
         self.shared.0.lock().unwrap().1
     }
 
-    fn pass(&self) {
-        if std::thread::current().name() != Some("pentad-scrub") {
+    fn pass(&self, op: Op, path: &Path) {
+        let reads_log = op == Op::Read && path.extension().is_some_and(|extension| extension == "log");
+        if !reads_log || std::thread::current().name() != Some("pentad-scrub") {
             return;
         }
         let mut state = self.shared.0.lock().unwrap();
@@ -137,93 +139,5 @@ struct OpenedAtLast(Gate);
 impl Drop for OpenedAtLast {
     fn drop(&mut self) {
         self.0.open();
-    }
-}
-
-#[derive(Debug)]
-struct GatedDisk {
-    gate: Gate,
-}
-
-impl Disk for GatedDisk {
-    fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
-        RealDisk.kind(path)
-    }
-
-    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        RealDisk.list(dir)
-    }
-
-    fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
-        RealDisk.canonicalize(path)
-    }
-
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        RealDisk.create_dir(dir)
-    }
-
-    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
-        let inner = RealDisk.open(path, access)?;
-        if path.extension().is_none_or(|extension| extension != "log") {
-            return Ok(inner);
-        }
-        Ok(Box::new(GatedFile { inner, gate: self.gate.clone() }))
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        RealDisk.rename(from, to)
-    }
-
-    fn remove_file(&self, path: &Path) -> io::Result<()> {
-        RealDisk.remove_file(path)
-    }
-
-    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        RealDisk.remove_dir(dir)
-    }
-
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        RealDisk.sync_dir(dir)
-    }
-
-    fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
-        RealDisk.lock(path, mode)
-    }
-}
-
-#[derive(Debug)]
-struct GatedFile {
-    inner: Box<dyn File>,
-    gate: Gate,
-}
-
-impl File for GatedFile {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.gate.pass();
-        self.inner.read_at(buffer, offset)
-    }
-
-    fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
-        self.inner.write_at(buffer, offset)
-    }
-
-    fn allocate(&self, length: u64) -> io::Result<()> {
-        self.inner.allocate(length)
-    }
-
-    fn set_length(&self, length: u64) -> io::Result<()> {
-        self.inner.set_length(length)
-    }
-
-    fn length(&self) -> io::Result<u64> {
-        self.inner.length()
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.inner.sync()
-    }
-
-    fn map(&self, length: u64) -> io::Result<Map> {
-        self.inner.map(length)
     }
 }

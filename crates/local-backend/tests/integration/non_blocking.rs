@@ -15,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gated_disk::{Gate, GatedDisk};
+use gated_disk::Gate;
 use pentad_engine::seams::Environment;
 use pentad_local_backend::{
     AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, KvBackend, LocalBackend, Options, StoreEngine,
@@ -26,7 +26,7 @@ use tempfile::TempDir;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn open(gate: &Gate, path: &Path) -> LocalBackend {
-    let environment = Environment { disk: Arc::new(GatedDisk { gate: gate.clone() }), ..Environment::real() };
+    let environment = Environment { disk: Arc::new(gate.disk()), ..Environment::real() };
     LocalBackend::options().engine(Options::new().environment(environment)).open(path).unwrap()
 }
 

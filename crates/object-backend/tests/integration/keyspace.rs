@@ -18,6 +18,9 @@ fn a_key_written_through_one_interface_is_read_through_all() {
         assert_eq!(KvBackend::get(&store, "visits").await.unwrap().as_deref(), Some(&b"42"[..]));
         assert_eq!(ClientApi::get(&store, "visits").await.unwrap().as_deref(), Some(&b"42"[..]));
         assert_eq!(store.read(b"visits").await.unwrap().as_deref(), Some(&b"42"[..]));
+        let scanned = store.scan_prefix("vis").await.unwrap();
+        assert_eq!((scanned.entries, scanned.revision), (vec![("visits".into(), "42".into())], 1));
+        assert!(store.scan_prefix("a").await.unwrap().entries.is_empty());
         store.write_with_key_hash(7, b"bare").await.unwrap();
     });
     assert_eq!(StoreEngine::get(&store, b"visits").unwrap().as_deref(), Some(&b"42"[..]));

@@ -21,10 +21,9 @@ use super::weave::Rotten;
 use super::window::{Lens, Window};
 use crate::seams::Scratch;
 
-/// Records sorted at a time: what they take fits into the second-level cache. Few in tests, so that there are several.
-const SLICE: usize = if cfg!(test) { 200 } else { 16_384 };
 /// A slice has more records only if most of their windows are equal. It would take memory without a bound.
-const SLICE_MAX: usize = 32 * SLICE;
+/// In multiples of the tuned length.
+const SLICE_FACTOR_MAX: usize = 32;
 /// Samples of the runs for each slice.
 const SAMPLES: usize = 8;
 /// Leading bytes shared by all windows of a block from which on a longer stem would be worth it.
@@ -72,12 +71,13 @@ pub(super) fn merge(
         gaps: DeletedPieces::behind(&runs[0].prefix[..sources.place], keep),
     };
     let mut from = vec![0; runs.len()];
-    let mut items = Vec::with_capacity(records.min(SLICE + SLICE / 4));
-    for bound in sources.bounds() {
+    let slice = keys.tuning().slice_records;
+    let mut items = Vec::with_capacity(records.min(slice + slice / 4));
+    for bound in sources.bounds(slice) {
         items.clear();
         for (number, from) in from.iter_mut().enumerate() {
             let end = bound.map_or(runs[number].len(), |bound| sources.below(number, *from, bound));
-            if items.len() + (end - *from) > SLICE_MAX {
+            if items.len() + (end - *from) > SLICE_FACTOR_MAX * slice {
                 return Err(Halt::Poor);
             }
             sources.gather(number, *from..end, &mut items);
@@ -114,11 +114,11 @@ impl<'a> Sources<'a> {
     }
 
     /// The pieces at which slices end; `None` for the last.
-    fn bounds(&self) -> Vec<Option<u64>> {
+    fn bounds(&self, slice: usize) -> Vec<Option<u64>> {
         // Of every run, because runs of ascending keys do not overlap.
         let mut samples = Vec::new();
         for (number, run) in self.runs.iter().enumerate() {
-            let records = (SLICE / SAMPLES..run.len()).step_by(SLICE / SAMPLES);
+            let records = (slice / SAMPLES..run.len()).step_by(slice / SAMPLES);
             samples.extend(records.map(|record| self.window(number, record).piece));
         }
         samples.sort_unstable();

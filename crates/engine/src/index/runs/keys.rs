@@ -18,6 +18,11 @@ pub(crate) enum Missing {
 
 /// The keys behind addresses.
 pub(crate) trait Keys {
+    /// The sizes for merges of these keys.
+    fn tuning(&self) -> Tuning {
+        Tuning { slice_records: 16_384, relocations_max: 65_536, tries_flat: |_| true }
+    }
+
     /// Calls `read` with the key of the entry at `address`. An address that was moved is readable in its new place
     /// before [`Runs::relocate`](super::Runs::relocate) is called, and in its old one until every live entry of the
     /// segment was relocated.
@@ -95,4 +100,15 @@ impl Keep for KeepAll {
     fn ended(&self, _address: Address) -> Option<(Sight, bool)> {
         Some((Sight::Present, false))
     }
+}
+
+/// The parameters of merges. Tests choose small ones, so that a few records reach every path.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tuning {
+    /// Records that are sorted at a time. They should fit into the second-level cache.
+    pub(crate) slice_records: usize,
+    /// Relocations that are noted during a merge before further ones wait for it.
+    pub(crate) relocations_max: usize,
+    /// Whether a merge of so many records first tries to sort them as numbers.
+    pub(crate) tries_flat: fn(usize) -> bool,
 }

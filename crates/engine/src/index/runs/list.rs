@@ -38,9 +38,6 @@ const INLINE_MAX: usize = 2048;
 /// Runs in the list, but for some that come while a merge of all of these is under way.
 const RUNS_MAX: usize = 48;
 
-/// Relocations noted during a merge before further ones wait for it. Few in tests, so that they do wait there.
-const NOTED_MAX: usize = if cfg!(test) { 256 } else { 65_536 };
-
 /// Noted relocations that are made with the writer shut out.
 const NOTED_AT_END_MAX: usize = 64;
 
@@ -140,7 +137,7 @@ impl Runs {
         let mut writer = self.writer();
         // Held to the end: no merge can begin, and the notes cannot fill up again.
         let mut _pause = None;
-        if writer.merging.as_ref().is_some_and(|merging| merging.noted >= NOTED_MAX) {
+        if writer.merging.as_ref().is_some_and(|merging| merging.noted >= keys.tuning().relocations_max) {
             drop(writer);
             _pause = Some(self.merger());
             writer = self.writer();

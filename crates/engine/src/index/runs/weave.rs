@@ -37,9 +37,8 @@ pub(super) fn merge(
     keep: &impl Keep,
     scope: Scope,
 ) -> Result<Merged, Rotten> {
-    // The tests of runs go both ways.
-    let is_by_contest = cfg!(test) && runs.iter().map(|run| run.len()).sum::<usize>() % 2 == 1;
-    let flat = if is_by_contest { Err(Halt::Poor) } else { flat::merge(runs, keys, keep, scope) };
+    let tries_flat = (keys.tuning().tries_flat)(runs.iter().map(|run| run.len()).sum());
+    let flat = if tries_flat { flat::merge(runs, keys, keep, scope) } else { Err(Halt::Poor) };
     match flat {
         Ok(merged) => Ok(merged),
         Err(Halt::Poor) => contested(runs, keys, keep, scope),

@@ -60,7 +60,7 @@ impl<F: Fn(u64)> Run<'_, F> {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| (self.scenario)(seed))) {
             eprintln!(
                 "seed {seed} fails; to run it again:\n    \
-                 PENTAD_SIM_SEED={seed} cargo test -p pentad-engine --test crash -- --exact {} --nocapture",
+                 PENTAD_SIM_SEED={seed} cargo test -p pentad-engine --test integration -- {} --nocapture",
                 self.test
             );
             self.failed += 1;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::super::keys::Tuning;
 use crate::address::Address;
 use crate::index::runs::{Keys, Missing};
 
@@ -50,6 +51,10 @@ fn index(address: Address) -> usize {
 }
 
 impl Keys for Log {
+    fn tuning(&self) -> Tuning {
+        Tuning { slice_records: 200, relocations_max: 256, tries_flat: |records| records % 2 == 0 }
+    }
+
     fn key<R>(&self, address: Address, read: impl FnOnce(&[u8]) -> R) -> Result<R, Missing> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         // The callback may read another key: a waiting writer must not come between.
