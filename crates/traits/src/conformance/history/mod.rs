@@ -10,9 +10,11 @@
 //! ```
 
 mod linearizable;
+mod list_append;
 mod operation;
 mod text;
 
 pub use linearizable::is_linearizable;
+pub use list_append::{Anomaly, Transaction, check_list_append};
 pub use operation::{Action, Operation, Value};
 pub use text::{HistoryError, parse, print};
