@@ -54,7 +54,7 @@ enum Task {
     Packages,
     /// Explore the interleavings of the lock-free parts with Loom
     Loom(loom::Arguments),
-    /// Run the crash tests for long, or repeat one seed
+    /// Run the crash tests or a simulated cluster for long, or repeat one seed
     Sim(sim::Arguments),
     /// Use stores as a queue, a cache, a session table and a shipped log for an hour, and check that they
     /// stay small and fast
@@ -67,8 +67,8 @@ enum Task {
     Fuzz(fuzz::Arguments),
     /// Run the tests of threads and unsafe code under a sanitizer
     Sanitize(sanitize::Arguments),
-    /// Plant each bug of the list in the engine, and check that the crash tests catch it
-    Planted,
+    /// Plant each bug of a list in the engine or the node, and check that the tests catch it
+    Planted(planted::Arguments),
     /// Check the backend for object storage, which is a workspace of its own
     Object,
     /// Run the same workloads on Pentad and on other stores; takes hours, or minutes with `--quick`
@@ -110,7 +110,7 @@ fn perform(task: &Task) -> Result<()> {
         Task::Chaos(arguments) => commands::tell(chaos::perform(&workspace, arguments)),
         Task::Fuzz(arguments) => commands::tell(fuzz::perform(&workspace, arguments)),
         Task::Sanitize(arguments) => commands::tell(sanitize::perform(&workspace, arguments)),
-        Task::Planted => commands::tell(planted::check(&workspace)),
+        Task::Planted(arguments) => commands::tell(planted::perform(&workspace, arguments)),
         Task::Object => commands::tell(object::check(&workspace)),
         Task::Bench(arguments) => bench::perform(&workspace, arguments),
         Task::Interop(arguments) => commands::tell(interop::perform(&workspace, arguments)),

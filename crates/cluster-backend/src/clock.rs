@@ -22,6 +22,10 @@ pub(crate) struct Reading {
 impl Reading {
     /// Reads the clocks.
     pub(crate) fn now() -> Self {
+        #[cfg(test)]
+        if let Some(process) = crate::simulation::process() {
+            return process.clock.read();
+        }
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         #[cfg(target_os = "linux")]
         let running = ClockId::Boottime;

@@ -34,10 +34,14 @@ mod http;
 mod kv_backend;
 mod node;
 mod peers;
+mod planted;
 mod raft;
 mod random;
 mod requests;
+mod seams;
 mod server;
+#[cfg(test)]
+mod simulation;
 mod store_engine;
 mod telemetry;
 mod troubles;

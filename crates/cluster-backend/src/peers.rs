@@ -7,7 +7,9 @@ use std::time::Duration;
 use pentad_client::security::{Connector, Credentials};
 use pentad_client::wire::cluster_client::ClusterClient;
 use pentad_client::wire::peer_client::PeerClient;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
+
+use crate::seams::Channel;
 
 /// Longest message between nodes in bytes. An append holds at least one entry, and an entry can be as large
 /// as the largest write.
@@ -35,6 +37,10 @@ pub(crate) fn channel(
     credentials: Option<&Arc<Credentials>>,
 ) -> Result<Channel, String> {
     check_address(address)?;
+    #[cfg(test)]
+    if crate::simulation::is_running() {
+        return Ok(Channel::Simulated(address.to_owned()));
+    }
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| format!("{address} is not an address of the form host:port ({error})"))?;
     let to: Option<SocketAddr> = address.parse().ok();
@@ -47,13 +53,16 @@ pub(crate) fn channel(
         .keep_alive_while_idle(true)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20);
-    Ok(match credentials {
+    let channel = match credentials {
         None => endpoint.local_address(from).connect_timeout(CONNECT).connect_lazy(),
         Some(credentials) => {
             let connector = Connector::new(Arc::clone(credentials), from, CONNECT);
             endpoint.connect_with_connector_lazy(connector)
         }
-    })
+    };
+    #[cfg(test)]
+    let channel = Channel::Real(channel);
+    Ok(channel)
 }
 
 pub(crate) fn client(channel: Channel) -> PeerClient<Channel> {

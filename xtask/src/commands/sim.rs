@@ -1,4 +1,5 @@
-//! Runs the crash tests of the simulated disk for long, or repeats one seed.
+//! Runs the crash tests of the simulated disk or the simulation of a cluster for long, or
+//! repeats one seed.
 //!
 //! The tests print how many seeds they ran. This task adds the numbers up for the summary.
 
@@ -12,6 +13,9 @@ use crate::workspace::Workspace;
 /// The length of a run, or a single seed.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
+    /// Simulate a whole cluster instead of one store
+    #[arg(long, conflicts_with_all = ["rounds", "test"])]
+    cluster: bool,
     /// How many seeds each test runs
     #[arg(long, value_name = "N", default_value_t = 5_000, conflicts_with_all = ["rounds", "seed"])]
     seeds: u64,
@@ -67,18 +71,30 @@ impl Seeds {
     }
 }
 
-/// Runs the crash tests of the engine in release mode.
-pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
+/// The unit tests of the node, in the profile of `cargo test`, which has the assertions of openraft.
+pub(super) const CLUSTER_TESTS: &[&str] =
+    &["test", "--package", "pentad-cluster-backend", "--lib", "--locked"];
+
+/// The arguments of cargo.
+fn line(arguments: &Arguments) -> Vec<&str> {
+    if arguments.cluster {
+        return [CLUSTER_TESTS, &["simulation::tests::", "--", "--nocapture"]].concat();
+    }
     let mut line =
         vec!["test", "--package", "pentad-engine", "--test", "integration", "--release", "--locked"];
     line.push(arguments.test.as_deref().unwrap_or("crash::"));
     line.extend(["--", if arguments.seed.is_some() { "--nocapture" } else { "--show-output" }]);
+    line
+}
+
+/// Runs the crash tests of the engine, or the simulation of a cluster.
+pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
     let (name, value) = match (arguments.seed, arguments.rounds) {
         (Some(seed), _) => ("PENTAD_SIM_SEED", seed),
         (None, Some(rounds)) => ("PENTAD_SIM_ROUNDS", rounds),
         (None, None) => ("PENTAD_SIM_SEEDS", arguments.seeds),
     };
-    let mut task = workspace.cargo(&line).variable(name, &value.to_string());
+    let mut task = workspace.cargo(&line(arguments)).variable(name, &value.to_string());
     if arguments.from > 0 {
         task = task.variable("PENTAD_SIM_FROM", &arguments.from.to_string());
     }

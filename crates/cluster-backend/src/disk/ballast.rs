@@ -3,12 +3,10 @@
 //! Invariant: the contents of the file are irrelevant. The node deletes it before it opens anything else, and
 //! creates it again when it runs. It never takes more than half of the free space.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, fallocate};
-use rustix::io::Errno;
+use crate::seams::files::{self, disk};
 
 /// The smallest reserve in bytes.
 const BYTES_MIN: u64 = 1 << 20;
@@ -29,7 +27,7 @@ impl Ballast {
 
     /// Releases the blocks. If that fails, the start continues without them.
     pub(crate) fn give_up(&self) {
-        if let Err(error) = fs::remove_file(&self.path)
+        if let Err(error) = disk().remove_file(&self.path)
             && error.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!(path = %self.path.display(), %error, "cannot give up the room that was kept for this start");
@@ -43,7 +41,7 @@ impl Ballast {
     ///
     /// If the blocks cannot be reserved. None are reserved then.
     pub(crate) fn hold(&self, node_bytes: u64, free_bytes: u64, most_bytes: u64) -> io::Result<()> {
-        let held = fs::metadata(&self.path).map_or(0, |found| found.len());
+        let held = files::length(&self.path).unwrap_or(0);
         let wanted =
             (node_bytes / 4).clamp(BYTES_MIN, most_bytes.max(BYTES_MIN)).min((free_bytes + held) / 2);
         if wanted / 2 < held || wanted < BYTES_MIN / 4 {
@@ -58,18 +56,18 @@ impl Ballast {
 }
 
 fn take(path: &Path, bytes: u64) -> io::Result<()> {
-    let mut file = OpenOptions::new().create(true).write(true).truncate(true).open(path)?;
-    match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
+    let file = files::create(path)?;
+    match file.allocate(bytes) {
         Ok(()) => {}
-        Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
             let piece = vec![0xa5; PIECE_BYTES];
-            for _ in 0..bytes.div_ceil(PIECE_BYTES as u64) {
-                file.write_all(&piece)?;
+            for offset in (0..bytes).step_by(PIECE_BYTES) {
+                file.write_all_at(&piece, offset)?;
             }
         }
-        Err(error) => return Err(error.into()),
+        Err(error) => return Err(error),
     }
-    file.sync_all()
+    file.sync_whole()
 }
 
 #[cfg(test)]
@@ -82,7 +80,7 @@ mod tests {
     fn f09_what_is_held_grows_with_the_node_and_leaves_half_of_the_room() {
         let dir = tempfile::tempdir().unwrap();
         let ballast = Ballast::at(dir.path().join("ballast"));
-        let held = || fs::metadata(dir.path().join("ballast")).map_or(0, |found| found.len() / MIB);
+        let held = || std::fs::metadata(dir.path().join("ballast")).map_or(0, |found| found.len() / MIB);
         ballast.give_up();
         ballast.hold(0, 1_000 * MIB, 8 * MIB).unwrap();
         assert_eq!(held(), 1, "a new node takes little");

@@ -64,6 +64,10 @@ impl DiskRoom {
     /// The length of a segment. It is chosen so that two logs do not allocate most of a small disk in
     /// advance.
     pub(crate) fn segment_bytes(&self) -> u64 {
+        #[cfg(test)]
+        if let Some(process) = crate::simulation::process() {
+            return process.storage.segment_bytes;
+        }
         // Some file systems do not report their size.
         match self.total_bytes {
             0 => SEGMENT_BYTES_MAX,
@@ -191,6 +195,10 @@ impl Drop for Taken<'_> {
 
 /// The size of the disk of `path`, and the bytes that are free for this process.
 fn measure(path: &Path) -> Result<(u64, u64)> {
+    #[cfg(test)]
+    if let Some(process) = crate::simulation::process() {
+        return Ok(process.storage.measure());
+    }
     let found = rustix::fs::statvfs(path).map_err(|error| {
         Error::io(format!("find out how full the disk of {} is", path.display()), &error.into())
     })?;

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::identity::{Identity, Stage};
 use super::shared::Shared;
 use crate::error::{Error, ErrorKind, Result};
+use crate::seams;
 
 /// Part of the message to a removed node. Older versions use the same words and no other signal, so this text
 /// must not change.
@@ -112,7 +113,7 @@ impl Shared {
         tracing::info!(
             "the directory is empty: for a moment this node listens whether a cluster knows its address"
         );
-        let claim = match tokio::time::timeout(LISTENS, claim.wait_for(Option::is_some)).await {
+        let claim = match seams::timeout(LISTENS, claim.wait_for(Option::is_some)).await {
             Ok(Ok(claim)) => claim.clone(),
             _ => None,
         };

@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::num::NonZeroU32;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -23,7 +23,11 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::http;
 use crate::peers;
 use crate::raft::{GroupDirectory, Timing};
+use crate::seams;
 use crate::server::{self, ServiceLimits};
+
+#[cfg(test)]
+mod simulated;
 
 /// How long a node that is its own cluster may take to become the leader.
 const START_MAX: Duration = Duration::from_secs(30);
@@ -284,7 +288,7 @@ impl NodeBuilder {
         }
         // This comes first, because it frees the disk space that is reserved for the start.
         let group = GroupDirectory::open(directory.group(), self.retention)?;
-        let me = self.identity(&directory, &address)?;
+        let me = self.identity(&directory.identity(), &address)?;
         if let Some(credentials) = credentials {
             me.encrypts_with(credentials);
         }
@@ -333,7 +337,7 @@ impl NodeBuilder {
             Stage::Waiting if !self.join.is_empty() => {
                 let (shared, addresses, becomes_voter) =
                     (Arc::clone(shared), self.join.clone(), self.becomes_voter);
-                tokio::spawn(async move {
+                seams::spawn(async move {
                     if let Err(error) = shared.join(&addresses, becomes_voter).await {
                         shared.fail(error);
                     }
@@ -342,7 +346,7 @@ impl NodeBuilder {
             Stage::Waiting if self.waits => {}
             Stage::Founding if !shared.me.now().founders.is_empty() => {
                 let shared = Arc::clone(shared);
-                tokio::spawn(async move {
+                seams::spawn(async move {
                     if let Err(error) = shared.go_on_founding().await {
                         shared.fail(error);
                     }
@@ -367,11 +371,11 @@ impl NodeBuilder {
         self.settle_address(shared).await?;
         steward::start(shared);
         if let Some(pause) = self.comparison {
-            tokio::spawn(comparing::run(Arc::clone(shared), pause));
+            seams::spawn(comparing::run(Arc::clone(shared), pause));
         }
         if may_be_known {
             let shared = Arc::clone(shared);
-            tokio::spawn(async move { shared.end_when_claimed().await });
+            seams::spawn(async move { shared.end_when_claimed().await });
         }
         Ok(())
     }
@@ -443,13 +447,12 @@ impl NodeBuilder {
         Ok(bound.to_string())
     }
 
-    /// The identity in the directory, or a new one.
-    fn identity(&self, directory: &DataDirectory, address: &str) -> Result<Arc<Me>> {
-        let path = directory.identity();
-        let Some(me) = Me::load(&path)? else {
-            return Me::create(&path, Identity::new(address.to_owned())?);
+    /// The identity in the file at `path`, or a new one.
+    fn identity(&self, path: &Path, address: &str) -> Result<Arc<Me>> {
+        let Some(me) = Me::load(path)? else {
+            return Me::create(path, Identity::new(address.to_owned())?);
         };
-        check_recovered(&me, directory.path())?;
+        check_recovered(&me, &self.dir)?;
         // Whether a member may move is checked later, when its cluster is known.
         me.change(|me| {
             address.clone_into(&mut me.address);

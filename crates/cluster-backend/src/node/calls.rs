@@ -10,15 +10,17 @@ use pentad_client::Failure;
 use pentad_client::wire::{self, call, command, command_result, operation, reply};
 use pentad_engine::Store;
 use prost::Message as _;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::shared::Shared;
 use crate::command::{batch_of, fix_times, may_delete_many};
 use crate::disk::Taken;
 use crate::error::{Error, ErrorKind, Result};
 use crate::peers;
+use crate::planted::{Bug, planted};
 use crate::raft::{Certainty, Group, State};
 use crate::requests::NewestFirst;
+use crate::seams;
 use crate::telemetry::Timer;
 use crate::{requests, server};
 
@@ -64,7 +66,7 @@ impl Shared {
     /// Executes a read in the caller's task, if the read does not have to wait; otherwise returns the call
     /// with its remaining time. Uses no runtime, because the caller may have another one, or none.
     pub(crate) async fn answer_here(&self, mut call: wire::Call) -> Result<wire::Reply, wire::Call> {
-        let begun = Instant::now();
+        let begun = seams::now();
         let (timer, answer) = match &call.kind {
             Some(kind) if is_read(kind) && call.timeout_ms == 0 && !self.is_closing() => {
                 (Timer::start(kind), self.read_here(kind).await)
@@ -75,7 +77,7 @@ impl Shared {
             self.telemetry.calls.answered(timer, &answer);
             return Ok(server::reply(call.number, answer));
         }
-        let left = CALL_MAX.saturating_sub(begun.elapsed()).as_millis().max(1);
+        let left = CALL_MAX.saturating_sub(seams::now() - begun).as_millis().max(1);
         call.timeout_ms = u32::try_from(left).unwrap_or(u32::MAX);
         Err(call)
     }
@@ -109,7 +111,7 @@ impl Shared {
             _ => Err(Error::new(ErrorKind::Unsupported, "only writes are passed on to the leader")),
         };
         let answered = match (change, self.group()) {
-            (Ok(change), Ok(group)) => match timeout_at(until, propose(&group, change)).await {
+            (Ok(change), Ok(group)) => match seams::timeout_at(until, propose(&group, change)).await {
                 Ok(answered) => answered,
                 Err(_) => Err(out_of_time(true)),
             },
@@ -129,7 +131,7 @@ impl Shared {
         let can_repeat = change.request.is_some();
         let mut is_unknown = false;
         loop {
-            let attempt = timeout_at(until, self.attempt(&group, &change, until)).await;
+            let attempt = seams::timeout_at(until, self.attempt(&group, &change, until)).await;
             let error = match attempt {
                 Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(error)) => error,
@@ -142,10 +144,10 @@ impl Shared {
             if !passes || (error.is_outcome_unknown() && !can_repeat) || self.is_closing() {
                 return Err(if is_unknown { error.with_unknown_outcome() } else { error });
             }
-            if Instant::now() + AGAIN >= until {
+            if seams::now() + AGAIN >= until {
                 return Err(if is_unknown { out_of_time(true) } else { error });
             }
-            tokio::time::sleep(AGAIN).await;
+            seams::sleep(AGAIN).await;
         }
     }
 
@@ -168,7 +170,7 @@ impl Shared {
         until: Instant,
     ) -> Result<reply::Kind> {
         let mut client = peers::client(self.channel(&leader.address)?);
-        let left = until.saturating_duration_since(Instant::now());
+        let left = until.saturating_duration_since(seams::now());
         let call = wire::Call {
             number: 0,
             timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
@@ -221,10 +223,10 @@ impl Shared {
         request: wire::NewestFirstRequest,
     ) -> Result<NewestFirst, Failure> {
         self.check_belongs()?;
-        let until = Instant::now() + CALL_MAX;
+        let until = seams::now() + CALL_MAX;
         let store = self.store_for(request.consistency(), until).await?;
         // This reads the whole log first, so it runs on a blocking thread.
-        let began = tokio::task::spawn_blocking(move || NewestFirst::new(&store, &request)).await;
+        let began = seams::spawn_blocking(move || NewestFirst::new(&store, &request)).await;
         began.unwrap_or_else(|_| Err(Error::new(ErrorKind::Stopped, "the node is shutting down").into()))
     }
 
@@ -237,19 +239,19 @@ impl Shared {
         loop {
             let attempt = async {
                 let index = indexes.ask(certainty).await?;
-                group.view().applied(index).await
+                group.view().applied(if planted(Bug::ReadBeforeApply) { 0 } else { index }).await
             };
-            let error = match timeout_at(until, attempt).await {
+            let error = match seams::timeout_at(until, attempt).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => error,
                 Err(_) => return Err(out_of_time(false)),
             };
             self.check_belongs()?;
             let passes = matches!(error.kind(), ErrorKind::NotLeader | ErrorKind::Unavailable);
-            if !passes || self.is_closing() || Instant::now() + AGAIN >= until {
+            if !passes || self.is_closing() || seams::now() + AGAIN >= until {
                 return Err(error);
             }
-            tokio::time::sleep(AGAIN).await;
+            seams::sleep(AGAIN).await;
         }
     }
 }
@@ -288,6 +290,9 @@ pub(super) async fn propose(group: &Group, change: Change) -> Result<reply::Kind
     };
     let time_ns = group.time_now();
     if let command::Kind::Write(write) = &mut kind {
+        if planted(Bug::FirstConditionOnly) {
+            write.conditions.truncate(1);
+        }
         fix_times(write, time_ns);
         if may_delete_many(&group.view().store(), write) {
             kind = command::Kind::LargeWrite(std::mem::take(write));
@@ -310,7 +315,7 @@ async fn admit(group: &Group, bytes: usize) -> Result<Taken<'_>> {
     let room = group.room();
     loop {
         match room.admit(u64::try_from(bytes).unwrap_or(u64::MAX)) {
-            Err(_) if room.is_making_room() => tokio::time::sleep(AGAIN).await,
+            Err(_) if room.is_making_room() => seams::sleep(AGAIN).await,
             admitted => return admitted,
         }
     }
@@ -344,7 +349,7 @@ fn end_of(call: &wire::Call) -> Instant {
         0 => CALL_MAX,
         ms => Duration::from_millis(ms.into()).min(CALL_MAX),
     };
-    Instant::now() + limit
+    seams::now() + limit
 }
 
 /// Refuses unknown operations and oversized writes before they enter any log.
@@ -380,7 +385,7 @@ fn no_leader(state: &State) -> Error {
 
 fn out_of_time(is_write: bool) -> Error {
     let error = Error::new(ErrorKind::TimedOut, "the call was not answered in its time");
-    if is_write { error.with_unknown_outcome() } else { error }
+    if is_write && !planted(Bug::TimeoutCalledRefusal) { error.with_unknown_outcome() } else { error }
 }
 
 #[cfg(test)]
@@ -391,9 +396,9 @@ mod tests {
     #[tokio::test]
     async fn f24_no_call_lasts_longer_than_the_node_lets_it() {
         for (timeout_ms, limit) in [(0, CALL_MAX), (150, Duration::from_millis(150)), (u32::MAX, CALL_MAX)] {
-            let begun = Instant::now();
+            let begun = seams::now();
             let end = end_of(&wire::Call { timeout_ms, ..Default::default() });
-            assert!(end >= begun + limit && end <= Instant::now() + limit, "{timeout_ms} ms");
+            assert!(end >= begun + limit && end <= seams::now() + limit, "{timeout_ms} ms");
         }
     }
 }

@@ -16,7 +16,9 @@ use pentad_client::wire::{self, MemberInfo};
 use super::membership::goes_by_another;
 use super::shared::Shared;
 use crate::error::{Error, ErrorKind, Result};
+use crate::planted::{Bug, planted};
 use crate::raft::{Certainty, Group, MemberState, State};
+use crate::seams;
 
 #[cfg(test)]
 #[path = "changes_tests.rs"]
@@ -51,8 +53,7 @@ impl Shared {
     /// the log and take effect when nobody expects it any more.
     async fn led_by_majority(&self) -> Result<(Group, State)> {
         let (group, _) = self.led()?;
-        let confirmed =
-            tokio::time::timeout(self.timing.silent_max(), group.read_index(Certainty::Confirmed));
+        let confirmed = seams::timeout(self.timing.silent_max(), group.read_index(Certainty::Confirmed));
         let answer = confirmed.await;
         if !matches!(&answer, Ok(Ok(_))) {
             // The node may have lost the leadership in the meantime.
@@ -77,7 +78,7 @@ impl Shared {
         change: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
         let changing = Arc::clone(&self.changing).lock_owned().await;
-        let made = tokio::spawn(async move {
+        let made = seams::spawn(async move {
             let made = change.await;
             drop(changing);
             made
@@ -109,7 +110,7 @@ impl Shared {
         let id = match known(&state, &node)? {
             Some(id) => id,
             None => {
-                let id = next_id(&group, &state)?;
+                let id = next_id(&group, &state, self.timing.silent_max()).await?;
                 group.add_learner(as_member(id, node, becomes_voter)).await?;
                 id
             }
@@ -139,7 +140,7 @@ impl Shared {
         let id = match known(&state, &node)? {
             Some(id) => id,
             None => {
-                let id = next_id(&group, &state)?;
+                let id = next_id(&group, &state, self.timing.silent_max()).await?;
                 group.add_learner(as_member(id, node, becomes_voter)).await?;
                 id
             }
@@ -317,9 +318,17 @@ fn known(state: &State, node: &wire::NodeIdentity) -> Result<Option<u32>> {
 }
 
 /// An id that no node has ever had.
-fn next_id(group: &Group, state: &State) -> Result<u32> {
+async fn next_id(group: &Group, state: &State, limit: Duration) -> Result<u32> {
+    // Only the store knows the ids of removed members, and it may lag behind the log.
+    if let Some(last) = state.last_log.filter(|_| !planted(Bug::IdFromLaggingStore)) {
+        let text = "the leader is still applying its log; nothing was changed. Try again in a moment";
+        seams::timeout(limit, group.view().applied(last))
+            .await
+            .map_err(|_| Error::new(ErrorKind::Unavailable, text))??;
+    }
     let present = state.members.iter().map(|member| u64::from(member.info.id)).max().unwrap_or(0);
-    let next = present.max(group.view().highest_id()) + 1;
+    let former = if planted(Bug::IdReused) { 0 } else { group.view().highest_id() };
+    let next = present.max(former) + 1;
     u32::try_from(next).map_err(|_| Error::new(ErrorKind::LimitExceeded, "all ids of nodes were given"))
 }
 

@@ -22,6 +22,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::peers;
 use crate::raft::Group;
 use crate::requests::keyspace;
+use crate::seams;
 
 /// The bytes of keys and values in one part.
 const PART_BYTES: usize = 4 << 20;
@@ -104,7 +105,7 @@ struct Place {
 pub(super) async fn run(shared: Arc<Shared>, pause: Duration) {
     let (mut place, mut differed) = (Place::default(), 0);
     loop {
-        tokio::time::sleep(pause).await;
+        seams::sleep(pause).await;
         let Ok(group) = shared.group() else { continue };
         if !group.is_leader() || group.is_alone() {
             (place, differed) = (Place::default(), 0);
@@ -124,7 +125,7 @@ pub(super) async fn run(shared: Arc<Shared>, pause: Duration) {
                 let is_over = next.is_none();
                 place = next.unwrap_or_default();
                 if is_over {
-                    tokio::time::sleep(pause * ROUND_PARTS).await;
+                    seams::sleep(pause * ROUND_PARTS).await;
                 }
             }
             // A namespace was dropped, or the leadership changed.
@@ -166,8 +167,7 @@ impl Shared {
             let mut client = peers::client(self.channel(address).ok()?);
             // An older node does not know this call. A replica that lags behind is asked again with the next
             // part.
-            let answer =
-                tokio::time::timeout(ANSWER_MAX, client.digest(request)).await.ok()?.ok()?.into_inner();
+            let answer = seams::timeout(ANSWER_MAX, client.digest(request)).await.ok()?.ok()?.into_inner();
             Some((id, Part { checksum: answer.checksum, rows: answer.rows }))
         });
         let mut parts: Vec<(u32, Part)> = join_all(asked).await.into_iter().flatten().collect();
@@ -189,7 +189,7 @@ impl Shared {
         let group = self.group()?;
         group.check(request.header.as_ref())?;
         let late = |_| Error::new(ErrorKind::TimedOut, "this replica has not applied that commit yet");
-        tokio::time::timeout(ANSWER_MAX, group.view().sequence(request.sequence)).await.map_err(late)??;
+        seams::timeout(ANSWER_MAX, group.view().sequence(request.sequence)).await.map_err(late)??;
         let store = group.view().store();
         let (part, _) = blocking(move || {
             let wire::DigestRequest { sequence, namespace, start, end, .. } = request;
@@ -210,7 +210,7 @@ fn odd(parts: &[(u32, Part)]) -> Vec<u32> {
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let ended = |_| Err(Error::new(ErrorKind::Stopped, "the node is shutting down"));
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(ended)
+    seams::spawn_blocking(work).await.unwrap_or_else(ended)
 }
 
 #[cfg(test)]

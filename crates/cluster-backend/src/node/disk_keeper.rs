@@ -14,6 +14,7 @@ use super::changes::is_there;
 use super::shared::Shared;
 use crate::error::Result;
 use crate::raft::{Group, State};
+use crate::seams;
 
 /// The pause between two checks of the free space.
 const LOOK: Duration = Duration::from_millis(100);
@@ -42,8 +43,7 @@ struct Keeper {
 
 /// Watches the disk until the runtime ends.
 pub(super) async fn run(shared: Arc<Shared>) {
-    let mut ticks = tokio::time::interval(LOOK);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = seams::interval(LOOK);
     let mut keeper = Keeper {
         shared,
         held_at: None,
@@ -68,7 +68,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             group.room().set_making_room(true);
         } else if is_due(keeper.made_room_at, MAKE_ROOM) {
             keeper.make_room(&group).await;
-            keeper.made_room_at = Some(Instant::now());
+            keeper.made_room_at = Some(seams::now());
         }
         keeper.tell(&group);
         keeper.hold(&group);
@@ -77,7 +77,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 fn is_due(last: Option<Instant>, every: Duration) -> bool {
-    last.is_none_or(|last| last.elapsed() >= every)
+    last.is_none_or(|last| seams::now() - last >= every)
 }
 
 impl Keeper {
@@ -120,9 +120,9 @@ impl Keeper {
             false
         });
         // Files disappear a little later than their last use.
-        let until = Instant::now() + GONE_MAX;
-        while room.look().is_ok() && room.is_low() && gives && Instant::now() < until {
-            tokio::time::sleep(LOOK).await;
+        let until = seams::now() + GONE_MAX;
+        while room.look().is_ok() && room.is_low() && gives && seams::now() < until {
+            seams::sleep(LOOK).await;
         }
         // Writes that wait for room continue now, with the result.
         room.set_making_room(!room.is_low());
@@ -157,7 +157,7 @@ impl Keeper {
         if group.room().is_low() || !is_due(self.held_at, HOLD) {
             return;
         }
-        self.held_at = Some(Instant::now());
+        self.held_at = Some(seams::now());
         let node_bytes = group.view().store().stats().disk_bytes;
         if let Err(error) = self.shared.directory.hold_ballast(node_bytes) {
             tracing::debug!(%error, "no room is held for the next start");
@@ -178,7 +178,7 @@ impl Keeper {
         if !is_full || have_room.len() <= voters / 2 || !is_due(self.passed_on_at, PASS_ON) {
             return;
         }
-        self.passed_on_at = Some(Instant::now());
+        self.passed_on_at = Some(seams::now());
         match self.shared.pass_on(group, have_room.first().copied()).await {
             Ok(leader) => {
                 tracing::info!(node = leader.id, "another node leads now, which has room on its disk")

@@ -4,7 +4,6 @@
 //! message (u32 big-endian). Invariants: the file is replaced as a whole, and durable before anything depends
 //! on it. A stored id never changes.
 
-use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
@@ -15,13 +14,13 @@ use bytes::Bytes;
 use pentad_client::security::Credentials;
 use pentad_client::wire;
 use prost::Message;
-use tonic::transport::Channel;
 
 use super::belonging::Belonging;
 use crate::error::{Error, ErrorKind, Result};
 use crate::peers;
 use crate::raft::replace;
 use crate::random;
+use crate::seams::{Channel, files};
 
 const MAGIC: &[u8] = b"pentad node 1\n";
 
@@ -153,7 +152,7 @@ impl Me {
     ///
     /// [`ErrorKind::Damaged`] if the file is invalid.
     pub(super) fn load(path: &Path) -> Result<Option<Arc<Self>>> {
-        let bytes = match fs::read(path) {
+        let bytes = match files::read(path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(Error::io(format!("read {}", path.display()), &error)),
@@ -232,6 +231,11 @@ impl Me {
     /// Waits until the node is removed from its cluster.
     pub(crate) fn removal(&self) -> impl Future<Output = ()> + Send + 'static {
         self.belonging.removal()
+    }
+
+    /// Whether the node has recorded that it is or was a member.
+    pub(crate) fn is_member(&self) -> bool {
+        self.now().stage == Stage::Member
     }
 
     /// The present identity.

@@ -6,11 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::changes::is_there;
 use super::shared::Shared;
 use crate::raft::{Group, State};
+use crate::seams;
 use crate::telemetry::{Counted, Severity};
 
 #[cfg(test)]
@@ -65,8 +68,7 @@ struct Lookout {
 
 /// Observes the cluster until the runtime ends.
 pub(super) async fn run(shared: Arc<Shared>) {
-    let mut ticks = tokio::time::interval(ROUND);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = seams::interval(ROUND);
     let mut lookout = Lookout::default();
     loop {
         ticks.tick().await;
@@ -102,7 +104,7 @@ impl Lookout {
 
         let appends = shared.telemetry.appends.read();
         if appends.since(&self.appends).longer_than(SLOW) > 0 {
-            self.slow_at = Some(Instant::now());
+            self.slow_at = Some(seams::now());
         }
         self.appends = appends;
 
@@ -122,7 +124,7 @@ impl Lookout {
             is_cut_off: state.is_leader()
                 && !group.is_alone()
                 && state.confirmed.is_some_and(|ago| ago > silent_max),
-            is_slow: self.slow_at.is_some_and(|at| at.elapsed() < FAST_AGAIN),
+            is_slow: self.slow_at.is_some_and(|at| seams::now() - at < FAST_AGAIN),
             scarce,
         }
     }
@@ -146,7 +148,7 @@ impl Lookout {
 /// How long `holds` has been true.
 fn since(begun: &mut Option<Instant>, holds: bool) -> Option<Duration> {
     match holds {
-        true => Some(begun.get_or_insert_with(Instant::now).elapsed()),
+        true => Some(seams::now() - *begun.get_or_insert_with(seams::now)),
         false => {
             *begun = None;
             None

@@ -18,6 +18,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::peers;
 use crate::raft::Group;
 use crate::random;
+use crate::seams;
 
 #[cfg(test)]
 #[path = "membership_tests.rs"]
@@ -84,14 +85,14 @@ impl Shared {
                 tracing::warn!(%why, ?addresses, "cannot join yet; the cluster is asked again");
                 told = true;
             }
-            tokio::time::sleep(ASK_AGAIN).await;
+            seams::sleep(ASK_AGAIN).await;
         }
     }
 
     async fn ask_to_join(&self, address: &str, becomes_voter: bool) -> Result<wire::JoinResponse> {
         let mut client = peers::cluster_client(self.channel(address)?);
         let request = wire::JoinRequest { node: Some(self.me.now().to_wire()), becomes_voter };
-        let answer = tokio::time::timeout(GREETING_MAX * 2, client.join(request)).await;
+        let answer = seams::timeout(GREETING_MAX * 2, client.join(request)).await;
         let answer =
             answer.map_err(|_| Error::new(ErrorKind::Unavailable, format!("{address} gave no answer")))?;
         answer.map(tonic::Response::into_inner).map_err(|status| crate::server::error_of(&status))
@@ -156,7 +157,7 @@ impl Shared {
                 }
                 begun => return begun,
             }
-            tokio::time::sleep(ASK_AGAIN).await;
+            seams::sleep(ASK_AGAIN).await;
         }
     }
 
@@ -258,7 +259,7 @@ impl Shared {
     ) -> Result<wire::NodeIdentity> {
         let mut client = peers::client(self.channel(address)?);
         let request = wire::InviteRequest { header: Some(self.me.header(0)), node_id: id, becomes_voter };
-        let answer = tokio::time::timeout(GREETING_MAX, client.invite(request)).await;
+        let answer = seams::timeout(GREETING_MAX, client.invite(request)).await;
         let unavailable = |why: &str| {
             Error::new(ErrorKind::Unavailable, format!("the node at {address} does not answer: {why}"))
         };
@@ -282,7 +283,7 @@ impl Shared {
             node: Some(self.me.now().to_wire()),
             expected_node_id: 0,
         };
-        let answer = tokio::time::timeout(GREETING_MAX, client.greet(greeting)).await;
+        let answer = seams::timeout(GREETING_MAX, client.greet(greeting)).await;
         let unavailable = |why: &str| {
             Error::new(ErrorKind::Unavailable, format!("the node at {address} does not answer: {why}"))
         };

@@ -14,6 +14,7 @@ use super::shared::Shared;
 use crate::error::{Error, ErrorKind, Result};
 use crate::peers;
 use crate::raft::{Group, State};
+use crate::seams;
 
 /// How long the member at an old address may take to respond. After that it counts as stopped.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -28,7 +29,7 @@ fn is_member(node: &NodeIdentity, member: &MemberInfo) -> bool {
 impl Shared {
     /// Whether a node responds at `address` as `member`.
     async fn answers_as(&self, member: &MemberInfo, address: &str) -> bool {
-        let answer = tokio::time::timeout(ANSWER_MAX, self.greet(address)).await;
+        let answer = seams::timeout(ANSWER_MAX, self.greet(address)).await;
         matches!(answer, Ok(Ok(node)) if is_member(&node, member))
     }
 
@@ -54,7 +55,7 @@ impl Shared {
         // If this node is the leader, it updates its own address in the membership from this note.
         self.group()?.addresses().note(known.id, &known.address, &self.me.now().address);
         let (shared, seeds) = (Arc::clone(self), seeds.to_vec());
-        tokio::spawn(async move {
+        seams::spawn(async move {
             while !shared.is_closing() {
                 let Ok(group) = shared.group() else { return };
                 let (me, state) = (shared.me.now(), group.state());
@@ -62,7 +63,7 @@ impl Shared {
                     return;
                 }
                 shared.tell_address(&group, &state, &seeds).await;
-                tokio::time::sleep(AGAIN).await;
+                seams::sleep(AGAIN).await;
             }
         });
         Ok(())
@@ -92,7 +93,7 @@ impl Shared {
     ) -> Vec<String> {
         let asked = addresses.map(async |address| {
             // A node that does not respond is greeted again in the next round.
-            let node = tokio::time::timeout(ANSWER_MAX, self.greet(address)).await.ok()?.ok()?;
+            let node = seams::timeout(ANSWER_MAX, self.greet(address)).await.ok()?.ok()?;
             let member =
                 state.members.iter().map(|member| &member.info).find(|member| is_member(&node, member));
             if let Some(member) = member {
@@ -107,7 +108,7 @@ impl Shared {
     async fn members_of(&self, address: &str) -> Vec<String> {
         let Ok(channel) = self.channel(address) else { return Vec::new() };
         let mut client = peers::cluster_client(channel);
-        let answer = tokio::time::timeout(ANSWER_MAX, client.members(wire::MembersRequest {})).await;
+        let answer = seams::timeout(ANSWER_MAX, client.members(wire::MembersRequest {})).await;
         let members = answer.ok().and_then(Result::ok).map(|answer| answer.into_inner().members);
         members.into_iter().flatten().map(|member| member.address).collect()
     }
@@ -118,7 +119,7 @@ impl Shared {
         for (id, address) in group.addresses().take_claims() {
             let Some(member) = state.member(id).map(|member| member.info.clone()) else { continue };
             let (shared, group) = (Arc::clone(self), group.clone());
-            tokio::spawn(async move {
+            seams::spawn(async move {
                 let known = group.addresses().now(id, &member.address);
                 // The member must also respond at the new address.
                 if known != address
@@ -141,7 +142,7 @@ impl Shared {
         // A membership change in progress comes first.
         let Ok(changing) = Arc::clone(&self.changing).try_lock_owned() else { return };
         let group = group.clone();
-        tokio::spawn(async move {
+        seams::spawn(async move {
             let (node, address) = (moved.id, moved.address.clone());
             match group.set_member(moved).await {
                 Ok(()) => tracing::info!(node, address, "the cluster knows the new address of a member"),

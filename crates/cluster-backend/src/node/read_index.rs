@@ -12,7 +12,9 @@ use tokio::sync::{mpsc, oneshot};
 use super::shared::Shared;
 use crate::error::{Error, ErrorKind, Result};
 use crate::peers;
+use crate::planted::{Bug, planted};
 use crate::raft::Certainty;
+use crate::seams;
 
 /// How long the leader may take to respond to a follower.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -33,7 +35,7 @@ impl ReadIndexes {
     pub(super) fn start(shared: &Arc<Shared>) -> Self {
         let start = |certainty| {
             let (sender, receiver) = mpsc::channel(READERS_MAX);
-            tokio::spawn(run(Arc::clone(shared), certainty, receiver));
+            seams::spawn(run(Arc::clone(shared), certainty, receiver));
             sender
         };
         Self { confirmed: start(Certainty::Confirmed), lease: start(Certainty::Lease) }
@@ -70,6 +72,9 @@ async fn ask(shared: &Shared, certainty: Certainty) -> Result<u64> {
     if state.is_leader() {
         return group.read_index(certainty).await;
     }
+    if planted(Bug::FollowerReadsAlone) {
+        return Ok(state.committed.unwrap_or(0));
+    }
     let Some(leader) = state.leader_hint() else {
         return Err(Error::new(ErrorKind::NotLeader, "no leader is known at the moment"));
     };
@@ -80,7 +85,7 @@ async fn ask(shared: &Shared, certainty: Certainty) -> Result<u64> {
     let request =
         wire::ReadIndexRequest { header: Some(shared.me.header(leader.id)), consistency: consistency.into() };
     let mut client = peers::client(shared.channel(&leader.address)?);
-    let answer = tokio::time::timeout(ANSWER_MAX, client.read_index(request)).await;
+    let answer = seams::timeout(ANSWER_MAX, client.read_index(request)).await;
     let unavailable = |why: String| {
         let text = format!("node {} at {}, which leads, does not answer: {why}", leader.id, leader.address);
         Error::new(ErrorKind::Unavailable, text)

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use pentad_client::wire;
 use tokio::sync::watch;
-use tonic::transport::Channel;
 
 use super::comparing::Differences;
 use super::identity::{Me, Stage};
@@ -14,6 +13,7 @@ use super::outgoing::Outgoing;
 use super::read_index::ReadIndexes;
 use crate::error::{Error, ErrorKind, Result};
 use crate::raft::{Group, GroupDirectory, Timing};
+use crate::seams::Channel;
 use crate::server::ServiceLimits;
 use crate::telemetry::Telemetry;
 

@@ -14,7 +14,9 @@ use super::identity::Stage;
 use super::lookout;
 use super::shared::Shared;
 use crate::error::{Error, ErrorKind};
+use crate::planted::{Bug, planted};
 use crate::raft::{Group, MemberState, State};
+use crate::seams;
 
 /// The pause between two checks for expired keys. Keys expire at most about this late.
 const CLOCK: Duration = Duration::from_millis(100);
@@ -25,20 +27,19 @@ const SNAPSHOT_ENTRIES: u64 = 500_000;
 
 /// Starts the tasks. They end with the runtime.
 pub(super) fn start(shared: &Arc<Shared>) {
-    tokio::spawn(clock(Arc::clone(shared)));
-    tokio::spawn(rounds(Arc::clone(shared)));
-    tokio::spawn(disk_keeper::run(Arc::clone(shared)));
-    tokio::spawn(lookout::run(Arc::clone(shared)));
+    seams::spawn(clock(Arc::clone(shared)));
+    seams::spawn(rounds(Arc::clone(shared)));
+    seams::spawn(disk_keeper::run(Arc::clone(shared)));
+    seams::spawn(lookout::run(Arc::clone(shared)));
 }
 
 /// Proposes a clock entry if a deadline has passed since the last applied time.
 async fn clock(shared: Arc<Shared>) {
-    let mut ticks = tokio::time::interval(CLOCK);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = seams::interval(CLOCK);
     loop {
         ticks.tick().await;
         let Ok(group) = shared.group() else { continue };
-        if !group.state().is_leader() {
+        if !group.state().is_leader() || planted(Bug::NoClockEntries) {
             continue;
         }
         let store = group.view().store();
@@ -52,13 +53,13 @@ async fn clock(shared: Arc<Shared>) {
 }
 
 async fn rounds(shared: Arc<Shared>) {
-    let mut ticks = tokio::time::interval(ROUND);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = seams::interval(ROUND);
     let mut asked_at = None;
-    let mut saving: Option<tokio::task::JoinHandle<()>> = None;
+    let mut saving: Option<seams::JoinHandle<()>> = None;
     loop {
         ticks.tick().await;
         let Ok(group) = shared.group() else { continue };
+        let highest_id = group.view().highest_id();
         let state = group.state();
         if let Some(why) = &state.stopped
             && !shared.is_closing()
@@ -70,16 +71,17 @@ async fn rounds(shared: Arc<Shared>) {
             continue;
         }
         let me = shared.me.now();
-        if me.stage != Stage::Member
+        if !shared.me.is_member()
             && state.member(me.node_id).is_some()
             && let Err(error) = shared.become_member()
         {
             shared.fail(error);
         }
-        // An uncommitted removal may still be reverted.
+        // An uncommitted removal may still be reverted. Members from before this node joined tell nothing.
         if me.stage == Stage::Member
             && !state.is_changing
             && !state.members.is_empty()
+            && (highest_id >= u64::from(me.node_id) || planted(Bug::OlderMembersMeanRemoval))
             && state.member(me.node_id).is_none()
         {
             shared.me.belonging().note_removed(me.node_id);
@@ -87,7 +89,7 @@ async fn rounds(shared: Arc<Shared>) {
         let is_saving = saving.as_ref().is_some_and(|saving| !saving.is_finished());
         if !is_saving && wants_snapshot(&shared, &group, &state) && asked_at != state.applied {
             asked_at = state.applied;
-            saving = Some(tokio::spawn(save(Arc::clone(&shared), group.clone())));
+            saving = Some(seams::spawn(save(Arc::clone(&shared), group.clone())));
         }
         shared.settle_moves(&group, &state);
         if state.is_leader() {
@@ -117,9 +119,9 @@ fn settle_members(shared: &Arc<Shared>, group: &Group) {
     // A membership change in progress comes first.
     let Ok(changing) = Arc::clone(&shared.changing).try_lock_owned() else { return };
     let state = group.state();
-    if state.is_half_changed {
+    if state.is_half_changed && !planted(Bug::HalfChangeLeft) {
         let group = group.clone();
-        tokio::spawn(async move {
+        seams::spawn(async move {
             match group.finish_change().await {
                 Ok(()) => tracing::info!("a change of the members that was left half done is finished"),
                 Err(error) => {
@@ -141,7 +143,7 @@ fn settle_members(shared: &Arc<Shared>, group: &Group) {
     }
     let Some(node) = state.members.iter().find(ready).map(|member| member.info.id) else { return };
     let group = group.clone();
-    tokio::spawn(async move {
+    seams::spawn(async move {
         match group.promote(node).await {
             // The lookout reports the promotion on every node.
             Ok(()) => {}

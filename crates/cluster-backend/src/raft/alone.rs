@@ -55,7 +55,11 @@ impl StoppedGroup {
             let text = "the log of the node begins behind what its store has applied: the entries between the two are lost";
             return Err(Error::new(ErrorKind::Damaged, text));
         }
-        let last = log.last_id().map_err(unreadable)?.max(applied);
+        let last = match applied {
+            // Later entries of such a log were never committed.
+            Some(id) if log.lacks(id).map_err(unreadable)? => applied,
+            _ => log.last_id().map_err(unreadable)?.max(applied),
+        };
         let mut group = Self { log, applied, last, membership: membership.membership().clone(), highest_id };
         group.follow_membership()?;
         Ok(group)
@@ -106,7 +110,7 @@ impl StoppedGroup {
         // The store can be ahead of the log: after a snapshot was installed, or after the log lost entries
         // that were never acknowledged.
         if let Some(applied) = self.applied
-            && self.log.last() < Some(applied.index)
+            && self.log.lacks(applied).map_err(unreadable)?
         {
             self.log.begin_behind(applied).map_err(unwritten)?;
         }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use pentad_client::wire;
-use tokio::time::Instant;
 
 use super::convert::member_from_wire;
 use super::group::{Group, stopped};
@@ -17,6 +16,7 @@ use super::group::{Group, stopped};
 use super::types::Membership;
 use super::types::{Member, NodeId, Types};
 use crate::error::{Error, ErrorKind, Result};
+use crate::seams;
 
 /// The pause before a change that came too early is retried.
 const CHANGE_AGAIN: Duration = Duration::from_millis(20);
@@ -77,8 +77,8 @@ impl Group {
     async fn change(&self, change: ChangeMembers<NodeId, Member>) -> Result<()> {
         let group = self.clone();
         // In a task of its own, so that the change continues after the timeout.
-        let made = tokio::spawn(async move { group.change_now(change).await });
-        match tokio::time::timeout(self.timing.silent_max() * 2, made).await {
+        let made = seams::spawn(async move { group.change_now(change).await });
+        match seams::timeout(self.timing.silent_max() * 2, made).await {
             Ok(made) => made.unwrap_or_else(|_| Err(stopped(&"it is shutting down").with_unknown_outcome())),
             Err(_) => {
                 let text = "the change of the members is not decided in time: a majority of the voters does not answer. It takes place \
@@ -91,12 +91,12 @@ impl Group {
     async fn change_now(&self, change: ChangeMembers<NodeId, Member>) -> Result<()> {
         // A new leader first has to commit its first entry, and to complete a half-done change. Until then
         // openraft refuses changes before it writes anything.
-        let until = Instant::now() + self.timing.silent_max();
+        let until = seams::now() + self.timing.silent_max();
         loop {
             match self.raft.change_membership(change.clone(), false).await {
                 Ok(_) => return Ok(()),
-                Err(error) if is_too_early(&error) && Instant::now() < until => {
-                    tokio::time::sleep(CHANGE_AGAIN).await;
+                Err(error) if is_too_early(&error) && seams::now() < until => {
+                    seams::sleep(CHANGE_AGAIN).await;
                 }
                 Err(error) => return Err(self.write_error(error)),
             }

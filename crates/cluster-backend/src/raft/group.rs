@@ -4,6 +4,7 @@
 //! Invariant: it exposes no types of openraft. Errors tell whether a write may have been applied.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use pentad_client::wire;
 use tokio::time::Instant;
 
 use super::addresses::Addresses;
-use super::cause::start_error;
+use super::cause::{kind_of, start_error};
 use super::changing::is_too_early;
 use super::convert::{member_from_wire, member_to_wire};
 use super::full_disks::FullDisks;
@@ -29,6 +30,8 @@ use crate::clock::{Reading, Sleep};
 use crate::disk::DiskRoom;
 use crate::error::{Error, ErrorKind, Result};
 use crate::node::Me;
+use crate::planted::{Bug, planted};
+use crate::seams;
 use crate::telemetry::Durations;
 use crate::troubles::Troubles;
 
@@ -127,10 +130,18 @@ impl State {
     }
 }
 
-/// The entry before the first one in the log after openraft has started. A process that was killed may have
-/// applied entries that its log lacks; openraft then starts the log after them.
-fn begins_behind(purged: Option<u64>, last: Option<u64>, applied: Option<u64>) -> Option<u64> {
-    if applied > last { applied } else { purged }
+/// Starts the log after the last applied entry, if the log lacks that entry.
+///
+/// A node applies committed entries before they are on its own disk. After a crash its log may therefore end
+/// earlier, or still hold the uncommitted entries that they replaced. openraft takes the latter for damage.
+fn follow_store(log: &LogStore, view: &View) -> io::Result<()> {
+    let Some(applied) = view.progress().applied else { return Ok(()) };
+    if !log.lacks(applied)? || planted(Bug::ConflictingLogKept) {
+        return Ok(());
+    }
+    // The log cannot replay these entries any more.
+    view.store().sync()?;
+    log.begin_behind(applied)
 }
 
 impl Group {
@@ -157,10 +168,10 @@ impl Group {
         }
         let applier = Applier::start(Arc::clone(&directory))?;
         let (view, saver) = (Arc::clone(applier.view()), Arc::clone(applier.saver()));
-        let applied = view.progress().applied.map(|id| id.index);
-        if let Some(begins_behind) = begins_behind(log.purged(), log.last(), applied)
-            && saver.newest_index() < Some(begins_behind)
-        {
+        follow_store(&log, &view).map_err(|error| {
+            Error::new(kind_of(&error), format!("cannot continue the Raft log after the store: {error}"))
+        })?;
+        if saver.newest_index() < log.purged() {
             match saver.take().await {
                 Err(error) if error.kind() == ErrorKind::DiskFull => {
                     tracing::warn!(%error, "cannot take the snapshot yet that others may need; it is tried again");
@@ -174,7 +185,7 @@ impl Group {
         let network = Network::new(&me, &time, &full_disks, &troubles, &addresses);
         let raft = Raft::new(id, config, network, log.clone(), applier).await;
         let raft = raft.map_err(|error| start_error(&error))?;
-        let silent_until = if had_log { Instant::now() + timing.election_min } else { Instant::now() };
+        let silent_until = if had_log { seams::now() + timing.election_min } else { seams::now() };
         let sleep = Sleep::new(Reading::now());
         Ok(Self(Arc::new(Parts {
             raft,
@@ -254,10 +265,14 @@ impl Group {
     ///
     /// [`ErrorKind::NotLeader`]; [`ErrorKind::LeaseNotHeld`]; [`ErrorKind::Unavailable`] without a majority.
     pub(crate) async fn read_index(&self, certainty: Certainty) -> Result<u64> {
+        if planted(Bug::LeaderReadsUnconfirmed) && certainty == Certainty::Confirmed {
+            return Ok(self.state().committed.unwrap_or(0));
+        }
         let woke_ago = self.sleep.woke_ago(Reading::now());
         if certainty == Certainty::Lease
             && woke_ago.is_some_and(|ago| ago < self.timing.lease())
             && !self.is_alone()
+            && !planted(Bug::SuspensionIgnored)
         {
             // The lease is measured by a clock that stops during suspension. The node may trust only
             // confirmations that came after that.
@@ -272,6 +287,12 @@ impl Group {
             }
         };
         match self.raft.get_read_linearizer(option).await {
+            // If one voter remains, it elects itself without waiting for the end of the lease.
+            Ok(_) if certainty == Certainty::Lease && self.is_leaving() => {
+                let text =
+                    "the leader is being removed, so its lease is not sure; ask for a linearizable read";
+                Err(Error::new(ErrorKind::LeaseNotHeld, text))
+            }
             Ok(linearizer) => Ok(linearizer.read_log_id().index()),
             Err(RaftError::Fatal(error)) => Err(stopped(&error)),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
@@ -320,7 +341,7 @@ impl Group {
 
     async fn take_snapshot(&self, anew: bool) -> Result<()> {
         let (saver, raft) = (Arc::clone(&self.saver), self.raft.clone());
-        let taken = tokio::spawn(async move {
+        let taken = seams::spawn(async move {
             if anew {
                 saver.take_anew().await?;
             } else {
@@ -335,6 +356,14 @@ impl Group {
     /// asks.
     pub(crate) fn is_leader(&self) -> bool {
         self.raft.metrics().borrow_watched().state == ServerState::Leader
+    }
+
+    /// Whether the newest set of voters lacks this node.
+    fn is_leaving(&self) -> bool {
+        let (me, metrics) = (NodeId(self.me.now().node_id), self.raft.metrics());
+        let members = &metrics.borrow_watched().membership_config;
+        members.get_joint_config().last().is_some_and(|voters| !voters.contains(&me))
+            && !planted(Bug::LeaseOfLeavingLeader)
     }
 
     /// Whether this node is the only member.
@@ -379,7 +408,7 @@ impl Group {
     /// Waits until `fits` accepts the state. `None` after `limit`, or if the group has stopped.
     pub(crate) async fn wait_for(&self, limit: Duration, fits: impl Fn(&State) -> bool) -> Option<State> {
         let mut metrics = self.raft.metrics();
-        let until = Instant::now() + limit;
+        let until = seams::now() + limit;
         loop {
             let state = self.state();
             if fits(&state) {
@@ -388,7 +417,7 @@ impl Group {
             if state.stopped.is_some() {
                 return None;
             }
-            match tokio::time::timeout_at(until, metrics.changed()).await {
+            match seams::timeout_at(until, metrics.changed()).await {
                 Ok(Ok(())) => {}
                 _ => return None,
             }
@@ -415,11 +444,11 @@ impl Group {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "the Raft group did not stop as it should");
         }
-        if tokio::time::timeout(CLOSE_MAX, self.view.closed()).await.is_err() {
+        if seams::timeout(CLOSE_MAX, self.view.closed()).await.is_err() {
             tracing::warn!("the store was not closed in time");
         }
         let log = self.log.clone();
-        match tokio::task::spawn_blocking(move || log.close()).await {
+        match seams::spawn_blocking(move || log.close()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 tracing::warn!(%error, "the Raft log was not closed cleanly; nothing that was acknowledged is lost")

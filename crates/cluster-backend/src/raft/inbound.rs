@@ -12,7 +12,6 @@ use openraft::raft::{
     VoteResponse,
 };
 use pentad_client::wire::{self, append_response, snapshot_chunk::Part};
-use tokio::time::Instant;
 
 use super::convert::{Malformed, Wire};
 use super::group::Group;
@@ -21,6 +20,8 @@ use super::snapshot_in::Incoming;
 use super::types::{Entry, LogId, NodeId, Types, Vote};
 use crate::error::{Error, ErrorKind, Result};
 use crate::node::removed;
+use crate::planted::{Bug, planted};
+use crate::seams;
 
 /// A stream of messages from another node.
 pub(crate) type Inbound<T> = Pin<Box<dyn Stream<Item = Result<T>> + Send>>;
@@ -171,17 +172,22 @@ impl Group {
         }
     }
 
-    fn vote_request(&self, message: wire::VoteRequest) -> Result<VoteRequest<Types>> {
+    fn vote_request(&self, mut message: wire::VoteRequest) -> Result<VoteRequest<Types>> {
+        if planted(Bug::VoteIgnoresLog)
+            && let Some(last) = &mut message.last_log_id
+        {
+            last.index += 1_000;
+        }
         self.check(message.header.as_ref())?;
         // A leader that transfers its leadership holds no lease any more.
-        if Instant::now() < self.silent_until && !message.leadership_transfer {
+        if seams::now() < self.silent_until && !message.leadership_transfer {
             let text = "the node was started just now, and may have promised a leader not to vote yet";
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
         Ok(VoteRequest {
             vote: Vote::required(message.vote, "a request for a vote has none")?,
             last_log_id: LogId::optional(message.last_log_id)?,
-            leadership_transfer: message.leadership_transfer,
+            leadership_transfer: message.leadership_transfer || planted(Bug::LeaseWithoutVoteRefusal),
         })
     }
 
@@ -242,7 +248,7 @@ async fn next(chunks: &mut Inbound<wire::SnapshotChunk>) -> Result<Option<Part>>
 
 /// Runs file operations on a thread that may block.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = seams::spawn_blocking(work).await;
     done.unwrap_or_else(|_| Err(Error::new(ErrorKind::Stopped, "the node is shutting down")))
 }
 

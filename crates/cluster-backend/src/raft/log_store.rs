@@ -26,13 +26,20 @@ use tokio::sync::oneshot;
 
 use super::convert::Wire;
 use super::types::{Entry, LogId, Types, Vote};
+use crate::planted::{Bug, planted};
+use crate::seams;
 use crate::telemetry::Durations;
 
+#[cfg(test)]
+mod durable;
 mod reader;
 mod stopped;
 mod stored_entry;
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+pub(crate) use durable::DurableLog;
 
 /// The keys of the small records.
 const VOTE: &str = "vote";
@@ -94,9 +101,14 @@ impl LogStore {
         self.log.purged()
     }
 
-    /// The last entry that the log has or had.
-    pub(crate) fn last(&self) -> Option<u64> {
-        self.log.last_index().or(self.log.purged())
+    /// Whether the log holds this entry.
+    fn has(&self, id: LogId) -> io::Result<bool> {
+        Ok(self.entries(id.index..id.index + 1)?.first().is_some_and(|entry| entry.log_id == id))
+    }
+
+    /// Whether this entry is neither in the log nor purged from it.
+    pub(super) fn lacks(&self, id: LogId) -> io::Result<bool> {
+        Ok(self.purged() < Some(id.index) && !self.has(id)?)
     }
 
     /// Whether this node has ever voted or received an entry.
@@ -113,6 +125,13 @@ impl LogStore {
     /// If the end of the log could not be made durable. No acknowledged entry is lost.
     pub(crate) fn close(&self) -> pentad_engine::Result<()> {
         self.log.close()
+    }
+
+    /// The log, for a call that writes.
+    fn queue(&self) -> &RecordLog {
+        #[cfg(test)]
+        crate::simulation::delay_writes(&self.log);
+        &self.log
     }
 
     fn vote(&self) -> io::Result<Option<Vote>> {
@@ -137,7 +156,7 @@ impl LogStore {
             return Ok(());
         }
         let (tell, told) = oneshot::channel();
-        self.log.flush(move |result| drop(tell.send(result)))?;
+        self.queue().flush(move |result| drop(tell.send(result)))?;
         heard(told.await)
     }
 }
@@ -145,7 +164,7 @@ impl LogStore {
 /// openraft gives up after any failure of the log, so the log waits on a full disk instead. Nothing is
 /// acknowledged in the meantime.
 fn options(segment_bytes: u64) -> RecordLogOptions {
-    RecordLogOptions::new().segment_bytes(segment_bytes).wait_for_room(true)
+    RecordLogOptions::new().segment_bytes(segment_bytes).wait_for_room(true).environment(seams::environment())
 }
 
 /// Converts the result of a callback.
@@ -166,13 +185,17 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (tell, told) = oneshot::channel();
-        self.log.put_small(VOTE, vote.to_wire().encode_to_vec(), move |result| drop(tell.send(result)))?;
+        self.queue()
+            .put_small(VOTE, vote.to_wire().encode_to_vec(), move |result| drop(tell.send(result)))?;
+        if planted(Bug::VoteNotSynced) {
+            return Ok(());
+        }
         heard(told.await)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         // This record only saves time after a restart, so nothing waits for it.
-        Ok(self.log.put_small_later(COMMITTED, stored_entry::encode_id(committed))?)
+        Ok(self.queue().put_small_later(COMMITTED, stored_entry::encode_id(committed))?)
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
@@ -185,6 +208,8 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let (mut first, mut records, mut bytes) = (None, Vec::new(), 0);
+        #[cfg(test)]
+        let entries = crate::simulation::observe_append(|| self.last_id(), entries);
         for entry in entries {
             let next = *first.get_or_insert(entry.log_id.index) + records.len() as u64;
             if entry.log_id.index != next {
@@ -206,14 +231,17 @@ impl RaftLogStorage<Types> for LogStore {
             callback.io_completed(result.map_err(io::Error::from));
         };
         let asked = match first {
-            Some(first) => self.log.append(first, records, done),
-            None => self.log.flush(done),
+            Some(first) if planted(Bug::AcknowledgedBeforeSync) => {
+                self.queue().append(first, records, drop).map(|()| done(Ok(())))
+            }
+            Some(first) => self.queue().append(first, records, done),
+            None => self.queue().flush(done),
         };
         asked.map_err(io::Error::from)
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        Ok(self.log.truncate_after(last.map(|last| last.index))?)
+        Ok(self.queue().truncate_after(last.map(|last| last.index))?)
     }
 
     async fn purge(&mut self, through: LogId) -> io::Result<()> {
@@ -221,7 +249,7 @@ impl RaftLogStorage<Types> for LogStore {
             return Ok(());
         }
         // The order matters: an open can finish a purge whose id it finds, but cannot replace a missing id.
-        self.log.put_small_later(PURGED, stored_entry::encode_id(Some(through)))?;
-        Ok(self.log.purge(through.index)?)
+        self.queue().put_small_later(PURGED, stored_entry::encode_id(Some(through)))?;
+        Ok(self.queue().purge(through.index)?)
     }
 }

@@ -42,5 +42,7 @@ pub(crate) mod types;
 pub(crate) use alone::StoppedGroup;
 pub(crate) use group::{Certainty, Group, MemberState, State};
 pub(crate) use inbound::Inbound;
+#[cfg(test)]
+pub(crate) use log_store::DurableLog;
 pub(crate) use replica::{GroupDirectory, SnapshotFiles, replace, sync_dir};
 pub use timing::Timing;

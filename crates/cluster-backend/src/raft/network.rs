@@ -21,7 +21,6 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use pentad_client::security::Fault;
 use pentad_client::wire::{self, peer_client::PeerClient};
 use tonic::Code;
-use tonic::transport::Channel;
 
 use super::addresses::Addresses;
 use super::convert::{Malformed, Wire};
@@ -32,6 +31,8 @@ use super::time::ClusterTime;
 use super::types::{LeaderId, LogId, Member, NodeId, Types, Vote};
 use crate::node::Me;
 use crate::peers;
+use crate::planted::{Bug, planted};
+use crate::seams::{self, Channel};
 use crate::troubles::Troubles;
 
 /// How long a follower may take to respond to an append, as a multiple of openraft's timeout for a message
@@ -141,7 +142,7 @@ impl Way {
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<T, RPCError<Types>> {
         let timeout = option.hard_ttl();
-        match tokio::time::timeout(timeout, call).await {
+        match seams::timeout(timeout, call).await {
             Ok(answer) => Ok(answer.map_err(|status| self.failed(&status))?.into_inner()),
             Err(_) => Err(self.late(action, timeout)),
         }
@@ -202,7 +203,7 @@ impl RaftNetworkV2<Types> for Way {
                 sent.fetch_add(1, Ordering::Relaxed);
                 append_message(header.take(), &request, time.lead())
             });
-            let answers = match tokio::time::timeout(answer_max, client.append(messages)).await {
+            let answers = match seams::timeout(answer_max, client.append(messages)).await {
                 Ok(answers) => answers.map_err(|status| self.failed(&status))?.into_inner(),
                 Err(_) => return Err(self.late(RPCTypes::AppendEntries, answer_max)),
             };
@@ -212,7 +213,7 @@ impl RaftNetworkV2<Types> for Way {
                 async move {
                     let mut answers = state?;
                     let message = loop {
-                        match tokio::time::timeout(answer_max, answers.message()).await {
+                        match seams::timeout(answer_max, answers.message()).await {
                             Ok(message) => break message,
                             // No request is pending, so no response is due.
                             Err(_) if under_way.load(Ordering::Relaxed) == 0 => {}
@@ -271,6 +272,7 @@ impl RaftNetworkV2<Types> for Way {
         let client = self.client()?;
         let sent = snapshot_out::send(client, self.header(), &vote, &snapshot.snapshot.files);
         let answer = tokio::select! {
+            biased;
             answer = sent => answer,
             closed = cancel => return Err(StreamingError::Closed(closed)),
         };
@@ -333,6 +335,7 @@ fn append_answer(message: wire::AppendResponse) -> Answer {
     let nothing = Malformed("an answer to an append says nothing");
     Ok(match message.result.ok_or_else(|| malformed(&nothing))? {
         Told::Matched(matched) => Ok(LogId::optional(matched.through).map_err(|error| malformed(&error))?),
+        Told::Conflict(at) if planted(Bug::ConflictCountsAsMatch) => Ok(LogId::from_wire(at).ok()),
         Told::Conflict(at) => {
             Err(StreamAppendError::Conflict(LogId::from_wire(at).map_err(|error| malformed(&error))?))
         }

@@ -4,17 +4,17 @@
 //! within the announced ones, and each chunk must follow the previous one. If the transfer is interrupted,
 //! the received part stays, and the next attempt continues from there.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use pentad_client::wire;
+use pentad_engine::seams::{Access, File};
 
 use super::convert::Wire;
 use super::replica::{GroupDirectory, SnapshotData, sync_tree};
 use super::types::SnapshotMeta;
 use crate::error::{Error, ErrorKind, Result};
+use crate::seams::files::{self, disk};
 
 const FILES_MAX: usize = 100_000;
 const NAME_BYTES_MAX: usize = 200;
@@ -26,7 +26,7 @@ pub(super) struct Incoming {
     name: String,
     meta: SnapshotMeta,
     files: Vec<wire::SnapshotFile>,
-    open: Option<(usize, File, u64)>,
+    open: Option<(usize, Box<dyn File>, u64)>,
 }
 
 impl Incoming {
@@ -52,7 +52,7 @@ impl Incoming {
         let meta = SnapshotMeta::from_wire(meta).map_err(|error| refused(error.0))?;
         group.remove_incoming_but(&name)?;
         let dir = group.incoming().join(&name);
-        let made = fs::create_dir_all(dir.join("files"));
+        let made = files::create_dir_all(&dir.join("files"));
         made.map_err(|error| Error::io(format!("create {}", dir.display()), &error))?;
         Ok(Self { group, dir, name, meta, files, open: None })
     }
@@ -60,7 +60,7 @@ impl Incoming {
     /// The number of bytes present of each file.
     pub(super) fn state(&self) -> Vec<u64> {
         let length = |file: &wire::SnapshotFile| {
-            let found = fs::metadata(self.path(file)).map_or(0, |found| found.len());
+            let found = files::length(&self.path(file)).unwrap_or(0);
             // A file that is longer than announced does not belong to this snapshot, so it is written again.
             if found > file.bytes { 0 } else { found }
         };
@@ -91,13 +91,12 @@ impl Incoming {
         let failed = |error: std::io::Error| Error::io(format!("write {}", path.display()), &error);
         if self.open.as_ref().is_none_or(|(open, ..)| *open != number) {
             if let Some(parent) = path.parent() {
-                fs::create_dir_all(parent).map_err(failed)?;
+                files::create_dir_all(parent).map_err(failed)?;
             }
-            let opened =
-                OpenOptions::new().create(true).write(true).truncate(false).open(&path).map_err(failed)?;
-            let length = opened.metadata().map_err(failed)?.len();
+            let opened = files::open_or_create(&path).map_err(failed)?;
+            let length = opened.length().map_err(failed)?;
             let length = if length > file.bytes { 0 } else { length };
-            opened.set_len(length).map_err(failed)?;
+            opened.set_length(length).map_err(failed)?;
             self.open = Some((number, opened, length));
         }
         let Some((_, opened, length)) = &mut self.open else {
@@ -106,8 +105,7 @@ impl Incoming {
         if chunk.offset != *length {
             return Err(refused("a chunk does not follow the one before it"));
         }
-        opened.seek(SeekFrom::Start(*length)).map_err(failed)?;
-        opened.write_all(&chunk.bytes).map_err(failed)?;
+        opened.write_all_at(&chunk.bytes, *length).map_err(failed)?;
         *length += chunk.bytes.len() as u64;
         Ok(())
     }
@@ -123,24 +121,24 @@ impl Incoming {
             .and_then(|()| SnapshotData::prepare(&self.group, &self.dir, &self.name, self.meta.clone()));
         if prepared.is_err() {
             // If the removal fails, the next snapshot removes the rest.
-            drop(fs::remove_dir_all(&self.dir));
+            drop(files::remove_dir_all(&self.dir));
         }
         prepared
     }
 
     fn check(&self, checksum: u32) -> Result<()> {
         let mut hasher = crc32fast::Hasher::new();
+        let mut buffer = vec![0; 1 << 20];
         for file in &self.files {
             let path = self.path(file);
             let failed = |error: std::io::Error| Error::io(format!("read {}", path.display()), &error);
             if file.bytes == 0 {
                 make_empty(&path).map_err(failed)?;
             }
-            let mut reader = File::open(&path).map_err(failed)?;
-            let mut buffer = vec![0; 1 << 20];
+            let reader = disk().open(&path, Access::Read).map_err(failed)?;
             let mut total = 0;
             loop {
-                let read = reader.read(&mut buffer).map_err(failed)?;
+                let read = reader.read_full_at(&mut buffer, total).map_err(failed)?;
                 if read == 0 {
                     break;
                 }
@@ -161,9 +159,9 @@ impl Incoming {
 /// Creates a file without bytes, for which no chunk arrives.
 fn make_empty(path: &Path) -> std::io::Result<()> {
     if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent)?;
+        files::create_dir_all(parent)?;
     }
-    OpenOptions::new().create(true).write(true).truncate(true).open(path).map(drop)
+    files::create(path).map(drop)
 }
 
 /// Whether a path component is a plain name on every file system.

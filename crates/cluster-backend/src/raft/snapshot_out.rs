@@ -1,22 +1,22 @@
 //! Sends a snapshot in chunks, each with a checksum, and then a checksum of the whole. Continues where an
 //! interrupted attempt ended.
 
-use std::fs::File;
-use std::io::Read;
-use std::path::PathBuf;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_client::wire::peer_client::PeerClient;
 use pentad_client::wire::{self, snapshot_chunk::Part};
+use pentad_engine::seams::Access;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::convert::Wire;
 use super::replica::SnapshotFiles;
 use super::types::Vote;
+use crate::seams::files::disk;
+use crate::seams::{self, Channel};
 
 /// Bytes of a file in one chunk.
 pub(super) const CHUNK_BYTES: usize = 512 << 10;
@@ -39,7 +39,7 @@ pub(super) async fn send(
         meta: Some(meta.clone()),
         files: files.clone(),
     };
-    let state = tokio::time::timeout(ANSWER_MAX, client.snapshot_state(question));
+    let state = seams::timeout(ANSWER_MAX, client.snapshot_state(question));
     let there = state.await.map_err(|_| Status::unavailable("no answer"))??.into_inner().bytes;
     let bytes: u64 = files.iter().map(|file| file.bytes).sum();
     tracing::info!(
@@ -54,14 +54,12 @@ pub(super) async fn send(
         files: files.clone(),
     };
     let (chunks, receiver) = mpsc::channel(CHUNKS_AHEAD);
-    let reading = Reading { root: snapshot.path(), files, there, chunks, hasher: crc32fast::Hasher::new() };
-    // Keeps the files until they are read.
-    let held = Arc::clone(snapshot);
-    tokio::task::spawn_blocking(move || {
-        if let Err(error) = reading.run(start) {
+    let reading =
+        Reading { snapshot: Arc::clone(snapshot), files, there, chunks, hasher: crc32fast::Hasher::new() };
+    seams::spawn(async move {
+        if let Err(error) = reading.run(start).await {
             tracing::warn!(%error, "cannot read a snapshot that is to be sent");
         }
-        drop(held);
     });
     let receipt = client.snapshot(ReceiverStream::new(receiver)).await?.into_inner();
     if let Some(failure) = receipt.failure {
@@ -71,7 +69,8 @@ pub(super) async fn send(
 }
 
 struct Reading {
-    root: PathBuf,
+    /// Keeps the files until they are read.
+    snapshot: Arc<SnapshotFiles>,
     files: Vec<wire::SnapshotFile>,
     /// The bytes of each file that the receiver already has.
     there: Vec<u64>,
@@ -82,30 +81,38 @@ struct Reading {
 impl Reading {
     /// Reads all files for the checksum, and sends the bytes that the receiver lacks. Ends early without the
     /// checksum if the receiver is gone or a file cannot be read.
-    fn run(mut self, start: wire::SnapshotStart) -> std::io::Result<()> {
-        if !self.put(Part::Start(start)) {
+    async fn run(mut self, start: wire::SnapshotStart) -> io::Result<()> {
+        if !self.put(Part::Start(start)).await {
             return Ok(());
         }
         let files = std::mem::take(&mut self.files);
         for (number, file) in (0..).zip(&files) {
             let there = self.there.get(usize::try_from(number).unwrap_or(usize::MAX)).copied().unwrap_or(0);
-            if !self.file(number, file, there)? {
+            if !self.file(number, file, there).await? {
                 return Ok(());
             }
         }
         let checksum = self.hasher.clone().finalize();
-        self.put(Part::Checksum(checksum));
+        self.put(Part::Checksum(checksum)).await;
         Ok(())
     }
 
-    fn file(&mut self, number: u32, file: &wire::SnapshotFile, there: u64) -> std::io::Result<bool> {
-        let mut reader = File::open(self.root.join(&file.name))?.take(file.bytes);
+    async fn file(&mut self, number: u32, file: &wire::SnapshotFile, there: u64) -> io::Result<bool> {
         let mut offset = 0;
-        loop {
-            let mut bytes = Vec::with_capacity(CHUNK_BYTES);
-            let read = reader.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut bytes)?;
+        while offset < file.bytes {
+            let path = self.snapshot.path().join(&file.name);
+            let wanted =
+                usize::try_from(file.bytes - offset).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
+            let reading = seams::spawn_blocking(move || {
+                let mut bytes = vec![0; wanted];
+                let read = disk().open(&path, Access::Read)?.read_full_at(&mut bytes, offset)?;
+                bytes.truncate(read);
+                io::Result::Ok(bytes)
+            });
+            let bytes = reading.await.map_err(io::Error::other)??;
+            let read = bytes.len();
             if read == 0 {
-                return Ok(true);
+                break;
             }
             self.hasher.update(&bytes);
             let end = offset + read as u64;
@@ -114,15 +121,16 @@ impl Reading {
                 let bytes = bytes::Bytes::from(bytes).slice(skipped..);
                 let checksum = crc32fast::hash(&bytes);
                 let data = wire::SnapshotData { file: number, offset: offset.max(there), bytes, checksum };
-                if !self.put(Part::Data(data)) {
+                if !self.put(Part::Data(data)).await {
                     return Ok(false);
                 }
             }
             offset = end;
         }
+        Ok(true)
     }
 
-    fn put(&self, part: Part) -> bool {
-        self.chunks.blocking_send(wire::SnapshotChunk { part: Some(part) }).is_ok()
+    async fn put(&self, part: Part) -> bool {
+        self.chunks.send(wire::SnapshotChunk { part: Some(part) }).await.is_ok()
     }
 }

@@ -18,6 +18,7 @@ use pentad_client::wire;
 
 use super::replica::View;
 use crate::clock::Reading;
+use crate::planted::{Bug, planted};
 
 /// The maximum correction towards the leader's wall clock, as a fraction of the elapsed time: a thousandth.
 const STEERED_PART: u64 = 1_000;
@@ -42,6 +43,9 @@ impl ClusterTime {
 
     /// The present time on the leader, which defines it.
     pub(super) fn lead(&self) -> u64 {
+        if planted(Bug::WallClockLeads) {
+            return Reading::now().wall_ns;
+        }
         let floor = self.view.store().now().0;
         self.with(|known| known.lead(Reading::now(), floor))
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use openraft::{Config, SnapshotPolicy};
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::planted::{Bug, planted};
 
 /// The timeouts of the consensus. All nodes of a cluster should use the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +70,7 @@ impl Timing {
             install_snapshot_timeout: ms(Duration::from_secs(3600)),
             // A restarted leader needs a new election, because it does not know what has happened since.
             enable_leader_restore: Some(false),
-            enable_pre_vote: Some(true),
+            enable_pre_vote: Some(!planted(Bug::LeaseWithoutVoteRefusal)),
             ..Config::default()
         };
         let refused =

@@ -18,11 +18,12 @@ use pentad_client::wire::{
 };
 use pentad_client::{Failure, FailureKind, PAGE_BYTES_MAX};
 use pentad_engine::{ErrorKind, Sequence, Store, Watch, WatchEvent, WatchFilter, WatchedChange};
-use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::failure_of;
 use super::view::{bytes_of, check_answer};
 use super::whole_log::WholeLog;
+use crate::planted::{Bug, planted};
+use crate::seams;
 
 /// The interval of progress reports while there are no events.
 const TELL_EVERY: Duration = Duration::from_secs(2);
@@ -36,7 +37,7 @@ pub(crate) struct Watching {
     whole_log: Option<WholeLog>,
     /// Messages to send before the next event.
     due: VecDeque<Event>,
-    tick: Interval,
+    tick: seams::Interval,
     is_over: bool,
 }
 
@@ -53,7 +54,8 @@ impl Watching {
             Some(watch_request::Filter::Key(key)) => WatchFilter::Key(key),
             Some(watch_request::Filter::Prefix(prefix)) => WatchFilter::Prefix(prefix),
         };
-        let watch = match store.watch(filter, request.from.map(Sequence)) {
+        let from = request.from.filter(|_| !planted(Bug::WatchResumesAtPresent));
+        let watch = match store.watch(filter, from.map(Sequence)) {
             // Another replica may have the commit, and this one may get it soon.
             Err(error) if error.kind() == ErrorKind::InvalidInput => {
                 return Err(Failure::new(FailureKind::Pruned, error.to_string()));
@@ -63,8 +65,7 @@ impl Watching {
         let watch = if request.previous { watch.with_previous() } else { watch };
         let whole_log = request.whole_log.then(|| WholeLog::new(store, watch.resume_at())).transpose();
         let whole_log = whole_log.map_err(|error| failure_of(&error))?;
-        let mut tick = interval(TELL_EVERY);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = seams::interval(TELL_EVERY);
         tick.reset();
         let due = VecDeque::from([Event::WatchingFrom(watch.resume_at().0)]);
         Ok(Self { watch, until_now: request.until_now, whole_log, due, tick, is_over: false })

@@ -10,6 +10,7 @@ use tonic::{Request, Status};
 use crate::error::{Error, ErrorKind, Result};
 use crate::node::{Shared, VERSIONS, judge};
 use crate::peers;
+use crate::seams;
 
 /// The header that marks a change forwarded by another node.
 pub(super) const PASSED_ON: &str = "pentad-passed-on";
@@ -61,7 +62,7 @@ macro_rules! asked {
                     .is_err_and(|error| error.kind() == ErrorKind::NotLeader && error.leader().is_none())
                 {
                     // Another node may become the leader soon.
-                    tokio::time::sleep(AGAIN).await;
+                    seams::sleep(AGAIN).await;
                 }
             }
             answer
@@ -178,7 +179,7 @@ impl Shared {
             }
             let address = group.addresses().now(info.id, &info.address);
             let mut client = peers::cluster_client(self.channel(&address).ok()?);
-            let status = tokio::time::timeout(STATUS_MAX, client.status(wire::StatusRequest {}))
+            let status = seams::timeout(STATUS_MAX, client.status(wire::StatusRequest {}))
                 .await
                 .ok()?
                 .ok()?
@@ -228,7 +229,7 @@ impl Shared {
             group.snapshot().await?;
             Ok(group.wait_for(SNAPSHOT_MAX, |state| state.snapshot >= Some(applied)).await)
         };
-        match tokio::time::timeout(SNAPSHOT_MAX, taken).await {
+        match seams::timeout(SNAPSHOT_MAX, taken).await {
             Ok(Ok(Some(state))) => Ok(state.snapshot),
             Ok(Err(error)) => Err(error),
             Ok(Ok(None)) | Err(_) => {
@@ -248,7 +249,7 @@ impl Shared {
         let state = group.state();
         let has_others = state.members.iter().filter(|member| member.is_voter).count() > 1;
         if state.is_leader() && has_others {
-            match tokio::time::timeout(limit, self.transfer(None)).await {
+            match seams::timeout(limit, self.transfer(None)).await {
                 Ok(Ok(leader)) => tracing::info!(node = leader.id, "another node leads now"),
                 Ok(Err(error)) => {
                     tracing::warn!(%error, "the node stops while it leads; the others elect a leader")

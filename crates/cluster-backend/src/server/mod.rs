@@ -16,6 +16,8 @@ mod limits;
 mod peer;
 mod room;
 mod serve;
+#[cfg(test)]
+pub(crate) mod simulated;
 mod status;
 #[cfg(test)]
 mod tests;

@@ -15,6 +15,7 @@ use super::status::{error_of, status_of};
 use crate::error::{Error, ErrorKind};
 use crate::node::{Shared, VERSIONS};
 use crate::raft::{Certainty, Group, Inbound};
+use crate::seams;
 
 pub(super) struct PeerService {
     pub(super) shared: Arc<Shared>,
@@ -71,7 +72,7 @@ impl Peer for PeerService {
             Ok(group) => group,
             Err(error) => {
                 // The first message names the member that the sender expects at this address.
-                if let Ok(Some(Ok(first))) = tokio::time::timeout(FIRST_MAX, messages.next()).await {
+                if let Ok(Some(Ok(first))) = seams::timeout(FIRST_MAX, messages.next()).await {
                     self.shared.hear_sender(first.header.as_ref());
                 }
                 return Err(status_of(error));

@@ -33,8 +33,9 @@ impl LogStore {
         self.vote()
     }
 
-    /// Starts the log after `through`, which the store has applied.
+    /// Starts the log after `through`, which the store has applied and the log lacks. Drops all entries.
     pub(in crate::raft) fn begin_behind(&self, through: LogId) -> io::Result<()> {
+        self.log.truncate_after(through.index.checked_sub(1))?;
         self.log.put_small_later(PURGED, stored_entry::encode_id(Some(through)))?;
         Ok(self.log.purge(through.index)?)
     }

@@ -5,8 +5,8 @@
 //! and its log has the reason.
 
 use std::io;
-use std::path::Path;
-use std::sync::{Arc, mpsc};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use prost::Message;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use super::directory::{GroupDirectory, remove};
 use super::machine::Machine;
@@ -22,6 +22,7 @@ use super::saver::Saver;
 use super::snapshot::{SnapshotData, SnapshotFiles};
 use super::view::{Progress, View};
 use crate::error::{Error, ErrorKind, Result};
+use crate::planted::{Bug, planted};
 use crate::raft::cause::kind_of;
 use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Types};
 
@@ -44,11 +45,20 @@ type Snapshot = openraft::Snapshot<
 enum Job {
     Apply(Vec<EntryResponder<Types>>, Done<()>),
     Install(Box<SnapshotData>, Done<()>),
+    /// The second step of an installation.
+    Switch(Box<Replacement>, Done<()>),
+}
+
+/// A store that was restored from a snapshot, and is about to become the current one.
+struct Replacement {
+    files: Arc<SnapshotFiles>,
+    machine: Machine,
+    path: PathBuf,
 }
 
 /// The state machine for openraft. Dropping it ends the thread.
 pub(crate) struct Applier {
-    jobs: mpsc::SyncSender<Job>,
+    jobs: mpsc::Sender<Job>,
     view: Arc<View>,
     saver: Arc<Saver>,
 }
@@ -66,11 +76,16 @@ impl Applier {
         let view =
             View::new(machine.store().clone(), progress, machine.membership().clone(), machine.highest_id());
         let saver = Saver::new(Arc::clone(&group), Arc::clone(&view), newest);
-        let (jobs, receiver) = mpsc::sync_channel(JOBS_MAX);
-        let worker =
-            Worker { machine, saver: Arc::clone(&saver), group, view: Arc::clone(&view), has_failed: false };
-        let spawned = thread::Builder::new().name("pentad-apply".into()).spawn(move || worker.run(&receiver));
-        spawned.map_err(|error| Error::io("start the thread that applies entries", &error))?;
+        let (jobs, receiver) = mpsc::channel(JOBS_MAX);
+        let worker = Worker {
+            machine,
+            saver: Arc::clone(&saver),
+            group,
+            view: Arc::clone(&view),
+            has_failed: false,
+            was_full: false,
+        };
+        worker.start(receiver).map_err(|error| Error::io("start the thread that applies entries", &error))?;
         Ok(Self { jobs, view, saver })
     }
 
@@ -85,15 +100,8 @@ impl Applier {
     }
 
     /// Submits a job without blocking the runtime if the thread lags behind.
-    async fn send(&self, mut job: Job) -> io::Result<()> {
-        loop {
-            match self.jobs.try_send(job) {
-                Ok(()) => return Ok(()),
-                Err(mpsc::TrySendError::Full(back)) => job = back,
-                Err(mpsc::TrySendError::Disconnected(_)) => return Err(stopped()),
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
-        }
+    async fn send(&self, job: Job) -> io::Result<()> {
+        self.jobs.send(job).await.map_err(|_| stopped())
     }
 
     async fn ask<T>(&self, job: impl FnOnce(Done<T>) -> Job) -> io::Result<T> {
@@ -178,23 +186,89 @@ struct Worker {
     group: Arc<GroupDirectory>,
     view: Arc<View>,
     has_failed: bool,
+    /// Whether the last attempt met a full disk.
+    was_full: bool,
 }
 
 impl Worker {
-    fn run(mut self, jobs: &mpsc::Receiver<Job>) {
-        while let Ok(job) = jobs.recv() {
-            // The caller may be gone.
-            match job {
-                Job::Apply(entries, done) => {
-                    let applied = self.apply(entries, &|| done.is_closed());
-                    drop(done.send(applied));
-                }
-                Job::Install(data, done) => {
-                    let installed = self.install(*data, &|| done.is_closed());
-                    drop(done.send(installed.map_err(io::Error::other)));
+    fn start(mut self, mut jobs: mpsc::Receiver<Job>) -> io::Result<()> {
+        #[cfg(test)]
+        if crate::simulation::is_running() {
+            crate::seams::spawn(self.run_simulated(jobs));
+            return Ok(());
+        }
+        let run = move || {
+            while let Some(mut job) = jobs.blocking_recv() {
+                while let Some(rest) = self.perform(job) {
+                    thread::sleep(FULL_PAUSE);
+                    job = rest;
                 }
             }
+            self.close();
+        };
+        thread::Builder::new().name("pentad-apply".into()).spawn(run).map(drop)
+    }
+
+    /// The loop of the thread as a task of the simulation.
+    #[cfg(test)]
+    async fn run_simulated(mut self, mut jobs: mpsc::Receiver<Job>) {
+        while let Some(mut job) = jobs.recv().await {
+            crate::simulation::store_latency().await;
+            while let Some(rest) = self.perform(job) {
+                crate::seams::sleep(FULL_PAUSE).await;
+                job = rest;
+            }
         }
+        self.close();
+    }
+
+    /// Performs a job. Returns the rest of it if that has to wait for room on the disk.
+    fn perform(&mut self, job: Job) -> Option<Job> {
+        let (result, done) = match job {
+            Job::Apply(mut entries, done) => {
+                let applied = self.apply(&mut entries);
+                if self.waits_for_room(&applied, &done) {
+                    return Some(Job::Apply(entries, done));
+                }
+                if let Err(error) = &applied
+                    && !self.has_failed
+                {
+                    let index = entries.first().map(|(entry, _)| entry.log_id.index);
+                    tracing::error!(index, %error, "cannot apply an entry; the node stops");
+                    self.has_failed = true;
+                    self.view.fail();
+                }
+                (applied, done)
+            }
+            Job::Install(data, done) => match data.into_prepared(&self.group) {
+                Ok((files, prepared)) => match prepared.take() {
+                    Some((machine, path)) => {
+                        return self
+                            .perform(Job::Switch(Box::new(Replacement { files, machine, path }), done));
+                    }
+                    None => (Ok(()), done),
+                },
+                Err(error) => (Err(io::Error::other(error)), done),
+            },
+            Job::Switch(replacement, done) => {
+                let path = if planted(Bug::InstalledStoreNotNamed) {
+                    self.machine.store().path()
+                } else {
+                    &replacement.path
+                };
+                let named = self.group.set_current(path).map_err(io::Error::other);
+                if self.waits_for_room(&named, &done) {
+                    return Some(Job::Switch(replacement, done));
+                }
+                (named.map(|()| self.switch(*replacement)), done)
+            }
+        };
+        // The caller may be gone.
+        drop(done.send(result));
+        None
+    }
+
+    fn close(self) {
         // This cancels a snapshot in progress, so that the store can be closed.
         self.view.fail();
         if let Err(error) = self.machine.store().close() {
@@ -203,46 +277,38 @@ impl Worker {
         self.view.close();
     }
 
-    /// Runs `work`, and repeats it while the disk is full, unless the caller is gone.
-    fn with_room<T, E: std::error::Error + 'static>(
-        &mut self,
-        is_over: &dyn Fn() -> bool,
-        mut work: impl FnMut(&mut Self) -> Result<T, E>,
-    ) -> Result<T, E> {
-        let mut was_full = false;
-        loop {
-            let done = work(self);
-            let full = done.as_ref().err().filter(|error| kind_of(*error) == ErrorKind::DiskFull);
-            let Some(error) = full.filter(|_| !self.view.is_ending() && !is_over()) else {
-                if was_full && done.is_ok() {
-                    tracing::info!("there is room on the disk again; this node goes on");
-                }
-                return done;
-            };
-            if !was_full {
+    /// Whether to repeat an attempt, because the disk was full and the caller still waits.
+    fn waits_for_room(&mut self, attempt: &io::Result<()>, done: &Done<()>) -> bool {
+        let full = attempt.as_ref().err().filter(|error| kind_of(*error) == ErrorKind::DiskFull);
+        let full = full.filter(|_| !self.view.is_ending() && !done.is_closed());
+        match full {
+            Some(error) if !self.was_full => {
                 tracing::error!(%error, "the disk is full: this node stays behind until there is room");
-                was_full = true;
             }
-            thread::sleep(FULL_PAUSE);
+            None if self.was_full && attempt.is_ok() => {
+                tracing::info!("there is room on the disk again; this node goes on");
+            }
+            _ => {}
         }
+        self.was_full = full.is_some();
+        self.was_full
     }
 
-    fn apply(&mut self, entries: Vec<EntryResponder<Types>>, is_over: &dyn Fn() -> bool) -> io::Result<()> {
-        let mut rest = entries.into_iter();
-        while let Some((first, _)) = rest.as_slice().first() {
+    /// Applies entries. After an error, `entries` holds those that were not applied.
+    fn apply(&mut self, entries: &mut Vec<EntryResponder<Types>>) -> io::Result<()> {
+        let mut rest = std::mem::take(entries).into_iter();
+        while rest.len() > 0 {
             if self.has_failed {
                 return Err(stopped());
             }
-            let index = first.log_id.index;
-            let next = rest.as_slice();
-            let applied = self
-                .with_room(is_over, |worker| worker.machine.apply_some(next.iter().map(|(entry, _)| entry)));
-            let results = applied.inspect_err(|error| {
-                tracing::error!(index, %error, "cannot apply an entry; the node stops");
-                self.has_failed = true;
-                self.view.fail();
-            })?;
+            let applied = self.machine.apply_some(rest.as_slice().iter().map(|(entry, _)| entry));
+            let results = applied.inspect_err(|_| entries.extend(rest.by_ref()))?;
             let done = &rest.as_slice()[..results.len()];
+            #[cfg(test)]
+            crate::simulation::observe_apply(
+                done.iter().map(|(entry, _)| entry).zip(&results),
+                self.machine.store(),
+            );
             if done.iter().any(|(entry, _)| matches!(entry.payload, EntryPayload::Membership(_))) {
                 self.view.set_membership(self.machine.membership().clone(), self.machine.highest_id());
             }
@@ -257,12 +323,7 @@ impl Worker {
         Ok(())
     }
 
-    fn install(&mut self, data: SnapshotData, is_over: &dyn Fn() -> bool) -> Result<()> {
-        let (files, prepared) = data.into_prepared(&self.group)?;
-        let Some((machine, path)) = prepared.take() else {
-            return Ok(());
-        };
-        self.with_room(is_over, |worker| worker.group.set_current(&path))?;
+    fn switch(&mut self, Replacement { files, machine, path }: Replacement) {
         let old = std::mem::replace(&mut self.machine, machine);
         self.view.swap(self.machine.store().clone(), self.machine.applied());
         self.view.set_membership(self.machine.membership().clone(), self.machine.highest_id());
@@ -274,7 +335,6 @@ impl Worker {
             Ok(files) => self.saver.keep(files),
             Err(error) => tracing::warn!(%error, "the snapshot is not kept for others"),
         }
-        Ok(())
     }
 }
 

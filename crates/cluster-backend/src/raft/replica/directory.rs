@@ -12,17 +12,19 @@
 //! Invariants: `current` names a complete and durable store, and is replaced by a rename. All other stores
 //! are irrelevant, and are removed when the node starts.
 
-use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use pentad_engine::seams::{Environment, StoppedClock};
+use pentad_engine::seams::{Access, Environment, StoppedClock};
 use pentad_engine::{Durability, Options, Retention, Store};
 
 use crate::disk::{Ballast, DiskRoom};
 use crate::error::{Error, ErrorKind, Result};
+use crate::planted::{Bug, planted};
+use crate::seams;
+use crate::seams::files::{self, disk};
 
 const STORE: &str = "store-";
 const CURRENT: &str = "current";
@@ -45,7 +47,7 @@ impl GroupDirectory {
         let ballast = Ballast::at(path.join("ballast"));
         ballast.give_up();
         for dir in [path.clone(), path.join("snapshots"), path.join("incoming")] {
-            fs::create_dir_all(&dir)
+            files::create_dir_all(&dir)
                 .map_err(|error| Error::io(format!("create {}", dir.display()), &error))?;
         }
         for dir in path.ancestors().take(3).filter(|dir| !dir.as_os_str().is_empty()) {
@@ -94,8 +96,11 @@ impl GroupDirectory {
     /// Opens the current store, or creates the first one, and removes all others.
     pub(super) fn open_current(&self) -> Result<Store> {
         let pointer = self.path.join(CURRENT);
-        let path = match fs::read_to_string(&pointer) {
+        let named = files::read(&pointer);
+        let is_new = named.is_err();
+        let path = match named {
             Ok(name) => {
+                let name = String::from_utf8_lossy(&name);
                 let name = name.trim_end();
                 if store_number(name).is_none() {
                     let text = format!("{} does not name a store", pointer.display());
@@ -106,7 +111,6 @@ impl GroupDirectory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.new_store(),
             Err(error) => return Err(Error::io(format!("read {}", pointer.display()), &error)),
         };
-        let is_new = !pointer.exists();
         let store = self.open_store(&path, is_new)?;
         if is_new {
             self.set_current(&path)?;
@@ -141,7 +145,7 @@ impl GroupDirectory {
             let path = self.path.join(&name);
             // Unfinished restores have names that end with the name of a store.
             let is_store = name.contains(STORE) || name.starts_with('.');
-            if is_store && path != *current && path.is_dir() {
+            if is_store && path != *current && files::is_dir(&path) {
                 remove(&path);
             }
         }
@@ -157,7 +161,8 @@ pub(super) fn open_store(
     retention: Retention,
     segment_bytes: u64,
 ) -> Result<Store> {
-    let environment = Environment { clock: Arc::new(StoppedClock::new()), ..Environment::real() };
+    let machine = seams::environment();
+    let environment = Environment { clock: Arc::new(StoppedClock::over(machine.clock)), ..machine };
     let options = Options::new().durability(Durability::Os).create(create).retention(retention);
     Ok(options.segment_bytes(segment_bytes).environment(environment).open(path)?)
 }
@@ -166,14 +171,17 @@ pub(super) fn open_store(
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
     let failed = |error: io::Error| Error::io(format!("write {}", path.display()), &error);
     let temporary = path.with_extension("new");
-    let mut file = fs::File::create(&temporary).map_err(failed)?;
-    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(failed)?;
-    fs::rename(&temporary, path).map_err(failed)?;
+    let file = files::create(&temporary).map_err(failed)?;
+    file.write_all_at(bytes, 0).map_err(failed)?;
+    if !planted(Bug::RenamedBeforeSync) {
+        file.sync_whole().map_err(failed)?;
+    }
+    disk().rename(&temporary, path).map_err(failed)?;
     sync_dir(path.parent().unwrap_or(Path::new(".")))
 }
 
 pub(crate) fn sync_dir(path: &Path) -> Result<()> {
-    let synced = fs::File::open(path).and_then(|dir| dir.sync_all());
+    let synced = disk().sync_dir(path);
     synced.map_err(|error| Error::io(format!("sync the directory {}", path.display()), &error))
 }
 
@@ -181,11 +189,11 @@ pub(crate) fn sync_dir(path: &Path) -> Result<()> {
 pub(in crate::raft) fn sync_tree(path: &Path) -> Result<()> {
     for name in names_in(path)? {
         let inner = path.join(name);
-        if inner.is_dir() {
+        if files::is_dir(&inner) {
             sync_tree(&inner)?;
             continue;
         }
-        let synced = fs::File::open(&inner).and_then(|file| file.sync_all());
+        let synced = disk().open(&inner, Access::Read).and_then(|file| file.sync_whole());
         synced.map_err(|error| Error::io(format!("sync {}", inner.display()), &error))?;
     }
     sync_dir(path)
@@ -193,7 +201,7 @@ pub(in crate::raft) fn sync_tree(path: &Path) -> Result<()> {
 
 /// Removes an unneeded directory. If that fails, the next start removes it.
 pub(super) fn remove(path: &Path) {
-    if let Err(error) = fs::remove_dir_all(path)
+    if let Err(error) = files::remove_dir_all(path)
         && error.kind() != io::ErrorKind::NotFound
     {
         tracing::warn!(path = %path.display(), %error, "cannot remove a directory that is not needed any more");
@@ -203,8 +211,8 @@ pub(super) fn remove(path: &Path) {
 pub(super) fn names_in(path: &Path) -> Result<Vec<String>> {
     let failed = |error: io::Error| Error::io(format!("list {}", path.display()), &error);
     let mut names = Vec::new();
-    for entry in fs::read_dir(path).map_err(failed)? {
-        if let Ok(name) = entry.map_err(failed)?.file_name().into_string() {
+    for entry in disk().list(path).map_err(failed)? {
+        if let Ok(name) = entry.into_string() {
             names.push(name);
         }
     }

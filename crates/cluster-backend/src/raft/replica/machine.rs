@@ -19,8 +19,10 @@ use super::keys::{self, CLIENT_BYTES, RequestKey, RequestRecord};
 use super::previous;
 use super::requests::{Passing, Requests, Row, Seen};
 use super::spaces;
+use crate::clock::Reading;
 use crate::command::{batch_of, write_result};
 use crate::error::{Error, ErrorKind, Result};
+use crate::planted::{Bug, planted};
 use crate::raft::convert::Wire;
 use crate::raft::types::{CommandResult, Entry, LogId, SnapshotMeta, StoredMembership};
 
@@ -46,8 +48,12 @@ impl Machine {
         };
         let SnapshotMeta { last_log_id: applied, last_membership: membership } = meta_of(&store)?;
         let (highest_id, batch_floor) = (number(keys::HIGHEST_ID)?, number(keys::BATCH_FLOOR)?);
-        let requests =
-            Requests::load(store.system_entries(keys::REQUESTS)?, store.system_entries(keys::FLOORS)?);
+        let rows = if planted(Bug::RequestsNotLoaded) {
+            Vec::new()
+        } else {
+            store.system_entries(keys::REQUESTS)?
+        };
+        let requests = Requests::load(rows, store.system_entries(keys::FLOORS)?);
         let machine = Self { store, applied, membership, highest_id, batch_floor, requests };
         // The process may have stopped between the commit of the last prune and the prune itself.
         machine.prune()?;
@@ -118,6 +124,7 @@ impl Machine {
             None => Passing::default(),
             Some((key, settled_below)) => match self.requests.look(key) {
                 Seen::New => self.requests.make_room(key, *settled_below),
+                Seen::Answered if planted(Bug::RetryAppliedTwice) => Passing::default(),
                 Seen::Answered => {
                     let first = self.first_result(key)?;
                     self.commit_system(entry, at(command))?;
@@ -306,8 +313,11 @@ pub(super) fn add_entry(
     command: &wire::Command,
     request: Option<&Request>,
 ) {
-    batch.at(Timestamp(command.time_ns)).durability(Durability::Os);
-    batch.put_system(keys::APPLIED, keys::applied_bytes(&entry.log_id));
+    let time_ns = if planted(Bug::ClockReadInApply) { Reading::now().wall_ns } else { command.time_ns };
+    batch.at(Timestamp(time_ns)).durability(Durability::Os);
+    if !planted(Bug::PositionNotCommitted) {
+        batch.put_system(keys::APPLIED, keys::applied_bytes(&entry.log_id));
+    }
     if let Some(request) = request {
         let (index, settled_below) = (entry.log_id.index, request.settled_below);
         batch.put_system_with(keys::request_entry(&request.key), move |outcome| {

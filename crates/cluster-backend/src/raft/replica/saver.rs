@@ -11,6 +11,7 @@ use super::directory::GroupDirectory;
 use super::snapshot::SnapshotFiles;
 use super::view::View;
 use crate::error::{Error, ErrorKind, Result};
+use crate::seams;
 
 #[cfg(test)]
 #[path = "saver_tests.rs"]
@@ -81,7 +82,7 @@ impl Saver {
     async fn take_unless(self: &Arc<Self>, unless_there: bool) -> Result<Arc<SnapshotFiles>> {
         let taking = Arc::clone(&self.taking).lock_owned().await;
         let saver = Arc::clone(self);
-        let taken = tokio::task::spawn_blocking(move || {
+        let taken = seams::spawn_blocking(move || {
             let taken = saver.take_here(unless_there);
             drop(taking);
             taken

@@ -3,14 +3,13 @@
 //! Invariants: a snapshot under its final name is complete and durable. A snapshot from another node is
 //! verified byte by byte and opened before it replaces anything.
 
-use std::fs;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pentad_client::wire;
-use pentad_engine::{Backups, Store};
+use pentad_engine::{Options, Store};
 use prost::Message;
 
 use super::directory::{GroupDirectory, names_in, remove, replace, sync_dir};
@@ -18,6 +17,8 @@ use super::machine::{Machine, meta_of};
 use crate::error::{Error, ErrorKind, Result};
 use crate::raft::convert::Wire;
 use crate::raft::types::SnapshotMeta;
+use crate::seams;
+use crate::seams::files::{self, disk};
 
 const META: &str = "meta";
 const FILES: &str = "files";
@@ -51,7 +52,7 @@ impl SnapshotFiles {
             let index = meta.last_log_id.map_or(0, |id| id.index);
             let name = format!("{index:016x}-{number:016x}");
             let dir = group.snapshots().join(&name);
-            let renamed = fs::rename(&unfinished, &dir);
+            let renamed = disk().rename(&unfinished, &dir);
             renamed.map_err(|error| Error::io(format!("name the snapshot {}", dir.display()), &error))?;
             sync_dir(&group.snapshots())?;
             Ok(Arc::new(Self { meta, name, dir, is_retired: AtomicBool::new(false) }))
@@ -68,7 +69,7 @@ impl SnapshotFiles {
         note: impl FnOnce(),
         is_wanted: impl Fn() -> bool,
     ) -> Result<SnapshotMeta> {
-        fs::create_dir(dir).map_err(|error| Error::io(format!("create {}", dir.display()), &error))?;
+        disk().create_dir(dir).map_err(|error| Error::io(format!("create {}", dir.display()), &error))?;
         let mut meta = None;
         let in_the_moment = || {
             meta = Some(meta_of(store));
@@ -112,7 +113,7 @@ impl SnapshotFiles {
             return Ok(files);
         }
         let dir = group.snapshots().join(&files.name);
-        let renamed = fs::rename(&files.dir, &dir);
+        let renamed = files::move_dir(&files.dir, &dir);
         renamed.map_err(|error| Error::io(format!("name the snapshot {}", dir.display()), &error))?;
         sync_dir(&group.snapshots())?;
         Ok(Arc::new(Self::load(&dir, &files.name)?))
@@ -120,7 +121,8 @@ impl SnapshotFiles {
 
     fn load(dir: &Path, name: &str) -> Result<Self> {
         let path = dir.join(META);
-        let bytes = fs::read(&path).map_err(|error| Error::io(format!("read {}", path.display()), &error))?;
+        let bytes =
+            files::read(&path).map_err(|error| Error::io(format!("read {}", path.display()), &error))?;
         let damaged = |what: &str| Error::new(ErrorKind::Damaged, format!("{}: {what}", path.display()));
         let message = wire::SnapshotMeta::decode(bytes.as_slice()).map_err(|_| damaged("not a snapshot"))?;
         let meta = SnapshotMeta::from_wire(message).map_err(|error| damaged(error.0))?;
@@ -139,7 +141,7 @@ impl SnapshotFiles {
         let root = self.path();
         let mut files = Vec::new();
         for name in names_in(&root)? {
-            if root.join(&name).is_dir() {
+            if files::is_dir(&root.join(&name)) {
                 for inner in names_in(&root.join(&name))? {
                     files.push(format!("{name}/{inner}"));
                 }
@@ -149,9 +151,8 @@ impl SnapshotFiles {
         }
         let sized = files.into_iter().map(|name| {
             let path = root.join(&name);
-            let found = fs::metadata(&path);
-            let bytes =
-                found.map_err(|error| Error::io(format!("look at {}", path.display()), &error))?.len();
+            let found = files::length(&path);
+            let bytes = found.map_err(|error| Error::io(format!("look at {}", path.display()), &error))?;
             Ok(wire::SnapshotFile { name, bytes })
         });
         sized.collect()
@@ -222,7 +223,11 @@ pub(super) struct Prepared {
 impl Prepared {
     fn make(group: &Arc<GroupDirectory>, files: &Path, meta: &SnapshotMeta) -> Result<Self> {
         let path = group.new_store();
-        Backups::open(files)?.restore(None, &path, &mut |_| ())?;
+        Options::new().environment(seams::environment()).open_backups(files)?.restore(
+            None,
+            &path,
+            &mut |_| (),
+        )?;
         let mut prepared = Self { machine: None, path };
         let machine = Machine::load(group.open_store(&prepared.path, false)?)?;
         if machine.applied() != meta.last_log_id || *machine.membership() != meta.last_membership {

@@ -1,0 +1,78 @@
+//! Deliberate bugs, which show that the simulation can fail.
+//!
+//! Only the unit tests of this crate can plant one. In every other build [`planted`] is the constant `false`.
+
+/// A mistake that a node could make.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bug {
+    /// A node grants its vote before the vote is durable.
+    VoteNotSynced,
+    /// A node votes for a candidate with a shorter log.
+    VoteIgnoresLog,
+    /// A node acknowledges entries before they are durable.
+    AcknowledgedBeforeSync,
+    /// The leader takes a refused append for an accepted one.
+    ConflictCountsAsMatch,
+    /// A follower votes while the lease of its leader lasts.
+    LeaseWithoutVoteRefusal,
+    /// A leader trusts its lease while it is being removed.
+    LeaseOfLeavingLeader,
+    /// A leader trusts its lease after its machine was suspended.
+    SuspensionIgnored,
+    /// A leader serves linearizable reads without asking a majority.
+    LeaderReadsUnconfirmed,
+    /// A follower serves linearizable reads without asking the leader.
+    FollowerReadsAlone,
+    /// A read does not wait until the store has reached the read index.
+    ReadBeforeApply,
+    /// A replica reads its own clock when it applies an entry.
+    ClockReadInApply,
+    /// A replica applies a repeated request again.
+    RetryAppliedTwice,
+    /// A restarted replica does not know the requests that it has applied.
+    RequestsNotLoaded,
+    /// The commit of a write lacks its position in the log.
+    PositionNotCommitted,
+    /// A node reports a write that ran out of time as not applied.
+    TimeoutCalledRefusal,
+    /// A transaction checks only its first condition.
+    FirstConditionOnly,
+    /// `current` still names the old store after a snapshot has replaced it.
+    InstalledStoreNotNamed,
+    /// A small file gets its name before its contents are durable.
+    RenamedBeforeSync,
+    /// A new member gets the id of a removed one.
+    IdReused,
+    /// No leader completes a change of members that another one has begun.
+    HalfChangeLeft,
+    /// The wall clock of the leader is the time of the cluster.
+    WallClockLeads,
+    /// Time stands still without writes.
+    NoClockEntries,
+    /// A watch that continues on another node skips the commits in between.
+    WatchResumesAtPresent,
+    /// A node starts with log entries that contradict its store.
+    ConflictingLogKept,
+    /// A node takes itself for removed when it sees the members from before it joined.
+    OlderMembersMeanRemoval,
+    /// A leader chooses an id before its store knows all former members.
+    IdFromLaggingStore,
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The bug of the simulation on this thread.
+    pub(crate) static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+}
+
+/// Whether `bug` is planted.
+#[cfg(test)]
+pub(crate) fn planted(bug: Bug) -> bool {
+    PLANTED.get() == Some(bug)
+}
+
+/// This build contains no planted bugs.
+#[cfg(not(test))]
+pub(crate) const fn planted(_bug: Bug) -> bool {
+    false
+}

@@ -1,0 +1,20 @@
+//! The interfaces of a node to its machine: tasks, timers, files, randomness and connections.
+//!
+//! Code that takes part in the consensus uses these instead of Tokio and the standard library. In the product
+//! they are the real ones, without indirection. In the unit tests of this crate the simulation replaces them
+//! on its own thread.
+
+pub(crate) mod files;
+pub(crate) mod real;
+
+#[cfg(not(test))]
+pub(crate) use real::{
+    Channel, Interval, JoinHandle, RaftRuntime, environment, interval, now, sleep, spawn, spawn_blocking,
+    timeout, timeout_at,
+};
+
+#[cfg(test)]
+pub(crate) use crate::simulation::{
+    Channel, Interval, JoinHandle, RaftRuntime, environment, interval, now, sleep, spawn, spawn_blocking,
+    timeout, timeout_at,
+};

@@ -1,0 +1,29 @@
+//! The seams of the product: Tokio, tonic and the operating system.
+
+use std::time::Duration;
+
+pub(crate) use openraft::impls::TokioRuntime as RaftRuntime;
+use pentad_engine::seams::Environment;
+pub(crate) use tokio::task::{JoinHandle, spawn, spawn_blocking};
+pub(crate) use tokio::time::Interval;
+use tokio::time::{Instant, MissedTickBehavior};
+#[cfg(not(test))]
+pub(crate) use tokio::time::{sleep, timeout, timeout_at};
+pub(crate) use tonic::transport::Channel;
+
+/// The time of timers and leases. It stands still while the machine is suspended.
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}
+
+/// Ticks at once and then every `period`. A late tick delays the following ones.
+pub(crate) fn interval(period: Duration) -> Interval {
+    let mut ticks = tokio::time::interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+/// The disk, the clock and the randomness of the machine.
+pub(crate) fn environment() -> Environment {
+    Environment::real()
+}

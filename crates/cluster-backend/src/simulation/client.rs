@@ -1,0 +1,122 @@
+//! A client of the simulated cluster. It asks any node, including those that are cut off or removed.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use pentad_client::wire::{self, Consistency, call, condition, operation, reply};
+
+use super::cluster::{cluster, on_node};
+use super::executor::{below, chance, count, pick};
+use super::network::latency_ns;
+use super::process::Process;
+use super::timers::{pass, timeout};
+
+/// The outcome of a write, as its client knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Applied,
+    ConditionFailed,
+    /// The write has no effect, now or later.
+    Refused,
+    Unknown,
+}
+
+pub(super) struct Client {
+    id: Bytes,
+    number: u64,
+}
+
+impl Client {
+    pub(super) fn new() -> Self {
+        Self { id: below(u64::MAX).to_be_bytes().repeat(2).into(), number: 0 }
+    }
+
+    /// Pauses between two calls. Returns whether the phase with faults still lasts.
+    pub(super) async fn goes_on(&self) -> bool {
+        if chance(600) {
+            pass(below(cluster().plan.client_pause_ns * 2)).await;
+        }
+        !cluster().is_calm.get()
+    }
+
+    /// Sends a write once without a request id, or up to three times with one.
+    pub(super) async fn write(
+        &mut self,
+        conditions: Vec<wire::Condition>,
+        operations: Vec<wire::Operation>,
+    ) -> Outcome {
+        self.number += 1;
+        let id = wire::RequestId { client: self.id.clone(), number: self.number, settled_below: self.number };
+        let (request, attempts) = if chance(700) { (Some(id), 3) } else { (None, 1) };
+        let write = Some(wire::Write { conditions, operations, ..Default::default() });
+        let call = call::Kind::Write(wire::WriteRequest { write, request });
+        let mut outcome = Outcome::Refused;
+        for _ in 0..attempts {
+            let process = cluster().any();
+            if process.node().is_none() {
+                pass(latency_ns()).await;
+                continue;
+            }
+            // Some replies get lost.
+            match ask(&process, call.clone()).await.filter(|_| !chance(100)) {
+                Some(reply::Kind::Write(result)) => {
+                    count("answered writes");
+                    return if result.applied { Outcome::Applied } else { Outcome::ConditionFailed };
+                }
+                Some(reply::Kind::Failure(failure)) if !failure.outcome_unknown => {}
+                _ => outcome = Outcome::Unknown,
+            }
+        }
+        count(if outcome == Outcome::Unknown { "writes of unknown outcome" } else { "refused writes" });
+        outcome
+    }
+}
+
+/// Makes one call. `None` without a reply.
+pub(super) async fn ask(process: &Rc<Process>, kind: call::Kind) -> Option<reply::Kind> {
+    let timeout_ms = if cluster().is_calm.get() { 1_000 } else { pick(&[30, 300, 1_000]) };
+    let call = wire::Call { number: 0, timeout_ms, kind: Some(kind) };
+    pass(latency_ns()).await;
+    let answer = on_node(process, async |node| node.answer(call).await);
+    timeout(Duration::from_millis(1_200), answer).await.ok()??.kind
+}
+
+/// Reads keys at one commit. Returns their values and the sequence of the commit.
+pub(super) async fn read(
+    process: &Rc<Process>,
+    keys: &[Bytes],
+    consistency: Consistency,
+) -> Option<(Vec<Option<Bytes>>, u64)> {
+    let request =
+        wire::GetMultiRequest { keys: keys.to_vec(), consistency: consistency.into(), at_sequence: None };
+    let reply::Kind::GetMulti(found) = ask(process, call::Kind::GetMulti(request)).await? else {
+        return None;
+    };
+    count(match consistency {
+        Consistency::Lease => "lease reads",
+        Consistency::Eventual => "eventual reads",
+        _ => "linearizable reads",
+    });
+    Some((found.values.into_iter().map(|found| found.value).collect(), found.applied_sequence))
+}
+
+/// A linearizable read that is repeated until a node answers.
+pub(super) async fn read_surely(keys: &[Bytes]) -> Vec<Option<Bytes>> {
+    loop {
+        let process = cluster().leader().unwrap_or_else(|| cluster().any());
+        if let Some((values, _)) = read(&process, keys, Consistency::Linearizable).await {
+            return values;
+        }
+    }
+}
+
+pub(super) fn put(key: Bytes, value: Bytes, expiry: Option<wire::Expiry>) -> wire::Operation {
+    wire::Operation { kind: Some(operation::Kind::Put(wire::Put { key, value, expiry })) }
+}
+
+/// The condition that a key has this value, or none.
+pub(super) fn holds(key: Bytes, value: Option<Bytes>) -> wire::Condition {
+    let absent = condition::Expect::Absent(wire::Nothing {});
+    wire::Condition { key, expect: Some(value.map_or(absent, condition::Expect::Value)) }
+}

@@ -1,0 +1,45 @@
+//! Everything that any node has appended or applied. No crash or purge removes anything from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use crate::raft::types::{CommandResult, LeaderId, LogId, Membership, Payload};
+
+/// The keys of one commit, each with its new value or none.
+pub(in crate::simulation) type Changes = BTreeMap<Bytes, Option<Bytes>>;
+
+#[derive(Default)]
+pub(in crate::simulation) struct Ledger {
+    /// Every entry with its predecessor. The logs of all nodes are paths in this tree.
+    pub(super) entries: BTreeMap<LogId, (Option<LogId>, Payload)>,
+    pub(super) memberships: BTreeMap<LogId, Membership>,
+    pub(super) leaders: BTreeSet<LeaderId>,
+    /// The first entry that was applied at each index, with its result.
+    pub(super) applied: BTreeMap<u64, (LogId, CommandResult)>,
+    /// The digest of the first store that was seen at each index.
+    pub(super) digests: BTreeMap<u64, u32>,
+    /// The changes at each sequence, according to the commands.
+    pub(in crate::simulation) commits: BTreeMap<u64, Changes>,
+}
+
+impl Ledger {
+    /// The log that ends with `last`, newest entry first.
+    pub(super) fn log(&self, last: Option<LogId>) -> impl Iterator<Item = LogId> {
+        std::iter::successors(last, |id| self.entries[id].0)
+    }
+
+    /// The memberships in the log that ends with `last`, newest first.
+    pub(super) fn memberships_in(&self, last: Option<LogId>) -> impl Iterator<Item = (&LogId, &Membership)> {
+        self.log(last).filter_map(|id| self.memberships.get_key_value(&id))
+    }
+
+    pub(in crate::simulation) fn value_at(&self, key: &Bytes, sequence: u64) -> Option<Bytes> {
+        self.commits.range(..=sequence).rev().find_map(|(_, changes)| changes.get(key))?.clone()
+    }
+
+    /// The number of elections and changes of members.
+    pub(in crate::simulation) fn reconfigurations(&self) -> usize {
+        self.leaders.len() + self.memberships.len()
+    }
+}

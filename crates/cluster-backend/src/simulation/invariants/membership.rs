@@ -1,0 +1,25 @@
+//! Members change one step at a time: a change follows a committed one, and keeps one of its sets of voters.
+//! No id returns.
+
+use super::Ledger;
+use super::durability::is_on_majority;
+use crate::raft::types::{LogId, Membership};
+use crate::simulation::executor::fail;
+
+/// A leader appends `new` to a log that ends with `previous`.
+pub(super) fn check(ledger: &Ledger, previous: Option<LogId>, new: &Membership) {
+    let Some((&id, old)) = ledger.memberships_in(previous).next() else { return };
+    let is_applied = ledger.applied.get(&id.index).is_some_and(|(applied, _)| *applied == id);
+    if !is_applied && !is_on_majority(old, |log| log.has(id)) {
+        fail("membership", format!("the members change before {id} is committed"));
+    }
+    let (before, after) = (old.get_joint_config(), new.get_joint_config());
+    if !before.iter().any(|voters| after.contains(voters)) {
+        fail("membership", format!("the voters change from {before:?} to {after:?} in one step"));
+    }
+    for (added, _) in new.nodes().filter(|(node, _)| old.get_node(node).is_none()) {
+        if ledger.memberships_in(previous).any(|(_, former)| former.get_node(added).is_some()) {
+            fail("membership", format!("a new member gets the id {added} of a removed one"));
+        }
+    }
+}

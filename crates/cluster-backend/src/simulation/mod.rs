@@ -1,0 +1,45 @@
+//! A whole cluster in one thread, driven by one seed. `docs/simulation.md` is the manual.
+//!
+//! Invariant: the seed decides everything, so a seed that fails once fails every time.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `executor` | runs all tasks in a random order, and advances the time |
+//! | `process` | one run of a node, from its start to its end |
+//! | `clock`, `storage`, `network` | the hardware |
+//! | `tasks`, `timers`, `raft_runtime` | the seams for the node and for openraft |
+//! | `cluster` | the machines, and a supervisor that restarts their nodes |
+//! | `plan` | the sizes, limits and kinds of faults of a seed |
+//! | `faults` | injects the faults |
+//! | `client`, `workloads` | the clients, and the checks of their answers |
+//! | `invariants` | the checks of logs, disks and stores |
+//! | `scenario` | one run: faults, then calm, then a comparison |
+//! | `tests`, `planted_tests`, `scripted_tests` | the runs of `cargo test` and `cargo xtask sim --cluster` |
+
+mod client;
+mod clock;
+mod cluster;
+mod executor;
+mod faults;
+mod invariants;
+mod network;
+mod plan;
+mod planted_tests;
+mod process;
+mod raft_runtime;
+mod scenario;
+mod scripted_tests;
+mod storage;
+mod tasks;
+mod tests;
+mod timers;
+mod workloads;
+
+pub(crate) use executor::{is_running, process};
+pub(crate) use invariants::{observe_append, observe_apply};
+pub(crate) use network::Channel;
+pub(crate) use process::environment;
+pub(crate) use raft_runtime::RaftRuntime;
+pub(crate) use storage::{delay_writes, move_tree, remove_tree, store_latency};
+pub(crate) use tasks::{JoinHandle, spawn, spawn_blocking};
+pub(crate) use timers::{Interval, interval, now, sleep, timeout, timeout_at};

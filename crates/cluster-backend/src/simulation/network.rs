@@ -1,0 +1,201 @@
+//! Carries gRPC calls between simulated machines, in place of HTTP/2 and TCP.
+//!
+//! The frames of one call keep their order, and a loss ends the call. Different calls overtake each other. A
+//! cut link holds frames back until it heals or the connection gives up.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, select};
+use futures_util::{FutureExt, TryFutureExt, stream};
+use http::{HeaderMap, Request, Response, Uri};
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::Frame;
+use tokio::sync::{mpsc, oneshot};
+use tonic::body::Body;
+use tonic::{ConnectError, Status};
+use tower_service::Service;
+
+use super::cluster::{cluster, machine_at};
+use super::executor::{MS, below, chance, count, fingerprint, here, time_ns};
+use super::tasks::{spawn_here, spawn_in};
+use super::timers::pass;
+use crate::seams::real;
+use crate::server::simulated::serve;
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The calls of Raft itself, which has to tolerate duplicates. Clients repeat their writes themselves.
+const DUPLICATED: [&str; 4] = ["/Append", "/Vote", "/PreVote", "/TransferLeader"];
+/// A real connection notices a dead link within this time.
+const KEEPALIVE_NS: u64 = 5_000 * MS;
+
+/// The present faults of the network.
+#[derive(Default)]
+pub(super) struct Links {
+    /// The sender and the receiver of each link that carries nothing.
+    pub(super) cut: BTreeSet<(usize, usize)>,
+    pub(super) lost_per_mille: u64,
+    pub(super) late_per_mille: u64,
+    pub(super) duplicated_per_mille: u64,
+}
+
+/// A connection to a node.
+#[derive(Clone, Debug)]
+pub(crate) enum Channel {
+    Real(real::Channel),
+    Simulated(String),
+}
+
+impl Service<Request<Body>> for Channel {
+    type Response = Response<Body>;
+    type Error = BoxError;
+    type Future = BoxFuture<'static, Result<Response<Body>, BoxError>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        match self {
+            Self::Real(channel) => channel.poll_ready(context).map_err(Into::into),
+            Self::Simulated(_) => Poll::Ready(Ok(())),
+        }
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        match self {
+            Self::Real(channel) => channel.call(request).err_into().boxed(),
+            Self::Simulated(address) => call(here().machine, machine_at(address), request).boxed(),
+        }
+    }
+}
+
+async fn call(from: usize, to: usize, request: Request<Body>) -> Result<Response<Body>, BoxError> {
+    if cluster().process(to).node().is_none() {
+        pass(latency_ns()).await;
+        return Err(ConnectError("connection refused".into()).into());
+    }
+    let ((request_out, request_in), (response_out, mut response_in)) = (pipe(from, to), pipe(to, from));
+    let (head, body) = request.into_parts();
+    spawn_in(&cluster().process(to), answer(head.uri.clone(), request_in, response_out));
+    let (interest, abandoned) = oneshot::channel();
+    response_in.interest = Some(interest);
+    spawn_here(async move {
+        let mut is_due = DUPLICATED.iter().any(|name| head.uri.path().ends_with(name));
+        let sent = |bytes: &Bytes| {
+            if std::mem::take(&mut is_due) && chance(cluster().links.borrow().duplicated_per_mille) {
+                spawn_in(&cluster().process(to), duplicate(head.uri.clone(), bytes.clone()));
+            }
+        };
+        select(abandoned, pin!(request_out.send(head.headers, body, sent))).await;
+    });
+    let (headers, body) = response_in.receive().await?;
+    let mut response = Response::new(body);
+    *response.headers_mut() = headers;
+    Ok(response)
+}
+
+async fn answer(uri: Uri, request_in: Receiver, response_out: Sender) {
+    let (Ok((headers, body)), Some(node)) = (request_in.receive().await, here().node()) else { return };
+    let mut request = Request::new(body);
+    (*request.uri_mut(), *request.headers_mut()) = (uri, headers);
+    let answering = async {
+        let (head, body) = serve(node, request).await.into_parts();
+        response_out.send(head.headers, body, |_| ()).await;
+    };
+    let cancelled = response_out.0.closed().then(|()| pass(latency_ns()));
+    select(pin!(answering), pin!(cancelled)).await;
+}
+
+/// Delivers the first message of a call again, much later. Nobody reads the response.
+async fn duplicate(uri: Uri, message: Bytes) {
+    pass(below(3_000 * MS)).await;
+    let Some(node) = here().node() else { return };
+    count("duplicated messages");
+    let mut request = Request::new(Body::new(Full::new(message)));
+    *request.uri_mut() = uri;
+    drop(serve(node, request).await.into_body().collect().await);
+}
+
+/// The time for one message.
+pub(super) fn latency_ns() -> u64 {
+    let cluster = cluster();
+    let is_late = chance(cluster.links.borrow().late_per_mille);
+    MS / 10 + below(if is_late { 1_000 * MS } else { cluster.plan.network_latency_ns })
+}
+
+enum Packet {
+    Head(HeaderMap),
+    Frame(Frame<Bytes>),
+    End,
+}
+
+/// Sends packets, each with the time at which it left.
+struct Sender(mpsc::UnboundedSender<(u64, Packet)>);
+
+struct Receiver {
+    packets: mpsc::UnboundedReceiver<(u64, Packet)>,
+    link: (usize, usize),
+    /// The time at which the previous packet left.
+    sent_ns: u64,
+    /// The caller stops sending its request when it drops the response.
+    interest: Option<oneshot::Sender<()>>,
+}
+
+fn pipe(from: usize, to: usize) -> (Sender, Receiver) {
+    let (sender, packets) = mpsc::unbounded_channel();
+    (Sender(sender), Receiver { packets, link: (from, to), sent_ns: 0, interest: None })
+}
+
+impl Sender {
+    async fn send(&self, headers: HeaderMap, mut body: Body, mut sent: impl FnMut(&Bytes)) {
+        let mut packet = Packet::Head(headers);
+        while self.0.send((time_ns(), packet)).is_ok() {
+            packet = match body.frame().await {
+                Some(Ok(frame)) => {
+                    if let Some(bytes) = frame.data_ref() {
+                        fingerprint(crc32fast::hash(bytes));
+                        sent(bytes);
+                    }
+                    Packet::Frame(frame)
+                }
+                Some(Err(_)) => return,
+                None => return drop(self.0.send((time_ns(), Packet::End))),
+            };
+        }
+    }
+}
+
+impl Receiver {
+    async fn receive(mut self) -> Result<(HeaderMap, Body), Status> {
+        let Packet::Head(headers) = self.next().await? else { unreachable!("the head comes first") };
+        let frames = stream::try_unfold(self, |mut receiver| async move {
+            Ok::<_, Status>(match receiver.next().await? {
+                Packet::Frame(frame) => Some((frame, receiver)),
+                Packet::Head(_) | Packet::End => None,
+            })
+        });
+        Ok((headers, Body::new(StreamBody::new(frames))))
+    }
+
+    async fn next(&mut self) -> Result<Packet, Status> {
+        let reset = || Status::unavailable("connection reset");
+        let (sent_ns, packet) = self.packets.recv().await.unzip();
+        let sent_ns = sent_ns.unwrap_or_else(time_ns);
+        // Packets that left together arrive together.
+        if std::mem::replace(&mut self.sent_ns, sent_ns) != sent_ns {
+            pass((sent_ns + latency_ns()).saturating_sub(time_ns())).await;
+            let given_up_ns = time_ns() + below(KEEPALIVE_NS);
+            while cluster().links.borrow().cut.contains(&self.link) {
+                if time_ns() > given_up_ns {
+                    return Err(reset());
+                }
+                pass(below(400 * MS)).await;
+            }
+            if chance(cluster().links.borrow().lost_per_mille) {
+                count("lost messages");
+                return Err(reset());
+            }
+        }
+        packet.ok_or_else(reset)
+    }
+}

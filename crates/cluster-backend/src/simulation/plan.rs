@@ -1,0 +1,58 @@
+//! The sizes, limits and kinds of faults of one run.
+//!
+//! Each seed uses only some kinds of faults, so that these come often enough to meet each other. The limits
+//! are small, so that a short run reaches them.
+
+use pentad_engine::seams::sim::Rng;
+
+use super::executor::MS;
+use super::faults::Fault;
+
+#[derive(Clone, Debug)]
+pub(super) struct Plan {
+    pub(super) seed: u64,
+    /// The number of founders.
+    pub(super) nodes: usize,
+    pub(super) faults: Vec<Fault>,
+    /// The duration of the phase with faults.
+    pub(super) faults_ns: u64,
+    /// How long a cluster without faults may take to work again.
+    pub(super) recovery_ns: u64,
+    /// The longest pause between two faults.
+    pub(super) fault_pause_ns: u64,
+    /// The longest pause between two calls of a client.
+    pub(super) client_pause_ns: u64,
+    pub(super) network_latency_ns: u64,
+    pub(super) disk_latency_ns: u64,
+    /// The largest error in the speed of a clock. Leases allow a quarter between two clocks.
+    pub(super) drift_per_mille: u64,
+    pub(super) segment_bytes: u64,
+    pub(super) snapshot_bytes: u64,
+    pub(super) log_kept: u64,
+}
+
+impl Plan {
+    pub(super) fn of(seed: u64) -> Self {
+        let mut rng = Rng::new(!seed);
+        let mut faults = Fault::ALL.to_vec();
+        rng.shuffle(&mut faults);
+        faults.truncate(3 + rng.index(Fault::ALL.len() - 2));
+        let nodes = [1, 2, 3, 3, 3, 3, 4, 5][rng.index(8)];
+        let mut one_of = |choices: [u64; 3]| choices[rng.index(3)];
+        Self {
+            seed,
+            nodes,
+            faults,
+            faults_ns: 12_000 * MS,
+            recovery_ns: 30_000 * MS,
+            fault_pause_ns: one_of([400, 1_000, 2_000]) * MS,
+            client_pause_ns: one_of([200, 500, 1_000]) * MS,
+            network_latency_ns: one_of([1, 5, 20]) * MS,
+            disk_latency_ns: one_of([1, 8, 30]) * MS,
+            drift_per_mille: one_of([0, 0, 100]),
+            segment_bytes: one_of([4 << 10, 16 << 10, 64 << 10]),
+            snapshot_bytes: one_of([1 << 10, 4 << 10, 1 << 20]),
+            log_kept: one_of([0, 3, 30]),
+        }
+    }
+}

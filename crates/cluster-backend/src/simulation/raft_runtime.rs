@@ -1,0 +1,124 @@
+//! Gives openraft the tasks, timers and random numbers of the simulation.
+//!
+//! All unit tests use this runtime, so that their program holds openraft's generic code only once.
+
+use std::ops::{Add, AddAssign, Sub, SubAssign};
+use std::time::Duration;
+
+use openraft::{AsyncRuntime, OptionalSend};
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+
+use super::executor::{below, is_running};
+use super::{tasks, timers};
+use crate::random;
+use crate::seams::real::RaftRuntime as Real;
+
+#[derive(Debug)]
+pub(crate) struct RaftRuntime(Real);
+
+impl AsyncRuntime for RaftRuntime {
+    type JoinError = tasks::JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = tasks::JoinHandle<T>;
+    type Sleep = timers::Sleep;
+    type Instant = Instant;
+    type TimeoutError = timers::Elapsed;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = timers::Timeout<T>;
+    type ThreadLocalRng = SmallRng;
+    type Mpsc = <Real as AsyncRuntime>::Mpsc;
+    type Watch = <Real as AsyncRuntime>::Watch;
+    type Oneshot = <Real as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <Real as AsyncRuntime>::Mutex<T>;
+
+    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
+    where
+        T: Future + OptionalSend + 'static,
+        T::Output: OptionalSend + 'static,
+    {
+        tasks::spawn(future)
+    }
+
+    fn sleep(duration: Duration) -> Self::Sleep {
+        timers::sleep(duration)
+    }
+
+    fn sleep_until(deadline: Instant) -> Self::Sleep {
+        timers::sleep_until(deadline.0)
+    }
+
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(
+        duration: Duration,
+        future: F,
+    ) -> Self::Timeout<R, F> {
+        timers::timeout(duration, future)
+    }
+
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
+        deadline: Instant,
+        future: F,
+    ) -> Self::Timeout<R, F> {
+        timers::timeout_at(deadline.0, future)
+    }
+
+    fn is_panic(error: &Self::JoinError) -> bool {
+        error.is_panic
+    }
+
+    fn thread_rng() -> SmallRng {
+        SmallRng::seed_from_u64(if is_running() { below(u64::MAX) } else { random::number().unwrap() })
+    }
+
+    fn new(threads: usize) -> Self {
+        Self(Real::new(threads))
+    }
+
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
+        self.0.block_on(future)
+    }
+}
+
+/// A time on the clock of the caller's machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Instant(tokio::time::Instant);
+
+impl openraft::Instant for Instant {
+    fn now() -> Self {
+        Self(timers::now())
+    }
+}
+
+impl Add<Duration> for Instant {
+    type Output = Self;
+
+    fn add(self, duration: Duration) -> Self {
+        Self(self.0 + duration)
+    }
+}
+
+impl Sub<Duration> for Instant {
+    type Output = Self;
+
+    fn sub(self, duration: Duration) -> Self {
+        Self(self.0 - duration)
+    }
+}
+
+impl Sub for Instant {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        self.0 - earlier.0
+    }
+}
+
+impl AddAssign<Duration> for Instant {
+    fn add_assign(&mut self, duration: Duration) {
+        self.0 += duration;
+    }
+}
+
+impl SubAssign<Duration> for Instant {
+    fn sub_assign(&mut self, duration: Duration) {
+        self.0 -= duration;
+    }
+}

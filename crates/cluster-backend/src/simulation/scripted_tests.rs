@@ -1,0 +1,150 @@
+//! Scripts of faults for defects that the node once had, and for those that random faults seldom expose.
+//!
+//! Every script runs twice: it has to fail with the defect planted, and to pass without it.
+
+use std::rc::Rc;
+
+use futures_util::future::join_all;
+use pentad_client::wire;
+
+use super::cluster::{cluster, on_node};
+use super::executor::MS;
+use super::faults::cut;
+use super::plan::Plan;
+use super::process::Process;
+use super::scenario::{in_time, recover, run_script, write_at};
+use super::tasks::spawn_here;
+use super::timers::pass;
+use crate::planted::{Bug, PLANTED};
+
+/// Runs `script` on a working cluster. It gets the process of the leader, which is machine 1.
+fn check(bug: Bug, broken: &str, nodes: usize, script: impl AsyncFn(Rc<Process>) + Copy + 'static) {
+    let run = |bug| {
+        PLANTED.set(bug);
+        let plan = Plan {
+            nodes,
+            network_latency_ns: MS,
+            disk_latency_ns: MS,
+            drift_per_mille: 0,
+            snapshot_bytes: u64::MAX,
+            log_kept: 0,
+            recovery_ns: 4_000 * MS,
+            ..Plan::of(0)
+        };
+        let report = run_script(plan, async move {
+            recover().await;
+            script(cluster().process(1)).await;
+            recover().await;
+        });
+        report.finding
+    };
+    let finding = run(Some(bug)).expect("the script exposes the defect");
+    println!("{bug:?}: {}", finding.text);
+    assert_eq!(finding.check, broken);
+    assert_eq!(run(None), None);
+}
+
+async fn until(holds: impl Fn() -> bool) {
+    in_time("a step of the script", async {
+        while !holds() {
+            pass(MS).await;
+        }
+    })
+    .await;
+}
+
+fn applied(process: &Process) -> Option<u64> {
+    Some(process.group()?.view().progress().applied?.index)
+}
+
+/// A former leader applied the entries of its successor, and died before its log had dropped its own
+/// uncommitted ones. It took that for damage, and never started again.
+#[test]
+fn f20_a_node_starts_with_a_store_that_is_ahead_of_a_conflicting_log() {
+    check(Bug::ConflictingLogKept, "nodes run", 3, async |old| {
+        let isolation = spawn_here(cut(|from, to| from == 1 || to == 1, 4_000 * MS));
+        join_all((0..8).map(|_| write_at(&old))).await;
+        let before = applied(&old);
+        old.storage.stalls_at_truncation.set(true);
+        isolation.await.unwrap();
+        until(|| applied(&old) > before).await;
+        on_node(&old, async |node| node.group().unwrap().view().store().sync().unwrap()).await;
+        old.halt();
+    });
+}
+
+/// A new node saw itself among the members, and died before that entry was on its disk. After the restart it
+/// found the members of an older snapshot, took itself for removed, and refused all calls.
+#[test]
+fn f23_a_node_that_lost_the_entry_of_its_joining_is_not_removed() {
+    check(Bug::OlderMembersMeanRemoval, "progress", 1, async |leader| {
+        on_node(&leader, async |node| node.snapshot().await.unwrap()).await;
+        cluster().add_machine();
+        let new = cluster().process(2);
+        until(|| applied(&new).is_some()).await;
+        new.storage.log_latency_ns.set(u64::MAX / 2);
+        new.storage.is_store_stalled.set(true);
+        until(|| new.node().unwrap().me.is_member()).await;
+        new.halt();
+        cut(|_, _| true, 4_000 * MS).await;
+    });
+}
+
+/// A member came and went while the store of the next leader lagged behind its log. That leader looked up the
+/// highest id in its store, and gave the same id again.
+#[test]
+fn f23_a_leader_with_a_slow_store_gives_no_id_twice() {
+    check(Bug::IdFromLaggingStore, "membership", 2, async |leader| {
+        let next = cluster().process(2);
+        next.storage.is_store_stalled.set(true);
+        cluster().add_machine();
+        let is_voter = || leader.group().unwrap().state().member(3).is_some_and(|member| member.is_voter);
+        until(is_voter).await;
+        on_node(&leader, async |node| {
+            node.ask_remove(wire::RemoveRequest { id: 3 }, true).await.unwrap();
+            node.transfer(Some(2)).await.unwrap();
+        })
+        .await;
+        cluster().add_machine();
+        pass(1_000 * MS).await;
+        next.storage.is_store_stalled.set(false);
+    });
+}
+
+/// A leader completed its own removal, which its predecessor had begun. The only remaining voter elected itself
+/// without waiting, while the lease of the removed leader still lasted.
+#[test]
+fn f21_f23_a_leader_that_is_being_removed_holds_no_lease() {
+    check(Bug::LeaseOfLeavingLeader, "one lease", 2, async |leader| {
+        let next = cluster().process(2);
+        next.storage.log_latency_ns.set(30 * MS);
+        spawn_here(async move { on_node(&leader, async |node| node.group()?.remove(1).await).await });
+        until(|| next.group().unwrap().is_alone()).await;
+        cut(|_, _| true, 1_000 * MS).await;
+    });
+}
+
+#[test]
+fn f21_a_follower_gives_no_vote_while_its_leader_holds_a_lease() {
+    check(Bug::LeaseWithoutVoteRefusal, "one lease", 3, async |_| {
+        cut(|from, to| from != 2 && to != 2, 3_000 * MS).await;
+    });
+}
+
+#[test]
+fn f23_a_leader_completes_a_change_that_nobody_drives() {
+    check(Bug::HalfChangeLeft, "progress", 1, async |leader| {
+        on_node(&leader, async |node| node.group().unwrap().change_by_half().await).await;
+        pass(10 * MS).await;
+    });
+}
+
+#[test]
+fn f21_a_new_leader_finds_the_end_of_a_short_log() {
+    check(Bug::ConflictCountsAsMatch, "progress", 3, async |leader| {
+        cluster().links.borrow_mut().cut.extend([(1, 3), (2, 3)]);
+        join_all((0..30).map(|_| write_at(&leader))).await;
+        on_node(&leader, async |node| node.transfer(Some(2)).await.unwrap()).await;
+        cluster().links.borrow_mut().cut.remove(&(2, 3));
+    });
+}

@@ -1,0 +1,134 @@
+//! The disk of a simulated machine: the engine's simulated disk, with latencies and a fill level.
+//!
+//! The log and the store have threads of their own in a real node, so each can lag behind the other.
+
+use std::cell::Cell;
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+
+use futures_util::FutureExt;
+use pentad_engine::RecordLog;
+use pentad_engine::seams::sim::SimDisk;
+
+use super::executor::{self, MS, below, here, process};
+use super::timers::pass;
+use crate::seams::files::{self, disk};
+
+/// The size that the disk reports.
+pub(super) const TOTAL_BYTES: u64 = 64 << 20;
+
+pub(crate) struct Storage {
+    pub(super) disk: SimDisk,
+    pub(crate) segment_bytes: u64,
+    /// The longest time for a group of writes to the log.
+    pub(super) log_latency_ns: Cell<u64>,
+    /// The longest time for a job of the store.
+    pub(super) store_latency_ns: Cell<u64>,
+    /// Whether an injected error of the disk may end the node.
+    pub(super) is_faulty: Cell<bool>,
+    /// Whether jobs of the store wait.
+    pub(super) is_store_stalled: Cell<bool>,
+    /// Whether the log stops writing as soon as it has to drop entries from its end.
+    pub(super) stalls_at_truncation: Cell<bool>,
+    free_bytes: Cell<u64>,
+    off_at: Cell<Option<u64>>,
+    is_log_held: Cell<bool>,
+}
+
+impl Storage {
+    pub(super) fn new(disk: SimDisk, segment_bytes: u64, latency_ns: u64) -> Self {
+        disk.set_capacity(None);
+        Self {
+            disk,
+            segment_bytes,
+            log_latency_ns: Cell::new(latency_ns),
+            store_latency_ns: Cell::new(latency_ns),
+            is_faulty: Cell::new(false),
+            free_bytes: Cell::new(TOTAL_BYTES),
+            off_at: Cell::new(None),
+            is_store_stalled: Cell::new(false),
+            stalls_at_truncation: Cell::new(false),
+            is_log_held: Cell::new(false),
+        }
+    }
+
+    /// The size and the free bytes.
+    pub(crate) fn measure(&self) -> (u64, u64) {
+        (TOTAL_BYTES, self.free_bytes.get())
+    }
+
+    /// Lets another program take all but `free_bytes`. With 0, writes that need a block fail.
+    pub(super) fn leave_free(&self, free_bytes: u64) {
+        self.free_bytes.set(free_bytes);
+        self.disk.set_capacity((free_bytes == 0).then_some(0));
+    }
+
+    /// Ends the process in the middle of its work, after this many further operations of the disk.
+    pub(super) fn turn_off_after(&self, operations: u64) {
+        let at = self.disk.operations() + operations;
+        self.disk.fail_after(at);
+        self.off_at.set(Some(at));
+    }
+
+    pub(super) fn is_off(&self) -> bool {
+        self.off_at.get().is_some_and(|at| self.disk.operations() >= at)
+    }
+}
+
+/// Stands in for the thread of the log: the next calls are written together, later, and once there is room.
+pub(crate) fn delay_writes(log: &RecordLog) {
+    let Some(process) = process().filter(|process| !process.storage.is_log_held.replace(true)) else {
+        return;
+    };
+    let (log, owner) = (log.clone(), Rc::clone(&process));
+    let mut writing = Box::pin(async move {
+        let (_held, last) = (log.group(), log.last_index());
+        pass(1 + below(owner.storage.log_latency_ns.get())).await;
+        while owner.storage.free_bytes.get() == 0
+            || (owner.storage.stalls_at_truncation.get() && log.last_index() < last)
+        {
+            pass(100 * MS).await;
+        }
+        owner.storage.is_log_held.set(false);
+    });
+    assert!(writing.as_mut().now_or_never().is_none(), "the first poll holds the log, and waits");
+    executor::start(&process, writing);
+}
+
+/// Waits as long as a thread may take to get to a job on the store or on other files.
+pub(crate) async fn store_latency() {
+    let latency_ns = below(here().storage.store_latency_ns.get());
+    pass(latency_ns).await;
+    while here().storage.is_store_stalled.get() {
+        pass(10 * MS).await;
+    }
+}
+
+/// Removes a tree, one name after the other.
+pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
+    if !files::is_dir(path) {
+        return disk().remove_file(path);
+    }
+    disk().list(path)?.iter().try_for_each(|name| remove_tree(&path.join(name)))?;
+    disk().remove_dir(path)
+}
+
+/// Moves a tree into another directory. The simulated disk renames only within one, so this renames a copy.
+pub(crate) fn move_tree(from: &Path, to: &Path) -> io::Result<()> {
+    let copy = to.with_extension("part");
+    copy_tree(from, &copy)?;
+    disk().rename(&copy, to)?;
+    remove_tree(from)
+}
+
+fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
+    if !files::is_dir(from) {
+        let bytes = files::read(from)?;
+        let file = files::create(to)?;
+        return file.write_all_at(&bytes, 0).and_then(|()| file.sync());
+    }
+    files::create_dir_all(to)?;
+    disk().list(from)?.iter().try_for_each(|name| copy_tree(&from.join(name), &to.join(name)))?;
+    disk().sync_dir(to)
+}

@@ -1,0 +1,86 @@
+//! Transactions over several keys are strictly serializable.
+//!
+//! A transaction reads two lists, and appends to some of them on the condition that both are unchanged.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use pentad_client::wire::Consistency;
+use pentad_traits::conformance::history::{Transaction, Value, check_list_append};
+
+use crate::simulation::client::{Client, Outcome, holds, put, read, read_surely};
+use crate::simulation::cluster::cluster;
+use crate::simulation::executor::{below, chance, fail, pick, time_ns};
+
+pub(super) const PREFIX: &str = "list-";
+
+/// The history of all lists.
+#[derive(Default)]
+pub(in crate::simulation) struct Lists(RefCell<Vec<Transaction>>);
+
+fn key(list: u64) -> Bytes {
+    format!("{PREFIX}{list}").into()
+}
+
+/// A transaction that has read these values just now.
+fn reading(lists: &[u64], values: &[Option<Bytes>], invoked_ns: u64) -> Transaction {
+    let decode = |value: &Option<Bytes>| {
+        value
+            .as_deref()
+            .unwrap_or_default()
+            .as_chunks()
+            .0
+            .iter()
+            .map(|bytes| Value::from_be_bytes(*bytes))
+            .collect()
+    };
+    let reads = lists.iter().copied().zip(values.iter().map(decode)).collect();
+    Transaction { reads, appends: Vec::new(), invoked_ns, returned_ns: Some(time_ns()) }
+}
+
+impl Lists {
+    pub(in crate::simulation) async fn client(self: Rc<Self>) {
+        let mut client = Client::new();
+        while client.goes_on().await {
+            let (first, invoked_ns) = (below(3), time_ns());
+            let lists = [first, (first + 1) % 3];
+            // The conditions make up for a stale read.
+            let consistency = pick(&[Consistency::Linearizable, Consistency::Eventual]);
+            let Some((values, _)) = read(&cluster().any(), &lists.map(key), consistency).await else {
+                continue;
+            };
+            let mut transaction = reading(&lists, &values, invoked_ns);
+            if consistency == Consistency::Linearizable {
+                self.0.borrow_mut().push(transaction.clone());
+            }
+            let (mut conditions, mut operations) = (Vec::new(), Vec::new());
+            for (list, value) in lists.into_iter().zip(values) {
+                if list == first || chance(500) {
+                    let longer = [value.as_deref().unwrap_or_default(), &invoked_ns.to_be_bytes()].concat();
+                    operations.push(put(key(list), longer.into(), None));
+                    transaction.appends.push((list, invoked_ns));
+                }
+                conditions.push(holds(key(list), value));
+            }
+            transaction.returned_ns = match client.write(conditions, operations).await {
+                Outcome::Applied => Some(time_ns()),
+                Outcome::Unknown => None,
+                Outcome::ConditionFailed | Outcome::Refused => continue,
+            };
+            self.0.borrow_mut().push(transaction);
+        }
+    }
+
+    /// Reads all lists a last time, and checks the history.
+    pub(in crate::simulation) async fn check(&self) {
+        let (lists, invoked_ns) = ([0, 1, 2], time_ns());
+        let values = read_surely(&lists.map(key)).await;
+        let mut history = self.0.take();
+        history.push(reading(&lists, &values, invoked_ns));
+        if let Err(anomaly) = check_list_append(&history) {
+            tracing::info!("the history: {history:?}");
+            fail("serializability", anomaly.to_string());
+        }
+    }
+}
