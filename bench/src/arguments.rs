@@ -37,7 +37,7 @@ pub(crate) enum Command {
     ClusterBare,
 }
 
-/// What a run of the cluster consists of.
+/// Arguments of a cluster run.
 #[cfg(feature = "cluster")]
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArguments {
@@ -58,7 +58,7 @@ pub(crate) struct ClusterArguments {
     pub(crate) publish: Option<PathBuf>,
 }
 
-/// What the process of one node does.
+/// Arguments of the process of one node.
 #[cfg(feature = "cluster")]
 #[derive(Clone, Debug, Args)]
 pub(crate) struct NodeArguments {
@@ -69,7 +69,7 @@ pub(crate) struct NodeArguments {
     pub(crate) join: Option<String>,
 }
 
-/// What a run consists of.
+/// Arguments of a run.
 #[derive(Debug, Args)]
 pub(crate) struct RunArguments {
     /// A tenth of the entries, v100 and random16 alone unless named: minutes instead of hours
@@ -112,7 +112,7 @@ pub(crate) struct RunArguments {
     pub(crate) publish: Option<PathBuf>,
 }
 
-/// What one process does.
+/// Arguments of the process that runs one stage.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct StageArguments {
     #[arg(long)]

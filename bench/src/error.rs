@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What everything here answers with.
+/// The result type of this crate.
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 /// Why a run ended without figures.
@@ -32,7 +32,7 @@ pub(crate) enum Error {
         path.display()
     )]
     Space { path: PathBuf, free: u64, needed: u64 },
-    /// The process of one engine ended without a result; what it said stands above.
+    /// The process of one engine ended without a result; its output appears above.
     #[error("the process for {engine} ({stage}, {data}) ended with {status}")]
     Child { engine: &'static str, stage: String, data: String, status: String },
     /// A result that does not parse.

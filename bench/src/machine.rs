@@ -94,7 +94,7 @@ fn read(path: &str) -> Result<String> {
     fs::read_to_string(path).map_err(Error::file(Path::new(path)))
 }
 
-/// What follows `name` in the first line that begins with it.
+/// The rest of the first line that begins with `name`.
 fn field<'t>(text: &'t str, name: &str) -> Option<&'t str> {
     text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
 }
@@ -120,7 +120,7 @@ fn file_system(directory: &Path) -> Result<String> {
     Ok(best.1.to_owned())
 }
 
-/// What git says; a copy of the sources without git has no commit.
+/// The commit that git reports; a copy of the sources without git has none.
 fn commit() -> String {
     let git = |arguments: &[&str]| {
         let output =

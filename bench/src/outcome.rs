@@ -1,4 +1,4 @@
-//! What the process of one engine tells the one that started it: one line of JSON.
+//! The result that the process of one engine sends to its parent: one line of JSON.
 
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +38,7 @@ impl Unit {
 pub(crate) struct Measure {
     /// A name of `WORKLOADS`.
     pub(crate) workload: String,
-    /// What of the workload; together with the workload it names a row of the tables.
+    /// The part of the workload. Workload and part together name a row of the tables.
     pub(crate) row: String,
     /// How to read `value`.
     pub(crate) unit: Unit,
@@ -57,7 +57,7 @@ pub(crate) struct Measure {
 pub(crate) struct Skipped {
     /// The workload.
     pub(crate) workload: String,
-    /// What of it.
+    /// The part of the workload.
     pub(crate) row: String,
     /// Why.
     pub(crate) reason: String,
@@ -68,7 +68,7 @@ pub(crate) struct Skipped {
 pub(crate) struct Outcome {
     /// The figures, in the order in which they were taken.
     pub(crate) measures: Vec<Measure>,
-    /// What was left out.
+    /// The skipped rows.
     pub(crate) skipped: Vec<Skipped>,
 }
 

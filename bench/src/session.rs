@@ -54,7 +54,7 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
         let limit = data.memory_part.map(|part| MemoryLimit::make(allowed_bytes(*data, part))).transpose()?;
         let mut failed: Vec<EngineKind> = Vec::new();
         for pass in 0..arguments.passes {
-            // Whoever goes first in one pass goes last in the next, and nobody always follows the same one.
+            // The first engine of one pass runs last in the next, and no engine always follows the same one.
             let mut order = engines.clone();
             order.rotate_left(usize::try_from(pass / 2).unwrap_or(0) % engines.len());
             if pass % 2 == 1 {
@@ -102,7 +102,8 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
     write_report(arguments, &machine, &collected)
 }
 
-/// What a stage may take: a part of the keys and values, its own copies of all keys, in two orders, and what it takes to run at all.
+/// The memory limit of a stage: a part of the keys and values, its own copies of all keys in two orders, and
+/// the memory of the program itself.
 fn allowed_bytes(data: DataSet, part: u64) -> u64 {
     const PROGRAM_BYTES: u64 = 16 << 20;
     let values = data.entries() * data.value_bytes() as u64;

@@ -1,5 +1,5 @@
-//! What the machine and gRPC allow, with nothing behind: a unary call whose handler does nothing, and an echo over TCP, in a
-//! process of their own.
+//! The baselines of the machine and of gRPC: a unary call with an empty handler, and an echo over TCP. Both
+//! servers run in a separate process.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -25,7 +25,7 @@ use crate::measure::Latencies;
 use crate::workloads::{RawFile, RawKind};
 
 const PATH: &str = "/bench.Bare/Ask";
-/// What a put and its answer take on the wire, roughly.
+/// The approximate sizes of a put and its answer on the wire.
 const ASKED_BYTES: usize = 300;
 const ANSWERED_BYTES: usize = 32;
 
@@ -50,7 +50,7 @@ pub(crate) fn perform() -> Result<()> {
         println!("{} {echo_address}", listener.local_addr().map_err(failed("listen"))?);
         let (end, ended) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
-            // It is closed when whoever started this is gone.
+            // Standard input closes when the parent process ends.
             std::io::stdin().read_to_end(&mut Vec::new()).unwrap_or_default();
             end.send(()).unwrap_or_default();
         });

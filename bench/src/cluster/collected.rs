@@ -1,10 +1,11 @@
-//! What a run collects: for each pass, what the machine allowed, and how each load went on each system.
+//! The results of a run: for each pass, the baselines of the machine and the result of each load on each
+//! system.
 
 use serde::Serialize;
 
 use super::load::{Load, Loaded, Operation};
 
-/// Who was loaded, and from where.
+/// The system under load, and the place of its callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Column {
@@ -102,7 +103,7 @@ impl Sample {
     }
 }
 
-/// What the machine allowed in one pass, in microseconds.
+/// The baselines of the machine in one pass, in microseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Limits {
     pub(super) sync_p50_us: f64,

@@ -15,7 +15,7 @@ pub(super) const KEYS: u64 = 10_000;
 /// Bytes of a value.
 pub(super) const VALUE_BYTES: usize = 256;
 
-/// What a caller asks for.
+/// The operation that a caller requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Operation {
@@ -29,7 +29,7 @@ pub(super) enum Operation {
     Eventual,
 }
 
-/// What to ask for, and how.
+/// An operation, and the way in which callers request it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Load {
     pub(super) operation: Operation,

@@ -31,7 +31,7 @@ pub(crate) fn perform(arguments: &ClusterArguments) -> Result<()> {
     for pass in 0..arguments.passes {
         let mut steps: Vec<Step> = vec![Step::Machine, Step::Pentad];
         steps.extend(etcd.is_some().then_some(Step::Etcd));
-        // Whoever goes first in one pass goes last in the next.
+        // The first step of one pass runs last in the next.
         if pass % 2 == 1 {
             steps.reverse();
         }
@@ -64,7 +64,7 @@ enum Step {
     Etcd,
 }
 
-/// What the disk and the loopback interface do when nobody asks anything else of them.
+/// The baselines of the disk and the loopback interface, without other load.
 struct Limit {
     bare: BareService,
     file: RawFile,
@@ -117,7 +117,8 @@ impl Part<'_> {
         let mut machine = Limit::new(directory, Duration::from_millis(self.millis / 4)).await?;
         for column in [Column::Embedded, Column::Wire] {
             for row in Row::ALL {
-                // What the machine allows changes with what else it does, so it is looked at around what is held against it.
+                // The baselines vary with other work on the machine, so the run measures them before and
+                // after the load that it compares with them.
                 let around = (column, row) == (Column::Embedded, Row::PUT_ONE);
                 if around {
                     machine.look()?;

@@ -1,4 +1,5 @@
-//! The tables: what the machine allows, and a line for each figure of each load with a column for each system.
+//! The tables: the baselines of the machine, and a line for each figure of each load with a column for each
+//! system.
 
 use std::fmt::Write;
 

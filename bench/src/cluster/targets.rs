@@ -1,4 +1,5 @@
-//! What the cluster wants to reach, held against the same run: against what the machine allows, and against etcd where there is one.
+//! The targets of the cluster. They are relative to the same run: to the baselines of the machine, and to
+//! etcd if it ran.
 
 use std::fmt::Write;
 
@@ -9,7 +10,7 @@ use crate::report::digits;
 struct Target {
     what: &'static str,
     bar: Bar,
-    /// What was reached, as far as the run has it.
+    /// The measured figure, if the run has it.
     reached: fn(&Collected) -> Option<f64>,
 }
 

@@ -9,7 +9,7 @@ use super::keys::Keys;
 use super::values::Values;
 use pentad_ycsb::Random;
 
-/// What keys look like.
+/// The shape of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum, Serialize, Deserialize)]
 #[value(rename_all = "lower")]
 #[serde(rename_all = "lowercase")]
@@ -99,7 +99,7 @@ impl Size {
 pub(crate) struct DataSet {
     /// How many and how large.
     pub(crate) size: Size,
-    /// What their keys look like.
+    /// The shape of their keys.
     pub(crate) shape: Shape,
     /// Whether it is the tenth part, for a run in minutes.
     pub(crate) quick: bool,

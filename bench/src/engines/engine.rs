@@ -1,4 +1,4 @@
-//! What a store has to be able to do to be measured.
+//! The interface that the benchmark needs from a store.
 //!
 //! Invariant: an adapter does what a careful user of the store would write, no more. It keeps no cache of its own, and it
 //! sums up every byte that it reads.
@@ -14,7 +14,7 @@ use crate::error::Result;
 pub(crate) struct Place {
     /// A directory of its own, which exists.
     pub(crate) directory: PathBuf,
-    /// What it holds, for stores that want to know how large a cache or a map should be.
+    /// The data set, for stores that size a cache or a map by it.
     pub(crate) data: DataSet,
     /// Whether single puts will be made durable. Otherwise nothing is, before [`Engine::sync`].
     pub(crate) durable: bool,
@@ -24,7 +24,7 @@ pub(crate) struct Place {
     pub(crate) plain_calls: bool,
 }
 
-/// What not every store can do.
+/// A capability that some stores lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ability {
     /// Rows in order of their keys.
@@ -47,7 +47,7 @@ pub(crate) trait Engine: Sized + Send + Sync {
     /// The settings, in one sentence or two, for the report.
     const SETTINGS: &'static str;
 
-    /// What one thread reads through.
+    /// The read handle of one thread.
     type Reader<'a>: Reader
     where
         Self: 'a;
@@ -97,7 +97,7 @@ pub(crate) trait Engine: Sized + Send + Sync {
     }
 }
 
-/// What one thread reads through.
+/// The read handle of one thread.
 pub(crate) trait Reader {
     /// Adds the value of `key` to `sum`; false when there is none.
     fn get(&mut self, key: &[u8], sum: &mut Sum) -> Result<bool>;

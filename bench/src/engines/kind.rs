@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) enum EngineKind {
     /// This project's.
     Pentad,
-    /// What the hardware allows to the design.
+    /// The hardware limit of the design.
     Limit,
     /// Append-only, memory-mapped, without order.
     SimdRDrive,

@@ -1,4 +1,4 @@
-//! The bare limit: what the hardware allows to a log with a table over it, when everything else is left out.
+//! The bare limit: the speed of a log with a table over it, and nothing else, on this hardware.
 //!
 //! Entries are appended with `pwrite` to a file that is mapped once, as far as it may ever grow. A table of 8-byte slots,
 //! sized for the data, finds them; keys are compared. There is no checksum, no order while loading (all is sorted at the sync

@@ -1,5 +1,5 @@
-//! The stores that are compared, each behind the same small trait. What an adapter sets, and why, stands at the top of its
-//! file and, in short, in `SETTINGS`, which is printed with the figures.
+//! The compared stores, each behind the same small trait. The header of each adapter gives its settings and
+//! their reasons. `SETTINGS` summarizes them, and the report prints it with the figures.
 
 mod engine;
 mod fjall;

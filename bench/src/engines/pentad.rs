@@ -108,8 +108,8 @@ impl Engine for Pentad {
     }
 
     fn index_bytes(directory: &Path) -> Result<Option<u64>> {
-        // Entries lie in segments, which are named after their kind. What describes the store, and the reserve for a full
-        // disk, is no index either. The rest is.
+        // Entries lie in segments, which are named after their kind. All other files count as index, except
+        // the metadata of the store and the reserve for a full disk.
         const SEGMENTS: [&str; 3] = ["log", "compacted", "stream"];
         const STORE: [&str; 5] = ["identity", "lock", "catalog", "reserve", "creating"];
         let mut bytes = 0;

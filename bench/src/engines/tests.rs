@@ -1,4 +1,4 @@
-//! Every adapter against a map: what it must find, in which order, and what it must not find.
+//! Compares every adapter with a map: present keys, their order, and absent keys.
 //!
 //! The sums of a run compare the stores with each other; this says that they do not all have the same defect.
 

@@ -1,4 +1,5 @@
-//! Disk: what a directory takes, when it has stopped changing, and what is free.
+//! Disk: measures the size of a directory and the free space, and detects when a directory has stopped
+//! changing.
 
 use std::fs::{self, File};
 use std::io;

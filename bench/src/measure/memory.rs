@@ -22,7 +22,7 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Starts watching. What is there now does not count.
+    /// Starts watching. Memory that is already in use does not count.
     pub(crate) fn watch() -> Result<Self> {
         let baseline = anonymous_bytes()?;
         let (peak, done) = (Arc::new(AtomicU64::new(baseline)), Arc::new(AtomicBool::new(false)));

@@ -31,7 +31,7 @@ impl MemoryLimit {
         Ok(made)
     }
 
-    /// What a process needs to join.
+    /// The directory through which a process joins the control group.
     pub(crate) fn directory(&self) -> &Path {
         &self.directory
     }

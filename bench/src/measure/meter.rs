@@ -1,4 +1,4 @@
-//! Time: what passed, and what all threads of this process spent on the processors meanwhile.
+//! Time: wall time, and the processor time of all threads of this process.
 //!
 //! On a busy machine the wall clock also counts the waiting for a processor. Processor time does not, which makes it
 //! the better figure there, except for what waits for the disk.
@@ -17,7 +17,7 @@ pub(crate) struct Meter {
     cpu: Duration,
 }
 
-/// What something took.
+/// The time that a piece of work took.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Spent {
     /// Wall clock.
@@ -40,7 +40,7 @@ impl Meter {
         Ok(Self { started: Instant::now(), cpu })
     }
 
-    /// What was spent since the start.
+    /// The time spent since the start.
     pub(crate) fn stop(self) -> Result<Spent> {
         let wall = self.started.elapsed();
         Ok(Spent { wall, cpu: cpu_time()?.saturating_sub(self.cpu) })

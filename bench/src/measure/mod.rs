@@ -1,4 +1,4 @@
-//! What is measured: time on the wall and on the processors, memory, disk, and the spread of single calls.
+//! Measurements: wall time, processor time, memory, disk, and the latency distribution of single calls.
 
 mod disk;
 mod latency;

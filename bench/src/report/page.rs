@@ -26,7 +26,7 @@ struct Results<'a> {
     sets: &'a [Set],
 }
 
-/// What an earlier run has left for programs.
+/// The machine-readable results of an earlier run.
 #[derive(Deserialize)]
 pub(crate) struct Earlier {
     pub(crate) machine: Machine,

@@ -8,7 +8,7 @@ use super::figures::{advantage, digits, show, times};
 use crate::engines::EngineKind;
 use crate::outcome::Unit;
 
-/// What stands above the first table.
+/// The text above the first table.
 pub(super) const HOW_TO_READ: &str = "Each cell has the median of the passes and, in brackets, how many times better Pentad is in the \
 same row; below 1 Pentad is worse. `-` is explained below the table. Processor time is that of all threads of the store's process, \
 for each operation; on a busy machine it is the steadier figure, but it does not count waiting for the disk.";

@@ -1,5 +1,5 @@
-//! What Pentad wants to reach, row by row, held against the run: relative to other stores in the same run where speed is
-//! concerned, absolute where a promise is made about opening, disk and memory.
+//! Compares the run with the targets of Pentad, row by row. Speed targets are relative to other stores in the
+//! same run. Targets for opening, disk and memory are absolute.
 
 use super::collected::{Collected, Row, Set};
 use super::figures::{advantage, digits, show};

@@ -59,7 +59,7 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
     engine.close()
 }
 
-/// What one thread does, made before the clock starts.
+/// The operations of one thread, prepared before the clock starts.
 struct Plan {
     keys: crate::data::Keys,
     indexes: Vec<u64>,

@@ -1,5 +1,5 @@
-//! The workloads, one file each. Each opens a store, or is given one, and adds its figures to the outcome; what it reads is
-//! summed, and how much it must find is known, so that a store with a wrong answer ends the run.
+//! The workloads, one file each. A workload opens or receives a store, and adds its figures to the outcome.
+//! It sums the data that it reads and knows how much it must find, so a wrong answer ends the run.
 
 mod bare_group_commit;
 mod batches;

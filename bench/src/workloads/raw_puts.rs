@@ -1,4 +1,4 @@
-//! The raw rows of W2: what the disk does with a small write and a sync, without any store around it.
+//! The raw rows of W2: the cost of a small write and a sync on the disk, without a store.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;

@@ -21,7 +21,7 @@ pub(crate) const WORKLOADS: [&str; 17] = [
     "stream", "ordinary", "ycsb",
 ];
 
-/// What one process does.
+/// The work of one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "kebab-case")]
 pub(crate) enum Stage {
@@ -112,8 +112,8 @@ impl Stage {
         }
     }
 
-    /// The stages that the chosen workloads need, on one data set. What depends little on the data set, or takes
-    /// very long, runs with the `first` one alone.
+    /// The stages that the chosen workloads need on one data set. A stage that depends little on the data
+    /// set, or takes very long, runs only with the `first` data set.
     pub(crate) fn needed(workloads: &[String], data: DataSet, first: bool) -> Vec<Self> {
         let has_figures =
             |stage: Self| stage.workloads().iter().any(|name| workloads.iter().any(|w| w == name));

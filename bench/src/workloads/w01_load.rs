@@ -1,6 +1,6 @@
 //! W1: an empty store is filled in batches of a thousand, with one sync at the end, which counts.
 //!
-//! What the loaded store takes of disk (W9) and memory (W10) is read off here as well.
+//! This workload also measures the disk space (W9) and the memory (W10) of the loaded store.
 
 use super::{batches, w05_ranges, w09_disk, w10_memory};
 use crate::engines::{Engine, Place};

@@ -43,7 +43,7 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
         outcome.skip("W2", &format!("{ONE}, p99"), reason);
         outcome.skip("W2", EIGHT, reason);
     } else {
-        // Whatever order the threads came in, all rows are there, and are those of the other stores.
+        // For any order of the threads, the store must hold all rows, the same as the other stores.
         let sum = w03_get::get_all(&engine, &data.keys(0..single + THREADS * each))?;
         if let Some(measure) = outcome.measures.iter_mut().find(|measure| measure.row == EIGHT) {
             measure.sum = Some(sum.number());

@@ -1,7 +1,7 @@
 //! W3: random gets of keys that exist, from one thread and from two.
 //!
-//! Before them every key is read once in the order of the load. That warms caches and page tables for all stores alike, and
-//! is a figure of its own: what the first touch of a value costs, checksums and page faults included.
+//! The workload first reads every key once, in load order. This pass warms caches and page tables equally for
+//! all stores. It also measures the first access to a value, including checksums and page faults.
 
 use std::sync::Barrier;
 use std::thread;

@@ -44,7 +44,7 @@ pub(super) fn run<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -
     read_ranges(&mut reader, &keys, Direction::Backward, BACKWARD, outcome)
 }
 
-/// What the process that loaded the store adds.
+/// Adds the figures of the process that loaded the store.
 pub(super) fn after_load<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -> Result<()> {
     if let Some(reason) = E::lacks(Ability::Order) {
         outcome.skip("W5", AFTER_LOAD, reason);

@@ -1,5 +1,5 @@
-//! W8: opening a full store, up to the first answered get: after it was closed in order, and after its process ended without
-//! closing it. The files are in the page cache. What memory the open store then holds is W10.
+//! W8: the time from opening a full store to the first answered get, after a clean close and after an exit
+//! without a close. The files are in the page cache. W10 is the memory that the open store then holds.
 
 use super::{batches, w03_get, w10_memory};
 use crate::data::Sum;

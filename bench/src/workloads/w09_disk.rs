@@ -1,4 +1,4 @@
-//! W9: what a closed store takes of the disk, in blocks that are really allocated, beside the bytes of its keys and values.
+//! W9: the allocated disk blocks of a closed store, compared with the bytes of its keys and values.
 
 use crate::engines::{Engine, Place};
 use crate::error::Result;

@@ -79,7 +79,7 @@ pub(crate) trait Rows: Send + Sync {
     fn fill(&mut self, chunk: &mut Chunk) -> PyResult<()>;
 }
 
-/// What to read of a range.
+/// The part of a range to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Selection {
     /// In descending order.

@@ -127,7 +127,7 @@ pub(crate) struct WatchedChange {
     pub(crate) deadline_ns: Option<u64>,
 }
 
-/// What has happened to a key.
+/// The kind of change to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChangeKind {
     Put,

@@ -1,4 +1,4 @@
-//! What the interpreter finds in the module.
+//! The names that the module exports to Python.
 
 /// The compiled part of the package `pentad`.
 #[pyo3::pymodule]

@@ -10,7 +10,7 @@ use crate::array;
 use crate::chunk::{Chunk, Rows, Selection};
 use crate::keyspace::Reading;
 
-/// What an iteration yields.
+/// The part of each entry that an iteration yields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     Keys,

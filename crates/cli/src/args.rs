@@ -79,7 +79,7 @@ pub(crate) struct Global {
     pub(crate) security: SecurityArgs,
 }
 
-/// What is to be done.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
     /// Load files or rows into the store, and create it if necessary
@@ -383,12 +383,12 @@ impl Global {
         Ok(url)
     }
 
-    /// What a store is opened with.
+    /// The options for opening a store.
     pub(crate) fn options(&self) -> Options {
         Options::new().lock_timeout(self.lock_timeout)
     }
 
-    /// The bytes that a key stands for; `what` is what it is called in the message when it stands for none.
+    /// Decodes a key argument into bytes. `what` names the argument in the error message.
     ///
     /// # Errors
     ///

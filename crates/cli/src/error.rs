@@ -1,7 +1,7 @@
 //! The errors of a command, sorted by who has to react to them, and how.
 //!
-//! `exit.rs` assigns each kind an exit code. Messages are complete for an operator: what failed, where, and,
-//! if known, what to do next.
+//! `exit.rs` assigns each kind an exit code. A message gives an operator the failure, its place and, if
+//! known, the next step.
 
 use std::io;
 use std::path::Path;
@@ -76,7 +76,7 @@ pub(crate) enum Failure {
     Partial {
         /// The reason.
         cause: Box<Failure>,
-        /// What was done and what was not.
+        /// Describes the finished and the unfinished work.
         state: String,
     },
 }

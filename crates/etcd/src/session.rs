@@ -1,4 +1,4 @@
-//! A connection: who the client is, and the header of every answer.
+//! A connection: the identity of the client, and the header of every answer.
 
 use pentad_client::Consistency;
 use pentad_client::wire::{ExtentRequest, call};

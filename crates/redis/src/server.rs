@@ -20,7 +20,7 @@ pub struct Redis {
 /// The token of the commands, and their namespace.
 type RoundsName = (String, Arc<str>);
 
-/// What connections share.
+/// The state that connections share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) cursors: Cursors,

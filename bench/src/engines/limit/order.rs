@@ -14,7 +14,7 @@ const AHEAD: usize = 16;
 /// All entries in order of their keys.
 #[derive(Debug, Default)]
 pub(super) struct Order {
-    /// What all keys begin with.
+    /// The common prefix of all keys.
     shared: Vec<u8>,
     pieces: Vec<u64>,
     /// In units.

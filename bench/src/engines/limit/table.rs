@@ -20,7 +20,7 @@ pub(super) struct Table {
     slots: Vec<AtomicU64>,
 }
 
-/// What a slot says about a key that is looked for.
+/// The result of probing a slot for a key.
 pub(super) enum Slot {
     Empty,
     /// Units from the start of the log.
@@ -53,7 +53,7 @@ impl Table {
         prefetch(&self.slots, self.first(hash));
     }
 
-    /// What a slot says.
+    /// Probes a slot.
     #[inline]
     pub(super) fn look(&self, slot: usize, hash: u64) -> Slot {
         match self.slots[slot].load(Ordering::Acquire) {

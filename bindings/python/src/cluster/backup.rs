@@ -27,7 +27,7 @@ pub(super) fn take(connection: &Connection, to: &Path, tell: &mut Tell<'_>) -> P
     let mut last = None;
     for address in connection.wait(in_order(client, to))? {
         let patient = client.with_deadline(BEGIN_MAX);
-        // Another node may succeed where one fails; what fails on this machine fails with each of them.
+        // If one node fails, another may succeed. A local failure would recur with every node.
         match connection.wait(patient.cluster().backup_from(&address)) {
             Ok(sent) => return receive(connection, sent, to, tell),
             Err(error) => last = Some(error),

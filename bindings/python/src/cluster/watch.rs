@@ -19,7 +19,7 @@ pub(super) struct ClusterWatch {
     /// Dropped before the connection whose threads it uses.
     watch: Watch,
     connection: Arc<OfProcess<Connection>>,
-    /// What came before the watch was handed out.
+    /// An event that arrived before the caller received the watch.
     early: Option<WatchEvent>,
     is_over: bool,
 }

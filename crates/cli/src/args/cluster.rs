@@ -88,10 +88,10 @@ pub(crate) struct ServeArgs {
     /// Tell the other members that this one has moved to this address; with --join where they have moved as well
     #[arg(long, conflicts_with = "wait")]
     pub(crate) moved: bool,
-    /// Take a snapshot after so many bytes of writes, and give up the log that it covers
+    /// Take a snapshot after this many bytes of writes, and purge the log that it covers
     #[arg(long, value_name = "BYTES", default_value_t = 256 << 20, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) snapshot_bytes: u64,
-    /// Keep so many entries of the log though a snapshot covers them, for nodes that are a little behind
+    /// Keep this many log entries that a snapshot covers, for nodes that lag a little
     #[arg(long, value_name = "ENTRIES", default_value_t = 10_000)]
     pub(crate) log_entries_kept: u64,
     /// The address by which clients and other nodes reach this one, where it listens on another, as on 0.0.0.0
@@ -100,7 +100,7 @@ pub(crate) struct ServeArgs {
     /// Serve without encryption; only on this machine's own addresses
     #[arg(long)]
     pub(crate) insecure: bool,
-    /// With --certs: serve clients without a token, too; whoever reaches the node may do everything
+    /// With --certs: also serve clients without a token; any client that reaches the node has full access
     #[arg(long, conflicts_with = "insecure")]
     pub(crate) no_tokens: bool,
     #[command(flatten)]
@@ -110,14 +110,14 @@ pub(crate) struct ServeArgs {
     pub(crate) log: LogForm,
 }
 
-/// What a read of a cluster must have seen.
+/// The consistency level of a read from a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Certainty {
     /// Everything that was acknowledged before; a majority confirms it
     Linearizable,
     /// The same, as long as the leader's lease holds
     Lease,
-    /// What the answering node has: it may lag, and needs no majority
+    /// The local state of the answering node; it may be stale, and needs no majority
     Eventual,
 }
 
@@ -147,14 +147,14 @@ pub(crate) struct ClusterArgs {
     pub(crate) verb: ClusterVerb,
 }
 
-/// What is to be done with a cluster.
+/// The subcommands of `cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterVerb {
-    /// Say how the first node that answers sees itself
+    /// Show the status of the first node that answers
     Status,
-    /// List the members, and how far each of them is
+    /// List the members and their replication progress
     Members,
-    /// Make a cluster of nodes that wait, the first of which is asked
+    /// Form a cluster from waiting nodes; the request goes to the first of them
     Bootstrap {
         /// Addresses of the first voters, as they listen
         #[arg(value_name = "ADDR", required = true)]
@@ -169,19 +169,19 @@ pub(crate) enum ClusterVerb {
         #[arg(long)]
         learner: bool,
     },
-    /// Make a voter of a learner
+    /// Promote a learner to voter
     Promote {
         /// Its id
         id: u32,
     },
-    /// Remove a member; if it leads, another one leads first
+    /// Remove a member; a leader first transfers its leadership
     Remove {
         /// Its id
         id: u32,
     },
-    /// Pass the lead on
+    /// Transfer leadership to another voter
     Transfer {
-        /// Who is to lead [default: the voter that is furthest]
+        /// The id of the new leader [default: the most up-to-date voter]
         id: Option<u32>,
     },
     /// Have the first node that answers take a snapshot, and give up the log before it
@@ -189,7 +189,7 @@ pub(crate) enum ClusterVerb {
     /// Make a new cluster of the stopped node that --store names, when the majority of its old one is lost for good
     #[command(after_help = RECOVER_AFTER_HELP)]
     Recover {
-        /// Do it: the node may lack writes that only the lost nodes had
+        /// Confirm the recovery; the node may lack writes that only the lost nodes had
         #[arg(long)]
         yes: bool,
     },

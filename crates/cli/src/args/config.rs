@@ -24,7 +24,7 @@ pub(crate) struct ConfigArgs {
     pub(crate) verb: ConfigVerb,
 }
 
-/// What is to be done with settings.
+/// The subcommands of `config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigVerb {
     /// Validate a settings file without starting a node

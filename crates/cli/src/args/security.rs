@@ -42,13 +42,14 @@ pub(crate) struct SecurityArgs {
     /// Encrypt connections with the certificates in this directory [also: PENTAD_CERTS]
     #[arg(long, value_name = "DIR", global = true)]
     certs: Option<PathBuf>,
-    /// Show nodes the token in this file [also: PENTAD_TOKEN_FILE, or the token itself in PENTAD_TOKEN]
+    /// Authenticate with the token in this file [also: PENTAD_TOKEN_FILE, or the token itself in
+    /// PENTAD_TOKEN]
     #[arg(long, value_name = "FILE", global = true)]
     token_file: Option<PathBuf>,
 }
 
 impl SecurityArgs {
-    /// What the command line says, and where it says nothing, the environment.
+    /// The settings from the command line, with the environment as fallback.
     pub(crate) fn settings(&self) -> Security {
         let mut security = Security::from_env();
         if let Some(certs) = &self.certs {
@@ -67,7 +68,7 @@ impl SecurityArgs {
 }
 
 impl Global {
-    /// A client that encrypts and proves what it has to.
+    /// A client with the configured encryption and credentials.
     pub(crate) fn client(&self) -> ClientBuilder {
         Client::builder().security(self.security.settings())
     }
@@ -80,7 +81,7 @@ pub(crate) struct CertsArgs {
     pub(crate) verb: CertsVerb,
 }
 
-/// What is to be done with certificates.
+/// The subcommands of `certs`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertsVerb {
     /// Make the two CAs of a cluster, in a new directory
@@ -92,7 +93,7 @@ pub(crate) enum CertsVerb {
         #[arg(long, value_name = "TIME", value_parser = entries::time, default_value = "10years")]
         valid: Duration,
     },
-    /// Make the certificates of a node, or new ones in the place of old ones
+    /// Make the certificates of a node, or renew them
     Node {
         /// The names and addresses of the node, without a port
         #[arg(value_name = "HOST", required = true)]
@@ -107,12 +108,12 @@ pub(crate) enum CertsVerb {
         #[arg(long, value_name = "TIME", value_parser = entries::time, default_value = "1year")]
         valid: Duration,
     },
-    /// Say until when the certificates in a directory are good, and whether they fit together
+    /// Show when the certificates in a directory expire, and whether they match
     Check {
         /// The directory
         #[arg(value_name = "DIR")]
         dir: PathBuf,
-        /// Whether the node's certificates are good for this host, too
+        /// Also check that the node's certificates are valid for this host
         #[arg(long, value_name = "HOST")]
         host: Option<String>,
     },
@@ -125,27 +126,27 @@ pub(crate) struct TokenArgs {
     pub(crate) verb: TokenVerb,
 }
 
-/// What is to be done with tokens.
+/// The subcommands of `token`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenVerb {
     /// Make a token, and write it to standard output; --namespace limits it to one namespace
     Create {
-        /// What it is for
+        /// The purpose of the token
         #[arg(long, value_name = "TEXT", default_value = "")]
         name: String,
-        /// What it allows; several with commas between
+        /// The scopes of the token, separated by commas
         #[arg(long, value_name = "SCOPE", value_enum, value_delimiter = ',', required = true)]
         scope: Vec<ScopeName>,
-        /// Only keys that begin so, outside of namespaces unless --namespace names one
+        /// Only keys with this prefix, outside of namespaces unless --namespace names one
         #[arg(long, value_name = "P")]
         prefix: Option<OsString>,
-        /// Let it end after this time, as in 90d
+        /// Let the token expire after this time, as in 90d
         #[arg(long, value_name = "TIME", value_parser = entries::time)]
         ttl: Option<Duration>,
     },
     /// List the tokens: id, scopes, limits, end, name
     List,
-    /// Revoke a token; what it is used for ends at once
+    /// Revoke a token; calls that use it end at once
     Revoke {
         /// Its id, as `token list` shows it
         id: String,

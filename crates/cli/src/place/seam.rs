@@ -132,7 +132,7 @@ pub(crate) trait Look {
     fn stats(&self) -> Result<(Vec<String>, Value)>;
 }
 
-/// What to watch.
+/// The parameters of a watch.
 #[derive(Clone, Debug)]
 pub(crate) struct WatchWanted {
     pub(crate) key: Option<Vec<u8>>,

@@ -30,7 +30,7 @@ pub(crate) fn run(global: &Global, arguments: &PruneArgs) -> Result<()> {
     output.finish()
 }
 
-/// What the arguments retain; everything if there are none.
+/// The commits that the arguments retain; all commits if there are no arguments.
 fn kept(arguments: &PruneArgs) -> Kept {
     match arguments {
         PruneArgs { keep_bytes: Some(bytes), .. } => Kept::Window(Retention::Bytes(*bytes)),

@@ -1,10 +1,9 @@
 //! The real program on the real kernel: killed at random moments, with failing system calls, and on a full
 //! disk.
 //!
-//! Invariant: whatever happens to the process, the store keeps everything that it acknowledged, unaltered,
-//! and opens and verifies. `cargo xtask crash` runs these tests. They take minutes and need tools that not
-//! every machine has. A test that cannot run prints a line that begins with `skipped: ` and does not count as
-//! passed.
+//! Invariant: after any failure of the process, the store opens, verifies, and holds all acknowledged data
+//! unaltered. `cargo xtask crash` runs these tests. They take minutes and need tools that not every machine
+//! has. A test that cannot run prints a line that begins with `skipped: ` and does not count as passed.
 
 #![forbid(unsafe_code)]
 

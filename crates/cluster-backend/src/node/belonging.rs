@@ -1,5 +1,5 @@
-//! What a node learns from others about its own membership: it was removed from its cluster, or its address
-//! belongs to a member of another cluster.
+//! Reports from other nodes about the membership of this node: it was removed from its cluster, or its
+//! address belongs to a member of another cluster.
 //!
 //! Invariants: ids are never reused, so a removed node stays removed. A node with an empty directory serves
 //! nobody until the members of a cluster that knows its address have had time to contact it.
@@ -27,7 +27,7 @@ pub(crate) fn removed(node: &wire::NodeIdentity) -> String {
     format!("node {} at {} {REMOVED}", node.node_id, node.address)
 }
 
-/// What other nodes have said about this one.
+/// The reports of other nodes about this node.
 #[derive(Debug, Default)]
 pub(super) struct Belonging {
     is_removed: watch::Sender<bool>,

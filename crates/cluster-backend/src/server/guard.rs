@@ -69,7 +69,7 @@ impl Guard {
         is_encrypted && self.asks_for_tokens
     }
 
-    /// What a client with this token may do.
+    /// The permissions of a client with this token.
     pub(crate) async fn access(&self, token: Option<&str>, is_encrypted: bool) -> Result<Access, Status> {
         if !self.needs_token(is_encrypted) {
             return Ok(Access::Full);

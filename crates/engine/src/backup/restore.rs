@@ -147,7 +147,7 @@ impl Restoration<'_> {
         verify(dir, &self.backups.options, &mut verifying)
     }
 
-    /// The identity of the new store: that of the backup, with a new incarnation.
+    /// The identity of the new store: the backup's identity with a new incarnation.
     fn identity(&self, record: &BackupRecord) -> Result<Identity> {
         let path = self.backups.dir.join(names::backup(record.number));
         let identity = Identity::decode(&record.catalog.identity).map_err(|fault| match fault {

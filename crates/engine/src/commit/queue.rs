@@ -1,4 +1,4 @@
-//! The commit queue: who waits, who leads, and who is woken.
+//! The commit queue: it holds waiting callers, chooses their leader, and wakes them.
 //!
 //! Invariants:
 //! - There is at most one leader at a time.

@@ -100,7 +100,7 @@ impl Ledger {
 }
 
 impl Accounts {
-    /// What a checkpoint held: the keys live when it was taken, and the deadlines of those that end.
+    /// Restores the accounts from a checkpoint: the number of live keys, and the deadlines of expiring keys.
     pub(super) fn load(live: u64, deadlines: Deadlines) -> Self {
         Self { live, deadlines, ..Self::default() }
     }
@@ -180,8 +180,8 @@ impl Accounts {
         self.live
     }
 
-    /// What a checkpoint holds: the deadlines of all keys that end, those included that were reaped and may still stand in the
-    /// index, of which `waiting` are told here, and how many keys there are if these are counted.
+    /// Returns the key count and all deadlines for a checkpoint. Both include reaped keys that may still be
+    /// in the index. `waiting` supplies the reaped keys in the garbage queue.
     pub(super) fn image(&self, waiting: impl Iterator<Item = Deadline>) -> (u64, Vec<Deadline>) {
         let mut all: Vec<Deadline> =
             waiting.chain(self.expired.iter().map(|Reverse((one, _))| *one)).collect();

@@ -1,7 +1,7 @@
 //! Commits come into the index: new versions take their places in the ordered index, the slot table and the accounts.
 //!
-//! Invariants: the ordered index learns of a version before the slot table; what takes the place of a version queues that as
-//! garbage; nothing of it shows before the caller publishes it.
+//! Invariants: a version enters the ordered index before the slot table. Replacing a version queues it as
+//! garbage. No change is visible before the caller publishes it.
 
 use super::crowds::Crowd;
 use super::entries::Entries;
@@ -28,7 +28,8 @@ impl<E: Entries> Index<E> {
     /// index needs it no more; the entry in the log must stay as long as a segment may hold an older version of its key.
     pub(crate) fn apply(&self, changes: &[Change<'_>], horizon: View, dropped: &mut dyn FnMut(&Extent)) {
         self.raise_horizon(horizon);
-        // First the ranges that these commits delete: what they write themselves takes nobody's place.
+        // Account for the range deletes first: a write of these commits into a deleted range replaces no
+        // version.
         let mut ledgers = self.take_losses();
         let ranges = self.hidden();
         let InOrder { orders, hidden } = InOrder::of(changes);
@@ -74,20 +75,21 @@ impl<E: Entries> Index<E> {
                 }
                 garbage.push_tombstone(change.rank.0, change.hash, change.version.extent());
             }
-            // What has expired unnoticed is counted as it was: it is in the accounts until it is reaped. What was deleted with a
-            // range is not in them any more.
+            // An expired key stays in the accounts until it is reaped, so it still counts. A key in a deleted
+            // range has already left the accounts.
             let counted = before.filter(|before| !ranges.hides_from_any(change.space, change.key, before));
             ledgers.replace(change.space, change.hash, counted, Some(change.version));
         }
-        // Within the lock, so that whoever holds it finds as many versions as the accounts say.
+        // Settle under the lock, so that any holder of the lock finds as many versions as the accounts
+        // record.
         self.settle(last, ledgers);
     }
 
     /// Makes a change's version the newest of its key; returns the one before, unless that is a tombstone.
     fn place(&self, change: &Change<'_>) -> Option<Version> {
         let Change { space, key, hash, version, before, .. } = *change;
-        // What stands in the slot table under the address that was resolved is the version of this key, and its hash is not
-        // a crowded one.
+        // If the slot table still holds the resolved address, that slot belongs to this key, and the hash is
+        // not crowded.
         let known = before.filter(|before| self.slots.replace(hash, before.address, version.address));
         let before = match known {
             Some(known) => Some(*known),
@@ -166,7 +168,7 @@ impl InOrder {
 fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -> Vec<(u64, usize)> {
     let of_space = || changes.iter().enumerate().filter(|(_, change)| change.space == space);
     let Some((_, first)) = of_space().next() else { return Vec::new() };
-    // What all keys begin with tells none of them apart.
+    // The common prefix does not distinguish the keys.
     let shared = of_space().fold(first.key.len(), |shared, (_, change)| {
         let ours = &first.key[..shared];
         if change.key.starts_with(ours) { shared } else { common(ours, change.key) }

@@ -24,7 +24,7 @@ type Name = (Space, Arc<[u8]>);
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Crowds {
-    /// Whether there is one: what every lookup asks first.
+    /// Whether any crowd exists. Every lookup checks this first.
     any: AtomicBool,
     by_hash: DashMap<u64, Crowd>,
 }

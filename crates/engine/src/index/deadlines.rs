@@ -1,7 +1,7 @@
 //! When keys end, in order: those that a checkpoint held, in an array of it, and those that came since, in a tree.
 //!
-//! Invariant: the array is only read. What has gone of it is counted in `gone`, or lies before `reaped`, as everything does
-//! that was popped; so opening a store costs nothing for the deadlines of a checkpoint.
+//! Invariant: the array is read-only. A removed deadline is counted in `gone` or lies before `reaped`; every
+//! popped deadline lies before `reaped`. So the deadlines of a checkpoint add no cost to opening a store.
 
 use std::collections::BTreeMap;
 
@@ -25,12 +25,12 @@ pub(super) struct Deadlines {
     reaped: usize,
     /// Of the others, how many of each have gone.
     gone: BTreeMap<Deadline, u32>,
-    /// What came since, and how many of each.
+    /// The deadlines added since then, each with its count.
     come: BTreeMap<Deadline, u32>,
 }
 
 impl Deadlines {
-    /// What a checkpoint held: pairs of a deadline and a hash, ascending.
+    /// Restores the deadlines from a checkpoint: pairs of a deadline and a hash, ascending.
     pub(super) fn load(held: Slab<u64>) -> Self {
         Self { held, ..Self::default() }
     }

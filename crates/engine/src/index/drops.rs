@@ -1,4 +1,4 @@
-//! What a merge of the ordered index may leave out, and what it sets apart for older views.
+//! Decides which versions a merge of the ordered index drops, and which it sets apart for older views.
 //!
 //! Invariant: a version is left out only if no view at or above the horizon can tell the difference, so the horizon must have
 //! been raised before the merge begins; it is set apart only if none at or above the parting view can.
@@ -24,7 +24,8 @@ pub(super) struct Drops<'a, E> {
 }
 
 impl<E> Drops<'_, E> {
-    /// Who can see something that is gone once a view includes an entry, and `is_over` at its time.
+    /// The views that can see a version. The version is gone for a view that includes `born` and satisfies
+    /// `is_over`.
     fn sight(&self, space: Space, born: Born, is_over: impl Fn(&View) -> bool) -> Sight {
         let is_gone = |view: &View| (!space.is_versioned() || view.includes(born)) && is_over(view);
         if is_gone(&self.horizon) {

@@ -1,8 +1,9 @@
-//! What the index reads in the log: it holds addresses, and whatever it wants to know of an entry stands there.
+//! The index's access to the log. The index holds addresses, and reads all other facts about an entry from
+//! the log.
 //!
-//! Invariant: what an address shows never changes while its segment is there. A segment goes only after every entry
-//! that is still wanted was moved and the index was told, so an address that shows nothing was read before that: look
-//! again, and if it is still the same one, nobody wants the entry any more.
+//! Invariant: the entry at an address never changes while its segment exists. Compaction removes a segment
+//! only after it has moved every needed entry and updated the index. So an address without an entry is stale,
+//! and the caller must repeat the lookup. If the lookup returns the same address, no view needs the entry.
 
 use std::fmt::Debug;
 
@@ -25,7 +26,7 @@ pub(crate) struct Entry<'a> {
     /// The size on disk of the whole entry.
     pub(crate) bytes: u64,
     pub(crate) born: Born,
-    /// What it says of the versions before it.
+    /// The lineage that the entry records.
     pub(crate) lineage: Option<Lineage>,
     /// The value, where it lies in one piece beside the key; the index only passes it on.
     pub(crate) value: Option<InPlace<'a>>,
@@ -81,8 +82,8 @@ pub(crate) trait Entries: Debug + Send + Sync {
 
 /// The log as one reader holds it who goes on reading: nearly every entry is shown at the least cost.
 ///
-/// What it shows stays as long as it is held, also when its segment is removed meanwhile. What was written or moved since it
-/// was taken need not show.
+/// Its entries stay readable while the caller holds it, even if their segment is removed. It may miss entries
+/// that were written or moved after its creation.
 pub(crate) trait Look: Debug {
     /// The entry at an address, if it is the value of a key of the user's, lies in one piece and has no deadline. `None` says
     /// nothing: ask [`Entries::show`].

@@ -1,5 +1,5 @@
-//! The index as the store sees it: its state, and what changes it but for commits, which are in `apply.rs`. Reads are in
-//! `lookup.rs`.
+//! The store's interface to the index: its state, and all changes except commits. Commits are in `apply.rs`,
+//! and reads are in `lookup.rs`.
 //!
 //! Invariants: a mutation holds `writer` and updates the ordered index before the slot table; the horizon never moves
 //! back. See the module for the order of the locks.
@@ -56,7 +56,7 @@ pub(crate) struct Index<E> {
     pub(super) named_hashes: Ordered,
     /// Deletes of whole ranges that hide something of the above.
     pub(super) ranges: RangeTombstones,
-    /// Held by whoever changes the parts, so that they change in the same order.
+    /// A thread holds this lock while it changes the parts, so that they all change in the same order.
     writer: Mutex<Garbage>,
     /// Of the store's own keyspace, and of all namespaces together. One is taken at a time.
     accounts: Mutex<Accounts>,
@@ -75,7 +75,8 @@ pub(crate) struct Index<E> {
 }
 
 impl<E: Entries> Index<E> {
-    /// An empty index; a store gets its own from [`Index::rebuild`]. `secret` is a random number of the store's own; who knows it can make lookups slow.
+    /// An empty index; a store gets its index from [`Index::rebuild`]. `secret` is a random number private to
+    /// the store. An attacker who knows it can make lookups slow.
     pub(crate) fn new(secret: u64, entries: E) -> Self {
         Self::with_accounts(secret, entries, Accounts::default(), Accounts::default())
     }
@@ -195,7 +196,7 @@ impl<E: Entries> Index<E> {
         let is_newest = is_newest && self.entries.show(to, |entry| entry.is(space, key)).unwrap_or(false);
         let is_tombstone = || self.entries.show(to, |entry| entry.kind == VersionKind::Tombstone);
         if !is_newest {
-            // What was dropped may stand in the ordered index until a merge leaves it out.
+            // A dropped version may stay in the ordered index until a merge removes it.
             if !garbage.holds(from) {
                 return false;
             }
@@ -375,7 +376,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// What views of now walk over in vain, in each of the groups.
+    /// The dead records that current views must skip, for each group.
     fn tolls(&self) -> [Toll; GROUPS.len()] {
         // No commit is half applied meanwhile.
         let _writer = self.writer();
@@ -421,15 +422,15 @@ impl<E: Entries> Index<E> {
         SpaceKeys { entries: &self.entries, space }
     }
 
-    /// What a merge of small runs may leave out.
+    /// The rules by which a merge of small runs drops versions.
     pub(super) fn drops(&self) -> Drops<'_, E> {
         let horizon = self.horizon();
         let present = self.present.get().max(horizon);
         Drops { entries: &self.entries, horizon, present, hidden: Hidden::default() }
     }
 
-    /// What a merge of runs of a space may leave out, deleted ranges included: what the slot table has let go of, because that finds
-    /// in the runs what it has to let go of.
+    /// The rules by which a merge in one space drops versions, including deleted ranges. Only swept ranges
+    /// count, because the sweep of the slot table finds its keys in the runs.
     pub(super) fn drops_of(&self, space: Space) -> Drops<'_, E> {
         let drops = self.drops();
         let hidden = self.hidden().swept().seen_by(space, drops.horizon);
@@ -467,7 +468,8 @@ impl<E: Entries> Index<E> {
     }
 
     pub(super) fn settle(&self, commit: Sequence, ledgers: Ledgers) {
-        // First what nobody looks at in between: what expires is told behind the commits that are settled here.
+        // Settle the named accounts first, because no reader looks at them in between. Expiries are reported
+        // after the commits that are settled here.
         self.named_accounts().settle(commit, ledgers.named);
         self.accounts().settle(commit, ledgers.own);
     }

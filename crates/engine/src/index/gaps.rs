@@ -1,7 +1,8 @@
 //! Stretches of keys in which nothing is alive, so that ranges of now jump over them instead of walking.
 //!
-//! A merge sets apart what is dead, but not with every delete. Who takes the first job of a queue and deletes it, again and
-//! again, would walk over all that were deleted since the last merge. Readers who have done so once note the stretch here.
+//! Merges set dead records apart, but not after every delete. A consumer that repeatedly takes and deletes
+//! the first job of a queue would walk over all jobs deleted since the last merge. So a reader records such a
+//! stretch here after walking it once.
 //!
 //! Invariants:
 //! - at the view of a gap, and at every later one, no key in it is live, and nothing was written to it after that view;
@@ -50,7 +51,7 @@ struct Gap {
 impl Gaps {
     /// The gap that a key lies in, if a view may make use of it: its first key, and the first behind it.
     pub(super) fn around(&self, key: &[u8], view: &View) -> Option<(Vec<u8>, Vec<u8>)> {
-        // Who is told "none" a moment too long only walks.
+        // A stale "none" is harmless: the reader only walks over the gap.
         if !self.are_known.load(Ordering::Relaxed) {
             return None;
         }
@@ -193,7 +194,7 @@ mod tests {
                             start[..] <= [key][..] && end[..] > [key][..],
                             "{start:?} to {end:?} is around {key}"
                         );
-                        // As far as whole keys are concerned; what lies between two of them is no key here.
+                        // Check whole keys only; this test has no keys between them.
                         let inside =
                             (0..40_u8).filter(|other| start[..] <= [*other][..] && end[..] > [*other][..]);
                         assert!({ inside }.all(|other| dead[usize::from(other)]));

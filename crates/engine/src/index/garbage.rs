@@ -1,9 +1,9 @@
 //! The queue of versions that no view will see any more once the horizon has passed the commit that replaced them.
 //!
-//! Invariant: a version is queued once, when a newer one takes its place or, if it is a tombstone, when it comes; so what
-//! the horizon frees is found by the horizon alone. What compaction moves meanwhile is found at its new place. All that a
-//! horizon frees is taken by a collection at that horizon: nothing waits behind something else. As older sequences can be
-//! read, much may wait here for long: a version takes 24 bytes.
+//! Invariant: a version is queued once: when a newer version replaces it or, for a tombstone, when it
+//! arrives. So the horizon alone determines which versions are free. The queue follows versions that
+//! compaction moves. A collection takes every version that its horizon frees; no version blocks another.
+//! Older sequences stay readable, so many versions may wait here for long. Each takes 24 bytes.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
@@ -14,7 +14,7 @@ use super::version::{Born, Extent, View};
 use crate::address::Address;
 use crate::numbers::{LogOffset, Sequence};
 
-/// What has waited long enough.
+/// An item of garbage that the horizon has passed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Waste {
     /// A version below a newer one: nothing points to it but the ordered index.
@@ -128,8 +128,9 @@ impl Garbage {
         }
     }
 
-    /// What a checkpoint holds of all that waits: the bytes in each slot of the segment table that will be dead when no view is
-    /// left, and the tombstones that are in the slot table until then, by their hashes. Costs what waits.
+    /// Summarizes the queue for a checkpoint, in time linear in its length. Returns, for each slot of the
+    /// segment table, the bytes that die when no view is left. Also returns the tombstones that stay in the
+    /// slot table until then, with their hashes.
     pub(super) fn image(&self) -> (HashMap<usize, u64>, Vec<(u64, Address)>) {
         let mut bytes = HashMap::new();
         let older = self.older.waiting.iter().map(|(_, extent, ())| extent);

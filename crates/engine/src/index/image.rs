@@ -1,7 +1,8 @@
 //! The index as a checkpoint holds it: taken at one moment while it is written on, and made into an index again at open.
 //!
-//! Invariant: an image is of a moment at which no commit is half applied; whoever calls [`Index::freeze`] sees to that. What
-//! views still saw at that moment is left out, or leads to nothing, when it is read back: at open nobody has a view.
+//! Invariant: an image holds no half-applied commit; the caller of [`Index::freeze`] ensures this. No view
+//! exists at open. So versions that only older views saw are omitted, or lead to no entry, when the image is
+//! loaded.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -21,7 +22,8 @@ use crate::address::Address;
 use crate::numbers::Sequence;
 use crate::seams::Slab;
 
-/// What an index was at one moment, but for the pages of its slot table, which are kept until [`Index::thaw`].
+/// The state of an index at one moment, without the pages of its slot table. Those pages are kept until
+/// [`Index::thaw`].
 #[derive(Debug)]
 pub(crate) struct IndexImage {
     slots: SlotImage,
@@ -70,7 +72,7 @@ impl Groups for Held {
     }
 }
 
-/// What is read back of a checkpoint.
+/// The parts of an index, as loaded from a checkpoint.
 #[derive(Debug)]
 pub(crate) struct IndexParts {
     /// The state of the slot table, and how many entries it has.
@@ -123,7 +125,8 @@ impl<E: Entries> Index<E> {
         let (waiting_bytes, tombstones) = garbage.image();
         let (live, deadlines) = self.accounts().image(garbage.expired());
         let pair = |deadline: Deadline| [deadline.at.0, deadline.hash];
-        // What waits in the queue is counted above, of whichever keyspace it is: it goes as it came.
+        // The call above counts the queued expired keys of every keyspace; they later leave the same
+        // accounts.
         let (named_live, named) = self.named_accounts().image(std::iter::empty());
         let named =
             (named_live > 0).then_some([named_live, 0]).into_iter().chain(named.into_iter().map(pair));

@@ -18,7 +18,8 @@ pub(crate) enum Space {
     /// Entries that were stored under a 64-bit key hash alone: their key is the hash as 8 big-endian bytes. They
     /// never show in ranges.
     Hashes,
-    /// System entries. Of each the newest version alone counts, whatever views there are; what it replaces is dropped at once.
+    /// System entries. Only the newest version of each counts, for every view. A replaced version is dropped
+    /// at once.
     System,
     /// Keys of namespaces, in their full form.
     Named,
@@ -39,7 +40,7 @@ impl Space {
 
     /// The hash by which a key is found.
     pub(crate) fn hash(self, key: &[u8]) -> u64 {
-        // Whatever is not the spelling of a hash is no key of its space.
+        // Bytes that do not encode a hash are not a key in a space of hashes.
         let spelled = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).unwrap_or_default();
         let namespace = Keyspace::of_full(key);
         match self {
@@ -60,7 +61,7 @@ impl Space {
         }
     }
 
-    /// What an entry of this space is stored under.
+    /// The subject under which an entry of this space is stored.
     pub(crate) fn subject(self, key: &[u8]) -> Subject<'_> {
         match self {
             Self::Keys => Subject::Key(key),
@@ -92,7 +93,7 @@ impl Keyspace {
         if self.is_own() { Space::Hashes } else { Space::NamedHashes }
     }
 
-    /// What the index calls an entry stored under a hash alone.
+    /// The index key of an entry that is stored under a hash alone.
     pub(crate) fn spell(self, hash: u64) -> Vec<u8> {
         self.full(&hash.to_be_bytes()).into_owned()
     }
@@ -111,7 +112,7 @@ pub(crate) struct Name<'a> {
 pub(crate) type Spelled = [u8; 12];
 
 impl<'a> Name<'a> {
-    /// What the index calls an entry; a hash is spelled in `spelled`.
+    /// The name of an entry in the index. `spelled` is the buffer for an encoded hash.
     pub(crate) fn of(subject: Subject<'a>, spelled: &'a mut Spelled) -> Self {
         let (space, key) = Self::spell(subject, spelled);
         Self { space, key, hash: space.hash(key) }

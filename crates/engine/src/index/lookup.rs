@@ -1,9 +1,9 @@
 //! Reads of the index.
 //!
-//! Invariant: no answer holds a version above its view, and none misses one that its view includes, whatever is
-//! applied, collected or moved meanwhile, as long as the view is not below the horizon. An expired version is
-//! absent and hides what is older. An address that shows nothing was read before compaction moved its entry: the read
-//! starts again.
+//! Invariant: a read at or above the horizon returns no version above its view, and misses none that its view
+//! includes. This holds during concurrent commits, collections and moves. An expired version is absent and
+//! hides older versions. If an address has no entry, compaction has moved the entry, and the read starts
+//! again.
 
 use std::borrow::Cow;
 use std::ops::{Bound, ControlFlow};
@@ -111,9 +111,10 @@ impl<E: Entries> Index<E> {
         rows
     }
 
-    /// The keys behind `after` in key order, `limit` at most, each with every version that some view at or above
-    /// `horizon` can tell from absence, newest first, unpublished ones included: what compaction has to keep. A key of which
-    /// nothing can be read is called `""`, and comes last on the last page alone.
+    /// Returns the versions that compaction must keep, for at most `limit` keys after `after`, in key order.
+    /// Each key has every version that a view at or above `horizon` can distinguish from absence, newest
+    /// first, including unpublished versions. A wholly unreadable key appears as `""`, only at the end of the
+    /// last page.
     pub(crate) fn versions_page(
         &self,
         space: Space,
@@ -122,7 +123,7 @@ impl<E: Entries> Index<E> {
         horizon: View,
     ) -> Vec<Versions> {
         let lower = after.map_or(Bound::Unbounded, Bound::Excluded);
-        // What was let go of with its range may stand in the runs still.
+        // The runs may still hold versions of a swept range.
         let gone = self.hidden().swept();
         let mut page = Vec::new();
         self.each(space, None, (lower, Bound::Unbounded), Direction::Forward, &mut |key, addresses| {
@@ -194,7 +195,7 @@ impl<E: Entries> Index<E> {
         self.entries.rank(version.address).unwrap_or_default()
     }
 
-    /// The newest version of a key, whoever may see it.
+    /// The newest version of a key, regardless of views.
     pub(crate) fn newest(&self, space: Space, key: &[u8], hash: u64) -> Option<Version> {
         let at_length = || self.see_newest(space, key, hash, Version::of);
         if space != Space::Keys {
@@ -207,8 +208,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// What `see` makes of the newest entry of a key, whoever may see it. It may be shown a damaged one, where nobody can
-    /// say whose that is.
+    /// Calls `see` with the newest entry of a key, regardless of views, and returns its result. `see` may
+    /// receive a damaged entry whose key is unknown.
     pub(crate) fn see_newest<R>(
         &self,
         space: Space,
@@ -232,7 +233,8 @@ impl<E: Entries> Index<E> {
             let is_there = newest.is_live_at(view.time) && !hidden.hides_version(space, key, &newest, view);
             return is_there.then_some(newest);
         }
-        // A view that nobody registered may come too late: what it should see was dropped, and something older is still there.
+        // The horizon may have passed an unregistered view. Its version may then be gone while an older one
+        // remains.
         self.find_older(space, key, view).filter(|_| self.is_at_or_above_horizon(view))
     }
 
@@ -240,7 +242,7 @@ impl<E: Entries> Index<E> {
         view.is_at_or_above(&self.horizon())
     }
 
-    /// What is found in the crowd of a hash, or else in the slot table.
+    /// Searches the crowd of a hash if it has one, and otherwise the slot table.
     fn among<R>(&self, hash: u64, of_crowd: impl Fn(&Crowd) -> R, in_slots: impl Fn() -> R) -> R {
         if let Some(found) = self.crowds.read(hash, &of_crowd) {
             return found;
@@ -304,14 +306,15 @@ impl<E: Entries> Index<E> {
         ControlFlow::Break(newest)
     }
 
-    /// What a view sees of a key whose newest version is too new for it.
+    /// The version of a key that a view sees when the newest version is too new for the view.
     fn find_older(&self, space: Space, key: &[u8], view: View) -> Option<Version> {
         let hidden = self.hidden();
         let addresses = self.ordered(space).versions(key, &self.keys_of(space));
         self.row((space, key), &addresses, view, &hidden)
     }
 
-    /// What a view sees of a key with these versions, newest first; `hidden` was taken before they were looked up.
+    /// The version that a view sees among these versions of a key, newest first. The caller must take
+    /// `hidden` before it looks them up.
     pub(super) fn row(
         &self,
         (space, key): (Space, &[u8]),
@@ -326,8 +329,9 @@ impl<E: Entries> Index<E> {
         })
     }
 
-    /// What `judge` makes of the versions of a key, which stood at these addresses a moment ago. It is not shown what is older
-    /// than a version whose segment has gone: that one hid it, and views that could tell are below the horizon.
+    /// Calls `judge` with the versions of a key that were just found at these addresses. If the segment of a
+    /// version is gone, `judge` receives no older version. The missing version hid them, and only views below
+    /// the horizon could see them.
     pub(super) fn settled<R>(
         &self,
         space: Space,
@@ -356,7 +360,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// What a view sees of a key whose newest version stands at `address`.
+    /// The version that a view sees of a key whose newest version is at `address`.
     fn visible(
         &self,
         (space, key): (Space, &[u8]),

@@ -1,4 +1,4 @@
-//! Estimates of what the standard containers take, for the index's account of its own memory.
+//! Size estimates of the standard containers, for the memory accounting of the index.
 //!
 //! The figures follow from how the containers are built; they are meant to be right within a quarter, so that an
 //! operator who adds them up finds the process about as big as they say.

@@ -6,18 +6,18 @@
 //! hold [addresses](crate::address), and read keys in the log through [`Entries`]. A version is found again by its place among
 //! the versions of its key, never by a link between entries, because compaction moves entries.
 //!
-//! **Views.** A reader reads at a [`View`]: the published end of the log and a store time. Everything before a published
-//! end was applied before it was published, so an entry that a reader finds before the end of its view is the answer, and
-//! one that it finds behind it sends it to the ordered index for the older ones. That is what
-//! makes it safe to update the two parts one after the other, ordered first: a reader in between finds the older
-//! entry in the slot table, which is the one it may see.
+//! **Views.** A reader reads at a [`View`]: the published end of the log and a store time. The store applies
+//! every entry before it publishes it. So if a reader finds an entry before the end of its view, that entry
+//! is the answer. If it finds a later entry, it searches the ordered index for older ones. The writer can
+//! therefore update the two parts in turn, the ordered index first. A reader in between finds the older entry
+//! in the slot table, which is correct for its view.
 //!
 //! **Horizon.** What no view in use can see is dropped. The horizon is the oldest view in use, and a view is in use
 //! from before its sequence is read until the last answer at it was taken. A reader that would rather not register
 //! its view may read first and compare with [`Index::horizon`] afterwards: if the horizon has passed its view, the
 //! answer is void and it starts again with a new view.
 //!
-//! **Checkpoints** ([`image`]) hold an index as it was at one moment, so that opening a store costs only what was written
+//! **Checkpoints** ([`image`]) hold the index of one moment, so that an open reads only the log written
 //! since.
 //!
 //! **Locks**, in the order in which they are taken: `writer` (one mutation at a time), then the lock of a crowd or the one

@@ -1,7 +1,7 @@
-//! What compaction asks: which entries of a segment are still wanted, and in what order their keys come.
+//! Queries for compaction: the entries of a segment that are still needed, and the order of their keys.
 //!
-//! Invariant: an entry of which it is said that nobody wants it is wanted by nobody ever after: what has been replaced and
-//! dropped does not come back.
+//! Invariant: an entry reported as unneeded stays unneeded, because a replaced and dropped version never
+//! returns.
 
 use super::entries::{Entries, Entry};
 use super::facade::Index;

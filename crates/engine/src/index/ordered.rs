@@ -1,11 +1,12 @@
 //! The ordered index of one space: every version that a view can still see, in key order.
 //!
-//! Invariant: what is pushed is found by every later call, on any thread. Readers take no lock and see the list of runs as
-//! it was when they began; where one meets an entry that compaction has moved since, it goes on in the list of now.
+//! Invariant: every call after a push finds the pushed records, on any thread. A reader takes no lock and
+//! sees the list of runs as of its start. If it meets an entry that compaction has since moved, it continues
+//! in the current list.
 //!
-//! **The present and the past.** Versions that views of now have no use for, because they were replaced, deleted or have expired,
-//! stay for snapshots and the history. Merges set them apart in runs that only such views read, so ranges of now walk over what is
-//! alive, and over as much again as a quarter of that at most.
+//! **The present and the past.** Replaced, deleted and expired versions stay for snapshots and the history.
+//! Merges set them apart in runs that only older views read. So a current range walks over the live records
+//! and a bounded share of dead ones: a merge is due when a quarter of the records are dead.
 
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,12 +29,13 @@ const SCATTERED: usize = 4096;
 const AHEAD: usize = 16;
 /// A store is idle when nothing was written for so long; less is a pause of a writer that was held up.
 const IDLE_MIN: Duration = Duration::from_millis(100);
-/// In a store that is idle, runs that hold at least one in so many of the records of the largest are merged with it at once, and so
-/// are all where one in so many is dead;
+/// An idle store merges at once if the smaller runs hold at least one record for this many in the largest
+/// run, or if one in this many records is dead.
 const SETTLED: usize = 16;
-/// Whoever writes, all of the present is merged where one in so many of its records is dead.
+/// Even during writes, all runs of the present are merged when one in this many records is dead.
 const DEAD: usize = 4;
-/// what is less, once the store has been idle for so many nanoseconds for each record: some twenty times what the merge takes.
+/// Below the `SETTLED` threshold, a merge waits until the store has been idle for this many nanoseconds per
+/// record. That is about twenty times the duration of the merge.
 const IDLE_NS: u128 = 400;
 
 /// See the module.
@@ -48,7 +50,7 @@ pub(super) struct Ordered {
 /// Between which keys.
 type Bounds<'b> = (Bound<&'b [u8]>, Bound<&'b [u8]>);
 
-/// What views of now walk over in vain.
+/// The share of dead records that current views must skip.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Toll {
     /// Versions in the runs of the present that are not the live one of their key,
@@ -58,13 +60,13 @@ pub(super) struct Toll {
 }
 
 impl Toll {
-    /// Whether it is worth a merge, whoever writes.
+    /// Whether the toll justifies a merge even during writes.
     pub(super) fn is_high(&self) -> bool {
         self.dead > 0 && self.dead * DEAD >= self.records
     }
 }
 
-/// What became of a call to merge.
+/// The result of a call to merge.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Done {
     /// There may be more to do.
@@ -73,7 +75,7 @@ pub(super) struct Done {
     pub(super) left_out: Option<usize>,
 }
 
-/// Who reads a range.
+/// The reader of a range.
 pub(super) trait Visitor {
     /// Looks at a version: of the next key, or an older one of the same key. The mark says what it is, should it be unreadable.
     fn version(&mut self, address: Address, mark: Mark, is_new_key: bool) -> Seen;
@@ -84,12 +86,12 @@ pub(super) trait Visitor {
     /// Called with the addresses of versions some time before they are looked at; may fetch them into the cache.
     fn fetch(&mut self, address: Address);
 
-    /// The key behind which to go on, if one was dealt with: the list of runs has changed. What was seen of the key behind it
-    /// is seen again.
+    /// Called when the list of runs has changed. Returns the last finished key, if any. The scan resumes
+    /// after it, and repeats any versions of the next key that it has already shown.
     fn reached(&mut self) -> Option<&[u8]>;
 }
 
-/// What a visitor says of a version.
+/// A visitor's verdict on a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
     /// On to the next.
@@ -184,12 +186,12 @@ fn behind(key: &[u8]) -> Vec<u8> {
 }
 
 impl Ordered {
-    /// What a store holds when it is opened; in key order, each key once.
+    /// Builds the index when a store opens. The entries are in key order, each key once.
     pub(super) fn load(sorted: &[Entry], keys: &impl Keys) -> Option<Self> {
         Some(Self { runs: Runs::of([Run::from_sorted(sorted, keys)?]), ..Self::default() })
     }
 
-    /// What a checkpoint held: runs, newest first.
+    /// Restores the index from the runs of a checkpoint, newest first.
     pub(super) fn of_runs(runs: Vec<Run>) -> Self {
         Self { runs: Runs::of(runs), ..Self::default() }
     }
@@ -230,7 +232,7 @@ impl Ordered {
         let is_due = is_quiet && (toll.dead * SETTLED >= toll.records || is_long(toll.records));
         if toll.is_high() || (toll.dead > 0 && is_due) {
             let is_more = self.runs.maintain(keys, keep, Effort::Part);
-            // What was in them has left the present.
+            // The records in the gaps have left the runs of the present.
             self.gaps.clear();
             return Done { is_more, left_out: Some(self.runs.take_left_out()) };
         }

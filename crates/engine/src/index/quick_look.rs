@@ -1,7 +1,7 @@
 //! The quick look: the newest entry of a key where that is found without detours, which is nearly always.
 //!
-//! Invariant: what it says is so. Whatever it is not sure of, it leaves to [`Index::see_newest`]: damage, entries with flags, a
-//! table that is being split, hashes that are crowded.
+//! Invariant: every answer of the fast path is correct. It leaves uncertain cases to [`Index::see_newest`]:
+//! damage, entries with flags, a split in progress, and crowded hashes.
 
 use super::entries::{Entries, Entry, Look};
 use super::facade::Index;

@@ -1,7 +1,8 @@
 //! Range tombstones come into the index, and go when nothing is left that they hide.
 //!
-//! Invariants: a tombstone is in the list before its commit is published. What it hides leaves the slot table when no view in use
-//! is older than its commit, then the runs, and then it leaves the list.
+//! Invariants: a tombstone enters the list before its commit is published. When no view in use is older than
+//! that commit, the hidden versions leave the slot table, and then the runs. Finally the tombstone leaves the
+//! list.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -19,7 +20,7 @@ use crate::planted::{Bug, planted};
 const SLICE: usize = 256;
 
 impl<E: Entries> Index<E> {
-    /// What range tombstones hide. To be taken before the versions are looked for that it is asked about.
+    /// The current range tombstones. Take them before looking up the versions to check against them.
     #[inline]
     pub(crate) fn hidden(&self) -> Hidden {
         self.ranges.now()
@@ -131,7 +132,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// What range tombstones that not every view includes hold of the disk, in bytes.
+    /// The disk bytes hidden by range tombstones that not every view includes.
     pub(super) fn hidden_bytes(&self) -> u64 {
         self.hidden().iter().map(|one| one.bytes).sum()
     }
@@ -141,7 +142,7 @@ impl<E: Entries> Index<E> {
         self.hidden().iter().map(|one| one.id).collect()
     }
 
-    /// What the tombstones of the commits that are being applied take out of the accounts.
+    /// Takes the amounts that the range tombstones of the commits being applied subtract from the accounts.
     pub(super) fn take_losses(&self) -> Ledgers {
         std::mem::take(&mut *self.ranges.losses())
     }

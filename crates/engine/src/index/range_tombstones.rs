@@ -1,8 +1,9 @@
 //! Range tombstones: commits that deleted every key of a range with one entry.
 //!
-//! Invariants: a tombstone hides what its commit found of the keys in its range, from every view that includes the commit, and
-//! nothing that was written by the commit or behind it. It stays in the list until nothing that it hides is left in the index. So a
-//! reader takes the list first, and looks for versions afterwards. The accounts count no key whose newest version is hidden.
+//! Invariants: a tombstone hides the earlier versions in its range from every view that includes its commit.
+//! It hides no write of that commit or a later one. It stays in the list until the index holds no version
+//! that it hides. So a reader takes the list first, and looks up versions afterwards. The accounts count no
+//! key whose newest version is hidden.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -70,7 +71,7 @@ impl KeySpan {
 pub(crate) struct RangeTombstone {
     pub(crate) id: RangeId,
     pub(crate) span: KeySpan,
-    /// What its commit found: the view right before it.
+    /// The view just before its commit.
     pub(crate) before: View,
     /// The sizes of the versions that it took from the present.
     pub(crate) bytes: u64,
@@ -155,7 +156,7 @@ pub(super) struct RangeTombstones {
     /// Whether there are any, so that hardly anybody has to look.
     are_there: AtomicBool,
     list: ArcSwap<Vec<RangeTombstone>>,
-    /// What the tombstones of the commits that are being applied take out of the accounts.
+    /// The amounts that the tombstones of the commits being applied subtract from the accounts.
     losses: Mutex<Ledgers>,
 }
 
@@ -187,7 +188,7 @@ impl RangeTombstones {
     }
 }
 
-/// What a range tombstone takes from the present.
+/// The live keys and bytes that a range tombstone removes.
 #[derive(Debug, Default)]
 pub(crate) struct Losses {
     pub(super) ledgers: Ledgers,

@@ -1,8 +1,9 @@
 //! Building the index at open, from entries of the log in any order.
 //!
-//! Invariant: of each key every version is kept that a view at or above the given commit can see, and no other: all that are
-//! newer than it, tombstones included, and below these the newest. What views at the newest commit do not see is queued as if
-//! it had been replaced now. Nobody reads while this happens.
+//! Invariant: the rebuild keeps exactly the versions that a view at or above the given commit can see. For
+//! each key, these are all newer versions, including tombstones, and the newest of the rest. It queues
+//! versions that are invisible at the newest commit as if they had just been replaced. No reader runs during
+//! a rebuild.
 
 use std::cmp::Reverse;
 
@@ -88,10 +89,11 @@ impl FromIterator<Met> for MetEntries {
 }
 
 impl<E: Entries> Index<E> {
-    /// The index over the entries that were met, as of `now`: what has expired is not counted. `secret` is a random number of
-    /// the store's own; who knows it can make lookups slow. Views at `oldest` and later can be read; what no such view sees is
-    /// left out, but for expired entries, which go at the next [`Index::collect`]. The same entry met twice counts once. `kept`
-    /// is called for each version that the index holds.
+    /// Builds the index over the entries in `met` as of `now`; expired entries are not counted. `secret` is a
+    /// random number private to the store; an attacker who knows it can make lookups slow. Views at `oldest`
+    /// and later are readable. The index omits versions that no such view sees, except expired entries, which
+    /// the next [`Index::collect`] removes. A duplicate entry counts once. Calls `kept` for each version that
+    /// the index holds.
     pub(crate) fn rebuild(
         secret: u64,
         entries: E,

@@ -1,13 +1,14 @@
 //! Where the newest versions of the keys of a group stand, found before the group is written.
 //!
-//! A group looks up all of its keys together: the cache misses of one pass (slots, then the entries to compare) overlap,
-//! where one lookup after the other would wait for each. What is found is known when the frames are put together, so an
-//! entry can say of the version before it whatever the format has room for; and [`Index::apply`] takes it over instead of
-//! looking again.
+//! A group looks up all its keys together, so the cache misses of each pass (slots, then the entries to
+//! compare) overlap. Sequential lookups would wait for each miss. The results are ready when the leader
+//! builds the frames, so an entry can record facts about its previous version. [`Index::apply`] reuses the
+//! results instead of repeating the lookups.
 //!
-//! Invariant: only the leader of commits resolves, and nobody else adds versions, so what is found is the newest version as
-//! of the last commit applied. Compaction may move it, and a collection may take it out, before it is used: `apply` expects
-//! that. Of a key that several commits of one group write, each gets the version from before the group.
+//! Invariant: only the commit leader resolves keys and adds versions. So each result is the newest version as
+//! of the last applied commit. Compaction may move that version, or a collection may remove it, before its
+//! use; `apply` handles both. If several commits of a group write one key, each gets the version from before
+//! the group.
 
 use super::entries::{Entries, Entry, Look};
 use super::facade::Index;
@@ -22,7 +23,7 @@ use crate::format::entry::Lineage;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Before {
     pub(crate) version: Version,
-    /// What its entry says of the versions before it.
+    /// The lineage that its entry records.
     pub(crate) lineage: Option<Lineage>,
 }
 
@@ -38,7 +39,7 @@ impl Before {
 const TOGETHER: usize = 64;
 
 impl<E: Entries> Index<E> {
-    /// Calls `found` with the newest version of each of some keys, whoever may see it, tombstones included.
+    /// Calls `found` with the newest version of each key, regardless of views and including tombstones.
     pub(crate) fn resolve<'a>(
         &self,
         mut names: impl Iterator<Item = Name<'a>>,
@@ -78,8 +79,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Which version of its key the one before is; unknown if it cannot be read any more. Where compaction has moved it since it
-    /// was found, it is found again: what a replica writes must not hang on that.
+    /// The lineage of the previous version; unknown if that version is no longer readable. If compaction has
+    /// moved the version, this repeats the lookup: the writes of a replica must not depend on compaction.
     #[inline]
     pub(crate) fn lineage(&self, name: &Name<'_>, before: &Before, look: &impl Look) -> Lineage {
         if !before.version.is_readable() {

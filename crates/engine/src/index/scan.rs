@@ -15,7 +15,8 @@ use super::version::{Version, View};
 use crate::address::Address;
 use crate::keyspace::Keyspace;
 
-/// What is shown of a key: the key, and the addresses of its versions, newest first. `""` if none of them can be read.
+/// A callback that receives a key and the addresses of its versions, newest first. The key is `""` if no
+/// version is readable.
 pub(super) type VisitKey<'a> = dyn FnMut(&[u8], &[Address]) -> ControlFlow<()> + 'a;
 
 impl<E: Entries> Index<E> {

@@ -1,7 +1,8 @@
 //! Letting go of a whole namespace.
 //!
-//! Invariant: the namespace was dropped by a commit that every view in use includes, so nobody looks for its keys, and nobody
-//! writes them. What waits in the queue of garbage goes by itself; what is the newest of its key goes here.
+//! Invariant: every view in use includes the commit that dropped the namespace, so no caller reads or writes
+//! its keys. The garbage queue frees the versions that it holds. The sweep removes the newest version of each
+//! key.
 
 use std::ops::Bound;
 
@@ -40,14 +41,14 @@ impl<E: Entries> Index<E> {
                 let mut ledgers = Ledgers::default();
                 for key in keys.iter().filter(|key| space.keyspace(key) == keyspace) {
                     let hash = space.hash(key);
-                    // A tombstone waits in the queue; what cannot be read may be of another key.
+                    // A tombstone waits in the queue, and an unreadable entry may belong to another key.
                     let newest = self.newest(space, key, hash);
                     let newest = newest.filter(|newest| newest.is_readable() && !newest.is_tombstone());
                     if let Some(newest) = newest
                         && self.forget(hash, newest.address)
                     {
                         dropped(&newest.extent());
-                        // What was deleted with a range is not counted any more.
+                        // A key in a deleted range has already left the accounts.
                         let counted =
                             Some(newest).filter(|newest| !ranges.hides_from_any(space, key, newest));
                         ledgers.replace(space, hash, counted, None);

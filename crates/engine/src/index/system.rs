@@ -33,7 +33,7 @@ impl<E: Entries> Index<E> {
                     if version.is_readable() {
                         return (Some(version), lost);
                     }
-                    // Whether it is of this key is not known: what is behind it counts as well.
+                    // The unreadable version may belong to another key, so the older versions count too.
                     lost = lost.or(Some(version.address));
                 }
                 (None, lost)
@@ -55,7 +55,7 @@ impl<E: Entries> Index<E> {
         [Space::Named, Space::NamedHashes].into_iter().filter_map(first).min()
     }
 
-    /// The highest number of a namespace of which there is an entry, whoever may see it.
+    /// The highest namespace id that has an entry, regardless of views.
     pub(crate) fn last_named(&self) -> Option<Keyspace> {
         let last = |space| self.end_of_named(space, Bound::Unbounded, Direction::Backward);
         [Space::Named, Space::NamedHashes].into_iter().filter_map(last).max()

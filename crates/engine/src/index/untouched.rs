@@ -1,4 +1,4 @@
-//! Whether a range is as a view saw it: what a transaction asks before it commits.
+//! Checks whether a range is unchanged since a view. A transaction asks this before it commits.
 //!
 //! Invariant: a version above the view is never missed, whatever it does to its key.
 

@@ -1,6 +1,6 @@
 //! A version: one entry of the log as a reader gets it from the index, and the view that decides whether he sees it.
 //!
-//! Invariant: versions are made when they are looked up, from what stands in the log; the index itself holds addresses.
+//! Invariant: the index holds only addresses. A lookup builds each version from its entry in the log.
 
 use super::entries::Entry;
 use crate::address::Address;
@@ -18,8 +18,8 @@ pub(crate) enum Born {
     In(Sequence),
 }
 
-/// What a reader sees: the commits up to `sequence`, whose frames end at or before `tail`; an entry whose deadline is at
-/// or before `time` is absent.
+/// The state that a reader sees: the commits up to `sequence`, whose frames end at or before `tail`. An entry
+/// whose deadline is at or before `time` is absent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct View {
     pub(crate) sequence: Sequence,
@@ -53,7 +53,7 @@ impl View {
     }
 }
 
-/// What an entry does to its key.
+/// The effect of an entry on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum VersionKind {
     /// Gives it a value, until the deadline if there is one.

@@ -1,4 +1,4 @@
-//! What recovery does when acknowledged bytes are unreadable: refuse the store, or skip and report them.
+//! The recovery policy for unreadable acknowledged bytes: refuse the store, or skip and report them.
 //!
 //! Invariant: nothing is skipped silently. Under [`Policy::Refuse`] the first finding is an error; under
 //! [`Policy::Skip`] every finding is in the list of the store's handle.

@@ -3,10 +3,10 @@
 //! The contents of the reserve file do not matter, and it may be missing or short.
 //!
 //! Invariant: the reserve is used only by work that failed on a full disk and that frees space, or opens or
-//! closes the store. What is left of it is held again before any other work continues. The callers of
-//! [`Reserve::relieve`] decide which work this is. Deletes cannot use the last quarter: they take space
-//! before compaction frees any, and compaction must find some left. Streams are written without the lock of
-//! this module, so a growing stream can take blocks at that moment.
+//! closes the store. The store reserves the remaining blocks again before any other work continues. The
+//! callers of [`Reserve::relieve`] decide which work this is. Deletes cannot use the last quarter: they take
+//! space before compaction frees any, and compaction must find some left. Streams are written without the
+//! lock of this module, so a growing stream can take blocks at that moment.
 //!
 //! A small store has a small reserve. When the disk has little room left, the reserve grows to four times the
 //! longest segment, so that compaction can move the segments one by one. On a small disk the segments are

@@ -48,7 +48,7 @@ impl LocalBackend {
                 return copied.ok_or_else(|| route.missing());
             };
             let mut put = route.put(payload, info);
-            // Whatever the target's default is, because the entry here is deleted next.
+            // Sync regardless of the target's default, because the next step deletes the source entry.
             put.durability(Durability::Disk);
             let tail = tail_after(target.store.submit(put), &route.attempted).await?;
             copied = Some(tail);

@@ -25,7 +25,7 @@ pub(crate) struct Logged {
     pub(crate) changes: Vec<LoggedChange>,
 }
 
-/// What a commit did to a key.
+/// A commit's change to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LoggedChange {
     pub(crate) key: Bytes,

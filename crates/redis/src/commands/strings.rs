@@ -16,7 +16,7 @@ pub(super) async fn get_many(keys: &mut Transaction<'_>, arguments: &[Bytes]) ->
     Ok(Reply::Array(values.into_iter().map(Reply::value).collect()))
 }
 
-/// What SET is told besides key and value.
+/// The arguments of SET besides key and value.
 #[derive(Debug, Default)]
 struct SetOptions {
     deadline: Option<Deadline>,

@@ -2,7 +2,7 @@
 
 use crate::arguments::is;
 
-/// What a command needs, which decides how it runs together with others.
+/// The needs of a command, which decide how it runs together with others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Needs {
     /// Only the connection.

@@ -33,7 +33,7 @@ pub(crate) struct Unpacked {
     pub(crate) exact: u64,
 }
 
-/// What an export may overwrite or leave out.
+/// The rules for overwriting and skipping in an export.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
     /// Write into a directory that is not empty, and replace files.

@@ -16,7 +16,7 @@ use crate::progress::Progress;
 /// The bytes behind each payload.
 const TRAILER: usize = 20;
 const TRAILER_BYTES: u64 = TRAILER as u64;
-/// What the versions have aligned payloads to, the present one first.
+/// The payload alignments of all versions, the current one first.
 const ALIGNMENTS: [u64; 3] = [64, 16, 1];
 /// How many times the length of the file is searched without a result, before only the place of a damaged
 /// entry is searched.
@@ -44,7 +44,7 @@ pub(super) struct Payload {
     pub(super) checksum: u32,
 }
 
-/// What stands behind a payload.
+/// The metadata that follows a payload.
 #[derive(Clone, Copy, Debug)]
 struct Trailer {
     hash: u64,
@@ -107,7 +107,7 @@ impl<'f> Chain<'f> {
         Ok(())
     }
 
-    /// What is said of the bytes between `at` and `next`, where no sound entry begins.
+    /// Classifies the bytes between `at` and `next`, where no sound entry begins.
     fn fault(&mut self, at: u64, next: u64) -> io::Result<Stretch> {
         let trailer = self.trailer(next)?.filter(|trailer| trailer.previous == at);
         Ok(match trailer {

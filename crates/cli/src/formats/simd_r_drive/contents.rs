@@ -1,4 +1,4 @@
-//! What a container holds: the newest value of each key hash, and the places that cannot be trusted.
+//! The contents of a container: the newest value of each key hash, and the places that cannot be trusted.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -88,7 +88,7 @@ impl Contents {
         Ok(Self { stored, damaged, unclear })
     }
 
-    /// What cannot be trusted, each in a line. `name` shows the key of a hash.
+    /// One line for each place that cannot be trusted. `name` shows the key of a hash.
     pub(crate) fn faults(&self, name: impl Fn(u64) -> String) -> impl Iterator<Item = String> {
         let damaged = self.damaged.iter().map(move |&(hash, offset)| {
             format!("{}: its newest value, at byte {}, does not have its checksum", name(hash), count(offset))

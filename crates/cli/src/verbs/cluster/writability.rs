@@ -10,7 +10,7 @@ pub(super) struct Writability {
     pub(super) is_writable: Option<bool>,
     /// Why it accepts none, or why that is unknown; empty if it accepts writes.
     pub(super) why_not: String,
-    /// What may soon prevent writes; empty if nothing does.
+    /// A condition that may soon prevent writes; empty if there is none.
     pub(super) warning: String,
 }
 

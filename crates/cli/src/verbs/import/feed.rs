@@ -23,7 +23,7 @@ use crate::verbs::import::report::Examples;
 /// How many skipped files are named; further ones are only counted.
 const NOTES_MAX: u64 = 10;
 
-/// What was found but not imported.
+/// The items that the import found but skipped.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Skipped {
     pub(crate) links: u64,

@@ -24,7 +24,7 @@ use crate::verbs::import::remarks::Remarks;
 /// How many bytes at the beginning are examined.
 pub(super) const START_BYTES: usize = 256 << 10;
 
-/// What the user has specified about the rows.
+/// The user's options for the rows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
     pub(crate) format: Format,

@@ -1,7 +1,7 @@
 //! A run in the making: blocks are opened and records appended, in key order.
 //!
-//! Invariant: what [`Run`] says of fences and stems. Which records come, and what their windows are, is left to
-//! `build` (which has the keys) and `weave` (which has other runs).
+//! Invariant: fences and stems follow the rules of [`Run`]. The records and their windows come from `build`
+//! (which has the keys) or `weave` (which has other runs).
 
 use super::cell::Cell;
 use super::run::{BLOCK, Block, Run};
@@ -13,7 +13,7 @@ use crate::seams::{Growing, Scratch};
 /// reading the log.
 const ARENA_MAX: usize = u32::MAX as usize;
 
-/// What is known of where a block may be told from the one before.
+/// The position at which a block differs from the previous block, if known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Separator {
     /// So many bytes of its first key, behind the run's prefix, are above every key before it. Or equal to the last
@@ -51,7 +51,7 @@ impl Assembly {
         }
     }
 
-    /// What all keys of the run begin with.
+    /// The common prefix of all keys of the run.
     pub(super) fn prefix(&self) -> &[u8] {
         &self.prefix
     }

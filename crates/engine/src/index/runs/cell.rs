@@ -20,7 +20,7 @@ const SAME: u64 = 1 << 52;
 const TOMBSTONE: u64 = 1 << 53;
 const LASTS: u64 = 1 << 54;
 
-/// What the owner of a record notes in it.
+/// The kind of version, as the owner of a record notes it there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Mark {
     /// The version gives its key a value that stays until it is replaced.

@@ -1,4 +1,4 @@
-//! Which key comes next in several runs, in either direction: what merging and reading have in common.
+//! Finds the next key of several runs, in either direction. Merges and reads share this code.
 //!
 //! Invariant: every lane stands at the next key of its run; `queue` has the lanes in the order of these keys, the next
 //! one last, lanes with one key in the order of their runs, the newest last. A lane that has moved on is put back where
@@ -170,8 +170,8 @@ impl Contest {
         Ok(())
     }
 
-    /// Puts what was set aside and may have the key of the `count` lanes that come next into `versions`. What cannot have it,
-    /// nor one behind it, comes before that key, and then the answer is true.
+    /// Adds to `versions` the set-aside records that may have the key of the next `count` lanes. A record
+    /// that can have neither this key nor a later one comes before the key; the function then returns true.
     fn guess(&mut self, runs: &[impl Borrow<Run>], count: usize, versions: &mut Vec<Taken>) -> bool {
         let next = &self.queue[self.queue.len() - count..];
         let best = next[count - 1];
@@ -232,7 +232,7 @@ impl Contest {
         self.arrive(runs, lost.lane);
     }
 
-    /// What is left of the run that was taken from last.
+    /// The remaining records of the run that supplied the last record.
     pub(super) fn leading(&self) -> Option<(usize, Range<usize>)> {
         self.lanes.get(self.last).map(|lane| (lane.run, lane.left.clone()))
     }

@@ -1,10 +1,10 @@
 //! Reading runs in order: the versions of every key between two bounds, merged over all runs, in either direction.
 //!
-//! Invariant: a cursor shows the list that it began with: each key once, its versions side by side and newest first.
-//! Which of them a view sees is the caller's business, and so is the key, which stands in the log. What is pushed
-//! while it is open does not show. Relocations show as long as the runs are in the list; behind a merge a cursor
-//! goes on with the addresses of its own time, and says that it is stale where these lead to nothing. A version whose key
-//! cannot be read is shown with every key that it may have, in the place that it would have there.
+//! Invariant: a cursor shows the list that it began with: each key once, its versions adjacent and newest
+//! first. The caller decides which version a view sees, and reads the key from the log. The cursor does not
+//! see later pushes. It sees relocations while its runs are in the list. After a merge it keeps its old
+//! addresses, and reports that it is stale if one leads to no entry. A version with an unreadable key appears
+//! under every key that it may have, at its rank there.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(crate) struct Row {
     record: usize,
 }
 
-/// What there is to say of a row whose address led to nothing.
+/// The state of a row whose address led to no entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Again {
     /// It has moved; the row says where it stands now.
@@ -238,8 +238,8 @@ impl Cursor {
         news.all(|run| run.range(bounds.0, bounds.1, &reading).is_empty()) && !reading.met_gone()
     }
 
-    /// What became of a row of this cursor whose segment has gone. Brings its address up to date, so that asking and
-    /// looking by turns comes to an end.
+    /// Rechecks a row of this cursor whose segment is gone. Updates its address, so that the caller's retry
+    /// loop ends.
     pub(crate) fn again(&self, runs: &Runs, row: &mut Row) -> Again {
         let Some(run) = usize::try_from(row.run).ok().and_then(|run| self.list.get(run)) else {
             return Again::Stale;

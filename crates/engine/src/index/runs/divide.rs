@@ -1,8 +1,8 @@
-//! How much lies between two bounds, and where to cut it into parts: told from the places of the bounds in the runs, without
-//! reading what lies between.
+//! Estimates the size of a range, and divides the range into parts. Both use the positions of the bounds in
+//! the runs, and read no records between them.
 //!
-//! Both answers are about the runs of the present as they are: older versions, tombstones and what a merge has yet to leave out
-//! count like live rows.
+//! Both answers describe the runs of the present. Older versions, tombstones and records that a merge has yet
+//! to drop count as live rows.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;

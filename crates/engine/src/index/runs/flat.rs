@@ -1,11 +1,12 @@
-//! Several adjacent runs made into one by sorting: the quick way, for runs whose records the first bytes behind what all
-//! keys share tell apart.
+//! Merges adjacent runs by sorting. This is the fast path for keys that differ in the first bytes after their
+//! common prefix.
 //!
-//! Records are taken as numbers (window, run, record) and sorted, slice by slice of the key space, so that what is worked
-//! on stays in the cache; sorted stretches of the slice are recognized by the sort and merged. Only records with equal
-//! windows need another look: all of a slice are fetched from the log together, and then compared.
+//! The merge sorts records as numbers (window, run, record), one slice of the key space at a time, so that
+//! the working set stays in the cache. The sort detects and merges sorted stretches. Only records with equal
+//! windows need their keys: the merge fetches these from the log for a whole slice, and then compares them.
 //!
-//! Invariant: that of `weave`, which takes over where too many windows are equal, or say too little about their blocks.
+//! The invariant of `weave` holds here too. `weave` takes over if too many windows are equal, or say too
+//! little about their blocks.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -4,8 +4,8 @@
 //! blocks, samples, arena, prefix. Words are little-endian; a block is a word, with the start of its fence lowest. Windows
 //! and addresses stay in the file and are mapped; the rest, less than a byte for each record, is read into memory.
 //!
-//! Invariant: [`RunShape`] says where everything is, and no array is read that does not lie within the run; what the arrays
-//! say of each other is checked when a run is made of them, so that a run from a file cannot lead outside of itself.
+//! Invariant: [`RunShape`] locates every array, and the loader reads no array outside the run. The loader
+//! also checks the arrays against each other, so a run from a file cannot point outside itself.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

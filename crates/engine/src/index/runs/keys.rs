@@ -1,4 +1,4 @@
-//! What the runs ask of the world: the key behind an address, and which versions nobody can see any more.
+//! The two queries that runs make of their owner: the key at an address, and the visibility of a version.
 //!
 //! The runs hold neither keys nor sequences. Both questions go to the owner of the log, and both are expensive
 //! beside the work done here (a key read is a cache miss), so they are asked on ties alone.
@@ -43,7 +43,7 @@ pub(crate) trait Keys {
     }
 }
 
-/// Who can tell a version from absence.
+/// The views that can distinguish a version from absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sight {
     /// No view that is in use.
@@ -54,14 +54,16 @@ pub(crate) enum Sight {
     Present,
 }
 
-/// What a merge may leave out, or set apart for older views. Called with versions of one key.
+/// Decides which versions a merge drops, or sets apart for older views. Each call concerns versions of one
+/// key.
 pub(crate) trait Keep {
-    /// Who still sees `older`, `newer` being the version that follows it in the list of versions (which may itself be one
-    /// that goes).
+    /// The views that still see `older`. `newer` is the next newer version in the list, and may itself be
+    /// dropped.
     fn superseded(&self, newer: Address, older: Address) -> Sight;
 
-    /// Who can tell the version at `address` from absence, a tombstone or a value that may have a deadline, when there is
-    /// nothing older of its key; and whether it turned out to be a value without one. `None` when its segment has gone.
+    /// The views that can distinguish the version at `address` from absence, if its key has no older version.
+    /// The version is a tombstone or a value that may have a deadline. The flag is true for a value without a
+    /// deadline. Returns `None` if the segment is gone.
     fn ended(&self, address: Address) -> Option<(Sight, bool)>;
 
     /// The view from which on nobody sees what is set apart.

@@ -143,7 +143,7 @@ impl Runs {
             writer = self.writer();
         }
         let list = self.list.load();
-        // What is moved is old more often than not.
+        // Most moved entries are old, so search the oldest run first.
         let Some(run) = list.iter().rev().find(|run| run.relocate(key, from, to)) else {
             return false;
         };
@@ -236,7 +236,7 @@ impl Runs {
         list.iter().filter(|run| run.cells.is_copy_on_write()).map(|run| 8 * run.shape().records).sum()
     }
 
-    /// What views of now look at.
+    /// The size of the runs that current views read.
     pub(crate) fn present(&self) -> Present {
         let list = self.list.load();
         let runs = || list.iter().filter(|run| !run.is_past()).map(|run| run.len());
@@ -262,7 +262,7 @@ impl Runs {
     }
 }
 
-/// What a list takes.
+/// The size of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Size {
     /// Versions, those of one key counted one by one.
@@ -304,7 +304,7 @@ impl Writer {
         list.len() < before
     }
 
-    /// What a push merges by itself: a few records, or more where the list has grown too long.
+    /// The runs that a push merges inline: a few records, or more if the list has grown too long.
     fn range_to_merge_at_once(&self, list: &List) -> Option<Range<usize>> {
         let present = count_of_present(list);
         [0..present, present..list.len()].into_iter().find_map(|part| {
@@ -321,7 +321,7 @@ impl Writer {
         })
     }
 
-    /// What to merge next: neighbours among which none is fixed.
+    /// The runs to merge next: adjacent runs, none of them fixed.
     fn range_to_merge(&self, list: &List, effort: Effort) -> Option<Range<usize>> {
         let present = count_of_present(list);
         let lengths =
@@ -359,7 +359,7 @@ fn count_of_present(list: &List) -> usize {
     list.iter().take_while(|run| !run.is_past()).count()
 }
 
-/// What it means for a merge that it takes in these runs.
+/// The scope of a merge of these runs.
 fn scope(list: &List, range: &Range<usize>) -> Scope {
     let present = count_of_present(list);
     Scope { parts: range.start < present && range.end >= present, has_oldest: range.end == list.len() }

@@ -1,16 +1,17 @@
 //! Sorted runs: the keys of one space in order, each with the addresses of its versions, without the keys.
 //!
-//! A record is sixteen bytes: eight bytes of its key, and an address with flags. A [`Run`] is an immutable array of
-//! records in key order, cut into blocks; what the keys of a block share is stored once, so that the eight bytes
-//! are those that tell neighbours apart. Only where they do not is the key read in the log, through [`Keys`].
+//! A record is sixteen bytes: eight bytes of its key, and an address with flags. A [`Run`] is an immutable
+//! array of records in key order, cut into blocks. A block stores the common prefix of its keys once, so that
+//! the eight bytes distinguish neighbours. Only on a tie does the run read the key from the log, through
+//! [`Keys`].
 //!
-//! [`Runs`] is a list of runs, newest first. A commit's records become a small run; neighbours are merged as they
-//! grow, small ones by whoever pushes, large ones by a thread that calls [`Runs::maintain`]. Within a run and over the
-//! list the newest version of a key comes first, so that rank takes no sequences. A merge may leave out what nobody can
-//! see, as [`Keep`] says.
+//! [`Runs`] is a list of runs, newest first. A commit's records become a small run, and adjacent runs are
+//! merged as they grow. The pushing thread merges small runs; a thread that calls [`Runs::maintain`] merges
+//! large ones. The newest version of a key comes first, within a run and across the list, so ranking needs no
+//! sequences. A merge may drop versions that no view can see, as [`Keep`] decides.
 //!
-//! Readers open a [`Cursor`] between two bounds, take no lock and wait for nobody. They get addresses: what stands
-//! there, and whether their view sees it, they find out in the log.
+//! Readers open a [`Cursor`] between two bounds, take no lock and never wait. The cursor returns addresses.
+//! Readers fetch each entry from the log and check whether their view sees it.
 //!
 //! | file | |
 //! | --- | --- |

@@ -14,7 +14,7 @@ use super::cell::Mark;
 use super::keys::{Keep, Sight};
 use super::run::Run;
 
-/// What a merge takes in.
+/// The part of the list that a merge covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Scope {
     /// The oldest run of the present is among the merged ones.
@@ -91,7 +91,8 @@ impl<'a> Parting<'a> {
             let source = &self.runs[run];
             let address = source.cell(record).address();
             let sight = newer.map_or(Sight::Present, |newer| keep.superseded(newer, address));
-            // What hides a version hides all that are older, were the one between them gone.
+            // A version that hides another also hides all older ones, even if the version between them is
+            // dropped.
             is_replaced |= sight != Sight::Present;
             let goes = match sight {
                 Sight::Nobody => Goes::Nowhere,
@@ -133,8 +134,8 @@ impl<'a> Parting<'a> {
     }
 }
 
-/// Who can tell a version from absence, and whether it is a value without a deadline. Nobody wants one whose segment has gone,
-/// unless it was moved meanwhile.
+/// The views that can distinguish a version from absence, and whether it is a value without a deadline. No
+/// view needs a version whose segment is gone, unless compaction has moved the version.
 fn look(run: &Run, record: usize, keep: &impl Keep) -> (Sight, bool) {
     let mut address = run.cell(record).address();
     loop {

@@ -23,7 +23,7 @@ use crate::seams::Slab;
 /// Records in a block; the last block of a run may have fewer.
 pub(super) const BLOCK: usize = 64;
 
-/// What there is to know of a block; eight bytes.
+/// The metadata of a block; eight bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Block {
     /// Where its fence starts in the arena.
@@ -100,7 +100,7 @@ impl Run {
         }
     }
 
-    /// What a record says of its version.
+    /// The kind of version that a record holds.
     pub(super) fn mark(&self, record: usize) -> Mark {
         match self.cell(record).mark() {
             Mark::Ending if self.lasts => Mark::Value,
@@ -137,7 +137,7 @@ impl Run {
         &self.arena[at..at + usize::from(fence_len)]
     }
 
-    /// What the keys of a block begin with, behind the prefix.
+    /// The common prefix of the keys of a block, after the prefix of the run.
     #[inline]
     pub(super) fn stem_of_block(&self, block: usize) -> &[u8] {
         &self.fence(block)[..self.blocks[block].stem_len()]
@@ -156,7 +156,7 @@ impl Run {
 
     #[inline]
     pub(super) fn cell(&self, record: usize) -> Cell {
-        // Pairs with the store of a relocation: who sees the new address sees the segment that it points into.
+        // Pairs with the store of a relocation: a thread that sees the new address also sees its segment.
         Cell::of_bits(self.cells[record].load(Ordering::Acquire))
     }
 

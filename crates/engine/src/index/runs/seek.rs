@@ -1,10 +1,9 @@
 //! Where a key stands in a run.
 //!
-//! Invariant: the key of every record before the place that [`Run::seek`] gives is below the key sought, that of
-//! every other is not; a record whose segment has gone counts for either, and so does one that is damaged: which these
-//! are, [`Run::doubtful`] says. The log is read where windows tie, and
-//! for blocks whose fences are cut. [`Reading`] remembers whether anything that was needed had gone or
-//! was damaged.
+//! Invariant: exactly the records before the position that [`Run::seek`] returns have keys below the sought
+//! key. A record that is damaged, or whose segment is gone, may fall on either side; [`Run::doubtful`]
+//! identifies these records. A seek reads the log where windows tie, and for blocks whose fences are cut.
+//! [`Reading`] records whether a needed entry was gone or damaged.
 
 use std::cell::Cell as Noted;
 use std::cmp::Ordering;

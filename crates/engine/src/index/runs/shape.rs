@@ -1,9 +1,9 @@
 //! Which runs are merged when: the shape of the list.
 //!
-//! Invariant: only neighbours are merged, and a record is merged about once each time the run it is in grows
-//! fourfold. A level is a power of four in records; four runs of one level at the young end of the list are merged,
-//! with the younger ones before them. What single puts leave behind is one level, of which twice as many runs may stand side by
-//! side: a merge costs more than its few records.
+//! Invariant: only adjacent runs are merged, and a record is merged about once each time its run grows
+//! fourfold. A level is a power of four in records. Four runs of one level at the young end of the list are
+//! merged, together with the younger runs before them. The tiny runs of single puts form one level that
+//! allows twice as many runs, because the fixed cost of a merge outweighs their few records.
 
 use std::ops::Range;
 

@@ -9,9 +9,9 @@ pub(super) const STEM_MAX: usize = 256;
 /// See the module.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stem<'a> {
-    /// What all keys of the run share.
+    /// The common prefix of all keys of the run.
     pub(super) run: &'a [u8],
-    /// What the keys of the block share behind that.
+    /// The bytes that the keys of the block share after that prefix.
     pub(super) block: &'a [u8],
 }
 

@@ -1,10 +1,10 @@
 //! Several adjacent runs made into one.
 //!
-//! Invariant: the new run has the records of the old ones in order, but for those that [`Keep`] lets go and those
-//! whose segments have gone although their run is current (nobody can read these any more). Stems and windows are
-//! made from what the old runs know. The log is read where order or fences cannot be told otherwise, and where a
-//! block is so narrow that windows behind a longer stem would be worth it. Where a damaged entry would have to tell the order,
-//! nothing is made: an order that rests on a guess must not last.
+//! Invariant: the new run has the records of the old runs in order. It omits records that [`Keep`] drops, and
+//! records of a current run whose segments are gone (no reader can read these). Stems and windows come from
+//! the old runs. The merge reads the log where order or fences need it, and where a narrow block would gain
+//! from windows after a longer stem. If the order depends on a damaged entry, the merge makes no run: a
+//! guessed order must not persist.
 
 use std::sync::Arc;
 
@@ -110,7 +110,7 @@ struct Pick {
     lasts: bool,
 }
 
-/// What is known of a key behind the new run's prefix.
+/// The known bytes of a key after the prefix of the new run.
 #[derive(Debug, Default)]
 struct Known {
     bytes: Vec<u8>,

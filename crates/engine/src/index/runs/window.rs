@@ -1,4 +1,4 @@
-//! Eight bytes of a key, and how much of the key they are: what a record holds of its key.
+//! The part of a key that a record holds: eight bytes, and how much of the key they cover.
 //!
 //! Invariant: two windows at the same place of two keys with the same bytes before it order as the keys do, unless
 //! both are equal and open-ended; only then are there bytes that neither shows. A [`Lens`] moves windows between

@@ -62,7 +62,7 @@ impl Freeze {
         }
     }
 
-    /// What the table was besides its pages, if one is kept.
+    /// The metadata of the frozen table, if there is one.
     pub(super) fn image(&self) -> Option<SlotImage> {
         self.frozen().as_ref().map(|frozen| frozen.image)
     }

@@ -4,9 +4,8 @@
 //! as deleted; and the entries in their order, 8 bytes each (`docs/format.md` §13). A group is the pages that the directory
 //! makes at once.
 //!
-//! Invariant: a page that is read back is the page that was written, slot by slot. That the bytes are those that were written
-//! is seen to before a table is made of them; what someone else put there makes entries that lead nowhere, and no more pages
-//! than there are.
+//! Invariant: a loaded page equals the written page, slot by slot. The bytes are verified before a table is
+//! built from them. Forged bytes can produce entries that lead nowhere, but no extra pages.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use super::state::State;
 /// The slots of a page.
 pub(super) type Words = [Line; LINES];
 
-/// What a checkpoint says of a table besides its pages.
+/// The metadata of a table in a checkpoint, without its pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) struct SlotImage {
     /// The word of the state.

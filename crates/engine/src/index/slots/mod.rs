@@ -44,9 +44,9 @@
 //! No lookup waits for the writer: it starts over only when the page of its own hash has gone on by half a split, and
 //! each step of that is a doubling of the table apart from the last but one.
 //!
-//! What is found may be out of date as soon as it is found, but it was the entry of its key at some time during the
-//! lookup. A key that is removed and set again has a moment in between at which it is absent, and a lookup may answer
-//! so; a caller who does not want that replaces.
+//! A result may be stale at once, but it was the entry of its key at some time during the lookup. If a caller
+//! removes a key and sets it again, a lookup in between may find it absent. To avoid that, the caller
+//! replaces the entry.
 //!
 //! **Checkpoints.** A table that was read from a checkpoint ([`image`]) fetches its pages a group at a time, when they are
 //! first looked at. One that is written to a checkpoint is kept as it is while it is written on ([`freeze`]).

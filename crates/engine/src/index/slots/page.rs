@@ -184,7 +184,7 @@ impl Page {
         if was_at_home && !was_opened {
             return;
         }
-        // What the entry passed, and what was kept closed by a line that now need not be.
+        // Try to open the preceding lines: the entry passed them, or the line just opened kept them closed.
         for distance in 1..LINES {
             let line = before(spot.line, distance);
             let last = self.line(line)[LAST];

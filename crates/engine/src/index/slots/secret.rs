@@ -1,7 +1,7 @@
 //! The secret of the store, worked into every hash.
 //!
-//! Invariant: mixing is a permutation, so two hashes are equal mixed only if they are equal. Key hashes are not keyed,
-//! and whoever knows none of the secret cannot make keys that fall into one page.
+//! Invariant: mixing is a permutation, so different hashes stay different. Key hashes are not keyed, but an
+//! attacker without the secret cannot craft keys that fall into one page.
 
 use std::fmt;
 

@@ -6,9 +6,9 @@
 //! | 48 to 50 | how many lines from home the entry stands, 7 for "that many or more" |
 //! | 0 to 47 | the address |
 //!
-//! Invariant: the field of an entry is never 0, so it is told from the words 0 (empty) and 1 (deleted), and says itself
-//! how many bits it knows. A split takes the first off with one shift; what is known goes down from 12 and is asked for
-//! again before the last is gone.
+//! Invariant: the field of an entry is never 0, so an entry differs from the words 0 (empty) and 1 (deleted).
+//! The field itself encodes how many hash bits it holds. A split removes the first bit with one shift. The
+//! count falls from 12, and the table refills the field before the last bit is gone.
 
 use super::page::LINE_SLOTS;
 use super::secret::Mixed;
@@ -31,7 +31,7 @@ pub(super) const KNOWN_MIN: u32 = 2;
 /// The distance that stands for itself and all above.
 pub(super) const FAR: usize = 7;
 
-/// What a slot holds.
+/// The contents of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot(pub(super) u64);
 

@@ -12,7 +12,7 @@ use crate::address::Address;
 
 type Plan = [Words; LINES];
 
-/// What the two pages will hold.
+/// The planned contents of the two pages.
 pub(super) struct Split {
     stays: Plan,
     moves: Plan,

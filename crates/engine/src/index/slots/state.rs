@@ -1,12 +1,13 @@
 //! How many pages there are, and whether one of them is being split: one word, so that a reader knows all of it at once.
 //!
-//! Invariant: the word never returns to what it was, so a reader that loads it twice and is sent to the same place both
-//! times knows that it was so all the time between.
+//! Invariant: the word never returns to an earlier value. So if two loads send a reader to the same place,
+//! that place was correct all the time between them.
 //!
-//! A page is all hashes that begin with the same bits: at level L with s splits done, those that begin with one of the
-//! first s numbers of L bits have pages of L + 1 bits, the others of L. What begins with a zero more stays in the page
-//! that is split, what begins with a one more moves into the new one, and pages are numbered as they are made. So the number
-//! of a page is that of the last split that made one for its bits, which is told by its last one bit.
+//! A page holds all hashes with the same leading bits. At level L after s splits, hashes that begin with one
+//! of the first s numbers of L bits have pages of L + 1 bits; the others have pages of L bits. In a split, a
+//! hash whose next bit is zero stays, and a hash whose next bit is one moves to the new page. Pages are
+//! numbered in order of creation. So the last one bit of a page's bits identifies the split that created the
+//! page, and thus its number.
 
 use super::directory::PAGES_MAX;
 use super::page::PAGE_SLOTS;
@@ -67,7 +68,8 @@ impl State {
         let begins = mixed.first(level) - (1 << level);
         let consumed = level + u32::from(begins < self.split());
         if self.is_under_way() && begins == self.split() {
-            // What moves was copied before the split showed in the state, and is looked up in the new page at once.
+            // The split copied the moving entries before it changed the state, so lookups use the new page at
+            // once.
             let moves = mixed.bit(level);
             let consumed = level + u32::from(moves);
             return Place { page: page_of(mixed.first(consumed)), consumed, is_rewritten: !moves };

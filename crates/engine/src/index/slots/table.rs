@@ -1,7 +1,7 @@
-//! The table itself: what its callers ask of it.
+//! The slot table and its operations.
 //!
-//! Invariants. `set`, `replace` and `remove` are called by one thread at a time. The order of stores of a split is that of
-//! the module above: new page, state, old page, state.
+//! Invariants: one thread at a time calls `set`, `replace` and `remove`. A split stores in the order that the
+//! parent module gives: new page, state, old page, state.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ const FORCED_PAGES_MAX: u64 = 64;
 /// if it is filled to less than one in so many slots, so that keys made to fall into one page cannot make it large.
 const FORCED_SPARSENESS_MAX: u64 = 8;
 
-/// What became of a key that was set.
+/// The result of setting a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum Set {
     /// It was there, at this address.
@@ -442,7 +442,7 @@ impl SlotTable {
     }
 }
 
-/// What the writer finds.
+/// The result of the writer's search.
 enum Search {
     Is {
         spot: Spot,

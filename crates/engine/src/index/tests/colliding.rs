@@ -13,7 +13,7 @@ const LENGTH: usize = 256;
 /// Source: <https://github.com/Cyan4973/xxHash/blob/dev/doc/xxhash_spec.md>, XXH3, large inputs.
 pub(super) fn colliding_key(family: u8, number: u32) -> Vec<u8> {
     let mut key = vec![0; LENGTH];
-    // What the first lane of the first and of the second stripe are combined with.
+    // The constants that the hash combines with the first lane of the first and the second stripe.
     key[..4].copy_from_slice(&[0xb8, 0xfe, 0x6c, 0x39]);
     key[4..8].copy_from_slice(&number.to_le_bytes());
     key[64..68].copy_from_slice(&[0x7c, 0x01, 0x81, 0x2c]);

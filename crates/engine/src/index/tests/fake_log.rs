@@ -1,7 +1,7 @@
-//! A log in memory: what the index reads, without files.
+//! An in-memory log that the index reads instead of files.
 //!
-//! Invariant: what an address shows never changes until its segment is removed, and an address is never given out twice. Places
-//! in the log grow by [`ENTRY_BYTES`] for every entry, and say nothing of where the entry's segment is.
+//! Invariant: the entry at an address never changes until its segment is removed, and no address is reused.
+//! Log offsets grow by [`ENTRY_BYTES`] for every entry, and do not identify its segment.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use crate::format::entry::Lineage;
 use crate::index::{Born, Entries, Entry, Look, Rank, Space, Version, VersionKind};
 use crate::numbers::{LogOffset, Sequence};
 
-/// What every entry takes of the log, whatever size it says it has.
+/// The log space of every entry, regardless of its declared size.
 pub(super) const ENTRY_BYTES: u64 = 64;
 /// Entries in a segment of the log, before the next one begins.
 const SEGMENT_ENTRIES: usize = 8;
@@ -222,7 +222,7 @@ impl FakeLog {
     }
 }
 
-/// Nothing is locked while `read` runs: whoever compares keys shows one entry while it is shown another.
+/// `read` runs without a lock, because a key comparison reads one entry while it holds another.
 impl Entries for FakeLog {
     fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
         let stored = self.at(address)?;

@@ -1,4 +1,4 @@
-//! Several commits that are applied together: what each of them did is there for views between them.
+//! Commits that are applied together: a view between them sees the effect of each earlier commit.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, keyed};
 use crate::index::Direction;

@@ -33,7 +33,7 @@ impl Model {
         self.newest_until(name, view.sequence).filter(|(_, newest)| newest.is_live_at(view.time))
     }
 
-    /// What a view sees: name, rank and version.
+    /// The entries that a view sees: name, rank and version.
     pub(super) fn live(&self, view: View) -> Vec<(Name, Rank, Version)> {
         let live = |name: &Name| self.ranked(name, view).map(|(rank, version)| (name.clone(), rank, version));
         self.keys.keys().filter_map(live).collect()

@@ -57,8 +57,9 @@ fn f11_a_relocation_moves_only_the_version_that_stands_there() {
     assert!(refused(old.unwrap().address), "collected meanwhile");
 }
 
-/// A compaction copies what is held when it looks. What is overwritten and collected before it is done is wanted no more:
-/// nobody will say so of the copy again, so it must not be counted.
+/// A compaction copies the versions that the index holds when it looks. A version may be overwritten and
+/// collected before the compaction ends. The index never reports its copy as dropped, so the copy must not be
+/// counted.
 #[test]
 fn f11_what_is_dropped_while_it_is_copied_is_not_wanted_any_more() {
     let mut store = Store::default();

@@ -49,7 +49,7 @@ pub(super) fn sequence_of(name: u64) -> u64 {
     name / NAMES
 }
 
-/// What every commit does, and what each key goes through.
+/// The writes of every commit, and the history of each key.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) commits: Vec<Vec<(u64, VersionKind)>>,

@@ -5,7 +5,7 @@ use super::store::{DELETE, NOTHING, PLAIN, Store, crowded_keys, hash_of, keyed, 
 use crate::index::{Index, KeyPiece, Met, Space};
 use crate::numbers::{Sequence, Timestamp};
 
-/// What a walk over the log meets, begun at its `first` entry.
+/// The entries of the log, starting at entry `first`.
 fn met(log: &FakeLog, first: usize) -> Vec<Met> {
     let mut all = log.all();
     all.rotate_left(first);

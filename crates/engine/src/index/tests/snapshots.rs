@@ -1,4 +1,4 @@
-//! What views see of keys that are written again, and when what they do not see is dropped.
+//! The visibility of overwritten keys, and the time at which invisible versions are dropped.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, hash_of, key, keyed, until};
 use crate::index::Space;

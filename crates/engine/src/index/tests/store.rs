@@ -17,7 +17,7 @@ pub(super) fn until(deadline: u64) -> VersionKind {
     VersionKind::Value { deadline: Some(Timestamp(deadline)) }
 }
 
-/// What a commit does to one key.
+/// A commit's change to one key.
 pub(super) type Write<'a> = (Space, &'a [u8], VersionKind);
 
 pub(super) fn keyed(key: &[u8], kind: VersionKind) -> Write<'_> {

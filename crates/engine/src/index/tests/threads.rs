@@ -179,8 +179,8 @@ fn f12_f13_every_reader_sees_exactly_its_view_while_all_else_moves() {
             });
         }
         scope.spawn(|| {
-            // Without registering its view, as the store does it: what was found counts, and that nothing was found counts if
-            // the horizon has not passed the view meanwhile.
+            // Read without registering the view, as the store does. A hit always counts. A miss counts only
+            // if the horizon has not passed the view meanwhile.
             let mut dice = Dice(200);
             while running() {
                 let view = world.views.published();
@@ -216,7 +216,7 @@ fn f12_f13_every_reader_sees_exactly_its_view_while_all_else_moves() {
     check_the_end(&plan, &world);
 }
 
-/// What is left when nobody writes any more is what the last view sees, each version of it counted once.
+/// After all writes end, only the versions that the last view sees remain, each counted once.
 fn check_the_end(plan: &Plan, world: &World) {
     let last = world.views.published();
     world.collect();

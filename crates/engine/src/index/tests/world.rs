@@ -17,7 +17,7 @@ pub(super) const KEYS: u8 = 30;
 pub(super) const HASHES: u8 = 3;
 const SECRET: u64 = 0x5eed;
 
-/// What a commit does to one key.
+/// A commit's change to one key.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Write {
     Put(u8),
@@ -198,8 +198,8 @@ impl World {
         }
     }
 
-    /// Opens the store again, for views at the horizon and later, or else only at the newest commit: what is in the log is met
-    /// in another order.
+    /// Reopens the store, for views at the horizon and later, or else only at the newest commit. The rebuild
+    /// gets the log entries in another order.
     pub(super) fn reopen(&mut self, rotation: usize, back: bool) {
         let mut log = self.log.all();
         let middle = rotation % log.len().max(1);
@@ -316,7 +316,7 @@ impl World {
         }
     }
 
-    /// What compaction would keep is what some view needs, and nothing of that was reported as dropped.
+    /// Checks that compaction would keep the versions that views need, and that none was reported as dropped.
     fn check_held(&self) {
         let horizon = self.index.horizon();
         let mut held: BTreeMap<Name, Vec<Version>> = BTreeMap::new();

@@ -46,7 +46,7 @@ impl Limit {
     }
 }
 
-/// What could be compacted, and how much of it nobody wants.
+/// The live and dead bytes of the segments that could be compacted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Garbage {
     live_bytes: u64,
@@ -102,7 +102,7 @@ impl Left {
     }
 }
 
-/// What to compact.
+/// The next compaction step.
 #[derive(Debug)]
 pub(super) enum Choice {
     Nothing,
@@ -155,11 +155,12 @@ impl Core {
         (is_bare && before == sealed.len() && last.end() > segment_header::LENGTH).then(|| Arc::clone(last))
     }
 
-    /// What to compact next so that no more garbage than `limit` is left.
+    /// Chooses the next compaction, so that the garbage falls to `limit` or below.
     ///
-    /// Those segments are chosen of which the most is dead, so that what nobody changes is not written again and again for the
-    /// sake of what changes all the time (M. Rosenblum and J. Ousterhout, "The Design and Implementation of a Log-Structured File
-    /// System", 1992). The log goes from its beginning only, and as far as pays best; what is old has had the time to die there.
+    /// Prefers the segments with the largest dead share, so that hot data does not cause repeated rewrites of
+    /// cold data (M. Rosenblum and J. Ousterhout, "The Design and Implementation of a Log-Structured File
+    /// System", 1992). From the log it takes only a prefix, of the most profitable length; old entries there
+    /// have had time to die.
     pub(super) fn choose(&self, limit: Limit, damaged: &BTreeSet<SegmentId>) -> Choice {
         let garbage = self.garbage();
         if !garbage.exceeds(limit) {
@@ -181,7 +182,8 @@ impl Core {
         let mut live = 0;
         for segment in units.into_iter().flat_map(|unit| unit.segments) {
             live += segment.live_bytes();
-            // As much at a time as one segment holds: what is kept of it is sorted in memory.
+            // Take one segment's worth of live data at a time, because compaction sorts the kept entries in
+            // memory.
             if !inputs.is_empty() && live > self.options.segment_bytes {
                 break;
             }
@@ -221,8 +223,9 @@ impl Core {
         inputs.iter().any(|segment| segment.kind == SegmentKind::Log) || total > live + total / 8
     }
 
-    /// What to compact by itself on a disk that has no room for all that lives: of compacted segments the one that needs the least, and
-    /// when none of these is worth it the first of the log. `None` when there is no room for that either, or it would give nothing back.
+    /// Chooses a single segment when the disk has no room for all live data. Prefers the compacted segment
+    /// that needs the least room; if none is worthwhile, takes the first log segment. Returns `None` if that
+    /// segment does not fit either, or would free no space.
     pub(super) fn choose_alone(&self, damaged: &BTreeSet<SegmentId>) -> Option<Arc<Segment>> {
         let room = self.shared.as_ref()?.reserve.room_for_relief();
         let (logs, compacted): (Vec<_>, Vec<_>) =
@@ -235,8 +238,8 @@ impl Core {
         smallest.or_else(|| logs.first().filter(|_| self.gives_back(&logs, room)).cloned())
     }
 
-    /// Whether these segments of the log can be copied one after the other, each in the room that those before have left, until that has
-    /// given something back. What is deleted may stand far behind what stays.
+    /// Whether copying these log segments in turn eventually frees space. Each copy must fit into the room
+    /// that the earlier copies left. Deleted entries may lie far behind live ones.
     fn gives_back(&self, logs: &[Arc<Segment>], mut room: u64) -> bool {
         let entries = self.len_at(self.time.now()).max(1);
         let entry_bytes = (self.live_bytes() / entries).max(1);

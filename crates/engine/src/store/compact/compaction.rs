@@ -1,10 +1,11 @@
-//! Compaction: what is still wanted of old segments is written again in key order, and the old ones go.
+//! Compaction rewrites the needed entries of old segments in key order, and removes those segments.
 //!
-//! Invariants: inputs are log segments wholly below the floor of the batch log, oldest first without a gap, and all
-//! compacted ones; every version that the index holds in them is kept, so no view in use loses anything; the swap is
-//! one catalog generation, made after a sync of the log, because a version is left out on the strength of a newer
-//! one; nothing is removed before both copies of it are durable. A segment with a damaged value is left alone, and so are
-//! the log segments behind it; then what hides its older entries is kept too.
+//! Invariants: the inputs are all compacted segments, and log segments wholly below the floor of the batch
+//! log, oldest first without a gap. Compaction keeps every version that the index holds in them, so no view
+//! in use loses data. The swap is one catalog generation. It follows a sync of the log, because dropping a
+//! version relies on a newer one. No file is removed before both catalog copies are durable. Compaction skips
+//! a segment with a damaged value, and the log segments after it. It then also keeps the tombstones that hide
+//! the older entries there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
@@ -32,7 +33,7 @@ use crate::store::verify_report::Progress;
 /// Keys asked of the index at a time.
 const PAGE: usize = 256;
 
-/// What a compaction did.
+/// The result of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactReport {
     /// Segments that were taken in, streams not counted.
@@ -61,10 +62,10 @@ impl CompactReport {
     }
 }
 
-/// What hides older entries, by subject: kept only beside segments that were left alone.
+/// The entries that hide older ones, by subject. Compaction keeps them only if it skips segments.
 type Tombstones = BTreeMap<(Space, Vec<u8>), (u64, Moved)>;
 
-/// What passing over a key that is not moved counts for in the pace.
+/// The pacing cost of skipping a key that is not moved.
 const LOOK_BYTES: u64 = 16;
 
 /// Notes that the segment of an entry has to be left alone, if that is what an error says.
@@ -136,7 +137,7 @@ impl Core {
         }
         if result.is_ok() {
             left.note(self.garbage(), limit);
-            // What stays costs a look when the store is opened, and is tried again.
+            // A remaining range tombstone costs a lookup at open, and a later compaction tries again.
             self.upkeep.note("forgetting deleted ranges", self.retire_ranges());
         }
         if limit.is_none() {
@@ -182,7 +183,8 @@ impl Core {
         })
     }
 
-    /// Compacts segments each on its own, on a disk that has no room for all that lives: what one gives back makes room for the next.
+    /// Compacts one segment at a time when the disk has no room for all live data. Each segment frees room
+    /// for the next.
     fn compact_one_by_one(
         &self,
         damaged: &mut BTreeSet<SegmentId>,
@@ -245,7 +247,7 @@ impl Core {
         Ok(CompactReport { damaged_segments: damaged.len() as u64, ..report })
     }
 
-    /// Compacts these segments and no others: what they hold of the index is found by reading them.
+    /// Compacts only these segments. Reads them to find the versions that the index holds there.
     pub(super) fn compact_part(
         &self,
         inputs: &[Arc<Segment>],

@@ -1,4 +1,4 @@
-//! Compactions of some of the segments: what they leave alone, and that nothing of it comes back.
+//! Partial compactions: they leave other segments alone, and no deleted entry in those segments returns.
 
 use std::sync::Arc;
 use std::time::Duration;

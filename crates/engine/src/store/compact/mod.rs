@@ -1,8 +1,9 @@
-//! Compaction: what is still wanted of old segments is written again in key order, and the old ones go.
+//! Compaction rewrites the needed entries of old segments in key order, and removes those segments.
 //!
-//! [`compaction`] is one from its beginning to its end. [`choice`] says which segments it takes in and when one is due; [`scan`] and
-//! [`source`] find out what is to be kept of them, [`output`] writes that, and [`swap`] puts it in their place.
-//! [`scatter`] finds segments that make ranges slow, and [`sort`] compacts them for the sake of their order.
+//! [`compaction`] runs one compaction from start to end. [`choice`] decides when one is due and picks its
+//! inputs. [`scan`] and [`source`] find the entries to keep, [`output`] writes them, and [`swap`] replaces
+//! the inputs. [`scatter`] finds segments that make ranges slow, and [`sort`] compacts them to restore key
+//! order.
 
 mod choice;
 mod compaction;

@@ -89,12 +89,12 @@ pub(crate) struct Output<'a> {
     packs: bool,
     /// The finished segments.
     pub(crate) segments: Vec<(SegmentRecord, Arc<Segment>)>,
-    /// What was copied, and where it stands now.
+    /// The copied entries and their new addresses.
     pub(crate) moved: Growing<MovedEntry>,
     /// Stream segments that copied entries refer to.
     pub(crate) streams: BTreeSet<SegmentId>,
     current: Option<Current>,
-    /// What goes into the next frame.
+    /// The entries of the next frame.
     pending: Vec<(Draft, Origin)>,
     pending_bytes: u64,
 }

@@ -1,8 +1,9 @@
-//! What a compaction of some of the segments has to keep: found by reading those, so that it costs nothing for the others.
+//! Finds the entries that a partial compaction must keep. The scan reads only the inputs, so other segments
+//! cost nothing.
 //!
-//! Invariants: of each input every version that the index holds is found. What deletes a key or has expired, and may hide an
-//! older entry in a compacted segment that is not among the inputs, is found too, the newest of each key; it is kept as a
-//! tombstone until that segment goes.
+//! Invariants: the scan finds every version that the index holds in an input. A tombstone or an expired entry
+//! may hide an older entry in a compacted segment outside the inputs. The scan also finds the newest such
+//! entry of each key. Compaction keeps it as a tombstone until that segment is removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ impl Kept {
     }
 }
 
-/// What is kept of the inputs, in key order.
+/// The entries to keep from the inputs, in key order.
 #[derive(Debug)]
 pub(super) struct Scan {
     pub(super) sources: Sources,
@@ -74,7 +75,8 @@ impl Visit for Reading<'_> {
         // The time is read now: the entry may have expired and left the index since the scan began.
         let is_void =
             head.is_tombstone() || head.deadline.is_some_and(|deadline| deadline <= self.core.time.now());
-        // What the oldest view in use sees is kept, and hides what is older from it and from all others.
+        // Compaction keeps the version that the oldest view in use sees. That version hides older ones from
+        // all views.
         let is_bare = || match space {
             Space::System => index.get_system(key, hash).is_none(),
             space => index.find(space, key, hash, self.horizon).is_none(),
@@ -146,7 +148,8 @@ impl Scan {
         self.kept.values().map(Vec::len).sum()
     }
 
-    /// What is kept in key order; of what only hides something, the newest of each key.
+    /// The entries to keep, in key order. Among entries that only hide others, returns the newest of each
+    /// key.
     pub(super) fn kept(&self) -> impl Iterator<Item = Kept> {
         let versions = self.kept.values().flat_map(|kept| kept.chunk_by(|_, next| next.piece.is_same_key()));
         versions.flat_map(|versions| {

@@ -1,6 +1,7 @@
 //! Reading the inputs of a compaction: their frames, and which commit each entry came from.
 //!
-//! Invariant: what cannot be read is damage of that segment, told to the caller; nothing is passed over.
+//! Invariant: the reader reports unreadable bytes to the caller as damage of their segment, and skips
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +35,7 @@ pub(super) fn header_at(
     segment: &Segment,
     offset: u64,
 ) -> Result<FrameHeader> {
-    // Also where it was found whole when the store was opened: what is copied gets a checksum of its own.
+    // Check the frame even if it was whole at open, because the copy gets a new checksum.
     let what = match frames.judge(offset, Depth::Keys).map_err(|e| Error::io("read", &segment.path, &e))? {
         Verdict::Whole(header) | Verdict::BadPayloads(header, _) => return Ok(header),
         Verdict::NoFrame => "the header of a frame cannot be read any more",
@@ -47,7 +48,7 @@ pub(super) fn frames_of<'a>(core: &Core, segment: &Segment, map: &'a StoreMap) -
     Frames::up_to(segment, map, core.identity.alignment.bytes(), segment.end())
 }
 
-/// What else looks at the entries of an input while it is read.
+/// An observer that sees the entries of an input while compaction reads it.
 pub(super) trait Visit {
     fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout);
     /// The entries of a frame have been shown.
@@ -87,7 +88,7 @@ struct Commit {
     keeps_lineages: bool,
 }
 
-/// Where an entry comes from: what it takes along when it is moved.
+/// The origin of an entry, which it keeps when compaction moves it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Birth {
     pub(super) moved: Moved,

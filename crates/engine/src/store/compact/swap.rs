@@ -21,7 +21,7 @@ use crate::numbers::SegmentId;
 use crate::store::core::Core;
 use crate::store::pace::Pace;
 
-/// What telling the index a new place counts for in the pace: about the time that it takes to read so many bytes.
+/// The pacing cost of updating one address in the index. Reading this many bytes takes about as long.
 const ENTRY_BYTES: u64 = 128;
 
 impl Core {
@@ -41,8 +41,9 @@ impl Core {
         let floor = self.batches.oldest_or_next();
         let removed: Vec<Arc<Segment>> = inputs.iter().cloned().chain(unused).collect();
         let removed_ids: Vec<SegmentId> = removed.iter().map(|segment| segment.id).collect();
-        // What hides the versions that were left out may be at level `Os`. It has to be durable before they are gone, or
-        // else a power cut would take both. The same goes for the time by which entries have expired.
+        // The entries that hide the omitted versions may be at level `Os`. They must be durable before those
+        // versions are removed, or a power cut would lose both. The time by which entries have expired must
+        // be durable too.
         if let Err(error) = self.run(Job::Sync) {
             output.discard();
             return Err(error);
@@ -86,8 +87,8 @@ impl Core {
         }
         drop(ahead);
         self.index.moves_are_done();
-        // What was left out because the horizon had passed it must be forgotten before its segment goes: afterwards nobody can
-        // tell whose it was.
+        // The index must forget the omitted versions below the horizon before their segment is removed.
+        // Afterwards it cannot read their keys.
         self.index.collect(self.index.horizon(), &mut |version| self.count_dead(version));
         if !damaged.is_empty() {
             // A segment that is left alone may hold what something in the inputs hides.
@@ -103,7 +104,8 @@ impl Core {
 
     /// Stream segments that no entry refers to once the inputs are gone.
     fn unused_streams(&self, gone: &BTreeSet<SegmentId>, output: &Output<'_>) -> Vec<Arc<Segment>> {
-        // First those that nobody can refer to any more: who could has noted it by the time that he lets go.
+        // First list the streams without a lease. A holder records its reference before it releases the
+        // lease.
         let mut unused = self.segments.all();
         unused.retain(|segment| segment.kind == SegmentKind::Stream && !segment.is_leased());
         let mut used = output.streams.clone();

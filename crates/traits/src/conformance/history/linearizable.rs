@@ -191,7 +191,7 @@ mod tests {
         assert!(is_linearizable(&[put, unknown, swap(3, true, 4, 8)]));
     }
 
-    /// What goes wrong in stores of this kind, each as short as it can be.
+    /// Minimal examples of the typical faults of such stores.
     #[test]
     fn known_bad_histories_are_found_out() {
         let put = |value, from, to| done(Action::Put(value), from, to);

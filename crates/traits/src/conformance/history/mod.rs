@@ -1,4 +1,4 @@
-//! Histories: what concurrent clients asked of a store, what they were told, and when.
+//! Histories: the requests of concurrent clients to a store, the responses, and their times.
 //!
 //! ```
 //! use pentad_traits::conformance::history::{Action, Operation, is_linearizable};

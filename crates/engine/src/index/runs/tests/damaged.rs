@@ -1,5 +1,5 @@
-//! Entries that cannot be read: whatever ties with them, no older version passes for the newest, in any range, before and after
-//! merges, and nothing is lost.
+//! Unreadable entries: even if other keys tie with them, no range returns an older version as the newest or
+//! loses a version, before or after merges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

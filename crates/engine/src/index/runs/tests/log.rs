@@ -84,7 +84,7 @@ impl Dice {
     }
 }
 
-/// What keys look like.
+/// The shape of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
     /// Short, of few different bytes: the empty key, keys that begin with each other, zeros and 0xFF.

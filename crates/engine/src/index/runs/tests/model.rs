@@ -138,7 +138,7 @@ impl Pair {
         assert_eq!(shown.next(), None, "a key that is not there, or not in its place");
     }
 
-    /// What a cursor shows, by key.
+    /// The versions that a cursor returns, by key.
     pub(super) fn shown(
         &self,
         lower: Bound<&[u8]>,

@@ -206,7 +206,7 @@ impl Keep for Restless<'_> {
     fn superseded(&self, _newer: Address, _older: Address) -> Sight {
         let mut newest = self.newest.borrow_mut();
         let moves = if newest.len() == self.keys.len() { self.moves } else { 0 };
-        // Some keys twice, in both halves: what is merged already, and what is not yet.
+        // Move some keys twice, in both the merged half and the unmerged half.
         for number in (0..moves).map(|step| step * 7 % (self.keys.len() / 2) * 2) {
             let to = self.log.append(&self.keys[number]);
             assert!(self.runs.relocate(&self.keys[number], newest[number], to));

@@ -1,4 +1,4 @@
-//! What is true of every page whenever the writer is at rest.
+//! The invariants of every page while the writer is idle.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! What the table costs: bytes, looks at the log, work in one call.
+//! The costs of the table: bytes, reads of the log, and work per call.
 
 use super::super::{First, Set, SlotTable};
 use super::dice::spread;
