@@ -74,14 +74,9 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "crash+loom",
-        mend: "for a crash test the seed stands above, and `cargo xtask crash --quick --seed S PART` does the same work \
-               again; for a model docs/testing.md, `Loom`, says how to replay the interleaving that failed",
+        mend: "the seed stands above, and `cargo xtask crash --quick --seed S PART` or `cargo xtask chaos --quick --seed S` \
+               does the same work again; docs/testing.md, `Loom`, says how to replay a model",
         check: crash_and_loom,
-    },
-    Step {
-        name: "chaos",
-        mend: "the seed and the log of each node stand above; `cargo xtask chaos --quick --seed S` makes the same faults again",
-        check: chaos::check,
     },
     Step {
         name: "examples",
@@ -91,11 +86,12 @@ const STEPS: &[Step] = &[
     },
 ];
 
-/// The crash tests mostly wait for processes and disks, so the models of Loom are checked beside them.
+/// The crash and chaos tests mostly wait for processes and disks, so the models of Loom are checked beside them.
 fn crash_and_loom(workspace: &Workspace) -> Result<String> {
     thread::scope(|scope| {
         let models = scope.spawn(|| loom::check_apart(workspace));
-        let crashes = crash::check(workspace);
+        let crashes = crash::check(workspace)
+            .and_then(|note| Ok(format!("{note}; chaos: {}", chaos::check(workspace)?)));
         let (output, models) = models.join().expect("a thread that runs a command does not panic");
         println!("{output}");
         Ok(format!("{}; loom: {}", crashes?, models?))

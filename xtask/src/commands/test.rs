@@ -11,7 +11,8 @@ use crate::run::{Task, Tests};
 use crate::workspace::Workspace;
 
 /// The directories of packages whose tests mostly wait.
-const WAITING: &[&str] = &["crates/cli", "crates/cluster-backend", "crates/etcd", "crates/redis"];
+const WAITING: &[&str] =
+    &["crates/cli", "crates/cluster-backend", "crates/d-engine", "crates/etcd", "crates/redis"];
 /// How many of these tests run at the same time.
 const WAITING_THREADS: &str = "4";
 

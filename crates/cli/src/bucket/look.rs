@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 
 use crate::error::{Failure, Result};
 use crate::human;
-use crate::place::{Aged, Bounds, Info, Listing, Look, Readers, Rows, Seen, Told, ToldChange, WatchWanted};
+use crate::place::{
+    Aged, Bounds, Commit, CommitChange, Info, Listing, Look, Readers, Rows, Seen, WatchWanted,
+};
 use crate::session::not_in_a_bucket;
 
 /// A store in a bucket, open for reading.
@@ -21,18 +23,18 @@ pub(super) struct BucketLook<'u> {
 }
 
 impl BucketLook<'_> {
-    fn commit(&self, sequence: u64) -> Result<Told> {
+    fn commit(&self, sequence: u64) -> Result<Commit> {
         let Some(commit) = self.view.commit(sequence)? else {
             let text = format!("commit {sequence} is not retained; `log` lists the retained commits");
             return Err(Failure::Bucket { text, outcome_unknown: false });
         };
-        let changes = commit.changes.into_iter().map(|change| ToldChange {
+        let changes = commit.changes.into_iter().map(|change| CommitChange {
             key: change.key,
             value: change.value,
             deadline: change.deadline_ns.map(Timestamp),
             previous: None,
         });
-        Ok(Told { sequence, time: Timestamp(commit.time_ns), changes: changes.collect() })
+        Ok(Commit { sequence, time: Timestamp(commit.time_ns), changes: changes.collect() })
     }
 }
 
@@ -128,7 +130,7 @@ impl Look for BucketLook<'_> {
     fn watch(
         &self,
         wanted: &WatchWanted,
-        each: &mut dyn FnMut(Told) -> Result<ControlFlow<()>>,
+        each: &mut dyn FnMut(Commit) -> Result<ControlFlow<()>>,
     ) -> Result<()> {
         let next = self.view.sequence() + 1;
         let from = wanted.from.or(self.view.oldest_commit()).unwrap_or(next);
@@ -154,7 +156,7 @@ impl Look for BucketLook<'_> {
         Ok(self.view.oldest_commit())
     }
 
-    fn log(&self, from: u64, each: &mut dyn FnMut(Told) -> Result<()>) -> Result<()> {
+    fn log(&self, from: u64, each: &mut dyn FnMut(Commit) -> Result<()>) -> Result<()> {
         (from..=self.view.sequence()).try_for_each(|sequence| each(self.commit(sequence)?))
     }
 

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::change::{Bounds, Change, Content, Done, Info};
 use super::seam::{
-    Aged, Alter, Changes, Kept, Listing, Look, Rows, Seen, Told, ToldChange, WatchWanted, first_of_newest,
+    Aged, Alter, Changes, Commit, CommitChange, Kept, Listing, Look, Rows, Seen, WatchWanted, first_of_newest,
 };
 use crate::error::{Failure, Result};
 use crate::payload::{Staged, stage};
@@ -126,7 +126,7 @@ impl Look for LocalLook<'_> {
     fn watch(
         &self,
         wanted: &WatchWanted,
-        each: &mut dyn FnMut(Told) -> Result<ControlFlow<()>>,
+        each: &mut dyn FnMut(Commit) -> Result<ControlFlow<()>>,
     ) -> Result<()> {
         let filter = match (&wanted.key, &wanted.prefix) {
             (Some(key), _) => WatchFilter::key(key),
@@ -141,13 +141,13 @@ impl Look for LocalLook<'_> {
         for event in watch {
             // A store that is open for reading only reports no expiries.
             let WatchEvent::Commit(commit) = event? else { continue };
-            let changes = commit.changes.into_iter().map(|change| ToldChange {
+            let changes = commit.changes.into_iter().map(|change| CommitChange {
                 key: change.key,
                 value: change.value.map(Bytes::from),
                 deadline: change.deadline,
                 previous: change.previous.map(Bytes::from),
             });
-            let told = Told { sequence: commit.sequence.0, time: commit.time, changes: changes.collect() };
+            let told = Commit { sequence: commit.sequence.0, time: commit.time, changes: changes.collect() };
             if each(told)?.is_break() {
                 break;
             }
@@ -159,16 +159,16 @@ impl Look for LocalLook<'_> {
         Ok(self.store.oldest_batch().map(u64::from))
     }
 
-    fn log(&self, from: u64, each: &mut dyn FnMut(Told) -> Result<()>) -> Result<()> {
+    fn log(&self, from: u64, each: &mut dyn FnMut(Commit) -> Result<()>) -> Result<()> {
         for commit in self.store.commits(Sequence(from))? {
             let commit = commit?;
-            let changes = commit.changes.into_iter().map(|(key, value)| ToldChange {
+            let changes = commit.changes.into_iter().map(|(key, value)| CommitChange {
                 key,
                 value: value.map(Bytes::from),
                 deadline: None,
                 previous: None,
             });
-            each(Told { sequence: commit.sequence.0, time: commit.time, changes: changes.collect() })?;
+            each(Commit { sequence: commit.sequence.0, time: commit.time, changes: changes.collect() })?;
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ pub(crate) use change::Done;
 pub(crate) use change::{Bounds, Change, Content};
 pub(crate) use local::{LocalAlter, LocalLook};
 pub(crate) use remote::Remote;
-pub(crate) use seam::{Alter, Changes, Kept, Listing, Look, Seen, Told, ToldChange, WatchWanted};
+pub(crate) use seam::{Alter, Changes, Commit, CommitChange, Kept, Listing, Look, Seen, WatchWanted};
 #[cfg(feature = "object")]
 pub(crate) use {
     change::Info,

@@ -23,7 +23,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::change::{Bounds, Change, Content, Done, Info};
 use super::seam::{
-    Aged, Alter, Changes, Kept, Listing, Look, Rows, Seen, Told, ToldChange, WatchWanted, first_of_newest,
+    Aged, Alter, Changes, Commit, CommitChange, Kept, Listing, Look, Rows, Seen, WatchWanted, first_of_newest,
 };
 use crate::args::Certainty;
 use crate::error::{Failure, Result};
@@ -209,7 +209,7 @@ impl Look for Remote {
     fn watch(
         &self,
         wanted: &WatchWanted,
-        each: &mut dyn FnMut(Told) -> Result<ControlFlow<()>>,
+        each: &mut dyn FnMut(Commit) -> Result<ControlFlow<()>>,
     ) -> Result<()> {
         let filter = match (&wanted.key, &wanted.prefix) {
             (Some(key), _) => WatchFilter::key(key),
@@ -244,7 +244,7 @@ impl Look for Remote {
         Ok(self.wait(self.keys().extent())?.oldest_batch)
     }
 
-    fn log(&self, from: u64, each: &mut dyn FnMut(Told) -> Result<()>) -> Result<()> {
+    fn log(&self, from: u64, each: &mut dyn FnMut(Commit) -> Result<()>) -> Result<()> {
         let end = self.wait(self.keys().extent())?.sequence;
         let mut from = WatchFrom { until_now: true, whole_log: true, ..WatchFrom::sequence(from) };
         let given_up_at = Instant::now() + BEHIND_MAX;
@@ -426,14 +426,14 @@ fn done(result: WriteResult) -> Done {
     }
 }
 
-fn told(commit: WatchedCommit) -> Told {
-    let changes = commit.changes.into_iter().map(|change| ToldChange {
+fn told(commit: WatchedCommit) -> Commit {
+    let changes = commit.changes.into_iter().map(|change| CommitChange {
         key: change.key,
         value: change.value,
         deadline: change.deadline_ns.map(Timestamp),
         previous: change.previous,
     });
-    Told { sequence: commit.sequence, time: Timestamp(commit.time_ns), changes: changes.collect() }
+    Commit { sequence: commit.sequence, time: Timestamp(commit.time_ns), changes: changes.collect() }
 }
 
 fn warn_of_lost(sequence: u64) {

@@ -116,14 +116,14 @@ pub(crate) trait Look {
     fn watch(
         &self,
         wanted: &WatchWanted,
-        each: &mut dyn FnMut(Told) -> Result<ControlFlow<()>>,
+        each: &mut dyn FnMut(Commit) -> Result<ControlFlow<()>>,
     ) -> Result<()>;
 
     /// The oldest retained commit; `None` if there is none.
     fn oldest_commit(&self) -> Result<Option<u64>>;
 
     /// Calls `each` with the existing commits from `from` on.
-    fn log(&self, from: u64, each: &mut dyn FnMut(Told) -> Result<()>) -> Result<()>;
+    fn log(&self, from: u64, each: &mut dyn FnMut(Commit) -> Result<()>) -> Result<()>;
 
     /// Fixes the view of all later reads, if it is not fixed already.
     fn pin(&self) -> Result<()>;
@@ -144,15 +144,15 @@ pub(crate) struct WatchWanted {
 
 /// A commit with its watched changes.
 #[derive(Debug)]
-pub(crate) struct Told {
+pub(crate) struct Commit {
     pub(crate) sequence: u64,
     pub(crate) time: Timestamp,
-    pub(crate) changes: Vec<ToldChange>,
+    pub(crate) changes: Vec<CommitChange>,
 }
 
 /// A change to one key.
 #[derive(Debug)]
-pub(crate) struct ToldChange {
+pub(crate) struct CommitChange {
     pub(crate) key: Bytes,
     /// `None` for a delete.
     pub(crate) value: Option<Bytes>,

@@ -9,7 +9,7 @@ use crate::escape::escape;
 use crate::human::counted;
 use crate::json::insert_bytes;
 use crate::output::{Output, warn};
-use crate::place::Told;
+use crate::place::Commit;
 use crate::session;
 use crate::time::rfc3339;
 
@@ -34,7 +34,7 @@ pub(crate) fn run(global: &Global, arguments: &LogArgs) -> Result<()> {
     })
 }
 
-fn line(commit: &Told) -> String {
+fn line(commit: &Commit) -> String {
     let changes = counted(commit.changes.len() as u64, "change", "changes");
     let mut line = format!("{}\t{}\t{changes}", commit.sequence, rfc3339(commit.time));
     for (index, change) in commit.changes.iter().take(KEYS_SHOWN).enumerate() {
@@ -48,7 +48,7 @@ fn line(commit: &Told) -> String {
     line
 }
 
-fn object(commit: &Told) -> Value {
+fn object(commit: &Commit) -> Value {
     let changes: Vec<_> = commit
         .changes
         .iter()

@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::escape::escape_into;
 use crate::json::insert_bytes;
 use crate::output::Output;
-use crate::place::{Look, Told, ToldChange, WatchWanted};
+use crate::place::{Commit, CommitChange, Look, WatchWanted};
 use crate::session;
 use crate::time::rfc3339;
 
@@ -61,7 +61,7 @@ fn tell(global: &Global, arguments: &WatchArgs, place: &dyn Look, wanted: &Watch
 
 /// `sequence, put, key, value` or `sequence, delete, key`, and `was` with the previous value, separated by
 /// tabs.
-fn line(sequence: u64, change: &ToldChange, with_previous: bool) -> String {
+fn line(sequence: u64, change: &CommitChange, with_previous: bool) -> String {
     let mut line = format!("{sequence}\t{}\t", if change.value.is_some() { "put" } else { "delete" });
     escape_into(&change.key, &mut line);
     if let Some(value) = &change.value {
@@ -75,7 +75,7 @@ fn line(sequence: u64, change: &ToldChange, with_previous: bool) -> String {
     line
 }
 
-fn object(commit: &Told, with_previous: bool) -> Value {
+fn object(commit: &Commit, with_previous: bool) -> Value {
     let changes: Vec<Value> = commit
         .changes
         .iter()

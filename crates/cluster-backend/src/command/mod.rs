@@ -10,4 +10,4 @@ mod write;
 pub(crate) use fixed::fix_times;
 pub(crate) use large::may_delete_many;
 pub(crate) use result::write_result;
-pub(crate) use write::batch_of;
+pub(crate) use write::{batch_of, check_kinds};

@@ -8,7 +8,7 @@ use pentad_engine::{Batch, Expect, Expiry, Sequence, Store, Timestamp};
 use crate::error::{Error, ErrorKind, Result};
 use crate::requests::engine_bounds;
 
-/// Finds the keyspace of a name. Returns `None` if the batch is built only to validate the write.
+/// Finds the keyspace of a name. With `None` the batch stays in its keyspace.
 type Find<'f> = &'f dyn Fn(&str) -> Result<Option<Store>>;
 
 /// Converts `write` to a batch, which depends only on the write and on the namespaces that `find` returns.
@@ -24,7 +24,7 @@ pub(crate) fn batch_of(write: &wire::Write, find: Find<'_>) -> Result<Batch> {
     let mut batch = Batch::with_capacity(write.operations.len(), 0);
     for condition in &write.conditions {
         match condition.expect.as_ref().ok_or_else(|| unknown("condition"))? {
-            condition::Expect::Within(namespace) => within(&mut batch, namespace, find)?,
+            condition::Expect::Within(namespace) => select_namespace(&mut batch, namespace, find)?,
             expect => drop(batch.when(&condition.key, expect_of(expect)?)),
         }
     }
@@ -32,7 +32,7 @@ pub(crate) fn batch_of(write: &wire::Write, find: Find<'_>) -> Result<Batch> {
         |condition: &wire::Condition| matches!(condition.expect, Some(condition::Expect::Within(_)));
     if write.conditions.iter().any(is_within) {
         // The namespaces of the conditions do not apply to the operations.
-        within(&mut batch, &wire::Namespace::default(), find)?;
+        select_namespace(&mut batch, &wire::Namespace::default(), find)?;
     }
     for operation in &write.operations {
         add(&mut batch, operation, find)?;
@@ -49,7 +49,27 @@ pub(crate) fn batch_of(write: &wire::Write, find: Find<'_>) -> Result<Batch> {
     Ok(batch)
 }
 
-fn within(batch: &mut Batch, namespace: &wire::Namespace, find: Find<'_>) -> Result<()> {
+/// Returns the error that [`batch_of`] would find in the write itself, without copying keys or values.
+pub(crate) fn check_kinds(write: &wire::Write) -> Result<()> {
+    if write.conditions.iter().any(|condition| condition.expect.is_none()) {
+        return Err(unknown("condition"));
+    }
+    write.operations.iter().try_for_each(|operation| {
+        match operation.kind.as_ref().ok_or_else(|| unknown("operation"))? {
+            Kind::Put(put) => expiry_of(put.expiry.as_ref()).map(drop),
+            Kind::SetExpiry(set) => expiry_of(set.expiry.as_ref()).map(drop),
+            Kind::DeleteRange(range) => Ok(engine_bounds(range.bounds.as_ref()).map(drop)?),
+            Kind::Delete(_)
+            | Kind::Increment(_)
+            | Kind::Rename(_)
+            | Kind::Within(_)
+            | Kind::MakeNamespace(_)
+            | Kind::DropNamespace(_) => Ok(()),
+        }
+    })
+}
+
+fn select_namespace(batch: &mut Batch, namespace: &wire::Namespace, find: Find<'_>) -> Result<()> {
     if let Some(keyspace) = find(&namespace.name)? {
         batch.in_namespace(&keyspace);
     }
@@ -74,7 +94,7 @@ fn add(batch: &mut Batch, operation: &wire::Operation, find: Find<'_>) -> Result
         Kind::Increment(increment) => batch.increment(&increment.key, increment.delta),
         Kind::SetExpiry(set) => batch.set_expiry(&set.key, expiry_of(set.expiry.as_ref())?),
         Kind::Rename(rename) => batch.rename(&rename.from, &rename.to),
-        Kind::Within(namespace) => return within(batch, namespace, find),
+        Kind::Within(namespace) => return select_namespace(batch, namespace, find),
         Kind::MakeNamespace(_) => batch,
         Kind::DropNamespace(namespace) => batch.drop_namespace(&namespace.name),
     };

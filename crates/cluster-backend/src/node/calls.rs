@@ -13,7 +13,7 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::shared::Shared;
-use crate::command::{batch_of, fix_times, may_delete_many};
+use crate::command::{check_kinds, fix_times, may_delete_many};
 use crate::disk::Taken;
 use crate::error::{Error, ErrorKind, Result};
 use crate::peers;
@@ -355,7 +355,7 @@ fn end_of(call: &wire::Call) -> Instant {
 /// Refuses unknown operations and oversized writes before they enter any log.
 fn check_write(write: &wire::Write) -> Result<()> {
     write.check_limits()?;
-    batch_of(write, &|_| Ok(None)).map(drop)
+    check_kinds(write)
 }
 
 fn is_read(kind: &call::Kind) -> bool {

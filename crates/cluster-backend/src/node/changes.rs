@@ -107,15 +107,24 @@ impl Shared {
             );
             return Err(Error::new(ErrorKind::Mismatch, text));
         }
-        let id = match known(&state, &node)? {
-            Some(id) => id,
-            None => {
-                let id = next_id(&group, &state, self.timing.silent_max()).await?;
-                group.add_learner(as_member(id, node, becomes_voter)).await?;
-                id
-            }
-        };
+        let id = self.admit(&group, &state, node, becomes_voter).await?;
         Ok(wire::JoinResponse { cluster_id, node_id: id })
+    }
+
+    /// The id of a node. A node that is not a member yet becomes a learner.
+    async fn admit(
+        &self,
+        group: &Group,
+        state: &State,
+        node: wire::NodeIdentity,
+        becomes_voter: bool,
+    ) -> Result<u32> {
+        if let Some(id) = known(state, &node)? {
+            return Ok(id);
+        }
+        let id = next_id(group, state, self.timing.silent_max()).await?;
+        group.add_learner(as_member(id, node, becomes_voter)).await?;
+        Ok(id)
     }
 
     /// Invites the node at an address as a learner of this cluster.
@@ -137,14 +146,7 @@ impl Shared {
         if node.address != address {
             return Err(goes_by_another(address, &node.address));
         }
-        let id = match known(&state, &node)? {
-            Some(id) => id,
-            None => {
-                let id = next_id(&group, &state, self.timing.silent_max()).await?;
-                group.add_learner(as_member(id, node, becomes_voter)).await?;
-                id
-            }
-        };
+        let id = self.admit(&group, &state, node, becomes_voter).await?;
         self.invite(address, id, becomes_voter).await.map(drop)
     }
 

@@ -68,24 +68,24 @@ impl Network {
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Way;
+    type Network = PeerLink;
 
-    async fn new_client(&mut self, target: NodeId, node: &Member) -> Way {
+    async fn new_client(&mut self, target: NodeId, node: &Member) -> PeerLink {
         let address = self.addresses.now(target.0, &node.address);
         let channel = self.me.channel(&address);
-        Way { network: self.clone(), target, address, channel }
+        PeerLink { network: self.clone(), target, address, channel }
     }
 }
 
 /// The connection to one node, established at the first request and again after a loss.
-pub(crate) struct Way {
+pub(crate) struct PeerLink {
     network: Network,
     target: NodeId,
     address: String,
     channel: Result<Channel, String>,
 }
 
-impl Way {
+impl PeerLink {
     /// A client for the present address of the node.
     fn client(&mut self) -> Result<PeerClient<Channel>, RPCError<Types>> {
         let now = self.network.addresses.now(self.target.0, &self.address);
@@ -158,7 +158,7 @@ impl Way {
     }
 }
 
-impl RaftNetworkV2<Types> for Way {
+impl RaftNetworkV2<Types> for PeerLink {
     type SnapshotData = SnapshotData;
 
     async fn append_entries(

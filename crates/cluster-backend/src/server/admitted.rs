@@ -40,8 +40,8 @@ impl<A: Answers> Admitted<A> {
 }
 
 impl<A: Answers> Answers for Admitted<A> {
-    type Watching = Told<A::Watching>;
-    type NewestFirst = Told<A::NewestFirst>;
+    type Watching = CheckedStream<A::Watching>;
+    type NewestFirst = CheckedStream<A::NewestFirst>;
 
     fn call(&self, call: Call) -> impl Future<Output = Reply> + Send + 'static {
         let number = call.number;
@@ -71,14 +71,14 @@ impl<A: Answers> Answers for Admitted<A> {
         self.access.check_told(&namespace, &prefix)?;
         self.access.count()?;
         let told = self.answers.watch(namespace, request).await?;
-        Ok(Told { told: Some(Box::pin(told)), access: self.access.clone() })
+        Ok(CheckedStream { told: Some(Box::pin(told)), access: self.access.clone() })
     }
 
     async fn newest_first(&self, request: NewestFirstRequest) -> Result<Self::NewestFirst, Failure> {
         self.access.check_told(&request.namespace, b"")?;
         self.access.count()?;
         let told = self.answers.newest_first(request).await?;
-        Ok(Told { told: Some(Box::pin(told)), access: self.access.clone() })
+        Ok(CheckedStream { told: Some(Box::pin(told)), access: self.access.clone() })
     }
 
     fn check_stream(&self, cluster_id: &[u8], group_id: u64) -> Result<(), Failure> {
@@ -91,12 +91,12 @@ impl<A: Answers> Answers for Admitted<A> {
 }
 
 /// A stream that ends when its token becomes invalid.
-pub(crate) struct Told<S> {
+pub(crate) struct CheckedStream<S> {
     told: Option<Pin<Box<S>>>,
     access: Access,
 }
 
-impl<T, S: Stream<Item = Result<T, Failure>>> Stream for Told<S> {
+impl<T, S: Stream<Item = Result<T, Failure>>> Stream for CheckedStream<S> {
     type Item = Result<T, Failure>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -74,7 +74,7 @@ impl<A: Answers> KeysService<A> {
     ) -> Result<Response<WatchingOf<A>>, Status> {
         let permit = place(&self.watches, "watches", self.answers.limits().watches)?;
         let told = answers.watch(namespace, request).await?;
-        Ok(Response::new(Told { told: Box::pin(told), _permit: permit }))
+        Ok(Response::new(ResponseStream { told: Box::pin(told), _permit: permit }))
     }
 
     async fn write<T: Message>(
@@ -93,7 +93,7 @@ impl<A: Answers> KeysService<A> {
 impl<A: Answers> Keys for KeysService<A> {
     type WatchStream = WatchingOf<A>;
     type WatchWithinStream = WatchingOf<A>;
-    type NewestFirstStream = Told<<Admitted<A> as Answers>::NewestFirst>;
+    type NewestFirstStream = ResponseStream<<Admitted<A> as Answers>::NewestFirst>;
     type ExchangeStream = Exchange<Admitted<A>>;
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
@@ -188,7 +188,7 @@ impl<A: Answers> Keys for KeysService<A> {
         let permit = place(&self.listings, "listings by age", LISTINGS_MAX)?;
         let answers = Admitted::new(&self.answers, &request);
         let told = answers.newest_first(request.into_inner()).await?;
-        Ok(Response::new(Told { told: Box::pin(told), _permit: permit }))
+        Ok(Response::new(ResponseStream { told: Box::pin(told), _permit: permit }))
     }
 
     async fn ask(&self, request: Request<Call>) -> Result<Response<Reply>, Status> {
@@ -238,15 +238,15 @@ fn place(places: &Arc<Semaphore>, what: &str, limit: usize) -> Result<OwnedSemap
 }
 
 /// A watch with the rights of its client.
-type WatchingOf<A> = Told<<Admitted<A> as Answers>::Watching>;
+type WatchingOf<A> = ResponseStream<<Admitted<A> as Answers>::Watching>;
 
 /// A stream, and its place among the limited number of streams.
-pub(crate) struct Told<S> {
+pub(crate) struct ResponseStream<S> {
     told: Pin<Box<S>>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl<T, S: Stream<Item = Result<T, Failure>>> Stream for Told<S> {
+impl<T, S: Stream<Item = Result<T, Failure>>> Stream for ResponseStream<S> {
     type Item = Result<T, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

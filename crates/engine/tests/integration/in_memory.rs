@@ -11,7 +11,7 @@ fn names_around() -> Vec<String> {
     let dirs = [std::env::temp_dir(), std::env::current_dir().unwrap()];
     let entries = dirs.iter().flat_map(|dir| std::fs::read_dir(dir).unwrap());
     let names = entries.map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned());
-    names.filter(|name| name.contains("pentad-") || name.contains("in memory")).collect()
+    names.filter(|name| name.starts_with(".pentad-") || name.contains("in memory")).collect()
 }
 
 #[test]

@@ -8,4 +8,4 @@ mod unpack;
 mod walk;
 
 pub(crate) use unpack::{Policy, Unpacked, unpack};
-pub(crate) use walk::{Found, Tree, open_file};
+pub(crate) use walk::{Tree, TreeEntry, open_file};

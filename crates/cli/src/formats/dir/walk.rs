@@ -21,7 +21,7 @@ pub(crate) struct Tree {
 
 /// Something that the walk found.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum TreeEntry {
     /// A file.
     File {
         /// Its path inside the tree.
@@ -62,22 +62,22 @@ impl Tree {
         (files.take(limit).count() as u64).saturating_sub(found)
     }
 
-    fn classify(&self, entry: &DirEntry) -> Result<Option<Found>> {
+    fn classify(&self, entry: &DirEntry) -> Result<Option<TreeEntry>> {
         let path = entry.path().to_owned();
         let Some(kind) = entry.file_type() else {
             return Ok(None);
         };
         if kind.is_dir() {
-            return Ok(entry.error().map(|problem| Found::Unclear(problem.to_string())));
+            return Ok(entry.error().map(|problem| TreeEntry::Unclear(problem.to_string())));
         }
         if kind.is_symlink() {
-            return Ok(Some(Found::Link(path)));
+            return Ok(Some(TreeEntry::Link(path)));
         }
         if !kind.is_file() {
-            return Ok(Some(Found::Special(path)));
+            return Ok(Some(TreeEntry::Special(path)));
         }
         match path.strip_prefix(&self.root).ok().and_then(key_of) {
-            Some(key) => Ok(Some(Found::File { key, path })),
+            Some(key) => Ok(Some(TreeEntry::File { key, path })),
             None => Err(Failure::Input(format!("{} is not inside {}", path.display(), self.root.display()))),
         }
     }
@@ -96,14 +96,14 @@ fn walk_of(root: &Path, store: Option<PathBuf>, ignoring: bool, git: bool) -> Wa
 }
 
 impl Iterator for Tree {
-    type Item = Result<Found>;
+    type Item = Result<TreeEntry>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let found = match self.walk.next()? {
                 Ok(entry) => self.classify(&entry),
                 Err(error) if error.depth().is_some_and(|depth| depth > 0) => {
-                    Ok(Some(Found::Unreadable(error.to_string())))
+                    Ok(Some(TreeEntry::Unreadable(error.to_string())))
                 }
                 Err(error) => {
                     let text = error.to_string();
@@ -171,9 +171,9 @@ mod tests {
         let root = root.canonicalize().unwrap();
         Tree::new(root.clone(), Some(root.join("store")), all)
             .filter_map(|found| match found.unwrap() {
-                Found::File { key, .. } => Some(String::from_utf8(key).unwrap()),
-                Found::Link(_) | Found::Special(_) => None,
-                Found::Unclear(problem) | Found::Unreadable(problem) => panic!("{problem}"),
+                TreeEntry::File { key, .. } => Some(String::from_utf8(key).unwrap()),
+                TreeEntry::Link(_) | TreeEntry::Special(_) => None,
+                TreeEntry::Unclear(problem) | TreeEntry::Unreadable(problem) => panic!("{problem}"),
             })
             .collect()
     }
@@ -217,9 +217,9 @@ mod tests {
         fs::write(root.join("noise.log"), "").unwrap();
         let found: Vec<_> =
             Tree::new(root.clone(), Some(root.join("store")), false).map(|found| found.unwrap()).collect();
-        assert!(matches!(&found[0], Found::Unclear(problem) if problem.contains("[z-a]")), "{found:?}");
+        assert!(matches!(&found[0], TreeEntry::Unclear(problem) if problem.contains("[z-a]")), "{found:?}");
         assert_eq!(found.len(), 3, "{found:?}");
-        assert!(matches!(&found[2], Found::File { key, .. } if key == b"kept"));
+        assert!(matches!(&found[2], TreeEntry::File { key, .. } if key == b"kept"));
     }
 
     #[test]
@@ -245,7 +245,7 @@ mod tests {
         let path = |name| root.join(name);
         assert_eq!(
             found,
-            [Found::Link(path("file")), Found::Link(path("out")), Found::Special(path("socket"))]
+            [TreeEntry::Link(path("file")), TreeEntry::Link(path("out")), TreeEntry::Special(path("socket"))]
         );
         assert!(open_file(&path("file")).is_err());
     }
@@ -258,6 +258,6 @@ mod tests {
         let root = directory.path().canonicalize().unwrap();
         fs::write(root.join(std::ffi::OsStr::from_bytes(b"n\xff")), "").unwrap();
         let found = Tree::new(root.clone(), Some(root.join("store")), false).next().unwrap().unwrap();
-        assert!(matches!(found, Found::File { key, .. } if key == b"n\xff"));
+        assert!(matches!(found, TreeEntry::File { key, .. } if key == b"n\xff"));
     }
 }

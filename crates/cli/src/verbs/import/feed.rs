@@ -8,7 +8,7 @@ use bytes::Bytes;
 use pentad_engine::{Expiry, KEY_BYTES_MAX};
 
 use crate::error::{Failure, Result};
-use crate::formats::dir::{Found, Tree, open_file};
+use crate::formats::dir::{Tree, TreeEntry, open_file};
 use crate::formats::{ROW_VALUE_BYTES_MAX, ReadRows, Row, RowError};
 use crate::human::count;
 use crate::input;
@@ -82,9 +82,9 @@ pub(crate) fn feed_tree(
     for found in tree {
         interrupt::check()?;
         let found = found?;
-        files += u64::from(!matches!(found, Found::Unclear(_) | Found::Unreadable(_)));
+        files += u64::from(!matches!(found, TreeEntry::Unclear(_) | TreeEntry::Unreadable(_)));
         match found {
-            Found::File { key, path } => {
+            TreeEntry::File { key, path } => {
                 check_lengths(key.len(), 0)
                     .map_err(|what| Failure::Input(format!("cannot import {}: {what}", path.display())))?;
                 match stage_file(&path, into, progress) {
@@ -98,17 +98,17 @@ pub(crate) fn feed_tree(
                     Err(Unstaged::Target(failure)) => return Err(failure),
                 }
             }
-            Found::Link(path) => {
+            TreeEntry::Link(path) => {
                 note(progress, &mut skipped.links, "link", &format!("{}: a link", path.display()));
             }
-            Found::Special(path) => {
+            TreeEntry::Special(path) => {
                 let kind = "device, pipe or socket";
                 note(progress, &mut skipped.special, kind, &format!("{}: a {kind}", path.display()));
             }
-            Found::Unreadable(why) => {
+            TreeEntry::Unreadable(why) => {
                 note(progress, &mut skipped.unreadable, "file that cannot be read", &why);
             }
-            Found::Unclear(problem) => {
+            TreeEntry::Unclear(problem) => {
                 progress.note(&format!("passed over part of an ignore file: {problem}"))
             }
         }

@@ -9,7 +9,7 @@ use std::path::Path;
 use bytes::Bytes;
 use pentad_engine::{CommitRecord, Sequence, Store, Value};
 
-use super::process::Told;
+use super::process::Reports;
 use super::program::{COUNTER, Change, Model, SHORT_LIFE, Step, THREADS, prefix};
 use crate::health::{self, Rows, difference};
 
@@ -33,7 +33,7 @@ impl Past {
     /// Checks the store that a killed child left behind, and uses its contents as the starting point of the
     /// next round. With `recover`, opens the store for writing and closes it; otherwise the next child finds
     /// it unrecovered.
-    pub(crate) fn check(&mut self, path: &Path, round: u64, told: &Told, recover: bool) {
+    pub(crate) fn check(&mut self, path: &Path, round: u64, told: &Reports, recover: bool) {
         let context = &format!("seed {}, round {round}", self.seed);
         if !path.exists() {
             assert!(!told.opened && self.sequence == 0, "{context}: the store is gone");
@@ -64,7 +64,7 @@ impl Past {
     }
 
     /// Each thread must be at its last reported step, or one step further.
-    fn check_rows(&mut self, store: &Store, round: u64, told: &Told, context: &str) {
+    fn check_rows(&mut self, store: &Store, round: u64, told: &Reports, context: &str) {
         for (thread, steps) in told.steps.iter().enumerate() {
             let mut model = self.models[thread].clone();
             for number in 1..=steps.len() {
@@ -89,7 +89,7 @@ impl Past {
         }
     }
 
-    fn check_counter(&mut self, store: &Store, round: u64, told: &Told, context: &str) {
+    fn check_counter(&mut self, store: &Store, round: u64, told: &Reports, context: &str) {
         let (mut least, mut most) = (self.count, self.count);
         for (thread, steps) in told.steps.iter().enumerate() {
             let counted =
@@ -109,7 +109,7 @@ impl Past {
 
     /// The retained commits must be consecutive, from a requested floor to the last commit, and contain the
     /// reported steps.
-    fn check_batch_log(&mut self, store: &Store, round: u64, told: &Told, context: &str) {
+    fn check_batch_log(&mut self, store: &Store, round: u64, told: &Reports, context: &str) {
         let last = store.sequence().0;
         let highest = told.steps.iter().flatten().copied().max().unwrap_or(0).max(self.sequence);
         assert!(last >= highest, "{context}: the store is at {last}, {highest} was told");

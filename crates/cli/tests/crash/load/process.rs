@@ -95,7 +95,7 @@ fn keep_house(store: &Store, random: &mut Random) {
 
 /// The reports of a child.
 #[derive(Debug, Default)]
-pub(crate) struct Told {
+pub(crate) struct Reports {
     /// Whether the child has opened the store.
     pub(crate) opened: bool,
     /// The sequences of the steps of each thread; 0 for a step that changed nothing.
@@ -106,7 +106,7 @@ pub(crate) struct Told {
     pub(crate) compactions: u64,
 }
 
-impl Told {
+impl Reports {
     fn hear(&mut self, line: &str) {
         let words: Vec<&str> = line.split(' ').collect();
         let number = |word: &str| word.parse::<u64>().unwrap_or_else(|_| panic!("the child told {line:?}"));
@@ -130,7 +130,7 @@ impl Told {
 pub(crate) struct Load {
     child: Child,
     lines: Receiver<String>,
-    told: Told,
+    told: Reports,
 }
 
 impl Load {
@@ -156,12 +156,13 @@ impl Load {
                 }
             }
         });
-        let told = Told { steps: vec![Vec::new(); usize::try_from(THREADS).unwrap()], ..Told::default() };
+        let told =
+            Reports { steps: vec![Vec::new(); usize::try_from(THREADS).unwrap()], ..Reports::default() };
         Self { child, lines, told }
     }
 
     /// Kills the child after `delay`. Returns its reports.
-    pub(crate) fn kill_after(mut self, delay: Duration) -> Told {
+    pub(crate) fn kill_after(mut self, delay: Duration) -> Reports {
         let begun = Instant::now();
         while let Some(left) = delay.checked_sub(begun.elapsed()) {
             match self.lines.recv_timeout(left) {

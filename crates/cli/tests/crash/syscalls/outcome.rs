@@ -26,7 +26,7 @@ pub(crate) enum May {
 pub(crate) enum End {
     Done,
     /// Done without the failed part, and reported that.
-    Told,
+    Reports,
     Refused,
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn check(
     assert!(!said.contains("panicked"), "{context}: {said}");
     let end = match output.status.code() {
         Some(0) => match may {
-            May::Refuse(words) if said.contains(words) => End::Told,
+            May::Refuse(words) if said.contains(words) => End::Reports,
             _ => End::Done,
         },
         Some(3) if may != May::Nothing => End::Refused,
@@ -61,7 +61,7 @@ pub(crate) fn check(
         check_lossy(scenario, path, end, context);
     } else {
         let least = match end {
-            End::Done | End::Told => scenario.states.len() - 1,
+            End::Done | End::Reports => scenario.states.len() - 1,
             End::Refused => scenario.acknowledged(&output.stdout),
         };
         check_store(scenario, sandbox, path, least, context);

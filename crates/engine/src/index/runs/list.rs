@@ -81,6 +81,7 @@ struct Merging {
     moved: VecDeque<Moved>,
     /// How many were ever noted; they are not without end, or the merge would never catch up.
     noted: usize,
+    noted_max: usize,
 }
 
 /// A relocation that the new run has yet to learn of.
@@ -137,7 +138,7 @@ impl Runs {
         let mut writer = self.writer();
         // Held to the end: no merge can begin, and the notes cannot fill up again.
         let mut _pause = None;
-        if writer.merging.as_ref().is_some_and(|merging| merging.noted >= keys.tuning().relocations_max) {
+        if writer.merging.as_ref().is_some_and(|merging| merging.noted >= merging.noted_max) {
             drop(writer);
             _pause = Some(self.merger());
             writer = self.writer();
@@ -168,7 +169,12 @@ impl Runs {
             }
             let Some(range) = writer.range_to_merge(&list, effort) else { return false };
             let runs = list[range.clone()].to_vec();
-            writer.merging = Some(Merging { runs: runs.clone(), moved: VecDeque::new(), noted: 0 });
+            writer.merging = Some(Merging {
+                runs: runs.clone(),
+                moved: VecDeque::new(),
+                noted: 0,
+                noted_max: keys.tuning().relocations_max,
+            });
             (runs, scope(&list, &range))
         };
         let merged = match merge(&runs, keys, keep, scope) {
