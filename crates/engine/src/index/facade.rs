@@ -67,9 +67,11 @@ pub(crate) struct Index<E> {
     horizon: Watermark,
     /// The highest view of now given.
     present: Watermark,
-    /// Of each group, the versions that views of now have no use for and that the last merge for their sake left where they were
-    /// all the same.
+    /// For each group, the dead versions that the last merge could not set apart. They do not make another
+    /// merge due.
     stuck: [AtomicUsize; GROUPS.len()],
+    /// The commit at which an idle store last tried these again.
+    retried_at: AtomicU64,
     /// The thread that merges runs.
     merger: OnceLock<Thread>,
 }
@@ -105,6 +107,7 @@ impl<E: Entries> Index<E> {
             horizon: Watermark::default(),
             present: Watermark::default(),
             stuck: Default::default(),
+            retried_at: AtomicU64::new(0),
             merger: OnceLock::new(),
         }
     }
@@ -332,6 +335,11 @@ impl<E: Entries> Index<E> {
     /// now: versions that it has no use for, nor any later one, are set apart.
     pub(crate) fn maintain(&self, present: View, idle: Duration) -> bool {
         self.present.raise(present);
+        // Versions also stay if their commit was not yet published when the merge took its view.
+        let sequence = present.sequence.0;
+        if idle >= Duration::from_secs(1) && self.retried_at.swap(sequence, Ordering::Relaxed) != sequence {
+            self.stuck.iter().for_each(|stuck| stuck.store(0, Ordering::Relaxed));
+        }
         let maintain = |space, toll| {
             self.ordered(space).maintain(&self.keys_of(space), &self.drops_of(space), idle, toll)
         };

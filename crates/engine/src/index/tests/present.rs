@@ -174,3 +174,18 @@ fn what_nobody_sees_any_more_leaves_the_memory_of_a_store_in_which_nothing_is_wr
         assert!(left < full / 50, "{left} of {full} bytes are still held");
     }
 }
+
+/// A merge took its view just before the last commit. It could not set apart the keys that this commit had
+/// deleted, and the idle store never tried again.
+#[test]
+fn an_idle_store_sets_apart_the_deletes_that_came_too_late_for_a_merge() {
+    let mut store = Store::default();
+    let keys: Vec<_> = (0..1000).map(key).collect();
+    write_all(&mut store, &keys, PLAIN);
+    write_all(&mut store, &keys[1..], DELETE);
+    while store.index.maintain(store.view(1, 0), Duration::ZERO) {}
+    maintain(&store, 0);
+    assert_eq!(store.index.present_records(), 1999, "a busy store does not try again");
+    while store.index.maintain(store.newest(0), Duration::from_secs(1)) {}
+    assert_eq!(store.index.present_records(), 1);
+}

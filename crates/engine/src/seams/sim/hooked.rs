@@ -121,6 +121,10 @@ impl File for HookedFile {
         self.after_hook(Op::Sync).sync()
     }
 
+    fn map_ahead(&self, length: u64) -> io::Result<Map> {
+        self.after_hook(Op::Map).map_ahead(length)
+    }
+
     fn map(&self, length: u64) -> io::Result<Map> {
         self.after_hook(Op::Map).map(length)
     }
