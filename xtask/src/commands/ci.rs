@@ -14,9 +14,9 @@ use crate::passed::Passed;
 use crate::workspace::Workspace;
 use crate::{faults, layers, tidy};
 
-/// Printed before the first check. Measured on two idle processors.
+/// Printed before the first check. An estimate for two idle processors.
 const DURATION: &str =
-    "about 12 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
+    "about 20 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
 
 /// The options of `ci`.
 #[derive(Debug, Args)]
