@@ -23,6 +23,8 @@ mod connection;
 
 /// Requests that are answered together.
 const GROUP_MAX: usize = 1_000;
+/// The least room for one read from the connection.
+const READ_BYTES: usize = 16 << 10;
 /// Bytes of replies after which they are sent.
 const OUT_BYTES_MAX: usize = 1 << 20;
 
@@ -114,6 +116,10 @@ impl Session {
                     break;
                 }
                 continue;
+            }
+            // One read has to bring a whole pipeline, or each of its commands would wait for a sync of its own.
+            if buffer.capacity() - buffer.len() < READ_BYTES {
+                buffer.reserve(2 * READ_BYTES);
             }
             tokio::select! {
                 read = input.read_buf(&mut buffer) => match read {

@@ -50,6 +50,10 @@ impl Client {
         self.send_words(&words).await;
     }
 
+    pub(crate) async fn send_bytes(&mut self, bytes: &[u8]) {
+        self.stream.write_all(bytes).await.unwrap();
+    }
+
     pub(crate) async fn send_words(&mut self, words: &[String]) {
         let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
         for word in words {

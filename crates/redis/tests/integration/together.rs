@@ -22,6 +22,19 @@ async fn increments_of_many_clients_add_up() {
 }
 
 #[tokio::test]
+async fn a_pipeline_in_one_packet_is_one_commit() {
+    let served = Served::start().await;
+    let mut client = served.client().await;
+    let pipeline: String = (0..100).map(|key| format!("SET {key} value\r\n")).collect();
+    client.send_bytes(pipeline.as_bytes()).await;
+    for _ in 0..100 {
+        assert_eq!(client.reply().await, "OK");
+    }
+    assert_eq!(served.node.store().unwrap().sequence().0, 1);
+    served.node.shutdown().await;
+}
+
+#[tokio::test]
 async fn commands_that_are_sent_together_keep_their_order() {
     let served = Served::start().await;
     let mut client = served.client().await;
