@@ -48,14 +48,14 @@ pub enum ErrorKind {
     /// Another commit has changed data that the transaction read. Nothing was written. Run the transaction
     /// again.
     Conflict,
-    /// A condition of [`Batch::ensure`](crate::Batch::ensure) does not hold. Nothing was written. Read the
-    /// current state and decide again.
-    ConditionFailed,
     /// The caller's progress callback stopped the work. Nothing was changed.
     Cancelled,
     /// The stored value does not have the form that the operation needs, for example a counter that is not a
     /// number. Nothing was written.
     WrongType,
+    /// A condition of [`Batch::ensure`](crate::Batch::ensure) does not hold. Nothing was written. Read the
+    /// current state and decide again.
+    ConditionFailed,
 }
 
 /// An error of the engine. Cheap to clone: all commits of a failed group share one.

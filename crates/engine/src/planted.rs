@@ -2,27 +2,35 @@
 //!
 //! Invariant: without the feature `sim`, `planted` is the constant `false`, so only test builds can contain a
 //! bug. With the feature, a bug exists only within [`with`], on the calling thread. One test plants each of
-//! [`Bug::ALL`] and demands that it is caught. Each call of `planted` marks the place of a bug in the code.
+//! [`names`] and demands that it is caught. Each call of `planted` marks the place of a bug in the code.
 
 /// Declares the enum and its list together, so that no bug can be missing from the tests.
 macro_rules! bugs {
-    ($($(#[doc = $what:literal])+ $bug:ident,)+) => {
-        /// A deliberate defect.
+    ($(#[$attribute:meta])+ $visibility:vis enum $name:ident: $($(#[doc = $what:literal])+ $bug:ident,)+) => {
+        $(#[$attribute])+
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        #[cfg_attr(not(feature = "sim"), expect(unreachable_pub, reason = "the tests of the tests name the bugs"))]
-        pub enum Bug {
+        $visibility enum $name {
             $($(#[doc = $what])+ $bug,)+
         }
 
         #[cfg(feature = "sim")]
-        impl Bug {
-            /// Every bug.
-            pub const ALL: &[Self] = &[$(Self::$bug,)+];
+        impl $name {
+            /// Every variant.
+            $visibility const ALL: &[Self] = &[$(Self::$bug,)+];
+        }
+
+        impl From<$name> for &'static str {
+            fn from(bug: $name) -> Self {
+                [$(stringify!($bug),)+][bug as usize]
+            }
         }
     };
 }
 
 bugs! {
+    /// A deliberate defect. Programs may match all variants, so the enum gains none.
+    #[cfg_attr(not(feature = "sim"), expect(unreachable_pub, reason = "the tests of the tests name the bugs"))]
+    pub enum Bug:
     /// Acknowledges a `Disk` commit without a sync.
     AckBeforeSync,
     /// Leaves the nonce of the segment out of frame checksums, so frames of another segment verify here.
@@ -69,12 +77,6 @@ bugs! {
     PrunePastReader,
     /// Drops versions in a merge of index runs that a live snapshot sees.
     MergeDropsPinned,
-    /// Does not read the versions that only older views see, in ranges of such views.
-    PastNotRead,
-    /// Skips keys in ranges of older views that were still live for them.
-    GapHidesOlder,
-    /// Keeps skipping a gap after a key in it was written.
-    GapOutlivesPut,
     /// Does not tell the ordered index the new address of a compacted entry.
     RelocationLost,
     /// Removes a tombstone from the slot table while a live snapshot still sees the deleted entry.
@@ -107,12 +109,6 @@ bugs! {
     NamespaceNumberReused,
     /// Removes the entries of a dropped namespace that a live snapshot sees.
     NamespaceSweptTooEarly,
-    /// Removes the entries under a range tombstone that a live snapshot sees.
-    RangeSweptTooEarly,
-    /// Removes a range tombstone from the log while a segment still has entries that it hides.
-    RangeRetiredTooEarly,
-    /// Ignores range tombstones at open.
-    RangeForgotten,
     /// Writes the record of a backup before the names of its files are durable.
     BackupRecordFirst,
     /// Does not log the truncation of a record log.
@@ -123,6 +119,23 @@ bugs! {
     SmallLeftOut,
     /// Ignores a damaged key or value in the registration of a namespace.
     RegistrationPassedOver,
+}
+
+bugs! {
+    /// A deliberate defect that came after version 0.1.0. New ones go here.
+    pub(crate) enum NewerBug:
+    /// Does not read the versions that only older views see, in ranges of such views.
+    PastNotRead,
+    /// Skips keys in ranges of older views that were still live for them.
+    GapHidesOlder,
+    /// Keeps skipping a gap after a key in it was written.
+    GapOutlivesPut,
+    /// Removes the entries under a range tombstone that a live snapshot sees.
+    RangeSweptTooEarly,
+    /// Removes a range tombstone from the log while a segment still has entries that it hides.
+    RangeRetiredTooEarly,
+    /// Ignores range tombstones at open.
+    RangeForgotten,
     /// Writes packed entries without announcing them, so that older programs take them for damage.
     PackingNotAnnounced,
     /// Leaves the items of a growing array behind when it moves into a file.
@@ -135,15 +148,15 @@ bugs! {
 mod active {
     use std::cell::Cell;
 
-    use super::Bug;
+    use super::{Bug, NewerBug};
 
     thread_local! {
-        static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
+        static PLANTED: Cell<Option<&'static str>> = const { Cell::new(None) };
     }
 
     /// Removes the bug when the work has finished or panicked.
     struct Planted {
-        before: Option<Bug>,
+        before: Option<&'static str>,
     }
 
     impl Drop for Planted {
@@ -154,24 +167,39 @@ mod active {
 
     /// Runs `f` with `bug` planted in every store that works on this thread.
     pub fn with<R>(bug: Bug, f: impl FnOnce() -> R) -> R {
+        with_named(bug.into(), f)
+    }
+
+    /// The names of all bugs, including those that [`Bug`] lacks.
+    pub fn names() -> impl Iterator<Item = &'static str> {
+        Bug::ALL.iter().map(|&bug| bug.into()).chain(NewerBug::ALL.iter().map(|&bug| bug.into()))
+    }
+
+    /// As [`with`], for a bug of [`names`].
+    ///
+    /// # Panics
+    ///
+    /// If no bug has this name.
+    pub fn with_named<R>(name: &str, f: impl FnOnce() -> R) -> R {
+        let bug = names().find(|known| *known == name).unwrap_or_else(|| panic!("there is no bug {name:?}"));
         let _planted = Planted { before: PLANTED.replace(Some(bug)) };
         f()
     }
 
     /// Whether `bug` is planted on this thread.
-    pub(crate) fn planted(bug: Bug) -> bool {
-        PLANTED.get() == Some(bug)
+    pub(crate) fn planted(bug: impl Into<&'static str>) -> bool {
+        PLANTED.get().is_some_and(|planted| planted == bug.into())
     }
 }
 
 #[cfg(feature = "sim")]
 pub(crate) use active::planted;
 #[cfg(feature = "sim")]
-pub use active::with;
+pub use active::{names, with, with_named};
 
 /// This build contains no planted bugs.
 #[cfg(not(feature = "sim"))]
-pub(crate) const fn planted(_bug: Bug) -> bool {
+pub(crate) const fn planted(_bug: impl Into<&'static str> + Copy) -> bool {
     false
 }
 

@@ -44,7 +44,7 @@ pub(super) const WHOLE: &str = "the index is whole: no thread panicked while cha
 /// time, the others any number.
 #[derive(Debug)]
 pub(crate) struct Index<E> {
-    pub(super) entries: E,
+    pub(crate) entries: E,
     /// The newest version of each key, by hash.
     pub(super) slots: SlotTable,
     pub(super) crowds: Crowds,
@@ -112,8 +112,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Drops what no view at or above `horizon` can see; `dropped` is called for each version. The cost follows
-    /// what became invisible since the last call, not the number of keys.
+    /// Drops the versions that no view at or above `horizon` can see, and calls `dropped` for each. The cost
+    /// depends on their number, not on the number of keys.
     pub(crate) fn collect(&self, horizon: View, dropped: &mut dyn FnMut(&Extent)) {
         let horizon = self.raise_horizon(horizon);
         self.reap(horizon.time);

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::version::View;
-use crate::planted::{Bug, planted};
+use crate::planted::{NewerBug, planted};
 use crate::seams::sync::atomic::{AtomicBool, Ordering};
 use crate::seams::sync::{Mutex, MutexGuard};
 
@@ -57,7 +57,7 @@ impl Gaps {
         }
         let held = self.held();
         let (start, gap) = held.last_until(key)?;
-        let is_known = view.is_at_or_above(&gap.since) || planted(Bug::GapHidesOlder);
+        let is_known = view.is_at_or_above(&gap.since) || planted(NewerBug::GapHidesOlder);
         (*gap.end > *key && is_known).then(|| (start.clone(), gap.end.clone()))
     }
 
@@ -102,7 +102,7 @@ impl Gaps {
     /// Cuts the gaps at keys that were written. To be called when the runs have them, and before they are published.
     pub(super) fn cut<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         let mut held = self.held();
-        if held.gaps.is_empty() || planted(Bug::GapOutlivesPut) {
+        if held.gaps.is_empty() || planted(NewerBug::GapOutlivesPut) {
             return;
         }
         for key in keys {

@@ -288,7 +288,7 @@ impl Ordered {
 
     /// Shows the versions between the bounds, those of a key side by side and newest first. The addresses are of this moment:
     /// an entry may have been moved before it is looked at, and then the visitor gets the new address. For a `view` it leaves out
-    /// what that has no use for; otherwise it shows all.
+    /// the runs that the view does not need; otherwise it shows all.
     pub(super) fn walk(
         &self,
         view: Option<&View>,

@@ -58,7 +58,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// The first of three steps of [`Self::newest_plain`], each of which is made for many keys before the next one, so that
-    /// what they have to wait for is on its way all at once.
+    /// their cache misses overlap.
     #[inline]
     pub(crate) fn begin(&self, hash: u64) -> Begun<'_> {
         Begun { hash, started: Some(self.slots.start_ahead(hash)), first: First::Unsure }

@@ -14,7 +14,7 @@ use super::ordered::Direction;
 use super::range_tombstones::{Hidden, Losses, RangeId, RangeTombstone};
 use super::version::{Extent, Version, View};
 use crate::numbers::Sequence;
-use crate::planted::{Bug, planted};
+use crate::planted::{NewerBug, planted};
 
 /// Keys that are let go of under one hold of the lock.
 const SLICE: usize = 256;
@@ -67,7 +67,8 @@ impl<E: Entries> Index<E> {
     /// hide nothing any more.
     pub(crate) fn sweep_ranges(&self, horizon: View, dropped: &mut dyn FnMut(&Extent)) -> Vec<RangeId> {
         let horizon = self.raise_horizon(horizon);
-        let is_due = |one: &RangeTombstone| one.id.0 <= horizon.sequence || planted(Bug::RangeSweptTooEarly);
+        let is_due =
+            |one: &RangeTombstone| one.id.0 <= horizon.sequence || planted(NewerBug::RangeSweptTooEarly);
         let mut due: Vec<RangeTombstone> = self.hidden().iter().cloned().collect();
         due.retain(|one| !one.is_swept && is_due(one));
         let mut over = Vec::new();

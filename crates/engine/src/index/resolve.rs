@@ -35,7 +35,7 @@ impl Before {
 }
 
 /// Keys looked up together: as many as the processor has misses under way at once, several times over, and few enough for
-/// what was fetched to be still there.
+/// the fetched lines to stay in the cache.
 const TOGETHER: usize = 64;
 
 impl<E: Entries> Index<E> {

@@ -10,7 +10,7 @@ use super::scan::Frames;
 use super::segment::Segment;
 use super::source::MapSource;
 use crate::format::UNIT;
-use crate::format::entry::{EntryHead, HEAD_BYTES_MAX, Lineage};
+use crate::format::entry::Lineage;
 use crate::format::frame::{self, FrameHeader};
 use crate::numbers::Sequence;
 
@@ -18,8 +18,15 @@ use crate::numbers::Sequence;
 #[derive(Debug)]
 pub(crate) struct FrameOf {
     pub(crate) header: FrameHeader,
-    /// The number of the entry in the frame, from 0.
-    pub(crate) ordinal: u32,
+    /// The offsets of its entries.
+    starts: Vec<u64>,
+}
+
+impl FrameOf {
+    /// The number of the entry at `offset` in this frame, from 0.
+    pub(crate) fn ordinal(&self, offset: u64) -> Option<u32> {
+        self.starts.binary_search(&offset).ok()?.try_into().ok()
+    }
 }
 
 /// The frame of the entry at `offset` of a log or compacted segment; `None` if the frame is damaged.
@@ -31,14 +38,9 @@ pub(crate) fn frame_of(segment: &Segment, alignment: u64, offset: u64) -> io::Re
     let end = segment.end();
     let mut frames = Frames::up_to(segment, &map, alignment, end);
     let Some((start, header)) = frame_around(&mut frames, segment, offset)? else { return Ok(None) };
-    let (mut ordinal, mut at) = (None, 0);
-    frames.entries(start, &header, &mut |_, layout| {
-        if layout.start == offset {
-            ordinal = Some(at);
-        }
-        at += 1;
-    })?;
-    Ok(ordinal.map(|ordinal| FrameOf { header, ordinal }))
+    let mut starts = Vec::new();
+    frames.entries(start, &header, &mut |_, layout| starts.push(layout.start))?;
+    Ok(starts.contains(&offset).then_some(FrameOf { header, starts }))
 }
 
 /// The start and header of the frame around `offset`; `None` if that header is damaged. Damaged frames before
@@ -110,8 +112,7 @@ fn lineage_on_the_way(segment: &Segment, mut start: u64, offset: u64) -> Option<
 /// The commit that wrote the entry at `offset`; `None` if it is no longer readable.
 pub(crate) fn sequence_at(segment: &Segment, alignment: u64, offset: u64) -> Option<Sequence> {
     let map = segment.kept_map().filter(|_| segment.holds(offset, alignment))?;
-    let length = HEAD_BYTES_MAX.min(segment.end().checked_sub(offset)?);
-    let (head, _) = EntryHead::decode(map.slice(offset, length)?, offset, alignment).ok()?;
+    let (head, _) = segment.head_at(map, offset, alignment)?;
     if let Some(moved) = head.moved {
         return Some(moved.sequence);
     }

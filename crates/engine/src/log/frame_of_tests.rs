@@ -64,7 +64,10 @@ fn check(segment: &Segment, places: &[(u64, Vec<Standing>)]) {
     for ((_, layouts), sequence) in places.iter().zip(1..) {
         for (layout, ordinal) in layouts.iter().zip(0..) {
             let found = frame_of(segment, ALIGNMENT, layout.start).unwrap().expect("an entry starts here");
-            assert_eq!((found.header.sequence, found.ordinal), (Sequence(sequence), ordinal));
+            assert_eq!(
+                (found.header.sequence, found.ordinal(layout.start).unwrap()),
+                (Sequence(sequence), ordinal)
+            );
             assert_eq!(sequence_at(segment, ALIGNMENT, layout.start), Some(Sequence(sequence)));
             assert!(
                 frame_of(segment, ALIGNMENT, layout.start + 8).unwrap().is_none(),

@@ -14,6 +14,7 @@ use crate::error::{Error, Result};
 use crate::format::catalog::SegmentRecord;
 use crate::format::checkpoint::CoveredSegment;
 use crate::format::checksum::Nonce;
+use crate::format::entry::{EntryHead, HEAD_BYTES_MAX, Layout};
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{CHUNK_BYTES, UNIT, align_up};
@@ -279,5 +280,20 @@ impl Segment {
     /// The offset of the table of chunk checksums in a stream segment.
     pub(crate) fn stream_table(&self) -> u64 {
         align_up(segment_header::LENGTH + self.payload_length, UNIT)
+    }
+
+    /// The head of the entry at `offset` in the map of this segment; `None` if it is malformed.
+    pub(crate) fn head_at<'m>(
+        &self,
+        map: &'m StoreMap,
+        offset: u64,
+        alignment: u64,
+    ) -> Option<(EntryHead<'m>, Layout)> {
+        // Not to the end of the map: the writer may be changing the bytes after the published end.
+        let left = self.end().checked_sub(offset)?;
+        let within =
+            |bytes: u64| EntryHead::decode(map.slice(offset, bytes.min(left))?, offset, alignment).ok();
+        // Most heads are short, and some maps copy every slice.
+        within(128).or_else(|| within(HEAD_BYTES_MAX))
     }
 }

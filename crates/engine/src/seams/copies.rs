@@ -6,7 +6,7 @@
 use std::fmt;
 
 use bytemuck::{Pod, Zeroable};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::lock::OnceLock;
 
@@ -52,7 +52,8 @@ impl Copies {
     /// alignment of the original.
     pub(super) fn of(&self, offset: u64, bytes: &[u8]) -> &[u8] {
         let shift = usize::try_from(offset % ALIGN as u64).expect("less than a line");
-        let mut path = xxh3_64(bytes);
+        // The beginning and the length tell most copies apart.
+        let mut path = xxh3_64_with_seed(&bytes[..bytes.len().min(128)], bytes.len() as u64);
         let mut link = &self.first;
         loop {
             let copied = link.get_or_init(|| Box::new(Copied::new(shift, bytes)));

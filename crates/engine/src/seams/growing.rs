@@ -11,7 +11,7 @@ use memmap2::MmapMut;
 
 use super::private_map::{Slab, large_memory};
 use super::scratch::{Scratch, Share};
-use crate::planted::{Bug, planted};
+use crate::planted::{NewerBug, planted};
 
 /// Arrays of at least this many bytes get a mapping of their own.
 const MAPPED_BYTES: usize = 1 << 20;
@@ -67,7 +67,7 @@ impl<T: Pod> Growing<T> {
     #[cold]
     fn grow(&mut self, more: usize) {
         let mut longer = Self::with_capacity(2 * (self.length + more), &self.scratch);
-        if !(planted(Bug::SpillLosesItems) && longer.share.as_ref().is_some_and(|share| share.is_file)) {
+        if !(planted(NewerBug::SpillLosesItems) && longer.share.as_ref().is_some_and(|share| share.is_file)) {
             longer.extend_from_slice(self);
         }
         *self = longer;

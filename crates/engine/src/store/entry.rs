@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::core::Core;
 use crate::error::{Error, Result, escape_key};
-use crate::format::entry::{EntryHead, HEAD_BYTES_MAX, Layout, Place, Subject};
+use crate::format::entry::{EntryHead, Layout, Place, Subject};
 use crate::format::segment_header::SegmentKind;
 use crate::format::{CHUNKED_ABOVE, segment_header};
 use crate::index::Version;
@@ -158,11 +158,8 @@ impl Core {
         map: &'a StoreMap,
         offset: u64,
     ) -> Result<Subject<'a>> {
-        let length = HEAD_BYTES_MAX.min(segment.end().saturating_sub(offset));
         let is_believed = segment.holds(offset, self.identity.alignment.bytes());
-        let bytes = map.slice(offset, length).filter(|_| is_believed);
-        let decoded =
-            bytes.and_then(|bytes| EntryHead::decode(bytes, offset, self.identity.alignment.bytes()).ok());
+        let decoded = segment.head_at(map, offset, self.identity.alignment.bytes()).filter(|_| is_believed);
         let (head, _) = decoded
             .ok_or_else(|| Error::damaged(&segment.path, offset, "the entry cannot be read any more"))?;
         Ok(head.subject)
@@ -176,12 +173,10 @@ impl Core {
         offset: u64,
         subject: &DraftSubject,
     ) -> Result<(EntryHead<'a>, Layout)> {
-        let length = HEAD_BYTES_MAX.min(segment.end().saturating_sub(offset));
         let is_believed = segment.holds(offset, self.identity.alignment.bytes());
-        let decoded = map
-            .slice(offset, length)
+        let decoded = segment
+            .head_at(map, offset, self.identity.alignment.bytes())
             .filter(|_| is_believed)
-            .and_then(|bytes| EntryHead::decode(bytes, offset, self.identity.alignment.bytes()).ok())
             .filter(|(head, layout)| head.subject == subject.as_subject() && layout.end <= segment.end());
         decoded.ok_or_else(|| {
             let sequence = sequence_around(segment, self.identity.alignment.bytes(), offset);

@@ -7,10 +7,10 @@ use arc_swap::Guard;
 
 use super::row::{FETCH_BYTES, Lanes, Row};
 use crate::address::Address;
-use crate::format::entry::{EntryHead, HEAD_BYTES_MAX, Layout, Lineage, Place, Plain};
+use crate::format::entry::{EntryHead, Layout, Lineage, Place, Plain};
 use crate::format::segment_header::SegmentKind;
 use crate::index::{Born, Entries, Entry, Look, Name, Rank, Space, Spelled, VersionKind};
-use crate::log::frame_of::{frame_of, lineage_of_silent};
+use crate::log::frame_of::{FrameOf, frame_of, lineage_of_silent};
 use crate::log::segment::Segment;
 use crate::log::segment_table::{Held, SegmentTable, Table};
 use crate::numbers::Sequence;
@@ -28,6 +28,27 @@ pub(crate) struct LogEntries {
 impl LogEntries {
     pub(crate) fn new(segments: Arc<SegmentTable>, alignment: u64, scratch: Scratch) -> Self {
         Self { segments, alignment, scratch }
+    }
+
+    /// Finds the ranks of entries. For ascending addresses it walks each frame only once.
+    pub(crate) fn ranker(&self) -> impl FnMut(Address) -> Option<Rank> {
+        let mut last: Option<(Arc<Segment>, FrameOf)> = None;
+        move |address| {
+            let (segment, offset) =
+                (Arc::clone(self.segments.now().in_slot(address.slot())?), address.offset());
+            let (head, _) = any_head(&segment, address, self.alignment)?;
+            if let Some(moved) = head.moved {
+                return Some((moved.sequence, moved.ordinal));
+            }
+            if !last
+                .as_ref()
+                .is_some_and(|(of, frame)| Arc::ptr_eq(of, &segment) && frame.ordinal(offset).is_some())
+            {
+                last = Some((Arc::clone(&segment), frame_of(&segment, self.alignment, offset).ok()??));
+            }
+            let (_, frame) = last.as_ref()?;
+            Some((frame.header.rank_of(head.subject), frame.ordinal(offset)?))
+        }
     }
 }
 
@@ -57,14 +78,7 @@ impl Entries for LogEntries {
     }
 
     fn rank(&self, address: Address) -> Option<Rank> {
-        let segment = Arc::clone(self.segments.now().in_slot(address.slot())?);
-        let moved = any_head(&segment, address, self.alignment).and_then(|(head, ..)| head.moved);
-        if let Some(moved) = moved {
-            return Some((moved.sequence, moved.ordinal));
-        }
-        let frame = frame_of(&segment, self.alignment, address.offset()).ok()??;
-        let (head, ..) = any_head(&segment, address, self.alignment)?;
-        Some((frame.header.rank_of(head.subject), frame.ordinal))
+        self.ranker()(address)
     }
 }
 
@@ -235,9 +249,7 @@ fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'
 fn any_head(segment: &Segment, address: Address, alignment: u64) -> Option<(EntryHead<'_>, Layout)> {
     let offset = address.offset();
     let map = segment.kept_map().filter(|_| segment.holds(offset, alignment))?;
-    // Not to the end of the map: the writer may be changing the bytes after the published end.
-    let length = HEAD_BYTES_MAX.min(segment.end().saturating_sub(offset));
-    EntryHead::decode(map.slice(offset, length)?, offset, alignment).ok()
+    segment.head_at(map, offset, alignment)
 }
 
 #[cold]

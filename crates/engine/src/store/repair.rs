@@ -232,7 +232,14 @@ impl<'a> Copy<'a> {
                 }
             }
         }
-        in_order(entries.into_iter().map(|entry| (core.index.rank(&entry.version), entry)).collect())
+        entries.sort_unstable_by_key(|entry| entry.version.address);
+        let mut rank = core.index.entries.ranker();
+        in_order(
+            entries
+                .into_iter()
+                .map(|entry| (rank(entry.version.address).unwrap_or_default(), entry))
+                .collect(),
+        )
     }
 
     fn entry(&mut self, entry: &Entry) -> Result<()> {

@@ -13,7 +13,7 @@ use crate::harness::{
     backups, forged, namespace_rot, namespaces, ranges, record_log_faults, record_logs, scenarios, sorting,
     system_entries, transactions,
 };
-use pentad_engine::planted::{Bug, with};
+use pentad_engine::planted::{Bug, names, with, with_named};
 
 type Scenario = fn(u64);
 
@@ -45,27 +45,27 @@ const SCENARIOS: [(&str, Scenario); 22] = [
 
 /// How many seeds to try with each scenario before a bug counts as missed. `PENTAD_SIM_SEEDS` overrides it.
 const SEEDS: u64 = 300;
-/// How many seeds of each scenario must pass without a bug.
-const SOUND_SEEDS: u64 = 20;
+/// How many seeds of each scenario must pass without a bug. The crash tests run more of them.
+const SOUND_SEEDS: u64 = 2;
 
 /// The seeds that catch the bugs which the first seeds miss. The hunt tries them first and then all others,
 /// in case the random draws have changed.
-const MET_LATER: &[(Bug, &str, u64)] = &[
-    (Bug::CheckpointAboveMark, "cuts_in_care", 1),
-    (Bug::CoveredKeysBelieved, "rotten_checkpoint", 1),
-    (Bug::CutBeforeSmall, "record_log_on_a_failing_disk", 6),
-    (Bug::DeleteMissed, "transactions", 9),
-    (Bug::ExpiredUncoversOlder, "without_checkpoints", 6),
-    (Bug::GapOutlivesPut, "ranges", 1),
-    (Bug::IndexBeforeLog, "failing_disk", 2),
-    (Bug::PartLosesTombstones, "without_checkpoints", 7),
-    (Bug::PublishBeforeWrite, "failing_disk", 2),
-    (Bug::RangeRetiredTooEarly, "namespaces", 1),
-    (Bug::RegistrationPassedOver, "namespace_rot", 1),
-    (Bug::SmallLeftOut, "record_log_cuts", 79),
-    (Bug::SortLosesTombstones, "sorting", 0),
-    (Bug::StaleCheckpointBelieved, "namespaces", 4),
-    (Bug::SystemEntriesApart, "ranges", 1),
+const MET_LATER: &[(&str, &str, u64)] = &[
+    ("CheckpointAboveMark", "cuts_in_care", 1),
+    ("CoveredKeysBelieved", "rotten_checkpoint", 1),
+    ("CutBeforeSmall", "record_log_on_a_failing_disk", 6),
+    ("DeleteMissed", "transactions", 9),
+    ("ExpiredUncoversOlder", "without_checkpoints", 6),
+    ("GapOutlivesPut", "ranges", 1),
+    ("IndexBeforeLog", "failing_disk", 2),
+    ("PartLosesTombstones", "without_checkpoints", 7),
+    ("PublishBeforeWrite", "failing_disk", 2),
+    ("RangeRetiredTooEarly", "namespaces", 1),
+    ("RegistrationPassedOver", "namespace_rot", 1),
+    ("SmallLeftOut", "record_log_cuts", 79),
+    ("SortLosesTombstones", "sorting", 0),
+    ("StaleCheckpointBelieved", "namespaces", 4),
+    ("SystemEntriesApart", "ranges", 1),
 ];
 
 fn seeds(otherwise: u64) -> u64 {
@@ -105,13 +105,16 @@ fn failure(scenario: Scenario, seed: u64) -> Option<String> {
 
 /// The first failure that the bug causes. Tries each seed with all scenarios before the next seed, because
 /// most bugs show at an early seed of some scenario.
-fn hunt(bug: Bug) -> Option<String> {
+fn hunt(bug: &str) -> Option<String> {
     let hints = MET_LATER.iter().filter(|(met, ..)| *met == bug).map(|(_, name, seed)| (*seed, Some(*name)));
     for (seed, only) in hints.chain((0..seeds(SEEDS)).map(|seed| (seed, None))) {
         for (name, scenario) in
             SCENARIOS.into_iter().filter(|(name, _)| only.is_none_or(|only| only == *name))
         {
-            if let Some(text) = with(bug, || failure(scenario, seed)) {
+            if let Some(text) = with_named(bug, || failure(scenario, seed)) {
+                if seed >= SOUND_SEEDS {
+                    assert_eq!(failure(scenario, seed), None, "{name}, seed {seed}, nothing planted");
+                }
                 let line = text.lines().next().unwrap_or_default();
                 return Some(format!("{name}, seed {seed}: {line}"));
             }
@@ -121,12 +124,12 @@ fn hunt(bug: Bug) -> Option<String> {
 }
 
 /// Hunts the bugs on several threads and returns those that no scenario caught.
-fn missed_of(bugs: &[Bug]) -> Vec<Bug> {
+fn missed_of(bugs: &[&'static str]) -> Vec<&'static str> {
     let (next, missed) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || {
         while let Some(&bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
             let caught = hunt(bug);
-            println!("{bug:?}: {}", caught.as_deref().unwrap_or("NOT CAUGHT"));
+            println!("{bug}: {}", caught.as_deref().unwrap_or("NOT CAUGHT"));
             if caught.is_none() {
                 missed.lock().expect("no hunter panics while it holds the list").push(bug);
             }
@@ -144,8 +147,8 @@ fn missed_of(bugs: &[Bug]) -> Vec<Bug> {
 #[test]
 fn every_planted_bug_is_caught() {
     let wanted = std::env::var("PENTAD_PLANTED").ok();
-    let is_wanted = |bug: &Bug| wanted.as_ref().is_none_or(|name| *name == format!("{bug:?}"));
-    let bugs: Vec<Bug> = Bug::ALL.iter().copied().filter(is_wanted).collect();
+    let is_wanted = |bug: &&str| wanted.as_ref().is_none_or(|name| name == bug);
+    let bugs: Vec<&str> = names().filter(is_wanted).collect();
     assert!(!bugs.is_empty(), "there is no bug {wanted:?}");
     let missed = missed_of(&bugs);
     assert!(missed.is_empty(), "no scenario notices {missed:?}");

@@ -17,7 +17,7 @@ use super::keys::{Keys, Missing};
 use super::stem::Stem;
 use super::window::Window;
 use crate::index::version::View;
-use crate::planted::{Bug, planted};
+use crate::planted::{NewerBug, planted};
 use crate::seams::Slab;
 
 /// Records in a block; the last block of a run may have fewer.
@@ -95,7 +95,7 @@ impl Run {
     #[inline]
     pub(super) fn is_seen_at(&self, view: Option<&View>) -> bool {
         match (&self.hidden_from, view) {
-            (Some(from), Some(view)) => !view.is_at_or_above(from) && !planted(Bug::PastNotRead),
+            (Some(from), Some(view)) => !view.is_at_or_above(from) && !planted(NewerBug::PastNotRead),
             _ => true,
         }
     }

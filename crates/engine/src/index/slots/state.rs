@@ -112,8 +112,8 @@ impl State {
     }
 }
 
-/// The number of the page of all hashes that begin with some bits, before which stands a one. Without their last one and
-/// what is behind it, they are what the page began with that was split when this one was made.
+/// The number of the page for a prefix of hashes, given with a leading one bit. Cutting the prefix before its last
+/// one bit gives the prefix of the page whose split made this one.
 #[inline]
 fn page_of(begins: u64) -> u64 {
     begins >> begins.trailing_zeros() >> 1

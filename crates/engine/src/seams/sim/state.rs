@@ -239,7 +239,12 @@ impl State {
     /// The size of the used blocks in bytes, including those of removed files that are still open. (Real maps
     /// also keep the blocks of a removed file; this is not simulated.)
     pub(super) fn used_bytes(&self) -> u64 {
-        let named: BTreeSet<NodeId> = self.paths().into_values().collect();
+        let (mut named, mut open) = (BTreeSet::new(), vec![ROOT]);
+        while let Some(node) = open.pop() {
+            if let Node::Dir(dir) = &self.nodes[&node] {
+                open.extend(dir.live.values().filter(|&&child| named.insert(child)));
+            }
+        }
         let files = self.nodes.iter().filter_map(|(node, content)| match content {
             Node::File(file) if file.handles > 0 || named.contains(node) => Some(file),
             _ => None,

@@ -18,7 +18,7 @@ use crate::log::reserve::Room;
 use crate::log::segment::Segment;
 use crate::log::writer::Shared;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence};
-use crate::planted::{Bug, planted};
+use crate::planted::{NewerBug, planted};
 use crate::seams::Growing;
 use crate::store::core::Core;
 use crate::store::pace::Pace;
@@ -307,7 +307,7 @@ impl<'a> Output<'a> {
 
 /// Announces packed entries. Returns `false` if the disk has no room for that: compaction has to make room.
 fn announce_packing(core: &Core) -> Result<bool> {
-    if planted(Bug::PackingNotAnnounced) {
+    if planted(NewerBug::PackingNotAnnounced) {
         return Ok(true);
     }
     let say = |_| core.announced.say(News::PackedEntries, &*core.environment.disk, &core.dir, &core.catalog);

@@ -18,7 +18,7 @@ use super::source::note_damage;
 use crate::error::{Error, Result};
 use crate::log::segment::Segment;
 use crate::numbers::SegmentId;
-use crate::planted::{Bug, planted};
+use crate::planted::{NewerBug, planted};
 use crate::store::core::Core;
 use crate::store::pace::{Pace, Wait};
 
@@ -143,7 +143,7 @@ impl Core {
         while let Some(mut least) = heads.peek_mut() {
             let Reverse((space, key, number)) = &mut *least;
             let (draft, origin) = runs[*number].take();
-            if !(planted(Bug::SortLosesTombstones) && matches!(origin, Origin::Hiding(_))) {
+            if !(planted(NewerBug::SortLosesTombstones) && matches!(origin, Origin::Hiding(_))) {
                 output.add(draft, origin, pace)?;
             }
             match runs[*number].advance(key)? {

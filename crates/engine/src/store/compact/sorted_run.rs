@@ -6,7 +6,6 @@
 use super::output::{MovedEntry, Origin, Output};
 use super::source::frames_of;
 use crate::error::{Error, Result};
-use crate::format::entry::{EntryHead, HEAD_BYTES_MAX};
 use crate::format::frame;
 use crate::index::{Name, Space, Spelled};
 use crate::log::frame_writer::Draft;
@@ -50,9 +49,8 @@ impl<'a> SortedRun<'a> {
             self.verified = header.entries;
         }
         self.verified -= 1;
-        let bytes = map.slice(offset, HEAD_BYTES_MAX.min(segment.end() - offset)).ok_or_else(damaged)?;
         let (head, layout) =
-            EntryHead::decode(bytes, offset, self.core.identity.alignment.bytes()).map_err(|_| damaged())?;
+            segment.head_at(map, offset, self.core.identity.alignment.bytes()).ok_or_else(damaged)?;
         let mut spelled = Spelled::default();
         let (space, name) = Name::spell(head.subject, &mut spelled);
         name.clone_into(key);

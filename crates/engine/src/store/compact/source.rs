@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::UNIT;
-use crate::format::entry::{EntryHead, HEAD_BYTES_MAX, Layout, Lineage, Moved, Subject};
+use crate::format::entry::{EntryHead, Layout, Lineage, Moved, Subject};
 use crate::format::frame::{FrameHeader, rank_in};
 use crate::format::segment_header;
 use crate::log::scan::{Depth, Frames, Verdict};
@@ -140,8 +140,7 @@ impl Source {
     /// The commit of the entry at `offset`.
     pub(super) fn birth_of(&self, offset: u64) -> Option<Birth> {
         let map = self.segment.kept_map()?;
-        let length = HEAD_BYTES_MAX.min(self.segment.end().checked_sub(offset)?);
-        let (head, _) = EntryHead::decode(map.slice(offset, length)?, offset, self.alignment).ok()?;
+        let (head, _) = self.segment.head_at(map, offset, self.alignment)?;
         let said = |or: Lineage| head.lineage.unwrap_or(or);
         if let Some(moved) = head.moved {
             return Some(Birth { moved, lineage: said(Lineage::UNKNOWN) });

@@ -13,7 +13,7 @@ use crate::index::{Index, RangeId, RangeTombstone, View};
 use crate::log::commit_search::CommitSearch;
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
-use crate::planted::{Bug, planted};
+use crate::planted::{NewerBug, planted};
 use crate::store::core::Core;
 use crate::store::log_entries::LogEntries;
 use crate::store::ranges::{Rest, Standing, StandingRanges, ranges_told};
@@ -41,7 +41,7 @@ impl Ranges {
         skips: bool,
     ) -> Result<Self> {
         let are_possible =
-            identity.version >= FormatVersion::RANGE_TOMBSTONES && !planted(Bug::RangeForgotten);
+            identity.version >= FormatVersion::RANGE_TOMBSTONES && !planted(NewerBug::RangeForgotten);
         let mut ranges = Self { are_possible, skips, ..Self::default() };
         if let Some(index) = held {
             let told = ranges.told(dir, index)?;

@@ -14,7 +14,7 @@ use crate::format::range::{RANGES, RangeKey};
 use crate::format::segment_header::SegmentKind;
 use crate::index::{Entries, Index, RangeId, View};
 use crate::numbers::{SegmentId, Sequence};
-use crate::planted::{Bug, planted};
+use crate::planted::{NewerBug, planted};
 use crate::seams::lock::{Mutex, MutexGuard};
 use crate::store::core::Core;
 use crate::store::range::prefix_bounds;
@@ -120,7 +120,7 @@ impl Core {
         let Some(oldest) = framed.map(|segment| segment.id).min() else { return Ok(()) };
         let is_over = |one: &Standing| {
             let is_clean = matches!(one.rest, Rest::Before(clean) if clean <= oldest);
-            is_clean || planted(Bug::RangeRetiredTooEarly)
+            is_clean || planted(NewerBug::RangeRetiredTooEarly)
         };
         let over: Vec<Standing> =
             self.standing_ranges.list().iter().filter(|one| is_over(one)).cloned().collect();

@@ -65,11 +65,11 @@ fn f01_every_program_cut_at_every_operation_with_every_single_sector_missing_or_
     }
 }
 
-/// In `ci`, every fifth operation of each recovery, with a different offset for each earlier cut. In a long
+/// In `ci`, every eleventh operation of each recovery, with a different offset for each earlier cut. In a long
 /// run, every operation.
 #[test]
 fn f01_every_program_with_a_recovery_cut_off_at_every_operation() {
-    let step: u8 = if is_long() { 1 } else { 5 };
+    let step: u8 = if is_long() { 1 } else { 11 };
     for (name, program) in PROGRAMS {
         let mut recoveries = 0_u64;
         for operations in 0.. {

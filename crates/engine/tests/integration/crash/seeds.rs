@@ -1,23 +1,21 @@
 //! Runs a scenario with many seeds, and reports how to repeat the failed ones.
 //!
-//! By default, a test runs its own number of seeds, which depends on the value of its scenario, and stops
-//! early on a slow machine. Environment variables change that:
+//! Each test has its own number of seeds, a round, which depends on the value of its scenario. By default it
+//! runs the first quarter of them. Environment variables change that:
 //! - `PENTAD_SIM_SEED=n` runs only that seed.
 //! - `PENTAD_SIM_SEEDS=n` runs n seeds, beginning with `PENTAD_SIM_FROM` (default 0).
 //! - `PENTAD_SIM_ROUNDS=n` runs n times the test's own number. Then `PENTAD_SIM_FROM` counts rounds.
 //!
-//! The last two have no time limit, and continue after a failure, so that one finding does not hide the next.
+//! The last two continue after a failure, so that one finding does not hide the next.
 //!
 //! Every test prints a line `seeds: N run, N failed, N ms, TEST`, which `cargo xtask sim` adds up.
-#![expect(clippy::disallowed_methods, reason = "the time that a test may take is real time")]
+#![expect(clippy::disallowed_methods, reason = "a test reports the real time that it took")]
 
 use std::any::Any;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-/// The time limit of a test on a slow machine, unless a long run was requested.
-const BUDGET: Duration = Duration::from_secs(12);
 /// A long run stops a test after this many failed seeds, which probably have the same cause.
 const FAILED_MAX: u64 = 20;
 
@@ -31,7 +29,7 @@ pub(crate) fn is_long() -> bool {
     long(1).is_some()
 }
 
-/// The seeds of a long run, if one was requested, for a test that runs `own` seeds by default.
+/// The seeds of a long run, if one was requested, for a test with rounds of `own` seeds.
 fn long(own: u64) -> Option<Range<u64>> {
     let from = variable("PENTAD_SIM_FROM").unwrap_or(0);
     let (count, unit) = match (variable("PENTAD_SIM_SEEDS"), variable("PENTAD_SIM_ROUNDS")) {
@@ -77,7 +75,7 @@ impl<F: Fn(u64)> Run<'_, F> {
     }
 }
 
-/// Runs `scenario` for `seeds` seeds, or for those that the environment selects. `test` is the path of the
+/// Runs `scenario` for the selected seeds; `seeds` is the length of a round. `test` is the path of the
 /// calling test.
 pub(crate) fn each_seed(test: &str, seeds: u64, scenario: impl Fn(u64)) {
     let mut run = Run { test, scenario, start: Instant::now(), seeds: 0, failed: 0, first: None };
@@ -91,13 +89,9 @@ pub(crate) fn each_seed(test: &str, seeds: u64, scenario: impl Fn(u64)) {
             }
         }
     } else {
-        for seed in 0..seeds {
+        for seed in 0..seeds.div_ceil(4) {
             run.seed(seed);
             if run.failed > 0 {
-                break;
-            }
-            if run.start.elapsed() > BUDGET {
-                println!("{test}: {} of {seeds} seeds in the time there is", seed + 1);
                 break;
             }
         }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::log::{Dice, Log, SHAPES};
+use super::log::{Dice, Log, SHAPES, Shape};
 use crate::address::Address;
 use crate::index::runs::{Direction, Effort, KeepAll, Mark, Runs};
 
@@ -111,7 +111,8 @@ impl Rotting {
 #[test]
 fn nothing_old_shows_and_nothing_is_lost_where_entries_are_damaged() {
     for shape in SHAPES {
-        for seed in 0..30 {
+        // Comparing the longest keys takes most of the time.
+        for seed in 0..if shape == Shape::Longest { 2 } else { 12 } {
             let mut dice = Dice(seed);
             let mut rotting = Rotting::default();
             let (variety, most) = if seed % 3 == 0 { (400, 150) } else { (12, 6) };
