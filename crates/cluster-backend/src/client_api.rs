@@ -22,7 +22,7 @@ impl Caller for Node {
 
     async fn members(&self) -> Result<wire::MembersResponse, Failure> {
         let shared = Arc::clone(self.shared());
-        Ok(self.run(async move { shared.members().await }).await?)
+        Ok(self.run(async move { shared.members().await }).await?.into())
     }
 
     fn limits(&self) -> InterfaceLimits {

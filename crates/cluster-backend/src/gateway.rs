@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
-use pentad_client::wire::{self, WatchRequest, WatchResponse, call, reply};
+use pentad_client::wire::latest::{self as wire, WatchRequest, WatchResponse, call, reply};
 use pentad_client::{Caller, Failure, FailureKind, InterfaceLimits};
 use pentad_engine::Store;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use crate::access::Access;
 use crate::error::{Error, Result};
 use crate::node::{Node, Shared, listen_on};
+use crate::seams;
 use crate::server::{Admitted, Answers as _, Guard, Handshakes, Transport};
 
 /// How long a client may take for the TLS handshake.
@@ -208,8 +209,8 @@ impl Caller for Guest {
         }
     }
 
-    async fn members(&self) -> std::result::Result<wire::MembersResponse, Failure> {
-        Ok(self.shared.members().await?)
+    async fn members(&self) -> std::result::Result<pentad_client::wire::MembersResponse, Failure> {
+        Ok(self.shared.members().await?.into())
     }
 
     fn limits(&self) -> InterfaceLimits {
@@ -237,8 +238,8 @@ impl Node {
             let guard = Guard::new(&shared);
             let (protocol, gateway) = (Arc::new(protocol), Gateway { shared, guard, limits });
             let (working, insider) = (Arc::clone(&protocol), gateway.clone());
-            tokio::spawn(async move { working.work(insider).await });
-            tokio::spawn(accept(listener, protocol, gateway));
+            seams::spawn(async move { working.work(insider).await });
+            seams::spawn(accept(listener, protocol, gateway));
             Ok(bound)
         })
         .await
@@ -266,7 +267,7 @@ async fn accept<P: Protocol>(listener: TcpListener, protocol: Arc<P>, gateway: G
         };
         let open = gateway.shared.telemetry.connections.one();
         let (protocol, gateway, handshakes) = (Arc::clone(&protocol), gateway.clone(), handshakes.clone());
-        tokio::spawn(async move {
+        seams::spawn(async move {
             if let Some(stream) = encrypted(stream, handshakes).await {
                 protocol.serve(Connection { stream, peer }, gateway).await;
             }

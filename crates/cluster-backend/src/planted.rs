@@ -43,6 +43,14 @@ pub(crate) enum Bug {
     RenamedBeforeSync,
     /// A new member gets the id of a removed one.
     IdReused,
+    /// A change of members counts as committed before it is durable, so the next change overtakes it.
+    ChangeOvertaken,
+    /// A node keeps a snapshot that is older than the beginning of its log.
+    SnapshotOlderThanPurge,
+    /// A leader that is no member any more begins another change of members.
+    RemovedLeaderChangesMembers,
+    /// A founder records that it has a log before that log is durable.
+    FoundedBeforeSync,
     /// No leader completes a change of members that another one has begun.
     HalfChangeLeft,
     /// The wall clock of the leader is the time of the cluster.

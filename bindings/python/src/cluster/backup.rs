@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use pentad_client::wire::{BackupRequest, Role, StatusResponse};
+use pentad_client::wire::latest::{BackupRequest, Role, StatusResponse};
 use pentad_client::{BackupStream, Client, Failure, FailureKind};
 use pentad_engine::{ArrivingBackup, Backups, Options};
 use pyo3::{PyErr, PyResult};
@@ -44,7 +44,7 @@ async fn in_order(client: &Client, to: &Path) -> Result<Vec<String>, Failure> {
     let newest = known.and_then(|backups| Some(backups.last()?.incarnation));
     let mut answering: Vec<(String, StatusResponse)> = Vec::new();
     for member in client.cluster().members().await?.members {
-        if let Ok(status) = client.cluster().status_of(&member.address).await {
+        if let Ok(status) = client.cluster().full_status_of(&member.address).await {
             answering.push((member.address, status));
         }
     }

@@ -288,7 +288,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn text_comes_back(rows: Vec<(String, String)>) {
+        fn text_comes_back(rows in prop::collection::vec(any::<(String, String)>(), 0..12)) {
             for dialect in [PLAIN, Dialect::EXACT, ESCAPED, TEXT] {
                 let text = write_all(Format::Csv, dialect, &rows).unwrap();
                 let read = read_all(Format::Csv, dialect, &text);

@@ -223,7 +223,7 @@ mod tests {
         }
 
         #[test]
-        fn rows_of_text_come_back(rows: Vec<(String, String)>) {
+        fn rows_of_text_come_back(rows in prop::collection::vec(any::<(String, String)>(), 0..12)) {
             let text = write_all(Format::Jsonl, Dialect::EXACT, &rows).unwrap();
             let expected: Vec<_> = rows.into_iter().map(|(key, value)| (key.into_bytes(), value.into_bytes())).collect();
             prop_assert_eq!(read_all(Format::Jsonl, Dialect::EXACT, &text), expected);

@@ -28,8 +28,8 @@ use crate::output::{Output, shell_word, warn};
 const CLIENTS_NAME: &str = "Pentad CA for clients";
 const NODES_NAME: &str = "Pentad CA for nodes";
 
-/// Certificates are valid from this long before now, because the clocks of other machines may be slow.
-const BEFORE: Duration = Duration::from_secs(3_600);
+/// Certificates are valid from this long before now, because a clock in the wrong time zone is hours behind.
+const BEFORE: Duration = Duration::from_secs(24 * 3_600);
 
 /// The names of the machine itself.
 const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];

@@ -19,10 +19,10 @@ use super::handle::Client;
 use super::link::Link;
 use crate::caller::Caller as _;
 use crate::failure::{heard, never_left};
-use crate::wire::cluster_client::ClusterClient;
+use crate::wire::latest::cluster_client::ClusterClient;
 use crate::wire::{
     AddLearnerRequest, BootstrapRequest, Failure, FailureKind, LeaderHint, MembersResponse, PromoteRequest,
-    RemoveRequest, SnapshotRequest, SnapshotResponse, StatusResponse, TransferLeadershipRequest,
+    RemoveRequest, SnapshotRequest, SnapshotResponse, StatusResponse, TransferLeadershipRequest, latest,
 };
 
 /// How long the client looks for a leader. A cluster with a majority elects one within this time.
@@ -43,7 +43,10 @@ impl<'c> Cluster<'c> {
     pub async fn status(self) -> Vec<(String, Result<StatusResponse, Failure>)> {
         let links = self.client.inner.directory.links();
         let answered = futures_util::future::join_all(links.into_iter().map(status)).await;
-        answered.into_iter().map(|(link, answered)| (link.address().to_owned(), answered)).collect()
+        answered
+            .into_iter()
+            .map(|(link, answered)| (link.address().to_owned(), answered.map(Into::into)))
+            .collect()
     }
 
     /// The status of the node at `address`, which may belong to another cluster or none.
@@ -52,6 +55,15 @@ impl<'c> Cluster<'c> {
     ///
     /// If the node does not respond within three seconds.
     pub async fn status_of(self, address: &str) -> Result<StatusResponse, Failure> {
+        self.full_status_of(address).await.map(Into::into)
+    }
+
+    /// As [`Self::status_of`], with the room on the disk and the replicas that differ.
+    ///
+    /// # Errors
+    ///
+    /// The same.
+    pub async fn full_status_of(self, address: &str) -> Result<latest::StatusResponse, Failure> {
         let known = self.client.inner.directory.links().into_iter().find(|link| link.address() == address);
         let link = known
             .map_or_else(|| Link::new(address, &self.client.inner.directory.dialer).map(Arc::new), Ok)?;
@@ -67,6 +79,15 @@ impl<'c> Cluster<'c> {
         self.client.members().await
     }
 
+    /// As [`Self::members`], and whether the cluster accepts writes.
+    ///
+    /// # Errors
+    ///
+    /// The same.
+    pub async fn health(self) -> Result<latest::MembersResponse, Failure> {
+        self.client.ask_for_members().await
+    }
+
     /// Forms a cluster of nodes that belong to none yet. `addresses` must include a node that this client
     /// knows.
     ///
@@ -80,6 +101,7 @@ impl<'c> Cluster<'c> {
             async move { node.bootstrap(request).await }
         })
         .await
+        .map(Into::into)
     }
 
     /// Adds the node at `address` as a learner. With `becomes_voter` the cluster promotes it when it has
@@ -95,6 +117,7 @@ impl<'c> Cluster<'c> {
             async move { node.add_learner(request).await }
         })
         .await
+        .map(Into::into)
     }
 
     /// Promotes a learner that has caught up to a voter.
@@ -103,7 +126,7 @@ impl<'c> Cluster<'c> {
     ///
     /// If the member is not a learner, or lags behind.
     pub async fn promote(self, id: u32) -> Result<MembersResponse, Failure> {
-        self.change(|mut node| async move { node.promote(PromoteRequest { id }).await }).await
+        self.change(|mut node| async move { node.promote(PromoteRequest { id }).await }).await.map(Into::into)
     }
 
     /// Removes a member from the cluster.
@@ -112,7 +135,7 @@ impl<'c> Cluster<'c> {
     ///
     /// If the node is not a member, or is the last voter.
     pub async fn remove(self, id: u32) -> Result<MembersResponse, Failure> {
-        self.change(|mut node| async move { node.remove(RemoveRequest { id }).await }).await
+        self.change(|mut node| async move { node.remove(RemoveRequest { id }).await }).await.map(Into::into)
     }
 
     /// Transfers leadership to the voter `to`, or to the most up-to-date one, and returns the new leader.

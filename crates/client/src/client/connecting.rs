@@ -17,7 +17,7 @@ use super::handle::{Client, Inner};
 use super::link::Link;
 use crate::failure::heard;
 use crate::limits::PROTOCOL_VERSION;
-use crate::wire::{
+use crate::wire::latest::{
     Failure, FailureKind, LeaderHint, MembersRequest, MembersResponse, StatusRequest, StatusResponse,
 };
 

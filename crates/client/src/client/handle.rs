@@ -132,7 +132,7 @@ impl Caller for Client {
     }
 
     async fn members(&self) -> Result<MembersResponse, Failure> {
-        self.ask_for_members().await
+        self.ask_for_members().await.map(Into::into)
     }
 
     fn limits(&self) -> InterfaceLimits {

@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use super::answers::answer;
 use crate::error::{Error, ErrorKind, Result};
 use crate::node::Shared;
+use crate::seams;
 
 /// Maximum number of connections; more are closed immediately.
 const CONNECTIONS_MAX: usize = 64;
@@ -49,7 +50,7 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
             "metrics and the status page are at http://{address}/, for everybody who reaches that address"
         ),
     }
-    tokio::spawn(accept(Arc::clone(shared), listener));
+    seams::spawn(accept(Arc::clone(shared), listener));
     Ok(())
 }
 
@@ -66,7 +67,7 @@ async fn accept(shared: Arc<Shared>, listener: tokio::net::TcpListener) {
         };
         let Ok(place) = Arc::clone(&places).try_acquire_owned() else { continue };
         let shared = Arc::clone(&shared);
-        tokio::spawn(async move {
+        seams::spawn(async move {
             // A client that is too slow or does not use HTTP needs no response.
             drop(tokio::time::timeout(CONNECTION_MAX, serve(shared, stream)).await);
             drop(place);

@@ -122,6 +122,12 @@ impl Shared {
         if let Some(id) = known(state, &node)? {
             return Ok(id);
         }
+        let me = self.me.now();
+        if state.member(me.node_id).is_some_and(|member| member.info.address != me.address) {
+            let text =
+                "the leader is still recording its own address; nothing was changed. Try again in a moment";
+            return Err(Error::new(ErrorKind::Unavailable, text));
+        }
         let id = next_id(group, state, self.timing.silent_max()).await?;
         group.add_learner(as_member(id, node, becomes_voter)).await?;
         Ok(id)

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use pentad_client::{InterfaceLimits, wire};
 use pentad_engine::Store;
 use tokio::runtime::Runtime;
@@ -84,7 +85,7 @@ impl Node {
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
-        self.running.handle.spawn(work).await.unwrap_or_else(|_| Err(closed()))
+        self.running.handle.spawn(work.boxed()).await.unwrap_or_else(|_| Err(closed()))
     }
 
     /// As `run`, but blocks the calling thread, which may be any thread, even a worker of another runtime. If
@@ -94,7 +95,7 @@ impl Node {
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
         let (done, answer) = std::sync::mpsc::sync_channel(1);
-        self.running.handle.spawn(async move { drop(done.send(work.await)) });
+        self.running.handle.spawn(async move { drop(done.send(work.await)) }.boxed());
         answer.recv().unwrap_or_else(|_| Err(closed().with_unknown_outcome()))
     }
 
@@ -176,6 +177,11 @@ impl Node {
 
     /// The present status of the node, including its view of the cluster.
     pub fn status(&self) -> wire::StatusResponse {
+        self.full_status().into()
+    }
+
+    /// As [`Node::status`], with the room on the disk and the replicas that differ.
+    pub fn full_status(&self) -> wire::latest::StatusResponse {
         self.shared().status()
     }
 
@@ -185,6 +191,15 @@ impl Node {
     ///
     /// [`ErrorKind::Unavailable`] while the node does not belong to a cluster.
     pub async fn members(&self) -> Result<wire::MembersResponse> {
+        self.health().await.map(Into::into)
+    }
+
+    /// As [`Node::members`], and whether the cluster accepts writes.
+    ///
+    /// # Errors
+    ///
+    /// The same.
+    pub async fn health(&self) -> Result<wire::latest::MembersResponse> {
         let shared = Arc::clone(self.shared());
         self.run(async move { shared.members().await }).await
     }
@@ -202,7 +217,7 @@ impl Node {
     pub async fn add(&self, address: &str, becomes_voter: bool) -> Result<wire::MembersResponse> {
         let request = wire::AddLearnerRequest { address: address.to_owned(), becomes_voter };
         let shared = Arc::clone(self.shared());
-        self.run(async move { shared.ask_add(request, true).await }).await
+        self.run(async move { shared.ask_add(request, true).await }).await.map(Into::into)
     }
 
     /// Promotes a learner to a voter when it has caught up.
@@ -212,7 +227,9 @@ impl Node {
     /// As [`Node::add`].
     pub async fn promote(&self, id: u32) -> Result<wire::MembersResponse> {
         let shared = Arc::clone(self.shared());
-        self.run(async move { shared.ask_promote(wire::PromoteRequest { id }, true).await }).await
+        self.run(async move { shared.ask_promote(wire::PromoteRequest { id }, true).await })
+            .await
+            .map(Into::into)
     }
 
     /// Removes a member. If it is the leader, another node becomes the leader first.
@@ -223,7 +240,9 @@ impl Node {
     /// majority.
     pub async fn remove(&self, id: u32) -> Result<wire::MembersResponse> {
         let shared = Arc::clone(self.shared());
-        self.run(async move { shared.ask_remove(wire::RemoveRequest { id }, true).await }).await
+        self.run(async move { shared.ask_remove(wire::RemoveRequest { id }, true).await })
+            .await
+            .map(Into::into)
     }
 
     /// Transfers leadership to the voter `to`, or to the most up-to-date one.
@@ -249,6 +268,7 @@ impl Node {
             shared.members().await
         })
         .await
+        .map(Into::into)
     }
 
     /// Takes a snapshot on this node, and allows the log that it covers to be purged. Returns the log index

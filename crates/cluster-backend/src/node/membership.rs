@@ -16,6 +16,7 @@ use super::identity::{Identity, Stage};
 use super::shared::Shared;
 use crate::error::{Error, ErrorKind, Result};
 use crate::peers;
+use crate::planted::{Bug, planted};
 use crate::raft::Group;
 use crate::random;
 use crate::seams;
@@ -52,11 +53,15 @@ impl Shared {
             group.initialize(vec![me.as_member(true)]).await?;
             tracing::info!(node = me.node_id, "a new cluster of one node begins");
         }
-        self.become_member()
+        self.become_member().await
     }
 
     /// Records that the log must exist from now on.
-    pub(super) fn become_member(&self) -> Result<()> {
+    pub(super) async fn become_member(&self) -> Result<()> {
+        // Any other node has synced the vote of its leader by now.
+        if self.me.now().stage == Stage::Founding && !planted(Bug::FoundedBeforeSync) {
+            self.own_group().await?.sync_first_entry().await?;
+        }
         self.me.change(|me| {
             me.stage = Stage::Member;
             me.founders.clear();
@@ -183,7 +188,7 @@ impl Shared {
             // An earlier attempt may have finished except for this last step.
             let group = self.own_group().await?;
             if group.is_used().await? {
-                return self.become_member();
+                return self.become_member().await;
             }
         }
         if me.stage == Stage::Waiting {
@@ -226,7 +231,7 @@ impl Shared {
         if !group.is_used().await? {
             group.initialize(members).await?;
         }
-        self.become_member()
+        self.become_member().await
     }
 
     /// Checks that the node at `address` responds, waits, and uses that address for itself.

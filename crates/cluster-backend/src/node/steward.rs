@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::wire::{self, command};
+use pentad_client::wire::latest::{self as wire, command};
 
 use super::calls::{Change, propose};
 use super::changes::may_be_promoted;
@@ -73,7 +73,7 @@ async fn rounds(shared: Arc<Shared>) {
         let me = shared.me.now();
         if !shared.me.is_member()
             && state.member(me.node_id).is_some()
-            && let Err(error) = shared.become_member()
+            && let Err(error) = shared.become_member().await
         {
             shared.fail(error);
         }
@@ -103,7 +103,7 @@ fn wants_snapshot(shared: &Shared, group: &Group, state: &State) -> bool {
     group.view().unsaved_bytes() >= shared.limits.snapshot_bytes
         || entries >= SNAPSHOT_ENTRIES
         // Without this snapshot, other nodes could be updated neither from the log nor from a snapshot.
-        || state.purged > state.snapshot
+        || (state.purged > state.snapshot && !planted(Bug::SnapshotOlderThanPurge))
 }
 
 async fn save(shared: Arc<Shared>, group: Group) {

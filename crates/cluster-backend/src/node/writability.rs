@@ -1,7 +1,7 @@
 //! Decides whether the cluster accepts writes, as far as one node can tell, and gives the reason for
 //! operators.
 
-use pentad_client::wire;
+use pentad_client::wire::latest as wire;
 
 use super::shared::Shared;
 use crate::raft::{Group, MemberState, State};

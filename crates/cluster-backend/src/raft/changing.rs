@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use pentad_client::wire;
@@ -16,6 +17,7 @@ use super::group::{Group, stopped};
 use super::types::Membership;
 use super::types::{Member, NodeId, Types};
 use crate::error::{Error, ErrorKind, Result};
+use crate::planted::{Bug, planted};
 use crate::seams;
 
 /// The pause before a change that came too early is retried.
@@ -74,18 +76,22 @@ impl Group {
         decided.expect("it is decided");
     }
 
-    async fn change(&self, change: ChangeMembers<NodeId, Member>) -> Result<()> {
-        let group = self.clone();
-        // In a task of its own, so that the change continues after the timeout.
-        let made = seams::spawn(async move { group.change_now(change).await });
-        match seams::timeout(self.timing.silent_max() * 2, made).await {
-            Ok(made) => made.unwrap_or_else(|_| Err(stopped(&"it is shutting down").with_unknown_outcome())),
-            Err(_) => {
-                let text = "the change of the members is not decided in time: a majority of the voters does not answer. It takes place \
+    fn change(&self, change: ChangeMembers<NodeId, Member>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let group = self.clone();
+            // In a task of its own, so that the change continues after the timeout.
+            let made = seams::spawn(async move { group.change_now(change).await });
+            match seams::timeout(self.timing.silent_max() * 2, made).await {
+                Ok(made) => {
+                    made.unwrap_or_else(|_| Err(stopped(&"it is shutting down").with_unknown_outcome()))
+                }
+                Err(_) => {
+                    let text = "the change of the members is not decided in time: a majority of the voters does not answer. It takes place \
                             when they do, unless another leader comes first";
-                Err(Error::new(ErrorKind::TimedOut, text).with_unknown_outcome())
+                    Err(Error::new(ErrorKind::TimedOut, text).with_unknown_outcome())
+                }
             }
-        }
+        })
     }
 
     async fn change_now(&self, change: ChangeMembers<NodeId, Member>) -> Result<()> {
@@ -93,6 +99,14 @@ impl Group {
         // openraft refuses changes before it writes anything.
         let until = seams::now() + self.timing.silent_max();
         loop {
+            // A removed node can lead for a moment, to commit its own removal.
+            if self.state().member(self.me.now().node_id).is_none()
+                && !planted(Bug::RemovedLeaderChangesMembers)
+            {
+                let text =
+                    "the leader was removed from the cluster; nothing was changed. Try again in a moment";
+                return Err(Error::new(ErrorKind::Unavailable, text));
+            }
             match self.raft.change_membership(change.clone(), false).await {
                 Ok(_) => return Ok(()),
                 Err(error) if is_too_early(&error) && seams::now() < until => {

@@ -9,10 +9,11 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::{Instant as _, LinearizerOption, Raft, ReadPolicy, ServerState};
-use pentad_client::wire;
+use pentad_client::wire::latest as wire;
 use tokio::time::Instant;
 
 use super::addresses::Addresses;
@@ -50,14 +51,17 @@ pub(crate) enum Certainty {
 }
 
 /// A running group. Clones share it and are cheap, because every call makes one.
+///
+/// The trait object and the boxed futures hide the types of openraft. Otherwise the compiler proves them `Send`
+/// again for many callers, which doubles the time to check this crate.
 #[derive(Clone)]
-pub(crate) struct Group(Arc<Parts>);
+pub(crate) struct Group(Arc<dyn std::borrow::Borrow<Parts> + Send + Sync>);
 
 impl Deref for Group {
     type Target = Parts;
 
     fn deref(&self) -> &Parts {
-        &self.0
+        (*self.0).borrow()
     }
 }
 
@@ -65,6 +69,8 @@ impl Deref for Group {
 pub(crate) struct Parts {
     pub(super) raft: RaftHandle,
     log: LogStore,
+    /// How many entries stay in the log although a snapshot covers them.
+    log_kept: u64,
     pub(super) view: Arc<View>,
     saver: Arc<Saver>,
     pub(super) directory: Arc<GroupDirectory>,
@@ -146,62 +152,65 @@ fn follow_store(log: &LogStore, view: &View) -> io::Result<()> {
 
 impl Group {
     /// Opens the log and the state machine, and joins the group.
-    pub(crate) async fn start(
+    pub(crate) fn start(
         directory: Arc<GroupDirectory>,
         me: Arc<Me>,
         timing: Timing,
         log_kept: u64,
         must_have_log: bool,
         appends: Arc<Durations>,
-    ) -> Result<Self> {
-        let config = timing.config(log_kept)?;
-        let segment_bytes = directory.room().segment_bytes();
-        let log = match must_have_log {
-            true => LogStore::open_existing(&directory.log(), segment_bytes)?,
-            false => LogStore::open(&directory.log(), segment_bytes)?,
-        };
-        let log = log.timed(appends);
-        let had_log = log.is_used();
-        if must_have_log && !had_log {
-            log.close()?;
-            return Err(Error::new(ErrorKind::Damaged, "the Raft log is empty"));
-        }
-        let applier = Applier::start(Arc::clone(&directory))?;
-        let (view, saver) = (Arc::clone(applier.view()), Arc::clone(applier.saver()));
-        follow_store(&log, &view).map_err(|error| {
-            Error::new(kind_of(&error), format!("cannot continue the Raft log after the store: {error}"))
-        })?;
-        if saver.newest_index() < log.purged() {
-            match saver.take().await {
-                Err(error) if error.kind() == ErrorKind::DiskFull => {
-                    tracing::warn!(%error, "cannot take the snapshot yet that others may need; it is tried again");
-                }
-                taken => drop(taken?),
+    ) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            let config = timing.config()?;
+            let segment_bytes = directory.room().segment_bytes();
+            let log = match must_have_log {
+                true => LogStore::open_existing(&directory.log(), segment_bytes)?,
+                false => LogStore::open(&directory.log(), segment_bytes)?,
+            };
+            let log = log.timed(appends);
+            let had_log = log.is_used();
+            if must_have_log && !had_log {
+                log.close()?;
+                return Err(Error::new(ErrorKind::Damaged, "the Raft log is empty"));
             }
-        }
-        let id = NodeId(me.now().node_id);
-        let time = Arc::new(ClusterTime::new(Arc::clone(&view)));
-        let (full_disks, troubles, addresses) = (Arc::default(), Arc::default(), Arc::default());
-        let network = Network::new(&me, &time, &full_disks, &troubles, &addresses);
-        let raft = Raft::new(id, config, network, log.clone(), applier).await;
-        let raft = raft.map_err(|error| start_error(&error))?;
-        let silent_until = if had_log { seams::now() + timing.election_min } else { seams::now() };
-        let sleep = Sleep::new(Reading::now());
-        Ok(Self(Arc::new(Parts {
-            raft,
-            log,
-            view,
-            saver,
-            directory,
-            me,
-            timing,
-            silent_until,
-            time,
-            troubles,
-            full_disks,
-            addresses,
-            sleep,
-        })))
+            let applier = Applier::start(Arc::clone(&directory))?;
+            let (view, saver) = (Arc::clone(applier.view()), Arc::clone(applier.saver()));
+            follow_store(&log, &view).map_err(|error| {
+                Error::new(kind_of(&error), format!("cannot continue the Raft log after the store: {error}"))
+            })?;
+            if saver.newest_index() < log.purged() && !planted(Bug::SnapshotOlderThanPurge) {
+                match saver.take().await {
+                    Err(error) if error.kind() == ErrorKind::DiskFull => {
+                        tracing::warn!(%error, "cannot take the snapshot yet that others may need; it is tried again");
+                    }
+                    taken => drop(taken?),
+                }
+            }
+            let id = NodeId(me.now().node_id);
+            let time = Arc::new(ClusterTime::new(Arc::clone(&view)));
+            let (full_disks, troubles, addresses) = (Arc::default(), Arc::default(), Arc::default());
+            let network = Network::new(&me, &time, &full_disks, &troubles, &addresses);
+            let raft = Raft::new(id, config, network, log.clone(), applier).await;
+            let raft = raft.map_err(|error| start_error(&error))?;
+            let silent_until = if had_log { seams::now() + timing.election_min } else { seams::now() };
+            let sleep = Sleep::new(Reading::now());
+            Ok(Self(Arc::new(Parts {
+                raft,
+                log,
+                log_kept,
+                view,
+                saver,
+                directory,
+                me,
+                timing,
+                silent_until,
+                time,
+                troubles,
+                full_disks,
+                addresses,
+                sleep,
+            })))
+        })
     }
 
     pub(crate) fn view(&self) -> &Arc<View> {
@@ -229,20 +238,32 @@ impl Group {
     }
 
     /// Whether the group has a log or members.
-    pub(crate) async fn is_used(&self) -> Result<bool> {
-        self.raft.is_initialized().await.map_err(|error| stopped(&error))
+    pub(crate) fn is_used(&self) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async move { self.raft.is_initialized().await.map_err(|error| stopped(&error)) })
     }
 
     /// Founds a group with these members, which must not belong to one yet.
-    pub(crate) async fn initialize(&self, members: Vec<wire::MemberInfo>) -> Result<()> {
-        let members: BTreeMap<NodeId, Member> = members.into_iter().map(member_from_wire).collect();
-        match self.raft.initialize(members).await {
-            Ok(()) => Ok(()),
-            Err(RaftError::Fatal(error)) => Err(stopped(&error)),
-            Err(RaftError::APIError(error)) => {
-                Err(Error::new(ErrorKind::Refused, format!("cannot begin the cluster: {error}")))
+    pub(crate) fn initialize(&self, members: Vec<wire::MemberInfo>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let members: BTreeMap<NodeId, Member> = members.into_iter().map(member_from_wire).collect();
+            match self.raft.initialize(members).await {
+                Ok(()) => Ok(()),
+                Err(RaftError::Fatal(error)) => Err(stopped(&error)),
+                Err(RaftError::APIError(error)) => {
+                    Err(Error::new(ErrorKind::Refused, format!("cannot begin the cluster: {error}")))
+                }
             }
+        })
+    }
+
+    /// Waits until the entry of [`Group::initialize`] is durable.
+    pub(crate) async fn sync_first_entry(&self) -> Result<()> {
+        while !self.log.is_used() {
+            // A round trip to openraft, which fails if the group has stopped.
+            self.is_used().await?;
         }
+        let log = self.log.clone();
+        log.sync().await.map_err(|error| Error::io("sync the Raft log", &error))
     }
 
     /// Proposes a command. Returns its result after this node has applied it.
@@ -251,11 +272,13 @@ impl Group {
     ///
     /// [`ErrorKind::NotLeader`] if this node is not the leader, and nothing was proposed. With other errors
     /// the outcome may be unknown.
-    pub(crate) async fn propose(&self, command: wire::Command) -> Result<wire::CommandResult> {
-        match self.raft.client_write(Command::from(command)).await {
-            Ok(response) => Ok(response.data.0),
-            Err(error) => Err(self.write_error(error)),
-        }
+    pub(crate) fn propose(&self, command: wire::Command) -> BoxFuture<'_, Result<wire::CommandResult>> {
+        Box::pin(async move {
+            match self.raft.client_write(Command::from(command)).await {
+                Ok(response) => Ok(response.data.0),
+                Err(error) => Err(self.write_error(error)),
+            }
+        })
     }
 
     /// The log index that a replica must have applied before it serves the read, so that the read sees every
@@ -264,57 +287,60 @@ impl Group {
     /// # Errors
     ///
     /// [`ErrorKind::NotLeader`]; [`ErrorKind::LeaseNotHeld`]; [`ErrorKind::Unavailable`] without a majority.
-    pub(crate) async fn read_index(&self, certainty: Certainty) -> Result<u64> {
-        if planted(Bug::LeaderReadsUnconfirmed) && certainty == Certainty::Confirmed {
-            return Ok(self.state().committed.unwrap_or(0));
-        }
-        let woke_ago = self.sleep.woke_ago(Reading::now());
-        if certainty == Certainty::Lease
-            && woke_ago.is_some_and(|ago| ago < self.timing.lease())
-            && !self.is_alone()
-            && !planted(Bug::SuspensionIgnored)
-        {
-            // The lease is measured by a clock that stops during suspension. The node may trust only
-            // confirmations that came after that.
-            let text =
-                "the machine of the leader has slept, so its lease is not sure; ask for a linearizable read";
-            return Err(Error::new(ErrorKind::LeaseNotHeld, text));
-        }
-        let option = match certainty {
-            Certainty::Confirmed => LinearizerOption::from(ReadPolicy::ReadIndex),
-            Certainty::Lease => {
-                LinearizerOption::new(Some(self.timing.lease()), false).with_wait_timeout(Duration::ZERO)
+    pub(crate) fn read_index(&self, certainty: Certainty) -> BoxFuture<'_, Result<u64>> {
+        Box::pin(async move {
+            if planted(Bug::LeaderReadsUnconfirmed) && certainty == Certainty::Confirmed {
+                return Ok(self.state().committed.unwrap_or(0));
             }
-        };
-        match self.raft.get_read_linearizer(option).await {
-            // If one voter remains, it elects itself without waiting for the end of the lease.
-            Ok(_) if certainty == Certainty::Lease && self.is_leaving() => {
-                let text =
-                    "the leader is being removed, so its lease is not sure; ask for a linearizable read";
-                Err(Error::new(ErrorKind::LeaseNotHeld, text))
+            let woke_ago = self.sleep.woke_ago(Reading::now());
+            if certainty == Certainty::Lease
+                && woke_ago.is_some_and(|ago| ago < self.timing.lease())
+                && !self.is_alone()
+                && !planted(Bug::SuspensionIgnored)
+            {
+                // The lease is measured by a clock that stops during suspension. The node may trust only
+                // confirmations that came after that.
+                let text = "the machine of the leader has slept, so its lease is not sure; ask for a linearizable read";
+                return Err(Error::new(ErrorKind::LeaseNotHeld, text));
             }
-            Ok(linearizer) => Ok(linearizer.read_log_id().index()),
-            Err(RaftError::Fatal(error)) => Err(stopped(&error)),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
-                Err(self.not_leader(&forward))
+            let option = match certainty {
+                Certainty::Confirmed => LinearizerOption::from(ReadPolicy::ReadIndex),
+                Certainty::Lease => {
+                    LinearizerOption::new(Some(self.timing.lease()), false).with_wait_timeout(Duration::ZERO)
+                }
+            };
+            match self.raft.get_read_linearizer(option).await {
+                // If one voter remains, it elects itself without waiting for the end of the lease.
+                Ok(_) if certainty == Certainty::Lease && self.is_leaving() => {
+                    let text =
+                        "the leader is being removed, so its lease is not sure; ask for a linearizable read";
+                    Err(Error::new(ErrorKind::LeaseNotHeld, text))
+                }
+                Ok(linearizer) => Ok(linearizer.read_log_id().index()),
+                Err(RaftError::Fatal(error)) => Err(stopped(&error)),
+                Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
+                    Err(self.not_leader(&forward))
+                }
+                Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(match certainty {
+                    Certainty::Lease => Error::new(
+                        ErrorKind::LeaseNotHeld,
+                        "the leader has not heard from a majority for so long that its lease is not sure; ask for a linearizable read",
+                    ),
+                    Certainty::Confirmed => Error::new(
+                        ErrorKind::Unavailable,
+                        "the leader cannot reach a majority of the cluster; try again later",
+                    ),
+                }),
             }
-            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(match certainty {
-                Certainty::Lease => Error::new(
-                    ErrorKind::LeaseNotHeld,
-                    "the leader has not heard from a majority for so long that its lease is not sure; ask for a linearizable read",
-                ),
-                Certainty::Confirmed => Error::new(
-                    ErrorKind::Unavailable,
-                    "the leader cannot reach a majority of the cluster; try again later",
-                ),
-            }),
-        }
+        })
     }
 
     /// Asks `to` to become the leader. It stands for election when it has the whole log; [`Group::state`]
     /// shows the result.
-    pub(crate) async fn transfer(&self, to: u32) -> Result<()> {
-        self.raft.trigger().transfer_leader(NodeId(to)).await.map_err(|error| stopped(&error))
+    pub(crate) fn transfer(&self, to: u32) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.raft.trigger().transfer_leader(NodeId(to)).await.map_err(|error| stopped(&error))
+        })
     }
 
     /// Takes a snapshot of the present state and purges the log that it covers; [`Group::state`] shows when
@@ -335,21 +361,27 @@ impl Group {
     }
 
     /// Purges the log through an entry, as far as a snapshot covers it.
-    pub(crate) async fn purge(&self, through: u64) -> Result<()> {
-        self.raft.trigger().purge_log(through).await.map_err(|error| stopped(&error))
+    pub(crate) fn purge(&self, through: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move { self.raft.trigger().purge_log(through).await.map_err(|error| stopped(&error)) })
     }
 
-    async fn take_snapshot(&self, anew: bool) -> Result<()> {
-        let (saver, raft) = (Arc::clone(&self.saver), self.raft.clone());
-        let taken = seams::spawn(async move {
-            if anew {
-                saver.take_anew().await?;
-            } else {
-                saver.take().await?;
-            }
-            raft.trigger().snapshot().await.map_err(|error| stopped(&error))
-        });
-        taken.await.unwrap_or_else(|_| Err(stopped(&"it is shutting down")))
+    fn take_snapshot(&self, anew: bool) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let (group, saver) = (self.clone(), Arc::clone(&self.saver));
+            let taken = seams::spawn(async move {
+                let files = if anew { saver.take_anew().await? } else { saver.take().await? };
+                let index = files.meta.last_log_id.map(|id| id.index);
+                drop(files);
+                group.raft.trigger().snapshot().await.map_err(|error| stopped(&error))?;
+                let Some(through) = index.and_then(|index| index.checked_sub(group.log_kept)) else {
+                    return Ok(());
+                };
+                // If this takes too long, the next snapshot purges these entries.
+                group.wait_for(group.timing.silent_max(), |state| state.snapshot >= index).await;
+                group.purge(through).await
+            });
+            taken.await.unwrap_or_else(|_| Err(stopped(&"it is shutting down")))
+        })
     }
 
     /// Whether this node is the leader, to its knowledge. Cheaper than [`Group::state`], because every call
@@ -406,30 +438,40 @@ impl Group {
     }
 
     /// Waits until `fits` accepts the state. `None` after `limit`, or if the group has stopped.
-    pub(crate) async fn wait_for(&self, limit: Duration, fits: impl Fn(&State) -> bool) -> Option<State> {
-        let mut metrics = self.raft.metrics();
-        let until = seams::now() + limit;
-        loop {
-            let state = self.state();
-            if fits(&state) {
-                return Some(state);
+    pub(crate) fn wait_for<'a>(
+        &'a self,
+        limit: Duration,
+        fits: impl Fn(&State) -> bool + Send + 'a,
+    ) -> BoxFuture<'a, Option<State>> {
+        Box::pin(async move {
+            let mut metrics = self.raft.metrics();
+            let until = seams::now() + limit;
+            loop {
+                let state = self.state();
+                if fits(&state) {
+                    return Some(state);
+                }
+                if state.stopped.is_some() {
+                    return None;
+                }
+                match seams::timeout_at(until, metrics.changed()).await {
+                    Ok(Ok(())) => {}
+                    _ => return None,
+                }
             }
-            if state.stopped.is_some() {
-                return None;
-            }
-            match seams::timeout_at(until, metrics.changed()).await {
-                Ok(Ok(())) => {}
-                _ => return None,
-            }
-        }
+        })
     }
 
     /// The members according to the log and the state machine. Valid immediately after the start.
-    pub(crate) async fn known_members(&self) -> Result<Vec<wire::MemberInfo>> {
-        let known =
-            self.raft.with_raft_state(|state| state.membership_state.effective().membership().clone()).await;
-        let known = known.map_err(|error| stopped(&error))?;
-        Ok(known.nodes().map(|(id, member)| member_to_wire(*id, member)).collect())
+    pub(crate) fn known_members(&self) -> BoxFuture<'_, Result<Vec<wire::MemberInfo>>> {
+        Box::pin(async move {
+            let known = self
+                .raft
+                .with_raft_state(|state| state.membership_state.effective().membership().clone())
+                .await;
+            let known = known.map_err(|error| stopped(&error))?;
+            Ok(known.nodes().map(|(id, member)| member_to_wire(*id, member)).collect())
+        })
     }
 
     /// The known members; `None` if the node knows none yet.
@@ -439,22 +481,24 @@ impl Group {
     }
 
     /// Leaves the group. Acknowledged entries are on disk, and nothing is acknowledged after this.
-    pub(crate) async fn stop(&self) {
-        self.view.begin_ending();
-        if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "the Raft group did not stop as it should");
-        }
-        if seams::timeout(CLOSE_MAX, self.view.closed()).await.is_err() {
-            tracing::warn!("the store was not closed in time");
-        }
-        let log = self.log.clone();
-        match seams::spawn_blocking(move || log.close()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => {
-                tracing::warn!(%error, "the Raft log was not closed cleanly; nothing that was acknowledged is lost")
+    pub(crate) fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.view.begin_ending();
+            if let Err(error) = self.raft.shutdown().await {
+                tracing::warn!(%error, "the Raft group did not stop as it should");
             }
-            Err(error) => tracing::warn!(%error, "the Raft log was not closed"),
-        }
+            if seams::timeout(CLOSE_MAX, self.view.closed()).await.is_err() {
+                tracing::warn!("the store was not closed in time");
+            }
+            let log = self.log.clone();
+            match seams::spawn_blocking(move || log.close()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "the Raft log was not closed cleanly; nothing that was acknowledged is lost")
+                }
+                Err(error) => tracing::warn!(%error, "the Raft log was not closed"),
+            }
+        })
     }
 
     pub(super) fn write_error(&self, error: RaftError<Types, ClientWriteError<Types>>) -> Error {

@@ -6,12 +6,13 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
     VoteResponse,
 };
-use pentad_client::wire::{self, append_response, snapshot_chunk::Part};
+use pentad_client::wire::latest::{self as wire, append_response, snapshot_chunk::Part};
 
 use super::convert::{Malformed, Wire};
 use super::group::Group;
@@ -144,21 +145,25 @@ impl Group {
     }
 
     /// Handles a vote request. The vote is durable when this returns.
-    pub(crate) async fn vote(&self, message: wire::VoteRequest) -> Result<wire::VoteResponse> {
-        let request = self.vote_request(message)?;
-        let answer = self
-            .raft
-            .vote(request)
-            .await
-            .map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?;
-        Ok(self.vote_answer(&answer))
+    pub(crate) fn vote(&self, message: wire::VoteRequest) -> BoxFuture<'_, Result<wire::VoteResponse>> {
+        Box::pin(async move {
+            let request = self.vote_request(message)?;
+            let answer = self
+                .raft
+                .vote(request)
+                .await
+                .map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?;
+            Ok(self.vote_answer(&answer))
+        })
     }
 
     /// Tells whether this node would grant a vote.
-    pub(crate) async fn pre_vote(&self, message: wire::VoteRequest) -> Result<wire::VoteResponse> {
-        let request = self.vote_request(message)?;
-        let answer = self.raft.pre_vote(request).await;
-        Ok(self.vote_answer(&answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?))
+    pub(crate) fn pre_vote(&self, message: wire::VoteRequest) -> BoxFuture<'_, Result<wire::VoteResponse>> {
+        Box::pin(async move {
+            let request = self.vote_request(message)?;
+            let answer = self.raft.pre_vote(request).await;
+            Ok(self.vote_answer(&answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?))
+        })
     }
 
     fn vote_answer(&self, answer: &VoteResponse<Types>) -> wire::VoteResponse {
@@ -192,14 +197,16 @@ impl Group {
     }
 
     /// Makes this node stand for election at the request of the leader.
-    pub(crate) async fn take_over(&self, message: wire::TransferLeaderRequest) -> Result<()> {
-        self.check(message.header.as_ref())?;
-        let from = Vote::required(message.from, "a transfer of leadership has no vote")?;
-        let request =
-            TransferLeaderRequest::new(from, NodeId(message.to), LogId::optional(message.last_log_id)?);
-        let answer = self.raft.handle_transfer_leader(request).await;
-        let answer = answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?;
-        answer.map_err(|error| Error::new(ErrorKind::Refused, error.to_string()))
+    pub(crate) fn take_over(&self, message: wire::TransferLeaderRequest) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.check(message.header.as_ref())?;
+            let from = Vote::required(message.from, "a transfer of leadership has no vote")?;
+            let request =
+                TransferLeaderRequest::new(from, NodeId(message.to), LogId::optional(message.last_log_id)?);
+            let answer = self.raft.handle_transfer_leader(request).await;
+            let answer = answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?;
+            answer.map_err(|error| Error::new(ErrorKind::Refused, error.to_string()))
+        })
     }
 
     /// The number of bytes present of each file of a snapshot.
@@ -211,34 +218,39 @@ impl Group {
     }
 
     /// Receives a snapshot and installs it. Returns the vote of this node.
-    pub(crate) async fn snapshot_in(
+    pub(crate) fn snapshot_in(
         &self,
         mut chunks: Inbound<wire::SnapshotChunk>,
-    ) -> Result<wire::RaftVote> {
-        let Some(Part::Start(start)) = next(&mut chunks).await? else {
-            return Err(Malformed("a snapshot does not begin as it should").into());
-        };
-        self.check(start.header.as_ref())?;
-        let vote = Vote::required(start.vote, "a snapshot has no vote")?;
-        let meta = start.meta.ok_or(Malformed("a snapshot is not described"))?;
-        let directory = Arc::clone(&self.directory);
-        let mut incoming = blocking(move || Incoming::open(directory, meta, start.files)).await?;
-        loop {
-            match next(&mut chunks).await? {
-                Some(Part::Data(data)) => {
-                    incoming = blocking(move || incoming.write(&data).map(|()| incoming)).await?;
+    ) -> BoxFuture<'_, Result<wire::RaftVote>> {
+        Box::pin(async move {
+            let Some(Part::Start(start)) = next(&mut chunks).await? else {
+                return Err(Malformed("a snapshot does not begin as it should").into());
+            };
+            self.check(start.header.as_ref())?;
+            let vote = Vote::required(start.vote, "a snapshot has no vote")?;
+            let meta = start.meta.ok_or(Malformed("a snapshot is not described"))?;
+            let directory = Arc::clone(&self.directory);
+            let mut incoming = blocking(move || Incoming::open(directory, meta, start.files)).await?;
+            loop {
+                match next(&mut chunks).await? {
+                    Some(Part::Data(data)) => {
+                        incoming = blocking(move || incoming.write(&data).map(|()| incoming)).await?;
+                    }
+                    Some(Part::Checksum(checksum)) => {
+                        let data = blocking(move || incoming.finish(checksum)).await?;
+                        let snapshot = Snapshot { meta: data.files.meta.clone(), snapshot: data };
+                        let answer = self.raft.install_full_snapshot(vote, snapshot).await;
+                        let answer =
+                            answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?;
+                        return Ok(answer.vote.to_wire());
+                    }
+                    Some(Part::Start(_)) => return Err(Malformed("a snapshot begins twice").into()),
+                    None => {
+                        return Err(Error::new(ErrorKind::Unavailable, "the snapshot did not arrive whole"));
+                    }
                 }
-                Some(Part::Checksum(checksum)) => {
-                    let data = blocking(move || incoming.finish(checksum)).await?;
-                    let snapshot = Snapshot { meta: data.files.meta.clone(), snapshot: data };
-                    let answer = self.raft.install_full_snapshot(vote, snapshot).await;
-                    let answer = answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?;
-                    return Ok(answer.vote.to_wire());
-                }
-                Some(Part::Start(_)) => return Err(Malformed("a snapshot begins twice").into()),
-                None => return Err(Error::new(ErrorKind::Unavailable, "the snapshot did not arrive whole")),
             }
-        }
+        })
     }
 }
 

@@ -25,7 +25,7 @@ use prost::Message as _;
 use tokio::sync::oneshot;
 
 use super::convert::Wire;
-use super::types::{Entry, LogId, Types, Vote};
+use super::types::{Entry, LogId, Payload, Types, Vote};
 use crate::planted::{Bug, planted};
 use crate::seams;
 use crate::telemetry::Durations;
@@ -109,6 +109,13 @@ impl LogStore {
     /// Whether this entry is neither in the log nor purged from it.
     pub(super) fn lacks(&self, id: LogId) -> io::Result<bool> {
         Ok(self.purged() < Some(id.index) && !self.has(id)?)
+    }
+
+    /// Waits until all earlier calls are durable.
+    pub(super) async fn sync(&self) -> io::Result<()> {
+        let (tell, told) = oneshot::channel();
+        self.queue().flush(move |result| drop(tell.send(result)))?;
+        heard(told.await)
     }
 
     /// Whether this node has ever voted or received an entry.
@@ -210,7 +217,9 @@ impl RaftLogStorage<Types> for LogStore {
         let (mut first, mut records, mut bytes) = (None, Vec::new(), 0);
         #[cfg(test)]
         let entries = crate::simulation::observe_append(|| self.last_id(), entries);
+        let mut is_premature = planted(Bug::AcknowledgedBeforeSync);
         for entry in entries {
+            is_premature |= planted(Bug::ChangeOvertaken) && matches!(entry.payload, Payload::Membership(_));
             let next = *first.get_or_insert(entry.log_id.index) + records.len() as u64;
             if entry.log_id.index != next {
                 let text = format!("entry {} of the Raft log cannot follow entry {}", entry.log_id, next - 1);
@@ -231,9 +240,7 @@ impl RaftLogStorage<Types> for LogStore {
             callback.io_completed(result.map_err(io::Error::from));
         };
         let asked = match first {
-            Some(first) if planted(Bug::AcknowledgedBeforeSync) => {
-                self.queue().append(first, records, drop).map(|()| done(Ok(())))
-            }
+            Some(first) if is_premature => self.queue().append(first, records, drop).map(|()| done(Ok(()))),
             Some(first) => self.queue().append(first, records, done),
             None => self.queue().flush(done),
         };

@@ -50,8 +50,8 @@ impl Timing {
         self.election_max * 3
     }
 
-    /// The configuration of openraft. The newest `log_kept` entries that a snapshot covers are kept.
-    pub(crate) fn config(&self, log_kept: u64) -> Result<Arc<Config>> {
+    /// The configuration of openraft.
+    pub(crate) fn config(&self) -> Result<Arc<Config>> {
         let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let config = Config {
             cluster_name: "pentad".into(),
@@ -62,8 +62,8 @@ impl Timing {
             max_payload_entries: 4096,
             // The node itself triggers snapshots, by bytes.
             snapshot_policy: SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: log_kept,
-            purge_batch_size: 1,
+            // It also triggers all purges. A purge of openraft could take back a longer one for a full disk.
+            max_in_snapshot_log_to_keep: u64::MAX,
             // A follower gets a snapshot only if the log no longer has the entries that it needs, not because
             // it is slow.
             replication_lag_threshold: u64::MAX / 2,
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn the_defaults_are_accepted_and_the_lease_ends_before_anyone_votes() {
         let timing = Timing::default();
-        timing.config(10_000).expect("accepted");
+        timing.config().expect("accepted");
         assert!(timing.lease() < timing.election_min);
         assert!(timing.heartbeat * 2 < timing.lease());
     }

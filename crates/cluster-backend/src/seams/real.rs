@@ -4,12 +4,17 @@ use std::time::Duration;
 
 pub(crate) use openraft::impls::TokioRuntime as RaftRuntime;
 use pentad_engine::seams::Environment;
-pub(crate) use tokio::task::{JoinHandle, spawn, spawn_blocking};
+pub(crate) use tokio::task::{JoinHandle, spawn_blocking};
 pub(crate) use tokio::time::Interval;
 use tokio::time::{Instant, MissedTickBehavior};
 #[cfg(not(test))]
 pub(crate) use tokio::time::{sleep, timeout, timeout_at};
 pub(crate) use tonic::transport::Channel;
+
+/// Starts a task. It is boxed, so that all tasks with one result share the generic code of Tokio.
+pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    tokio::spawn(futures_util::FutureExt::boxed(task))
+}
 
 /// The time of timers and leases. It stands still while the machine is suspended.
 pub(crate) fn now() -> Instant {

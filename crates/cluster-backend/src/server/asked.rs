@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pentad_client::{Failure, wire};
+use pentad_client::{Failure, wire::latest as wire};
 use tonic::{Request, Status};
 
 use crate::error::{Error, ErrorKind, Result};
@@ -40,15 +40,16 @@ macro_rules! asked {
                     Err(error) if error.kind() == ErrorKind::NotLeader && may_pass_on => error,
                     answer => return answer,
                 };
-                let hint = error.leader().map(|(_, address)| address.to_owned());
+                let hint = error.leader().map(|(id, address)| (id, address.to_owned()));
                 let hint = match hint {
-                    Some(address) => Some(address),
-                    None => self.leader(LEADER_MAX).await?.map(|leader| leader.address),
+                    Some(hint) => Some(hint),
+                    None => self.leader(LEADER_MAX).await?.map(|leader| (leader.id, leader.address)),
                 };
-                let Some(address) = hint else {
+                let Some((id, address)) = hint else {
                     return Err(error);
                 };
-                if address == self.me.now().address {
+                // By id too, because a restored node leads before the members know its address.
+                if id == self.me.now().node_id || address == self.me.now().address {
                     answer = self.$here(message.clone()).await;
                     continue;
                 }

@@ -23,6 +23,7 @@ use super::status::{error_of, status_of};
 use crate::error::{Error, ErrorKind, Result};
 use crate::node::Shared;
 use crate::raft::SnapshotFiles;
+use crate::seams;
 
 /// Bytes of one message.
 const PIECE_BYTES: usize = 512 << 10;
@@ -45,7 +46,7 @@ pub(super) async fn send(
     let (pieces, receiver) = mpsc::channel(PIECES_AHEAD);
     let mut closing = shared.closing.subscribe();
     let cluster_id = shared.me.now().cluster_id.clone();
-    tokio::spawn(async move {
+    seams::spawn(async move {
         let sending = Sending { snapshot, pieces: pieces.clone() };
         let sent = tokio::select! {
             sent = sending.run(requests, cluster_id) => sent,

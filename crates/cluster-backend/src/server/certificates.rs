@@ -8,6 +8,7 @@ use std::time::Duration;
 use pentad_client::security::{Credentials, News, date};
 
 use crate::clock::Reading;
+use crate::seams;
 
 /// The pause between two checks of the files.
 const LOOK: Duration = Duration::from_secs(1);
@@ -22,7 +23,7 @@ pub(super) fn keep(credentials: Arc<Credentials>) {
         let path = path.display();
         tracing::warn!(%path, "every user of this machine can read this secret; take the right away with `chmod o-r`");
     }
-    tokio::spawn(async move {
+    seams::spawn(async move {
         let mut reminded = None;
         loop {
             let looked = Arc::clone(&credentials);

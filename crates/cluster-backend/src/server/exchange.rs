@@ -24,6 +24,7 @@ use tonic::{Status, Streaming};
 use super::Answers;
 use super::answers::reply;
 use super::room::{Held, StreamRoom};
+use crate::seams;
 
 /// Maximum number of calls in progress on one stream.
 const CALLS_MAX: usize = 4_096;
@@ -89,7 +90,7 @@ impl<A: Answers> Exchange<A> {
             end: None,
             asked: Instant::now(),
         }));
-        tokio::spawn(give_up_unread(Arc::downgrade(&work), UNREAD_MAX));
+        seams::spawn(give_up_unread(Arc::downgrade(&work), UNREAD_MAX));
         Self { work }
     }
 }

@@ -4,8 +4,8 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::wire::cluster_server::ClusterServer;
-use pentad_client::wire::peer_server::PeerServer;
+use pentad_client::wire::latest::cluster_server::ClusterServer;
+use pentad_client::wire::latest::peer_server::PeerServer;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 use tonic::{Request, Status};
@@ -19,6 +19,7 @@ use super::peer::PeerService;
 use crate::error::{Error, ErrorKind, Result};
 use crate::node::Shared;
 use crate::peers::MESSAGE_BYTES_MAX;
+use crate::seams;
 
 /// Maximum bytes of the headers of a request.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
@@ -68,7 +69,7 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
         .add_service(InterceptedService::new(peer, for_nodes));
     let mut closing = shared.closing.subscribe();
     let shared = Arc::clone(shared);
-    tokio::spawn(async move {
+    seams::spawn(async move {
         tell_health(&shared, &health);
         let closed = async move { drop(closing.wait_for(|closing| *closing).await) };
         let served = server.serve_with_incoming_shutdown(connections, closed).await;
@@ -107,7 +108,7 @@ const SERVICES: [&str; 4] = ["", "pentad.v1.Keys", "pentad.v1.Cluster", "pentad.
 /// `Cluster` and `Peer` always serve, because a node without a cluster needs them to join one.
 fn tell_health(shared: &Arc<Shared>, health: &tonic_health::server::HealthReporter) {
     let (shared, health) = (Arc::clone(shared), health.clone());
-    tokio::spawn(async move {
+    seams::spawn(async move {
         loop {
             let has_leader = shared.group().is_ok_and(|group| group.state().leader.is_some());
             let answers = has_leader && shared.check_belongs().is_ok();

@@ -43,7 +43,7 @@ impl Plan {
             seed,
             nodes,
             faults,
-            faults_ns: 12_000 * MS,
+            faults_ns: one_of([3_000, 6_000, 12_000]) * MS,
             recovery_ns: 30_000 * MS,
             fault_pause_ns: one_of([400, 1_000, 2_000]) * MS,
             client_pause_ns: one_of([200, 500, 1_000]) * MS,

@@ -9,7 +9,7 @@ use super::plan::Plan;
 use super::scenario::run;
 use crate::planted::{Bug, PLANTED};
 
-const SEEDS_MAX: u64 = 100;
+const SEEDS_MAX: u64 = 300;
 
 fn catch(bug: Bug, faults: &[Fault], checks: &[&str]) {
     PLANTED.set(Some(bug));
@@ -60,6 +60,7 @@ bugs! {
     first_condition_only: FirstConditionOnly, [SlowStore], ["serializability"];
     installed_store_not_named: InstalledStoreNotNamed, [Snapshot, Snapshot, Join, Crash], ["nodes run"];
     renamed_before_sync: RenamedBeforeSync, [Blackout], ["nodes run"];
+    change_overtaken: ChangeOvertaken, [SlowLog, Join, Removal], ["membership"];
     id_reused: IdReused, [Removal, Join], ["membership"];
     wall_clock_leads: WallClockLeads, [ClockJump], ["expiry"];
     no_clock_entries: NoClockEntries, [Snapshot], ["expiry"];

@@ -19,7 +19,7 @@ use crate::planted::{Bug, PLANTED};
 
 /// Runs `script` on a working cluster. It gets the process of the leader, which is machine 1.
 fn check(bug: Bug, broken: &str, nodes: usize, script: impl AsyncFn(Rc<Process>) + Copy + 'static) {
-    let run = |bug| {
+    let run = |bug, seed| {
         PLANTED.set(bug);
         let plan = Plan {
             nodes,
@@ -29,7 +29,7 @@ fn check(bug: Bug, broken: &str, nodes: usize, script: impl AsyncFn(Rc<Process>)
             snapshot_bytes: u64::MAX,
             log_kept: 0,
             recovery_ns: 4_000 * MS,
-            ..Plan::of(0)
+            ..Plan::of(seed)
         };
         let report = run_script(plan, async move {
             recover().await;
@@ -38,10 +38,12 @@ fn check(bug: Bug, broken: &str, nodes: usize, script: impl AsyncFn(Rc<Process>)
         });
         report.finding
     };
-    let finding = run(Some(bug)).expect("the script exposes the defect");
+    // A script does not fix the order of all tasks.
+    let exposed = (0..10).find_map(|seed| Some((seed, run(Some(bug), seed)?)));
+    let (seed, finding) = exposed.expect("the script exposes the defect");
     println!("{bug:?}: {}", finding.text);
     assert_eq!(finding.check, broken);
-    assert_eq!(run(None), None);
+    assert_eq!(run(None, seed), None);
 }
 
 async fn until(holds: impl Fn() -> bool) {
@@ -61,16 +63,47 @@ fn applied(process: &Process) -> Option<u64> {
 /// uncommitted ones. It took that for damage, and never started again.
 #[test]
 fn f20_a_node_starts_with_a_store_that_is_ahead_of_a_conflicting_log() {
-    check(Bug::ConflictingLogKept, "nodes run", 3, async |old| {
-        let isolation = spawn_here(cut(|from, to| from == 1 || to == 1, 4_000 * MS));
-        join_all((0..8).map(|_| write_at(&old))).await;
-        let before = applied(&old);
-        old.storage.stalls_at_truncation.set(true);
-        isolation.await.unwrap();
-        until(|| applied(&old) > before).await;
-        on_node(&old, async |node| node.group().unwrap().view().store().sync().unwrap()).await;
-        old.halt();
+    check(Bug::ConflictingLogKept, "nodes run", 3, die_with_a_store_ahead_of_the_log);
+}
+
+async fn die_with_a_store_ahead_of_the_log(old: Rc<Process>) {
+    let isolation = spawn_here(cut(|from, to| from == 1 || to == 1, 4_000 * MS));
+    join_all((0..8).map(|_| write_at(&old))).await;
+    let before = applied(&old);
+    old.storage.stalls_at_truncation.set(true);
+    isolation.await.unwrap();
+    until(|| applied(&old) > before).await;
+    on_node(&old, async |node| node.group().unwrap().view().store().sync().unwrap()).await;
+    old.halt();
+}
+
+/// After a crash the log of a node began behind its store, and so after its newest snapshot. As a leader it
+/// could update a new member neither from the log nor from the snapshot.
+#[test]
+fn f20_f23_a_node_whose_log_begins_after_its_snapshot_takes_a_new_one() {
+    check(Bug::SnapshotOlderThanPurge, "progress", 3, async |old| {
+        on_node(&old, async |node| node.snapshot().await.unwrap()).await;
+        die_with_a_store_ahead_of_the_log(old).await;
+        until(|| cluster().process(1).group().is_some()).await;
+        recover().await;
+        on_node(&cluster().leader().unwrap(), async |node| node.transfer(Some(1)).await.unwrap()).await;
+        cluster().add_machine();
+        pass(1_000 * MS).await;
     });
+}
+
+/// A founder died before its first entry was on the disk. It took its empty log for damage, and never started
+/// again.
+#[test]
+fn f20_a_founder_starts_after_a_crash_right_behind_the_bootstrap() {
+    for (bug, broken) in [(Some(Bug::FoundedBeforeSync), Some("nodes run")), (None, None)] {
+        PLANTED.set(bug);
+        let report = run_script(Plan { nodes: 1, disk_latency_ns: 30 * MS, ..Plan::of(0) }, async {
+            cluster().process(1).halt();
+            recover().await;
+        });
+        assert_eq!(report.finding.map(|finding| finding.check), broken);
+    }
 }
 
 /// A new node saw itself among the members, and died before that entry was on its disk. After the restart it
@@ -121,6 +154,19 @@ fn f21_f23_a_leader_that_is_being_removed_holds_no_lease() {
         spawn_here(async move { on_node(&leader, async |node| node.group()?.remove(1).await).await });
         until(|| next.group().unwrap().is_alone()).await;
         cut(|_, _| true, 1_000 * MS).await;
+    });
+}
+
+/// A leader had committed its own removal, and removed another member before it stepped down. openraft does not
+/// allow that.
+#[test]
+fn f23_a_removed_leader_changes_no_members() {
+    check(Bug::RemovedLeaderChangesMembers, "no panic", 3, async |leader| {
+        on_node(&leader, async |node| {
+            node.group().unwrap().remove(1).await.unwrap();
+            node.group().unwrap().remove(3).await.unwrap_err();
+        })
+        .await;
     });
 }
 

@@ -47,8 +47,7 @@ impl<T> Future for JoinHandle<T> {
 }
 
 pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-    let task = task.boxed();
-    if is_running() { spawn_here(task) } else { JoinHandle::Real(real::spawn(task)) }
+    if is_running() { spawn_here(task.boxed()) } else { JoinHandle::Real(real::spawn(task)) }
 }
 
 pub(crate) fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {

@@ -21,7 +21,7 @@ async fn the_leader_finds_the_replica_that_was_changed() {
     store.put("k7", "another value").unwrap();
     store.close().unwrap();
     trio.restart(2).await;
-    let differing = |node: &Node| node.status().differing;
+    let differing = |node: &Node| node.full_status().differing;
     until("the leader says which replica differs", Duration::from_secs(30), async || {
         // Later commits are applied by all nodes and do not hide the difference.
         set(trio.node(0), "later", "v").await;

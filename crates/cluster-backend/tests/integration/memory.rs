@@ -19,7 +19,7 @@ fn anonymous_mib() -> u64 {
 
 /// Prints the memory of a node as its commits grow. `PENTAD_COMMITS` sets their number.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes minutes, and is for whoever looks at the figures"]
+#[ignore = "a measurement that takes minutes"]
 async fn memory_of_a_node_by_commits() {
     let commits: u64 = std::env::var("PENTAD_COMMITS").map_or(1_000_000, |count| count.parse().unwrap());
     let dir = tempfile::tempdir().unwrap();

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use pentad_client::wire::{BackupRequest, Role, StatusResponse};
+use pentad_client::wire::latest::{BackupRequest, Role, StatusResponse};
 use pentad_client::{BackupStream, Client, FailureKind};
 use pentad_engine::{ArrivingBackup, BackupReport, Backups};
 
@@ -62,7 +62,7 @@ async fn in_order(client: &Client, to: &Repository<'_>) -> Result<Vec<(String, S
     let members = client.cluster().members().await?.members;
     let mut answering = Vec::new();
     for member in members.into_iter().filter(|member| member.reachable) {
-        if let Ok(status) = client.cluster().status_of(&member.address).await {
+        if let Ok(status) = client.cluster().full_status_of(&member.address).await {
             answering.push((member.address, status));
         }
     }

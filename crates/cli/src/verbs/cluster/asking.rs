@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use pentad_client::wire::StatusResponse;
-use pentad_client::{Client, FailureKind};
+use pentad_client::wire::latest::{MembersResponse, StatusResponse};
+use pentad_client::{Client, FailureKind, wire};
 
 use super::{recovering, telling, writability};
 use crate::args::{ClusterArgs, ClusterVerb, Global};
@@ -33,7 +33,7 @@ async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
     if let ClusterVerb::Bootstrap { addresses } = verb {
         // Only the first named node may found the cluster, so no other node is asked.
         let client = global.client().connect([addresses[0].clone()]).await?.with_deadline(CHANGE_MAX);
-        return telling::members(global, &client.cluster().bootstrap(addresses.clone()).await?);
+        return changed(global, &client, client.cluster().bootstrap(addresses.clone()).await?).await;
     }
     let unnamed = || {
         let text = "which cluster? name some of its nodes with --endpoints HOST:PORT,HOST:PORT";
@@ -46,15 +46,15 @@ async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
     match verb {
         ClusterVerb::Status => {
             let (_, status) = first(&asking, endpoints).await?;
-            telling::status(global, &status, &writability::of(asking.cluster().members().await))
+            telling::status(global, &status, &writability::of(asking.cluster().health().await))
         }
-        ClusterVerb::Members => telling::members(global, &asking.cluster().members().await?),
+        ClusterVerb::Members => telling::members(global, &asking.cluster().health().await?),
         ClusterVerb::Bootstrap { .. } | ClusterVerb::Recover { .. } => unreachable!("it was done above"),
         ClusterVerb::Add { address, learner } => {
-            telling::members(global, &cluster.add(address, !learner).await?)
+            changed(global, &client, cluster.add(address, !learner).await?).await
         }
-        &ClusterVerb::Promote { id } => telling::members(global, &cluster.promote(id).await?),
-        &ClusterVerb::Remove { id } => telling::members(global, &cluster.remove(id).await?),
+        &ClusterVerb::Promote { id } => changed(global, &client, cluster.promote(id).await?).await,
+        &ClusterVerb::Remove { id } => changed(global, &client, cluster.remove(id).await?).await,
         &ClusterVerb::Transfer { id } => telling::leader(global, cluster.transfer(id).await?.as_ref()),
         ClusterVerb::Snapshot => {
             let (address, _) = first(&asking, endpoints).await?;
@@ -63,11 +63,22 @@ async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
     }
 }
 
+/// Prints the members after a change. Without an answer about its health, the cluster is judged by them.
+async fn changed(global: &Global, client: &Client, members: wire::MembersResponse) -> Result<()> {
+    let wire::MembersResponse { members, leader_id, cluster_id } = members;
+    let health = client.with_deadline(ANSWER_MAX).cluster().health().await;
+    let writability = health
+        .ok()
+        .filter(|health| health.members.len() == members.len())
+        .and_then(|health| health.writability);
+    telling::members(global, &MembersResponse { members, leader_id, cluster_id, writability })
+}
+
 /// The first of the named nodes that answers, and its status.
 async fn first<'e>(client: &Client, endpoints: &'e [String]) -> Result<(&'e str, StatusResponse)> {
     let mut silent = pentad_client::Failure::new(FailureKind::Unavailable, "no node was named");
     for address in endpoints {
-        match client.cluster().status_of(address).await {
+        match client.cluster().full_status_of(address).await {
             Ok(status) => return Ok((address, status)),
             Err(failure) => {
                 let message = format!("{address}: {}", failure.message);

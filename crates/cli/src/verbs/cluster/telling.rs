@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use pentad_client::wire::{LeaderHint, MemberStatus, MembersResponse, Role, StatusResponse};
+use pentad_client::wire::latest::{LeaderHint, MemberStatus, MembersResponse, Role, StatusResponse};
 use serde_json::{Value, json};
 
 use super::writability::{self, Writability};

@@ -31,7 +31,8 @@ impl DurableLog {
         self.0.vote().expect("the vote is readable")
     }
 
+    /// Whether the log holds the entry, or a snapshot has replaced it.
     pub(crate) fn has(&self, id: LogId) -> bool {
-        self.0.has(id).expect("the log is readable")
+        !self.0.lacks(id).expect("the log is readable")
     }
 }

@@ -7,7 +7,7 @@ use std::io;
 
 use bytes::{Bytes, BytesMut};
 use openraft::EntryPayload;
-use pentad_client::wire;
+use pentad_client::wire::latest as wire;
 use prost::Message;
 
 use crate::raft::convert::Wire;
@@ -89,7 +89,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use openraft::EntryPayload;
-    use pentad_client::wire;
+    use pentad_client::wire::latest as wire;
     use prost::Message;
 
     use super::{decode, decode_id, decode_stored_id, encode, encode_id};

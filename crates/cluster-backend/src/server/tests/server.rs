@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use pentad_client::wire::cluster_server::{Cluster, ClusterServer};
-use pentad_client::wire::{
-    self, Member, MembersRequest, MembersResponse, NodeIdentity, Role, StatusRequest, StatusResponse,
+use pentad_client::wire::latest::cluster_server::{Cluster, ClusterServer};
+use pentad_client::wire::latest::{
+    self as wire, Member, MembersRequest, MembersResponse, NodeIdentity, Role, StatusRequest, StatusResponse,
 };
 use pentad_client::{Client, Failure, FailureKind};
 use pentad_engine::Options;

@@ -9,8 +9,7 @@ use crate::simulation::executor::fail;
 /// A leader appends `new` to a log that ends with `previous`.
 pub(super) fn check(ledger: &Ledger, previous: Option<LogId>, new: &Membership) {
     let Some((&id, old)) = ledger.memberships_in(previous).next() else { return };
-    let is_applied = ledger.applied.get(&id.index).is_some_and(|(applied, _)| *applied == id);
-    if !is_applied && !is_on_majority(old, |log| log.has(id)) {
+    if !is_on_majority(old, |log| log.has(id)) {
         fail("membership", format!("the members change before {id} is committed"));
     }
     let (before, after) = (old.get_joint_config(), new.get_joint_config());

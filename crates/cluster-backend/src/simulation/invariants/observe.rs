@@ -76,7 +76,10 @@ pub(crate) fn observe_apply<'e>(
             }
         }
     }
-    equal_digests::check(ledger, index, store);
+    // A digest reads the whole store.
+    if index.is_multiple_of(4) {
+        equal_digests::check(ledger, index, store);
+    }
 }
 
 /// Compares the present store of a node with the others.

@@ -24,6 +24,13 @@ impl Clients {
     }
 
     async fn start(&self, builder: ClientBuilder) -> Client {
+        // No rule uses more than two stores at once, and idle nodes take processor time.
+        let unused = Some(self.running.lock().unwrap())
+            .filter(|nodes| nodes.len() > 1)
+            .map(|mut nodes| nodes.remove(0));
+        if let Some(node) = unused {
+            node.shutdown().await;
+        }
         let node = self.nodes.start().await;
         self.connect(node, builder).await
     }

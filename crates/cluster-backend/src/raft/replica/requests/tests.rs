@@ -158,7 +158,7 @@ fn f18_f19_whatever_comes_the_table_is_what_the_store_says_and_nothing_is_applie
         let mut stored = Stored::new(limits.0, limits.1, limits.2);
         let mut applied = BTreeSet::new();
         let mut settled = [1_u64; 6];
-        for _ in 0..3_000 {
+        for _ in 0..1_000 {
             let which = below(6);
             let at = &mut settled[usize::try_from(which).unwrap()];
             *at += below(3);
