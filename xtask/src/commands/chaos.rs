@@ -1,4 +1,4 @@
-//! Runs three node processes, kills, pauses and restarts them under load, and checks that the answers to the
+//! Runs real nodes under faults of processes, links, disks and clocks, and checks that the answers to the
 //! clients are linearizable.
 
 use std::path::{Path, PathBuf};
@@ -14,6 +14,12 @@ pub(crate) struct Arguments {
     /// The number of faults; each takes some seconds
     #[arg(long, value_name = "N", default_value_t = 100)]
     rounds: u64,
+    /// Run for this long instead
+    #[arg(long, value_name = "N", conflicts_with_all = ["rounds", "quick"])]
+    minutes: Option<u64>,
+    /// Test this build of the command, such as target/release/pentad
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
     /// The short form of `ci`: each kind of fault once
     #[arg(long, conflicts_with = "rounds")]
     quick: bool,
@@ -21,7 +27,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
     /// Start nothing, and check the histories again that a run has saved in this directory
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["rounds", "quick", "seed"])]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["rounds", "minutes", "program", "quick", "seed"])]
     check: Option<PathBuf>,
 }
 
@@ -29,10 +35,13 @@ const LINE: &[&str] = &["test", "--workspace", "--test", "chaos", "--locked", "-
 
 /// The short form.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
-    perform(workspace, &Arguments { rounds: 0, quick: true, seed: None, check: None })
+    perform(
+        workspace,
+        &Arguments { rounds: 0, quick: true, seed: None, minutes: None, program: None, check: None },
+    )
 }
 
-/// Runs the tests, and nothing else meanwhile, because nodes without processor time keep electing leaders.
+/// Runs the tests.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
     if let Some(dir) = &arguments.check {
         return check_again(workspace, dir);
@@ -44,15 +53,25 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     if let Some(seed) = arguments.seed {
         task = task.variable("PENTAD_CHAOS_SEED", &seed.to_string());
     }
-    Ok(format!("{} passed", task.run_tests()?.passed))
+    if let Some(minutes) = arguments.minutes {
+        task = task.variable("PENTAD_CHAOS_MINUTES", &minutes.to_string());
+    }
+    if let Some(program) = &arguments.program {
+        task = task.variable("PENTAD_CHAOS_PROGRAM", &absolute(program)?);
+    }
+    Ok(super::crash::note(&task.run_tests()?))
+}
+
+/// The tests run in the directory of their crate.
+fn absolute(path: &Path) -> Result<String> {
+    let found = path.canonicalize().map_err(|source| Error::File { path: path.to_owned(), source })?;
+    Ok(found.to_string_lossy().into_owned())
 }
 
 /// Checks saved histories.
 fn check_again(workspace: &Workspace, dir: &Path) -> Result<String> {
-    // The test runs in the directory of its crate.
-    let dir = dir.canonicalize().map_err(|source| Error::File { path: dir.to_owned(), source })?;
     let test = ["--ignored", "the_histories_of_an_earlier_run"];
     let task = workspace.cargo(&[LINE, &test].concat());
-    task.variable("PENTAD_CHAOS_CHECK", &dir.to_string_lossy()).run_tests()?;
+    task.variable("PENTAD_CHAOS_CHECK", &absolute(dir)?).run_tests()?;
     Ok(String::new())
 }

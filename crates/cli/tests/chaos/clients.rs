@@ -1,102 +1,156 @@
 //! Clients that keep a cluster busy and record the answers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
-use pentad_client::Client;
-use pentad_traits::conformance::history::{Action, Value};
+use pentad_client::wire::{GetRequest, keys_client::KeysClient};
+use pentad_client::{Client, Consistency};
+use pentad_traits::conformance::history::{Action, Operation, Value};
 use pentad_traits::{ClientApi as _, ClientApiError, ErrorCode};
 use tokio::task::JoinSet;
+use tonic::transport::Channel;
 
+use crate::cluster::{Cluster, eventually};
 use crate::history::History;
 use crate::random::Random;
 
-/// Few keys, so that clients compete for them, but several, so that the history of each key stays short
-/// enough to check.
-const KEYS: u64 = 12;
-
-/// The keys that the clients use.
-pub(crate) fn keys() -> impl Iterator<Item = String> {
-    (0..KEYS).map(|number| format!("key{number}"))
-}
+const CLIENTS: u64 = 6;
+/// The keys in use at one time. Few, so that the clients compete for them.
+const KEYS: u64 = 4;
 
 /// The running clients.
-#[derive(Debug)]
 pub(crate) struct Load {
-    history: Arc<History>,
-    is_over: Arc<AtomicBool>,
-    clients: JoinSet<u64>,
+    shared: Arc<Shared>,
+    clients: JoinSet<()>,
+}
+
+struct Shared {
+    history: History,
+    first_key: AtomicU64,
+    answers: AtomicU64,
+    is_over: AtomicBool,
+}
+
+impl Shared {
+    /// Pauses for up to `pause_ms`, and chooses the key of the next call. `None` at the end of the run.
+    async fn next_key(&self, pause_ms: u64, random: &mut Random) -> Option<String> {
+        tokio::time::sleep(Duration::from_millis(random.below(pause_ms))).await;
+        (!self.is_over.load(Relaxed)).then(|| key(self.first_key.load(Relaxed) + random.below(KEYS)))
+    }
+}
+
+fn key(number: u64) -> String {
+    format!("key{number}")
+}
+
+fn decode(value: bytes::Bytes) -> Value {
+    std::str::from_utf8(&value).unwrap().parse().unwrap()
 }
 
 impl Load {
-    /// Starts this many clients, each of which knows all nodes.
-    pub(crate) fn start(clients: u64, addresses: &[String], random: &mut Random) -> Self {
-        let history = Arc::new(History::new());
-        let is_over = Arc::new(AtomicBool::new(false));
-        let mut load = Self { history, is_over, clients: JoinSet::new() };
-        for client in 0..clients {
-            let (history, is_over) = (Arc::clone(&load.history), Arc::clone(&load.is_over));
-            let (addresses, random) = (addresses.to_vec(), Random::new(random.next()));
-            load.clients.spawn(run(client, addresses, history, is_over, random));
+    /// Starts the clients, and a pinned reader for each node.
+    pub(crate) async fn start(cluster: &Cluster, random: &mut Random) -> Self {
+        let (first_key, answers, is_over) = Default::default();
+        let shared = Arc::new(Shared { history: History::new(), first_key, answers, is_over });
+        let mut clients = JoinSet::new();
+        for number in 0..CLIENTS {
+            // Impatient clients leave outcomes unknown, and patient ones repeat their requests.
+            let client = cluster.client().await.with_deadline(Duration::from_millis(250 << number));
+            clients.spawn(run(number, client, Arc::clone(&shared), Random::new(random.next())));
         }
-        load
+        for node in 0..cluster.nodes.len() {
+            clients.spawn(read_pinned(cluster.pinned(node), Arc::clone(&shared), Random::new(random.next())));
+        }
+        Self { shared, clients }
     }
 
-    /// Stops the clients. Returns their common history and the number of answered calls.
-    pub(crate) async fn end(self) -> (History, u64) {
-        self.is_over.store(true, Ordering::Relaxed);
-        let answered = self.clients.join_all().await.into_iter().sum();
-        (Arc::into_inner(self.history).expect("the clients are gone"), answered)
+    /// Moves on to other keys, so that the history of each key stays short enough to check.
+    pub(crate) fn take_new_keys(&self) {
+        self.shared.first_key.fetch_add(KEYS, Relaxed);
+    }
+
+    /// Waits until the clients have got this many more answers.
+    pub(crate) async fn wait_for_answers(&self, count: u64) {
+        let answers = || self.shared.answers.load(Relaxed);
+        let wanted = answers() + count;
+        eventually(async || (answers() >= wanted).then_some(()).ok_or("the clients get no answers".into()))
+            .await;
+    }
+
+    /// Stops the clients, and reads every key of the run once more. Returns the history of each key.
+    pub(crate) async fn end(self, client: &Client) -> BTreeMap<String, Vec<Operation>> {
+        self.shared.is_over.store(true, Relaxed);
+        self.clients.join_all().await;
+        let Shared { history, first_key, .. } = Arc::into_inner(self.shared).expect("the clients are gone");
+        for key in (0..first_key.into_inner() + KEYS).map(key) {
+            let invoked = history.now_ns();
+            let get = async || {
+                call(client, &key, Action::Get(None), false).await.map_err(|error| error.to_string())
+            };
+            history.returned(&key, invoked, eventually(get).await);
+        }
+        history.into_keys()
     }
 }
 
-/// Makes calls until told to stop. Returns how many were answered.
-async fn run(
-    number: u64,
-    addresses: Vec<String>,
-    history: Arc<History>,
-    is_over: Arc<AtomicBool>,
-    mut random: Random,
-) -> u64 {
-    let client = Client::connect(addresses).await.unwrap();
-    let mut answered = 0;
-    // The last known value of each key, so that some compare-and-swaps succeed.
-    let mut seen: Vec<Option<Value>> = keys().map(|_| None).collect();
-    for count in 0_u64.. {
-        if is_over.load(Ordering::Relaxed) {
-            break;
+/// Reads at one node, also while it is paused or cut off. A read does not wait for the one before it, so a
+/// former leader finds reads that began after the writes of its successor.
+async fn read_pinned(node: KeysClient<Channel>, shared: Arc<Shared>, mut random: Random) {
+    let mut reads = JoinSet::new();
+    while let Some(key) = shared.next_key(300, &mut random).await {
+        let consistency = if random.percent(50) { Consistency::Lease } else { Consistency::Linearizable };
+        let request =
+            GetRequest { key: key.clone().into(), consistency: consistency.into(), at_sequence: None };
+        let (mut node, shared, invoked) = (node.clone(), Arc::clone(&shared), shared.history.now_ns());
+        reads.spawn(async move {
+            if let Ok(answer) = node.get(request).await {
+                shared.history.returned(&key, invoked, Action::Get(answer.into_inner().value.map(decode)));
+            }
+        });
+        while let Some(read) = reads.try_join_next() {
+            read.unwrap();
         }
-        let which = random.below_usize(seen.len());
-        let key = format!("key{which}");
-        // No two writes of a run have the same value.
-        let new = number << 40 | count;
-        let invoked = history.now_ns();
+    }
+    reads.join_all().await;
+}
+
+/// Writes and reads until the end of the run.
+async fn run(number: u64, client: Client, shared: Arc<Shared>, mut random: Random) {
+    // The last known value of each key, so that some compare-and-swaps succeed.
+    let mut known = BTreeMap::<String, Option<Value>>::new();
+    // No two writes of a run have the same value.
+    for new in number << 40.. {
+        // Calls come in bursts, which leaves processor time for the nodes.
+        let pause_ms = if random.percent(20) { 400 } else { 1 };
+        let Some(key) = shared.next_key(pause_ms, &mut random).await else { return };
+        let seen = known.entry(key.clone()).or_default();
         let action = match random.below(10) {
             0..=2 => Action::Put(new),
             3 => Action::Delete,
-            4 | 5 => Action::Swap { expected: seen[which], new, swapped: None },
+            4 | 5 => Action::Swap { expected: *seen, new, swapped: None },
             _ => Action::Get(None),
         };
-        let is_leased = random.below(2) == 0;
-        match call(&client, &key, action, is_leased).await {
+        let invoked = shared.history.now_ns();
+        match call(&client, &key, action, random.percent(50)).await {
             Ok(action) => {
-                seen[which] = match action {
+                *seen = match action {
                     Action::Get(value) => value,
                     Action::Put(value) | Action::Swap { new: value, swapped: Some(true), .. } => Some(value),
                     Action::Delete => None,
-                    Action::Swap { .. } => seen[which],
+                    Action::Swap { .. } => *seen,
                 };
-                history.returned(&key, invoked, action);
-                answered += 1;
+                shared.history.returned(&key, invoked, action);
+                shared.answers.fetch_add(1, Relaxed);
             }
             Err(error) if is_unknown(&error) && !matches!(action, Action::Get(_)) => {
-                history.unknown(&key, invoked, action);
+                shared.history.unknown(&key, invoked, action);
             }
             // Either the write was certainly refused, or this was a read, which changes nothing.
-            Err(_) => tokio::time::sleep(std::time::Duration::from_millis(10)).await,
+            Err(_) => {}
         }
     }
-    answered
 }
 
 /// Makes the call. Returns the action together with its answer.
@@ -118,7 +172,7 @@ async fn call(client: &Client, key: &str, action: Action, is_leased: bool) -> Re
         Action::Get(_) => {
             let value =
                 if is_leased { client.get_lease(key).await? } else { client.get_linearizable(key).await? };
-            Action::Get(value.map(|value| std::str::from_utf8(&value).unwrap().parse().unwrap()))
+            Action::Get(value.map(decode))
         }
     })
 }

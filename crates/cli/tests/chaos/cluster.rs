@@ -1,175 +1,136 @@
-//! Three nodes in processes of their own, and the faults that can be inflicted on them.
+//! Three members and a spare node, with encrypted connections.
 
-use std::fs::File;
+use std::fs;
 use std::net::TcpListener;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use pentad_client::security::{CA, Connector, Credentials, Role};
+use pentad_client::wire::keys_client::KeysClient;
+use pentad_client::{Client, ClientApi as _, Security, wire};
+use tonic::transport::{Channel, Endpoint};
 
-/// The time limit for a node to do what it should.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::machine::Machine;
+use crate::node::Node;
+use crate::replica;
+use crate::settings::{self, PATIENCE};
 
-/// A node, with its process while it runs.
-#[derive(Debug)]
-struct Node {
-    process: Option<Child>,
-    is_paused: bool,
+const NODES: usize = 4;
+
+pub(crate) struct Cluster {
+    pub(crate) nodes: Vec<Node>,
+    /// The places in `nodes` of those that should run.
+    pub(crate) members: Vec<usize>,
+    security: Security,
 }
 
-/// A cluster on loopback, in a temporary directory.
-#[derive(Debug)]
-pub(crate) struct Cluster {
-    directory: tempfile::TempDir,
-    addresses: Vec<String>,
-    nodes: Vec<Node>,
+/// Repeats `attempt` until it succeeds.
+pub(crate) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
+    let began = Instant::now();
+    loop {
+        match attempt().await {
+            Ok(result) => return result,
+            Err(error) => assert!(began.elapsed() < PATIENCE, "after {PATIENCE:?}: {error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+fn certs(directory: &Path, arguments: &[&str]) {
+    let output =
+        Command::new(settings::program()).current_dir(directory).arg("certs").args(arguments).output();
+    assert!(output.as_ref().unwrap().status.success(), "{output:?}");
 }
 
 impl Cluster {
-    /// Starts this many nodes, all of them voters.
-    pub(crate) fn start(count: usize) -> Self {
+    /// Starts three voters in `directory`, on machines of their own or on the loopback.
+    pub(crate) async fn start(directory: &Path, has_machines: bool) -> Self {
+        certs(directory, &["ca", "ca"]);
+        fs::copy(directory.join("ca").join(CA), directory.join(CA)).unwrap();
+        if has_machines {
+            Machine::create_network();
+        }
         // All ports are held until the last one is chosen, so that they differ.
-        let ports: Vec<TcpListener> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let addresses = ports.iter().map(|port| port.local_addr().unwrap().to_string()).collect();
+        let mut ports = Vec::new();
+        let node = |number: usize| {
+            let home = directory.join(number.to_string());
+            fs::create_dir_all(home.join("disk")).unwrap();
+            let machine = has_machines.then(|| Machine::new(number, &home));
+            let host = machine.as_ref().map_or_else(|| "127.0.0.1".to_owned(), Machine::host);
+            ports.extend((!has_machines).then(|| TcpListener::bind("127.0.0.1:0").unwrap()));
+            let port = ports.last().map_or(7420, |port| port.local_addr().unwrap().port());
+            certs(&home, &["node", "--ca", "../ca", "--out", "certs", &host]);
+            Node::new(format!("{host}:{port}"), machine, home)
+        };
+        let nodes = (1..=NODES).map(node).collect();
         drop(ports);
-        let nodes = (0..count).map(|_| Node { process: None, is_paused: false }).collect();
-        let mut cluster = Self { directory: tempfile::tempdir().unwrap(), addresses, nodes };
-        for node in 0..count {
-            cluster.run(node);
-        }
-        let began = Instant::now();
-        while cluster.voters() < count {
-            assert!(began.elapsed() < PATIENCE, "the nodes form no cluster:\n{}", cluster.logs());
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let mut cluster = Self { nodes, members: vec![0, 1, 2], security: Security::new().certs(directory) };
+        cluster.nodes[0].start(&["--new-cluster".to_owned()]);
+        cluster.start_stopped();
+        cluster.wait_for_service().await;
         cluster
     }
 
-    pub(crate) fn addresses(&self) -> &[String] {
-        &self.addresses
-    }
-
-    /// The directory of a node's data.
-    pub(crate) fn store(&self, node: usize) -> PathBuf {
-        self.directory.path().join(format!("node{node}"))
-    }
-
-    /// Starts the process of a stopped node.
-    pub(crate) fn run(&mut self, node: usize) {
-        assert!(self.nodes[node].process.is_none(), "node {node} runs already");
-        let log = File::options().create(true).append(true).open(self.log(node)).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_pentad"));
-        command.arg("--store").arg(self.store(node)).args(["serve", "--insecure", "--listen"]);
-        command.arg(&self.addresses[node]);
-        if node > 0 {
-            command.args(["--join", &self.addresses[0]]);
-        }
-        command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
-        self.nodes[node].process = Some(command.spawn().unwrap());
-    }
-
-    /// Kills a node with SIGKILL.
-    pub(crate) fn kill(&mut self, node: usize) {
-        self.nodes[node].is_paused = false;
-        let mut process = self.nodes[node].process.take().expect("it runs");
-        process.kill().unwrap();
-        process.wait().unwrap();
-    }
-
-    /// Ends a node with SIGTERM and waits.
-    pub(crate) fn end(&mut self, node: usize) {
-        let mut process = self.nodes[node].process.take().expect("it runs");
-        kill_process(Pid::from_child(&process), Signal::TERM).unwrap();
-        let began = Instant::now();
-        while process.try_wait().unwrap().is_none() {
-            if began.elapsed() > PATIENCE {
-                process.kill().unwrap();
-                panic!("node {node} did not end when told to:\n{}", self.logs());
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-    }
-
-    /// Stops the process with SIGSTOP. To the others it looks disconnected, and when it continues it does not
-    /// know that time has passed.
-    pub(crate) fn pause(&mut self, node: usize) {
-        self.signal(node, Signal::STOP);
-        self.nodes[node].is_paused = true;
-    }
-
-    /// Continues a paused process.
-    pub(crate) fn resume(&mut self, node: usize) {
-        self.signal(node, Signal::CONT);
-        self.nodes[node].is_paused = false;
-    }
-
-    fn signal(&self, node: usize, signal: Signal) {
-        let process = self.nodes[node].process.as_ref().expect("it runs");
-        kill_process(Pid::from_child(process), signal).unwrap();
-    }
-
-    /// Restarts or continues every node.
-    pub(crate) fn heal(&mut self) {
-        for node in 0..self.nodes.len() {
-            if self.nodes[node].is_paused {
-                self.resume(node);
-            }
-            if self.nodes[node].process.is_none() {
-                self.run(node);
+    /// Starts every member that was stopped.
+    pub(crate) fn start_stopped(&mut self) {
+        for &member in &self.members {
+            let others = self.members.iter().filter(|other| **other != member);
+            let joins: Vec<_> =
+                others.map(|&other| format!("--join={}", self.nodes[other].address)).collect();
+            if !self.nodes[member].is_started() {
+                self.nodes[member].start(&joins);
             }
         }
     }
 
-    /// The leader, if any node knows it.
-    pub(crate) fn leader(&self) -> Option<usize> {
-        let members = self.members()?;
-        let leader = members.iter().find(|member| member["role"] == "leader")?;
-        self.addresses.iter().position(|address| leader["address"] == address.as_str())
+    /// A new client that knows all members.
+    pub(crate) async fn client(&self) -> Client {
+        eventually(async || {
+            let addresses = self.members.iter().map(|&member| &self.nodes[member].address);
+            let builder = Client::builder().security(self.security.clone()).deadline(Duration::from_secs(4));
+            builder.connect(addresses).await.map_err(|error| error.to_string())
+        })
+        .await
     }
 
-    fn voters(&self) -> usize {
-        let is_voter =
-            |member: &&serde_json::Value| member["role"] == "leader" || member["role"] == "follower";
-        self.members().map_or(0, |members| members.iter().filter(is_voter).count())
+    /// A connection that stays with one node, unlike a client.
+    pub(crate) fn pinned(&self, node: usize) -> KeysClient<Channel> {
+        let credentials = Credentials::load(&self.security, Role::Client).unwrap().unwrap();
+        let endpoint = Endpoint::try_from(format!("http://{}", self.nodes[node].address)).unwrap();
+        let connector = Connector::new(credentials, None, Duration::from_secs(1));
+        KeysClient::new(endpoint.timeout(Duration::from_secs(6)).connect_with_connector_lazy(connector))
     }
 
-    fn members(&self) -> Option<Vec<serde_json::Value>> {
-        let output = Command::new(env!("CARGO_BIN_EXE_pentad"))
-            .args(["--json", "cluster", "members", "--endpoints", &self.addresses.join(",")])
-            .stdin(Stdio::null())
-            .output()
-            .unwrap();
-        let members: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
-        members.as_array().cloned()
-    }
-
-    fn log(&self, node: usize) -> PathBuf {
-        self.directory.path().join(format!("node{node}.log"))
-    }
-
-    /// The last log lines of each node.
-    pub(crate) fn logs(&self) -> String {
-        let mut all = String::new();
-        for node in 0..self.nodes.len() {
-            let log = std::fs::read_to_string(self.log(node)).unwrap_or_default();
-            let lines: Vec<&str> = log.lines().collect();
-            all.push_str(&format!(
-                "--- node {node}\n{}\n",
-                lines[lines.len().saturating_sub(30)..].join("\n")
-            ));
-        }
-        all
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for node in &mut self.nodes {
-            if let Some(mut process) = node.process.take() {
-                let _ended_already = process.kill();
-                let _waited_already = process.wait();
+    /// Waits until the cluster accepts writes, and all members vote. Returns the leader.
+    pub(crate) async fn wait_for_service(&mut self) -> usize {
+        let client = self.client().await;
+        eventually(async || {
+            for node in &mut self.nodes {
+                assert_eq!(node.exit_status(), None, "{} has ended by itself", node.address);
             }
-        }
+            client.put("probe", "1").await.map_err(|error| error.to_string())?;
+            let members = client.cluster().members().await.map_err(|error| error.to_string())?.members;
+            let votes = |member: &wire::Member| member.reachable && member.role() != wire::Role::Learner;
+            let leader = members.iter().find(|member| member.role() == wire::Role::Leader);
+            leader
+                .filter(|_| members.len() == self.members.len() && members.iter().all(votes))
+                .and_then(|leader| self.nodes.iter().position(|node| node.address == leader.address))
+                .ok_or(format!("the members are {members:?}"))
+        })
+        .await
+    }
+
+    /// Waits until all members have equal contents.
+    pub(crate) async fn wait_for_agreement(&self) {
+        eventually(async || {
+            let mut states = Vec::new();
+            for &member in &self.members {
+                states.push(replica::contents(self.pinned(member)).await);
+            }
+            let are_equal = states.iter().all(|state| state.is_some() && *state == states[0]);
+            are_equal.then_some(()).ok_or_else(|| format!("the nodes differ: {states:?}"))
+        })
+        .await;
     }
 }

@@ -1,11 +1,11 @@
-//! Three nodes in three processes, which are killed, paused and restarted while clients read and write.
+//! Real nodes under faults of processes, links, disks and clocks, while clients read and write.
 //!
 //! Invariant: the history of every key is linearizable, and after the faults all nodes have equal contents.
 //! `cargo xtask chaos` runs these tests for any length of time.
 
 #![forbid(unsafe_code)]
 
-#[expect(dead_code, reason = "the crash tests, whose it is, use all of it")]
+#[expect(dead_code, reason = "only the crash tests use all of it")]
 #[path = "../crash/random.rs"]
 mod random;
 
@@ -14,7 +14,10 @@ mod replica;
 
 mod clients;
 mod cluster;
+mod faults;
 mod history;
+mod machine;
+mod node;
 mod rounds;
 mod saved;
 mod settings;

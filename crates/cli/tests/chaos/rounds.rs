@@ -1,137 +1,90 @@
 //! Rounds of faults under load, and the checks after them.
 
+use std::collections::BTreeMap;
+use std::env;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use pentad_client::Client;
 use pentad_traits::ClientApi as _;
-use pentad_traits::conformance::history::Action;
 
-use crate::clients::{self, Load};
-use crate::cluster::Cluster;
-use crate::random::Random;
-use crate::replica;
-use crate::saved;
-use crate::settings;
+use crate::clients::Load;
+use crate::cluster::{Cluster, eventually};
+use crate::faults::Fault;
+use crate::{machine, saved, settings};
 
-const NODES: usize = 3;
-const CLIENTS: u64 = 6;
-/// The time limit for a cluster to recover once it can. Generous, because a slow machine is not a defect.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The directory of the run, for the part in the namespaces.
+const DIRECTORY: &str = "PENTAD_CHAOS_DIRECTORY";
+/// The time to live of a key that is written in each round. A wrong clock would end it at once.
+const LIVES_SECONDS: u64 = 1_800;
 
-/// The fault of one round.
-#[derive(Clone, Copy, Debug)]
-enum Fault {
-    KillLeader,
-    KillFollower,
-    /// Leaves the cluster without a majority for a while.
-    KillTwo,
-    /// The paused leader looks disconnected to the others, and still believes that it leads when it
-    /// continues.
-    PauseLeader,
-    PauseFollower,
-    /// Restarts one node after the other with SIGTERM.
-    RollingRestart,
-}
-
-const FAULTS: [Fault; 6] = [
-    Fault::KillLeader,
-    Fault::PauseLeader,
-    Fault::KillFollower,
-    Fault::RollingRestart,
-    Fault::KillTwo,
-    Fault::PauseFollower,
-];
-
-/// Inflicts a fault, waits, and repairs it.
-async fn strike(cluster: &mut Cluster, fault: Fault, random: &mut Random) {
-    let leader = cluster.leader().unwrap_or(0);
-    let follower = (leader + 1 + random.below_usize(NODES - 1)) % NODES;
-    match fault {
-        Fault::KillLeader => cluster.kill(leader),
-        Fault::KillFollower => cluster.kill(follower),
-        Fault::KillTwo => {
-            cluster.kill(leader);
-            cluster.kill(follower);
+#[test]
+fn f19_f20_f21_f23_clients_see_a_linearizable_history_amid_faults() {
+    let directory = tempfile::tempdir().unwrap();
+    match machine::isolated() {
+        Ok(mut isolated) => {
+            isolated.arg(env::current_exe().unwrap()).env(DIRECTORY, directory.path());
+            let test = ["rounds::on_machines", "--exact", "--ignored", "--nocapture"];
+            assert!(isolated.args(test).status().unwrap().success());
+            assert!(directory.path().join("ca").exists(), "the test in the namespaces did not run");
         }
-        Fault::PauseLeader => cluster.pause(leader),
-        Fault::PauseFollower => cluster.pause(follower),
-        Fault::RollingRestart => {
-            for node in 0..NODES {
-                cluster.end(node);
-                cluster.run(node);
-                tokio::time::sleep(Duration::from_millis(1_500)).await;
-            }
+        Err(why) => {
+            println!("\nskipped: faults of links, disks and clocks: {why}");
+            run(directory.path(), false);
         }
     }
-    tokio::time::sleep(Duration::from_millis(500 + random.below(3_500))).await;
-    cluster.heal();
 }
 
-/// Waits until the cluster accepts writes. Returns how long that took.
-async fn wait_for_service(cluster: &Cluster) -> Duration {
-    let began = Instant::now();
-    let client = Client::connect(cluster.addresses().to_vec()).await.unwrap();
-    while let Err(error) = client.put("probe", "1").await {
-        assert!(began.elapsed() < PATIENCE, "no service: {error}\n{}", cluster.logs());
-    }
-    began.elapsed()
+#[test]
+#[ignore = "the test above starts it in namespaces of its own"]
+fn on_machines() {
+    run(env::var(DIRECTORY).expect(DIRECTORY).as_ref(), true);
 }
 
-/// Waits until all nodes, asked one by one, have equal contents.
-async fn wait_for_agreement(cluster: &Cluster) {
-    let began = Instant::now();
-    loop {
-        let mut states = Vec::new();
-        for address in cluster.addresses() {
-            states.push(replica::contents(address).await);
-        }
-        if states.iter().all(|state| *state == states[0] && state.is_some()) {
-            return;
-        }
-        assert!(began.elapsed() < PATIENCE, "the nodes differ: {states:?}\n{}", cluster.logs());
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn f20_f21_f19_what_clients_are_told_amid_kills_and_pauses_is_linearizable_and_all_nodes_end_alike() {
+#[tokio::main]
+async fn run(directory: &Path, has_machines: bool) {
     let (seed, mut random) = settings::random();
-    let rounds = settings::rounds(6);
-    let mut cluster = Cluster::start(NODES);
-    let load = Load::start(CLIENTS, cluster.addresses(), &mut random);
-    for round in 0..rounds {
-        // First each kind of fault once, then random ones.
-        let fault = match FAULTS.get(usize::try_from(round).unwrap()) {
-            Some(fault) => *fault,
-            None => FAULTS[random.below_usize(FAULTS.len())],
-        };
-        strike(&mut cluster, fault, &mut random).await;
-        let took = wait_for_service(&cluster).await;
-        println!("round {round}: {fault:?}, service {took:.1?} after the end of it");
+    let kinds = [Fault::OF_PROCESSES, if has_machines { Fault::OF_MACHINES } else { &[] }].concat();
+    let mut cluster = Cluster::start(directory, has_machines).await;
+    let (load, client) = (Load::start(&cluster, &mut random).await, cluster.client().await);
+    let mut leader = cluster.wait_for_service().await;
+    let (mut deck, mut summary) = (Vec::new(), BTreeMap::<Fault, (u64, Duration)>::new());
+    let began = Instant::now();
+    for round in (0..).take_while(|round| settings::goes_on(*round, began.elapsed(), kinds.len() as u64)) {
+        if deck.is_empty() {
+            deck.clone_from(&kinds);
+            load.take_new_keys();
+        }
+        let fault = deck.swap_remove(random.below_usize(deck.len()));
+        println!("round {round}: {fault:?}, led by {}", cluster.nodes[leader].address);
+        let put = async || client.put_with_ttl("session", "", LIVES_SECONDS).await;
+        eventually(async || put().await.map_err(|error| error.to_string())).await;
+        fault.strike(&mut cluster, leader, &mut random).await;
+        let repaired = Instant::now();
+        leader = cluster.wait_for_service().await;
+        let (count, longest) = summary.entry(fault).or_default();
+        (*count, *longest) = (*count + 1, repaired.elapsed().max(*longest));
+        // A cluster that answers nothing would pass every other check.
+        load.wait_for_answers(50).await;
+        let session =
+            eventually(async || client.get("session").await.map_err(|error| error.to_string())).await;
+        // Restarted nodes have only their wall clocks, until they hear from a node that kept the time.
+        let may_lose_time = matches!(fault, Fault::PowerCut | Fault::KillTwo | Fault::RollingRestart);
+        assert!(session.is_some() || may_lose_time, "a key has expired early");
     }
-    let (history, answered) = load.end().await;
-    wait_for_agreement(&cluster).await;
-
-    let client = Client::connect(cluster.addresses().to_vec()).await.unwrap();
-    for key in clients::keys() {
-        let invoked = history.now_ns();
-        let value = client.get_linearizable(&key).await.unwrap();
-        let value = value.map(|value| std::str::from_utf8(&value).unwrap().parse().unwrap());
-        history.returned(&key, invoked, Action::Get(value));
+    let keys = load.end(&client).await;
+    for (fault, (count, longest)) in summary {
+        println!("{count:5} {fault:?}, all members served within {longest:.1?} after it");
     }
-    let keys = history.into_keys();
     let open = keys.values().flatten().filter(|operation| operation.returned_ns.is_none()).count();
-    println!("{answered} calls answered, {open} of unknown outcome, {} keys", keys.len());
     let dir = saved::newest();
     saved::save(&dir, &keys);
-    let (wrong, _) = saved::check(&dir);
+    let (wrong, count) = saved::check(&dir);
+    println!("{count} calls, {open} of unknown outcome, {} keys, {:.0?}", keys.len(), began.elapsed());
     assert!(
         wrong.is_empty(),
-        "seed {seed}: not linearizable: the histories of {}; the next run replaces the files in {}\n{}",
+        "seed {seed}: not linearizable: the histories of {}; the next run replaces the files in {}",
         wrong.join(", "),
         dir.display(),
-        cluster.logs()
     );
-    // A cluster that answers nothing would pass every check.
-    assert!(answered > 100 * rounds, "only {answered} calls were answered in {rounds} rounds");
+    cluster.wait_for_agreement().await;
 }

@@ -3,9 +3,17 @@
 use std::env;
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::random::Random;
 
+/// The time limit for a cluster to recover once it can. Generous, because a slow machine is not a defect.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+
+/// Another build of the command.
+const PROGRAM: &str = "PENTAD_CHAOS_PROGRAM";
+/// The duration of a run.
+const MINUTES: &str = "PENTAD_CHAOS_MINUTES";
 /// The number of rounds.
 const ROUNDS: &str = "PENTAD_CHAOS_ROUNDS";
 /// The seed of an earlier run that is to be repeated.
@@ -18,9 +26,17 @@ fn number(name: &str) -> Option<u64> {
     Some(value.parse().unwrap_or_else(|_| panic!("{name} is {value:?}, which is no number")))
 }
 
-/// The number of rounds: `quick`, unless the environment sets another one.
-pub(crate) fn rounds(quick: u64) -> u64 {
-    number(ROUNDS).unwrap_or(quick)
+/// Whether another round follows. A run has `quick` rounds, unless the environment sets a length.
+pub(crate) fn goes_on(round: u64, elapsed: Duration, quick: u64) -> bool {
+    match number(MINUTES) {
+        Some(minutes) => elapsed.as_secs() / 60 < minutes,
+        None => round < number(ROUNDS).unwrap_or(quick),
+    }
+}
+
+/// The command under test.
+pub(crate) fn program() -> PathBuf {
+    env::var_os(PROGRAM).unwrap_or_else(|| env!("CARGO_BIN_EXE_pentad").into()).into()
 }
 
 /// The random choices of a run. Prints the seed. A seed determines the faults and their order, but the

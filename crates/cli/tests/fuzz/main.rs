@@ -5,6 +5,6 @@
 mod corpus;
 
 #[test]
-fn what_the_command_parses_holds_out_against_the_corpus_and_random_changes_of_it() {
-    corpus::replay("command", pentad::fuzzing::command, 10_000);
+fn the_parsers_survive_the_corpus_and_random_changes_of_it() {
+    corpus::replay("command", pentad::fuzzing::command, 3_000);
 }

@@ -2,11 +2,11 @@
 
 use pentad_client::wire::keys_client::KeysClient;
 use pentad_client::wire::{Consistency, RangeRequest, Row};
+use tonic::transport::Channel;
 
-/// The contents of the replica at `address`, deadlines included, and their commit; `None` if it does not
+/// The contents of the replica behind `keys`, deadlines included, and their commit; `None` if it does not
 /// answer.
-pub(crate) async fn contents(address: &str) -> Option<(u64, Vec<Row>)> {
-    let mut keys = KeysClient::connect(format!("http://{address}")).await.ok()?;
+pub(crate) async fn contents(mut keys: KeysClient<Channel>) -> Option<(u64, Vec<Row>)> {
     let mut request = RangeRequest {
         // The addressed node answers from its own data.
         consistency: Consistency::Eventual.into(),

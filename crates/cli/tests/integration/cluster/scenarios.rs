@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use pentad_client::{Client, ClientApi as _};
 
+use pentad_client::wire::keys_client::KeysClient;
+
 use super::processes::{Processes, pentad_at, until};
 use super::replica;
 
@@ -43,7 +45,9 @@ pub(super) fn check(processes: &Processes, count: u64) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mut first = None;
     for node in &processes.nodes {
-        let held = runtime.block_on(replica::contents(&node.address));
+        let held = runtime.block_on(async {
+            replica::contents(KeysClient::connect(format!("http://{}", node.address)).await.ok()?).await
+        });
         let held = held.unwrap_or_else(|| panic!("{} does not answer", node.address));
         let (_, rows) = first.get_or_insert_with(|| held.clone());
         assert!(*rows == held.1, "{} holds other rows than the first node", node.address);
