@@ -17,13 +17,33 @@ fn programs_for_redis_run_unchanged() {
         for (database, protocol) in [(0, "resp2"), (1, "resp3")] {
             crate_redis(&format!("redis://127.0.0.1:{port}/{database}?protocol={protocol}")).unwrap();
         }
-        let python = std::env::var("PYTHON").unwrap_or_else(|_| "/usr/bin/python3".to_owned());
-        output(Command::new(python).args(["tests/redis_py.py", &port.to_string()])).unwrap();
+        output(python().args(["tests/redis_py.py", &port.to_string()])).unwrap();
         let load = "-t set,get,incr,mset -n 400 -c 4 -P 10 -q".split(' ');
         output(servers.redis_tool("redis-benchmark", last).args(load)).unwrap();
         let counted = output(servers.redis_tool("redis-cli", 0).args(["get", "counter:__rand_int__"]));
         assert_eq!(counted.unwrap(), "400\n");
     }
+}
+
+fn python() -> Command {
+    Command::new(std::env::var("PYTHON").unwrap_or_else(|_| "/usr/bin/python3".to_owned()))
+}
+
+#[test]
+fn strings_move_over_from_redis_and_other_types_are_named() -> redis::RedisResult<()> {
+    let servers = [Servers::real_redis(), Servers::pentad(1)];
+    let urls = servers.each_ref().map(|servers| format!("redis://127.0.0.1:{}/1", servers.redis[0]));
+    let connect = |url: &str| redis::Client::open(url)?.get_connection();
+    let (mut old, mut new) = (connect(&urls[0])?, connect(&urls[1])?);
+    let () = old.mset(&Vec::from_iter((0..500).map(|key| (key, key * 2))))?;
+    let () = old.set_ex(b"\xff\n", "brief", 600)?;
+    let () = old.lpush("a list", 1)?;
+    let copy = python().arg("from_redis.py").args(&urls).output()?;
+    assert_eq!((copy.status.code(), &copy.stdout[..]), (Some(1), &b"501 keys copied, 1 not\n"[..]));
+    assert!(String::from_utf8_lossy(&copy.stderr).contains("a list"), "{copy:?}");
+    assert_eq!((new.get::<_, i64>(499)?, new.ttl::<_, i64>(499)?), (998, -1));
+    assert!((1..=600).contains(&new.ttl::<_, i64>(b"\xff\n")?));
+    Ok(())
 }
 
 fn crate_redis(url: &str) -> redis::RedisResult<()> {

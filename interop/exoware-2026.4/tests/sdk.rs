@@ -72,3 +72,25 @@ fn batches_stay_beyond_the_default_window_of_pentad() {
     drop(engine);
     assert_eq!(Engine::open(&directory).unwrap().oldest_retained_batch(), Ok(Some(1)));
 }
+
+#[cfg(feature = "simulator")]
+#[test]
+fn rows_and_batches_come_over_from_a_rocks_store() {
+    let directory = tempfile::tempdir().unwrap();
+    let old = exoware_simulator::RocksStore::open(&directory.path().join("old")).unwrap();
+    for batch in 0..30 {
+        // Each batch overwrites half of the one before it.
+        let keys = (batch * 100..).take(200).map(|key| Bytes::from(format!("{key:04}")));
+        old.put_batch(&Vec::from_iter(keys.map(|key| (key, format!("of {batch}").into())))).unwrap();
+    }
+    old.delete_batch(&[b"0007", b"2907"]).unwrap();
+    old.prune_batch_log(21).unwrap();
+    assert_eq!(import(&old, directory.path().join("new")), Ok(3_098));
+
+    let new = Engine::open(directory.path().join("new")).unwrap();
+    assert_eq!(new.range_scan(b"", b"", 9_999, true), old.range_scan(b"", b"", 9_999, true));
+    assert_eq!((new.oldest_retained_batch(), new.current_sequence()), (Ok(Some(21)), old.current_sequence()));
+    for sequence in 1..=old.current_sequence() {
+        assert_eq!(new.get_batch(sequence), old.get_batch(sequence));
+    }
+}

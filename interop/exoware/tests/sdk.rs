@@ -13,7 +13,7 @@ use exoware_server::{
 };
 use pentad_interop_exoware::{Engine, import};
 
-async fn serve(engine: Engine) -> PrefixedStoreClient {
+async fn serve(engine: impl exoware_server::StoreEngine) -> PrefixedStoreClient {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = StoreClient::new(&format!("http://{}", listener.local_addr().unwrap()));
     let app = axum::Router::new().fallback_service(connect_stack(AppState::new(Arc::new(engine))));
@@ -145,4 +145,31 @@ async fn a_scan_keeps_its_view_and_its_limit_between_batches() {
     }
     let mut inverted = engine.range_scan("e".into(), "a".into(), 9, true).await.unwrap();
     assert_eq!(inverted.next_batch(2).await.unwrap().rows, []);
+}
+
+#[cfg(feature = "simulator")]
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_and_batches_come_over_from_a_rocks_store() {
+    let directory = tempfile::tempdir().unwrap();
+    let old = exoware_simulator::RocksStore::open(&directory.path().join("old"), None).unwrap();
+    for batch in 0..30 {
+        // Each batch overwrites half of the one before it.
+        let keys = (batch * 100..).take(200).map(|key| Bytes::from(format!("{key:04}")));
+        old.put_batch(keys.map(|key| (key, format!("of {batch}").into())).collect()).await.unwrap();
+    }
+    let before = serve(old.clone()).await;
+    let scope = KeysScope { selector: matching("^.*7$"), group_by: GroupBy::default(), order_by: None };
+    before.prune().prune(&[PrunePolicy { scope, retain: RetainPolicy::DropAll }]).await.unwrap();
+    old.set_retention(Some(RetentionPolicy::KeepLatest { count: 10 })).await.unwrap();
+    assert_eq!(import(old, directory.path().join("new")).await, Ok(2_790));
+
+    let after = serve(Engine::open(directory.path().join("new")).unwrap()).await;
+    let all = async |client: &PrefixedStoreClient| client.query().range(&"".into(), &"".into(), 9_999).await;
+    assert_eq!(all(&after).await.unwrap(), all(&before).await.unwrap());
+    for sequence in 1..=30 {
+        let batch = after.stream().get(sequence).await.unwrap();
+        assert_eq!(batch.is_some(), sequence > 20);
+        assert_eq!(batch, before.stream().get(sequence).await.unwrap());
+    }
+    assert_eq!(after.ingest().put(&[(&"next".into(), b"")]).await.unwrap(), 31);
 }
