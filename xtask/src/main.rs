@@ -61,7 +61,7 @@ enum Task {
     OverTime(over_time::Arguments),
     /// Kill the real program, make its system calls fail, and fill its disk
     Crash(crash::Arguments),
-    /// Kill, pause and restart the nodes of a cluster under load, and check the answers to its clients
+    /// Break the processes, links, disks and clocks of a cluster under load, and check the answers to its clients
     Chaos(chaos::Arguments),
     /// Run all fuzz targets, or one of them, under libFuzzer
     Fuzz(fuzz::Arguments),

@@ -78,6 +78,10 @@ impl Task {
                 task.command.env_remove(&name);
             }
         }
+        // Incremental builds are slower the first time, and so is the engine that they make.
+        if env::var_os("CARGO_INCREMENTAL").is_none() {
+            task.command.env("CARGO_INCREMENTAL", "0");
+        }
         task
     }
 
@@ -148,6 +152,22 @@ impl Task {
             Ok(tests) => Ok(tests),
         };
         (String::from_utf8_lossy(&text).into_owned(), tests)
+    }
+
+    /// Runs the command, and prints both of its outputs in one piece when it has ended. Returns them too.
+    pub(crate) fn run_apart(mut self) -> Result<String> {
+        let mut run = || {
+            let file = tempfile::NamedTempFile::new()?;
+            let status = self
+                .command
+                .stdout(file.as_file().try_clone()?)
+                .stderr(file.as_file().try_clone()?)
+                .status()?;
+            Ok((status, String::from_utf8_lossy(&std::fs::read(file)?).into_owned()))
+        };
+        let (status, output) = run().map_err(|source| self.cannot_start(source))?;
+        print!("\n+ {}\n{output}", self.shown);
+        if status.success() { Ok(output) } else { Err(Error::Failed { command: self.shown, status }) }
     }
 
     /// Runs the command and forwards its output. Stops it after `limit`.

@@ -12,7 +12,7 @@
 //! }
 //! ```
 //!
-//! | trait | shape | comes from | `LocalBackend` | `Node` | `Client` |
+//! | trait | shape | comes from | `LocalBackend`, `ObjectBackend` | `Node` | `Client` |
 //! | --- | --- | --- | --- | --- | --- |
 //! | [`AsyncDataStoreReader`] | async | simd-r-drive, an append-only memory-mapped store | yes | | |
 //! | [`AsyncDataStoreWriter`] | async, generic over readers | simd-r-drive | yes | | |

@@ -1,22 +1,24 @@
 //! Runs every check, the cheapest first.
 //!
 //! Invariant: no tracked file is changed, including the lock file. Build results go to the target directory.
-//! The first failure ends the run, and names the failed command and the remedy.
+//! A failure ends the run after its stage, and names the failed command and the remedy.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use clap::builder::PossibleValuesParser;
 
-use crate::commands::{chaos, clippy, crash, doc, examples, format, loom, packages, test};
+use crate::commands::{chaos, clippy, crash, examples, format, loom, packages, tell, test};
 use crate::error::{Error, Result};
 use crate::passed::Passed;
+use crate::run::Task;
 use crate::workspace::Workspace;
 use crate::{faults, layers, tidy};
 
 /// Printed before the first check. An estimate for two idle processors.
 const DURATION: &str =
-    "about 20 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
+    "about 12 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
 
 /// The options of `ci`.
 #[derive(Debug, Args)]
@@ -24,6 +26,9 @@ pub(crate) struct Arguments {
     /// Repeat checks that have already passed on exactly these files
     #[arg(long)]
     again: bool,
+    /// Run only this check
+    #[arg(long, value_name = "CHECK", value_parser = PossibleValuesParser::new(all().map(|step| step.name)))]
+    only: Option<String>,
 }
 
 /// A check: its name, the remedy for a failure, and the function, which returns a note for the summary.
@@ -55,86 +60,107 @@ const STEPS: &[Step] = &[
         mend: "`cargo xtask fix` applies what clippy suggests; the rest by hand, or `#[expect(lint, reason = \"…\")]`",
         check: clippy::check,
     },
-    Step {
-        name: "packages",
-        mend: "a file that is missing lies outside of its crate; dead code is used by tests alone; `cargo xtask packages` repeats",
-        check: packages::check,
-    },
-    Step {
-        name: "doc",
-        mend: "mend the comment that is named above; `cargo xtask doc` repeats",
-        check: doc::check,
-    },
+    Step { name: "build", mend: "the compiler says how above", check: test::build },
+];
+
+/// These checks run at the same time, because each of them leaves processors idle.
+const SIDE_BY_SIDE: &[Step] = &[
     Step {
         name: "test",
-        mend: "run the failing test alone: `cargo test --package CRATE NAME`; a failing crash test prints its seed for \
+        mend: "run the failing test alone: `cargo test --workspace NAME`; a failing crash test prints its seed for \
                `cargo xtask sim --seed S`; a planted bug that is not caught means that the crash tests have become \
-               weaker; a changed snapshot is looked at and taken over by hand",
+               weaker; `INSTA_UPDATE=always` takes over a changed snapshot",
         check: test::check,
     },
     Step {
-        name: "crash+loom",
-        mend: "the seed stands above, and `cargo xtask crash --quick --seed S PART` or `cargo xtask chaos --quick --seed S` \
-               does the same work again; docs/testing.md, `Loom`, says how to replay a model",
-        check: crash_and_loom,
+        name: "crash",
+        mend: "the seed stands above, and `cargo xtask crash --quick --seed S PART` does the same work again",
+        check: crash::check,
     },
+    Step {
+        name: "chaos",
+        mend: "the seed stands above, and `cargo xtask chaos --quick --seed S` repeats the faults",
+        check: chaos::check,
+    },
+    Step { name: "loom", mend: "docs/testing.md, `Loom`, says how to replay a model", check: loom::check },
     Step {
         name: "examples",
         mend: "run it by hand: `cargo run --package CRATE --example NAME`; one that needs input is named in its crate's \
                [package.metadata.examples]",
         check: examples::check,
     },
+    Step {
+        name: "packages",
+        mend: "a missing file lies outside of its crate; dead code is used by tests alone; `cargo xtask doc` repeats \
+               the warnings of rustdoc, and `cargo xtask packages` the whole check",
+        check: packages::check,
+    },
 ];
 
-/// The crash and chaos tests mostly wait for processes and disks, so the models of Loom are checked beside them.
-fn crash_and_loom(workspace: &Workspace) -> Result<String> {
-    thread::scope(|scope| {
-        let models = scope.spawn(|| loom::check_apart(workspace));
-        let crashes = crash::check(workspace)
-            .and_then(|note| Ok(format!("{note}; chaos: {}", chaos::check(workspace)?)));
-        let (output, models) = models.join().expect("a thread that runs a command does not panic");
-        println!("{output}");
-        Ok(format!("{}; loom: {}", crashes?, models?))
-    })
+fn all() -> impl Iterator<Item = &'static Step> {
+    STEPS.iter().chain(SIDE_BY_SIDE)
 }
 
-/// Runs all checks.
+/// Runs all checks, or the selected one.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
-    println!("{} checks: {DURATION}.", STEPS.len());
-    let summary = walk(STEPS, workspace, &Passed::of(workspace), arguments.again)?;
-    println!("\n{summary}");
+    if let Some(step) = all().find(|step| arguments.only.as_deref() == Some(step.name)) {
+        return tell((step.check)(workspace));
+    }
+    println!("{} checks: {DURATION}.", all().count());
+    let stages: Vec<&[Step]> = STEPS.chunks(1).chain([SIDE_BY_SIDE]).collect();
+    let run = |step: &Step, is_alone| if is_alone { (step.check)(workspace) } else { run_apart(step) };
+    println!("\n{}", walk(&stages, run, &Passed::of(workspace), arguments.again)?);
     Ok(())
 }
 
-/// Runs `steps` up to the first failure. Returns the summary or the error. Skips steps that `passed` knows,
-/// unless `again` is set.
-fn walk(steps: &[Step], workspace: &Workspace, passed: &Passed, again: bool) -> Result<String> {
-    let begun = Instant::now();
-    let (mut summary, mut known) = (String::new(), 0);
-    for (at, step) in steps.iter().enumerate() {
-        println!("\n[{}/{}] {}", at + 1, steps.len(), step.name);
-        let before = if again { None } else { passed.note(step.name) };
-        known += usize::from(before.is_some());
-        let started = Instant::now();
-        let outcome = before.clone().map_or_else(|| (step.check)(workspace), Ok);
-        let took = duration(started.elapsed());
-        match outcome {
-            Ok(note) => {
-                let took = if before.is_some() { "before" } else { &took };
-                let line = format!("ok      {:<10} {took:>12}  {note}", step.name);
-                println!("{}", line.trim_end());
-                summary.push_str(line.trim_end());
-                summary.push('\n');
-                passed.record(step.name, &note);
-            }
-            Err(error) => {
-                println!("\n{summary}FAILED  {:<10} {took:>12}  {error}", step.name);
-                println!("to mend: {}\n", step.mend);
-                return Err(Error::Step { step: step.name, left: steps.len() - at - 1 });
-            }
+/// Runs a check in a process of its own, and prints its output in one piece.
+fn run_apart(step: &Step) -> Result<String> {
+    let program = std::env::args_os().next().ok_or(Error::MetadataLacks("path of xtask"))?;
+    let output = Task::program(program, &["ci", "--only", step.name]).run_apart()?;
+    Ok(output.lines().last().and_then(|line| line.strip_prefix("passed: ")).unwrap_or_default().to_owned())
+}
+
+/// Runs one stage after the other, and the steps of a stage at once, up to the first stage with a failure.
+/// Returns the summary. Skips steps that `passed` knows, unless `again` is set.
+fn walk(
+    stages: &[&[Step]],
+    run: impl Fn(&Step, bool) -> Result<String> + Sync,
+    passed: &Passed,
+    again: bool,
+) -> Result<String> {
+    let (begun, count) = (Instant::now(), stages.iter().map(|stage| stage.len()).sum::<usize>());
+    let before = |step: &Step| passed.note(step.name).filter(|_| !again);
+    let known = stages.iter().copied().flatten().filter_map(before).count();
+    let (mut summary, mut done) = (String::new(), 0);
+    for stage in stages {
+        let names: Vec<&str> = stage.iter().map(|step| step.name).collect();
+        println!("\n[{}/{count}] {}", done + 1, names.join(", "));
+        let check = |step: &Step| {
+            let (before, started) = (before(step), Instant::now());
+            let outcome = before.clone().map_or_else(|| run(step, stage.len() == 1), Ok);
+            let took = before.map_or_else(|| duration(started.elapsed()), |_| "before".to_owned());
+            let outcome = outcome.inspect(|note| passed.record(step.name, note));
+            let line = match &outcome {
+                Ok(note) => format!("ok      {:<10} {took:>12}  {note}", step.name),
+                Err(error) => {
+                    format!("FAILED  {:<10} {took:>12}  {error}\nto mend: {}", step.name, step.mend)
+                }
+            };
+            println!("{}", line.trim_end());
+            (line, outcome.is_err().then_some(step.name))
+        };
+        let results: Vec<_> = thread::scope(|scope| {
+            let running: Vec<_> = stage.iter().map(|step| scope.spawn(|| check(step))).collect();
+            running.into_iter().map(|thread| thread.join().expect("a check does not panic")).collect()
+        });
+        summary.extend(results.iter().flat_map(|(line, _)| [line.trim_end(), "\n"]));
+        done += stage.len();
+        if let Some(step) = results.iter().find_map(|(_, failed)| *failed) {
+            println!("\n{summary}");
+            return Err(Error::Step { step, left: count - done });
         }
     }
-    summary.push_str(&format!("All {} checks passed in {}.", steps.len(), duration(begun.elapsed())));
+    summary.push_str(&format!("All {count} checks passed in {}.", duration(begun.elapsed())));
     if known > 0 {
         summary.push_str(&format!(
             "\n{known} of them had passed on the same files before; `cargo xtask ci --again` repeats them."
@@ -157,7 +183,7 @@ fn duration(time: Duration) -> String {
 mod tests {
     use std::time::Duration;
 
-    use super::{STEPS, Step, duration, walk};
+    use super::{Step, all, duration, walk};
     use crate::error::{Error, Result};
     use crate::passed::Passed;
     use crate::workspace::Workspace;
@@ -170,7 +196,8 @@ mod tests {
 
     fn first_run(steps: &[Step]) -> Result<String> {
         let folder = tempfile::tempdir().unwrap();
-        walk(steps, &Workspace::locate().unwrap(), &Passed::at(folder.path(), "now"), false)
+        let (workspace, stages) = (Workspace::locate().unwrap(), Vec::from_iter(steps.chunks(2)));
+        walk(&stages, |step, _| (step.check)(&workspace), &Passed::at(folder.path(), "now"), false)
     }
 
     #[test]
@@ -191,7 +218,7 @@ mod tests {
         let (folder, workspace) = (tempfile::tempdir().unwrap(), Workspace::locate().unwrap());
         let run = |state, check: fn(&Workspace) -> Result<String>, again| {
             let steps = [Step { name: "one", mend: "", check }];
-            walk(&steps, &workspace, &Passed::at(folder.path(), state), again)
+            walk(&[&steps], |step, _| (step.check)(&workspace), &Passed::at(folder.path(), state), again)
         };
         run("files", GOOD.check, false).unwrap();
         let summary = run("files", NEVER.check, false).unwrap();
@@ -202,7 +229,7 @@ mod tests {
 
     #[test]
     fn every_step_says_how_to_mend() {
-        assert!(STEPS.iter().all(|step| !step.mend.is_empty()));
+        assert!(all().all(|step| !step.mend.is_empty()));
     }
 
     #[test]

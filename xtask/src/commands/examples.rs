@@ -21,8 +21,8 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     if packages.iter().all(|package| examples_of(package).next().is_none()) {
         return Ok("the workspace has no example".to_owned());
     }
-    let build = ["build", "--workspace", "--examples", "--locked"];
-    let built = programs::of(workspace, &build, |artifact| artifact.target.is_kind(TargetKind::Example))?;
+    let built =
+        programs::of(workspace, super::test::BUILD, |artifact| artifact.target.is_kind(TargetKind::Example))?;
     let (mut ran, mut only_built) = (0, 0);
     for package in packages {
         let need_input = need_input(package);

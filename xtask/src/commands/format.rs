@@ -7,8 +7,10 @@ use crate::workspace::Workspace;
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     workspace.cargo(&["fmt", "--all", "--", "--check"]).run()?;
     // These are separate workspaces. Formatting does not build them.
-    for manifest in ["bench/Cargo.toml", "fuzz/Cargo.toml"] {
-        workspace.cargo(&["fmt", "--all", "--manifest-path", manifest, "--", "--check"]).run()?;
+    // With `--all`, each would check the crates of the main workspace again.
+    for directory in ["bench", "bench/micro", "bindings/python", "fuzz", "interop", "interop/exoware-2026.4"]
+    {
+        workspace.cargo(&["fmt", "--check"]).directory(&workspace.root().join(directory)).run()?;
     }
     Ok(String::new())
 }

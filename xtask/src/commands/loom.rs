@@ -55,15 +55,9 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     Ok(note(&task.run_tests()?, &bound))
 }
 
-/// Checks all models while other checks run, and returns the output.
-pub(crate) fn check_apart(workspace: &Workspace) -> (String, Result<String>) {
-    match task(workspace, &Arguments { test: None }) {
-        Err(error) => (String::new(), Err(error)),
-        Ok((task, bound)) => {
-            let (output, tests) = task.run_tests_apart();
-            (output, tests.map(|tests| note(&tests, &bound)))
-        }
-    }
+/// Checks all models.
+pub(crate) fn check(workspace: &Workspace) -> Result<String> {
+    perform(workspace, &Arguments { test: None })
 }
 
 fn note(tests: &Tests, bound: &str) -> String {

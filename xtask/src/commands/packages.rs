@@ -1,5 +1,5 @@
-//! Checks that every crate builds from its package without warnings, as it does for users without this
-//! repository.
+//! Checks that every crate and its documentation build from its package without warnings, as they do for
+//! users without this repository.
 //!
 //! The packages are unpacked side by side and checked as a separate workspace. So a file that is missing from
 //! a package is an error, and so is dead code that only the tests of this workspace use.
@@ -34,6 +34,9 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     for package in &packages {
         let file = format!("package/{package}.crate");
         Task::program("tar", &["--extract", "--gzip", "--file", &file]).directory(&place).run()?;
+        // In the manifest, because a flag would make cargo check all dependencies again.
+        let own = place.join(package).join("Cargo.toml");
+        write(&own, &(read(&own)? + "\n[lints.rust.warnings]\nlevel = \"deny\"\npriority = 1\n"))?;
         let name = package.rsplit_once('-').map_or(package.as_str(), |(name, _)| name);
         manifest.push_str(&format!("{name} = {{ path = \"{package}\" }}\n"));
     }
@@ -43,9 +46,8 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     write(&place.join("Cargo.toml"), &manifest)?;
     write(&place.join("Cargo.lock"), &read(&workspace.root().join("Cargo.lock"))?)?;
     let target = workspace.target().to_str().ok_or(Error::MetadataLacks("target directory that is UTF-8"))?;
-    Task::cargo(&["clippy", "--workspace", "--target-dir", target, "--", "--deny", "warnings"])
-        .directory(&place)
-        .run()?;
+    Task::cargo(&["check", "--workspace", "--target-dir", target]).directory(&place).run()?;
+    Task::cargo(&["doc", "--workspace", "--no-deps", "--target-dir", target]).directory(&place).run()?;
     Ok(format!("{} packages", packages.len()))
 }
 

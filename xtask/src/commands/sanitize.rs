@@ -111,7 +111,7 @@ impl Sanitizer {
         let skipped = [whole.skipped, unit.skipped].concat();
         let (passed, ignored) = (whole.passed + unit.passed, whole.ignored + unit.ignored);
         let tests = Tests { passed, ignored, skipped };
-        Ok(format!("{}, nothing reported; what was planted was", tests.note()))
+        Ok(format!("{}, no finding but the planted one", tests.note()))
     }
 
     /// Checks the requirements before a build of half an hour.

@@ -19,7 +19,7 @@ pub(crate) struct Arguments {
     /// How many seeds each test runs
     #[arg(long, value_name = "N", default_value_t = 5_000, conflicts_with_all = ["rounds", "seed"])]
     seeds: u64,
-    /// How many times the usual seeds of `ci` each test runs, so that productive scenarios get more
+    /// How many rounds of its own number of seeds each test runs, so that productive scenarios get more
     #[arg(long, value_name = "N", conflicts_with = "seed")]
     rounds: Option<u64>,
     /// The first seed or round, to split a long run
@@ -71,9 +71,9 @@ impl Seeds {
     }
 }
 
-/// The unit tests of the node, in the profile of `cargo test`, which has the assertions of openraft.
+/// The unit tests of the node, optimised, with the assertions of openraft.
 pub(super) const CLUSTER_TESTS: &[&str] =
-    &["test", "--package", "pentad-cluster-backend", "--lib", "--locked"];
+    &["test", "--package", "pentad-cluster-backend", "--lib", "--profile", "sim", "--locked"];
 
 /// The arguments of cargo.
 fn line(arguments: &Arguments) -> Vec<&str> {

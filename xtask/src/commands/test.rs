@@ -1,8 +1,9 @@
 //! Runs all tests of the workspace: unit, integration and doc tests, the same as `cargo test --workspace`.
 //!
 //! `cargo test` runs one test program after the other, but the tests of a cluster mostly wait for elections,
-//! time-outs and other processes. So this task runs them in parallel with the others.
+//! time-outs and other processes. So this task runs several programs at once.
 
+use std::sync::Mutex;
 use std::thread;
 
 use crate::error::{Error, Result};
@@ -10,38 +11,40 @@ use crate::programs::{self, Program};
 use crate::run::{Task, Tests};
 use crate::workspace::Workspace;
 
-/// The directories of packages whose tests mostly wait.
-const WAITING: &[&str] =
-    &["crates/cli", "crates/cluster-backend", "crates/d-engine", "crates/etcd", "crates/redis"];
-/// How many of these tests run at the same time.
-const WAITING_THREADS: &str = "4";
+/// Builds the examples too.
+pub(super) const BUILD: &[&str] = &["test", "--workspace", "--locked", "--no-run"];
+/// How many test programs run at the same time.
+const PROGRAMS_AT_ONCE: usize = 4;
+
+/// Builds all test programs and examples.
+pub(crate) fn build(workspace: &Workspace) -> Result<String> {
+    workspace.cargo(BUILD).run()?;
+    workspace.cargo(&[BUILD, &["--test", "crash", "--test", "chaos"]].concat()).run()?;
+    Ok(String::new())
+}
 
 /// Runs all test programs, even after a failure, so that one run shows all failures.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
-    let build = ["test", "--workspace", "--locked", "--no-run"];
-    let built = programs::of(workspace, &build, |artifact| artifact.profile.test)?;
-    let is_waiting = |program: &Program| WAITING.iter().any(|place| program.directory.ends_with(place));
-    let (waiting, computing): (Vec<_>, Vec<_>) = built.into_iter().partition(is_waiting);
-
-    let outcomes = thread::scope(|scope| {
-        let beside = scope.spawn(|| {
-            let threads = ["--test-threads", WAITING_THREADS];
-            waiting.iter().map(|program| task(program, &threads).run_tests_apart()).collect::<Vec<_>>()
-        });
-        let mut outcomes: Vec<_> = computing.iter().map(|program| task(program, &[]).run_tests()).collect();
-        // Printed at the end, so that it does not mix with the output of the others.
-        for (output, tests) in beside.join().expect("a thread that runs programs does not panic") {
-            println!("{output}");
-            outcomes.push(tests);
-        }
-        outcomes
+    let mut built = programs::of(workspace, BUILD, |artifact| artifact.profile.test)?;
+    // The longest ones first.
+    built.sort_by_key(|program| (program.name != "integration", program.directory.clone()));
+    let doc = workspace.cargo(&["test", "--workspace", "--locked", "--doc", "--no-fail-fast"]);
+    let queue = Mutex::new([doc].into_iter().chain(built.iter().map(task)));
+    let next = || queue.lock().expect("no thread panics with the queue").next();
+    let run = |task: Task| {
+        let (output, tests) = task.run_tests_apart();
+        println!("{output}");
+        tests
+    };
+    let outcomes: Vec<_> = thread::scope(|scope| {
+        let work = || Vec::from_iter(std::iter::from_fn(next).map(run));
+        let workers: Vec<_> = (0..PROGRAMS_AT_ONCE).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("a worker does not panic")).collect()
     });
-    let doc = ["test", "--workspace", "--locked", "--doc", "--no-fail-fast"];
-    let doc = workspace.cargo(&doc).run_tests();
 
     let mut all = Tests::default();
     let mut failed = Vec::new();
-    for outcome in outcomes.into_iter().chain([doc]) {
+    for outcome in outcomes {
         match outcome {
             Ok(tests) => all.add(tests),
             // A program without tests, such as that of a binary with all its code in a library, is not an
@@ -63,9 +66,9 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
 }
 
 /// A test program in the environment that `cargo test` provides.
-fn task(program: &Program, arguments: &[&str]) -> Task {
+fn task(program: &Program) -> Task {
     let directory = program.directory.to_string_lossy();
-    Task::program(&program.path, arguments)
+    Task::program(&program.path, &[])
         .directory(&program.directory)
         .variable("CARGO_MANIFEST_DIR", &directory)
         // A different snapshot fails its test, but is not written beside the old one, because a check changes

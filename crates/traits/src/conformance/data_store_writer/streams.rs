@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::io::{Error, ErrorKind, Read, Result as IoResult};
+use std::sync::LazyLock;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -13,7 +14,11 @@ use crate::{AsyncDataStoreReader, AsyncDataStoreWriter};
 
 /// A payload that shows lost, repeated or swapped pieces.
 fn payload(length: usize) -> Vec<u8> {
-    (0..length).map(|place| (place % 251).to_le_bytes()[0] ^ (place / 251 % 256).to_le_bytes()[0]).collect()
+    static PERIOD: LazyLock<Vec<u8>> =
+        LazyLock::new(|| (0..=u8::MAX).flat_map(|row| (0..251).map(move |column| row ^ column)).collect());
+    let mut payload = PERIOD.repeat(length.div_ceil(PERIOD.len()));
+    payload.truncate(length);
+    payload
 }
 
 /// Yields `payload` in pieces of at most `piece` bytes. Calls `at` with the position before each piece, and

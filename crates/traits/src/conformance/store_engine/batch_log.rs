@@ -1,5 +1,7 @@
 //! Rules about sequences and the batch log: its contents, its retention and its pruning.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 
 use super::StoreEngineFactory;
@@ -164,17 +166,18 @@ pub(super) fn numbering_goes_on_after_pruning_and_reopening<F: StoreEngineFactor
 pub(super) fn space_comes_back_by_compaction<F: StoreEngineFactory>(factory: &F) -> Check {
     const VALUE_BYTES: usize = 64 << 10;
     const COMMITS: u8 = 128;
+    static INCOMPRESSIBLE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let mut state = 1_u32;
+        let next = |_| {
+            state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            state.to_be_bytes()[0]
+        };
+        (0..VALUE_BYTES * usize::from(COMMITS)).map(next).collect()
+    });
     let store = factory.create();
-    // Incompressible bytes.
-    let mut state = 1_u32;
-    for _ in 0..COMMITS {
-        let value: Vec<u8> = (0..VALUE_BYTES.min(factory.limits().value_bytes_max))
-            .map(|_| {
-                state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-                state.to_be_bytes()[0]
-            })
-            .collect();
-        put(&store, &[(Bytes::from("k"), Bytes::from(value))])?;
+    for value in INCOMPRESSIBLE.chunks(VALUE_BYTES) {
+        let value = &value[..VALUE_BYTES.min(factory.limits().value_bytes_max)];
+        put(&store, &[(Bytes::from("k"), Bytes::from_static(value))])?;
     }
     let Some(before) = factory.disk_bytes(&store) else { return skip("the bytes on disk are not known") };
     prunes(&store, u64::from(COMMITS) + 1, u64::from(COMMITS))?;

@@ -19,7 +19,7 @@ const COMMITS_SEEN_MIN: u64 = 20;
 const LOOKS_MIN: u64 = 100;
 /// The writer pauses after this many commits until the reader has seen one more. Neither then starves the
 /// other, however fast the store or busy the machine is.
-const COMMITS_PER_COMMIT_SEEN: u64 = 100;
+const COMMITS_PER_COMMIT_SEEN: u64 = 20;
 
 /// The progress that reader and writer share.
 #[derive(Default)]
