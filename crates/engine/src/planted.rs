@@ -29,7 +29,6 @@ macro_rules! bugs {
 
 bugs! {
     /// A deliberate defect. Programs may match all variants, so the enum gains none.
-    #[cfg_attr(not(feature = "sim"), expect(unreachable_pub, reason = "the tests of the tests name the bugs"))]
     pub enum Bug:
     /// Acknowledges a `Disk` commit without a sync.
     AckBeforeSync,
