@@ -19,7 +19,7 @@ const IDENTITY: &str = "node";
 
 /// The store that `path` refers to: a store itself, or the store of the node in that directory.
 pub(crate) fn store_to_read(path: &Path) -> Result<Cow<'_, Path>> {
-    if !is_node(path) {
+    if !is_node(path)? {
         return Ok(Cow::Borrowed(path));
     }
     let group = path.join(GROUP);
@@ -36,7 +36,7 @@ pub(crate) fn store_to_read(path: &Path) -> Result<Cow<'_, Path>> {
 
 /// Refuses a `path` that is a node's directory or inside a node's store.
 pub(crate) fn check_writable(path: &Path) -> Result<()> {
-    let node = if is_node(path) { Some(path.to_owned()) } else { node_around(path)? };
+    let node = if is_node(path)? { Some(path.to_owned()) } else { node_around(path)? };
     let Some(node) = node else { return Ok(()) };
     Err(Failure::Refused(format!(
         "{} belongs to the node in {}: a change of this replica alone would make it differ from the others; start the \
@@ -46,15 +46,25 @@ pub(crate) fn check_writable(path: &Path) -> Result<()> {
     )))
 }
 
-fn is_node(path: &Path) -> bool {
-    path.join(IDENTITY).is_file() && path.join(GROUP).is_dir()
+fn is_node(path: &Path) -> Result<bool> {
+    let is = |name, kind: fn(&fs::Metadata) -> bool| match fs::metadata(path.join(name)) {
+        Ok(found) => Ok(kind(&found)),
+        Err(error) => match error.kind() {
+            // Opening the store explains these.
+            ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied => Ok(false),
+            _ => Err(Failure::Io { doing: format!("cannot look into {}", path.display()), error }),
+        },
+    };
+    Ok(is(IDENTITY, fs::Metadata::is_file)? && is(GROUP, fs::Metadata::is_dir)?)
 }
 
 /// The directory of the node that owns the store at `path`.
 fn node_around(path: &Path) -> Result<Option<PathBuf>> {
     let real = real_path(path)?;
-    let node = real.ancestors().nth(3).filter(|node| is_node(node));
-    Ok(node.filter(|node| real.parent() == Some(&node.join(GROUP))).map(Path::to_owned))
+    match real.ancestors().nth(3) {
+        Some(node) if real.parent() == Some(&node.join(GROUP)) && is_node(node)? => Ok(Some(node.to_owned())),
+        _ => Ok(None),
+    }
 }
 
 #[cfg(test)]

@@ -306,13 +306,15 @@ impl NodeBuilder {
             // The caller's thread may be gone.
             drop(done.send(self.run(&starting, listener, http, has_own_port).await));
         });
-        let answered = answer.recv();
-        let node =
-            Node::new(shared, runtime, directory, Bound { listen: bound, http: http_bound }, interface);
-        answered.unwrap_or_else(|_| {
-            Err(Error::new(ErrorKind::Stopped, "the start of the node was broken off"))
-        })?;
-        Ok(node)
+        let broken_off = |_| Err(Error::new(ErrorKind::Stopped, "the start of the node was broken off"));
+        if let Err(error) = answer.recv().unwrap_or_else(broken_off) {
+            // The next attempt needs the port. Tokio forbids this wait on a worker of the caller's runtime.
+            shared.begin_closing();
+            let ending = std::thread::spawn(|| runtime.shutdown_timeout(Duration::from_secs(10)));
+            ending.join().expect("ending a runtime does not panic");
+            return Err(error);
+        }
+        Ok(Node::new(shared, runtime, directory, Bound { listen: bound, http: http_bound }, interface))
     }
 
     async fn run(
