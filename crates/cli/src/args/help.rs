@@ -168,7 +168,8 @@ With --json, one object: {\"deleted\", \"absent\", \"sequence\"}; the sequence i
 
 pub(super) const INFO: &str = "\
 With --json, one object: {\"key\", \"sequence\" (the commit that wrote the entry), \"bytes\" (of the value), \"checksum\" (CRC-32 of
-the value), \"key_hash\" (XXH3-64), \"expires_ns\" (null for never), \"expires\" (RFC 3339)}.";
+the value), \"key_hash\" (XXH3-64), \"expires_ns\" (null for never), \"expires\" (RFC 3339), \"created_sequence\" (the
+commit that created the key), \"versions\" (since then)}.";
 
 pub(super) const EXPIRE: &str = "\
 The value does not change. Write times as 90s, 15m, 1h 30m, 7d. If the key does not exist, the exit code is 1.

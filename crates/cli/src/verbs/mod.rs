@@ -1,5 +1,5 @@
-//! One verb per file. Each has a function `run`, which takes the global options and the arguments of the
-//! verb.
+//! A file for each verb, or for a family such as that of backups. The function of a verb takes the global
+//! options and its own arguments.
 
 pub(crate) mod backup;
 pub(crate) mod bench;

@@ -10,29 +10,11 @@ fn help_says_what_can_be_done() {
 #[test]
 fn every_verb_has_help() {
     let sandbox = Sandbox::new();
-    for verb in [
-        "import",
-        "export",
-        "get",
-        "put",
-        "del",
-        "scan",
-        "log",
-        "prune",
-        "stats",
-        "verify",
-        "repair",
-        "compact",
-        "backup",
-        "backups",
-        "restore",
-        "info",
-        "expire",
-        "incr",
-        "txn",
-        "watch",
-        "namespaces",
-    ] {
+    let help = sandbox.done(&["--help"]).text().to_string();
+    let list = help.lines().skip_while(|line| *line != "Verbs:").skip(1);
+    let verbs: Vec<&str> = list.map_while(|line| line.split_whitespace().next()).collect();
+    assert!(verbs.contains(&"get"), "{help}");
+    for verb in verbs.into_iter().filter(|verb| *verb != "help") {
         insta::assert_snapshot!(format!("help_{verb}"), sandbox.done(&[verb, "--help"]).text());
     }
 }
