@@ -574,6 +574,6 @@ impl<'a> EntryHead<'a> {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(loom)))]
 #[path = "entry_tests.rs"]
 mod tests;

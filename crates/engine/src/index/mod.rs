@@ -52,7 +52,7 @@ mod scatter;
 mod slots;
 mod sweep;
 mod system;
-#[cfg(test)]
+#[cfg(all(test, not(loom)))]
 mod tests;
 mod untouched;
 mod version;
