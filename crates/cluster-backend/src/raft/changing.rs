@@ -99,12 +99,13 @@ impl Group {
         // openraft refuses changes before it writes anything.
         let until = seams::now() + self.timing.silent_max();
         loop {
-            // A removed node can lead for a moment, to commit its own removal.
-            if self.state().member(self.me.now().node_id).is_none()
+            // A node can lead during its own removal and just after it, but may only complete that removal.
+            let is_removed = self.state().member(self.me.now().node_id).is_none();
+            let is_new_change = !matches!(&change, ChangeMembers::AddVoterIds(ids) if ids.is_empty());
+            if (is_removed || (self.is_leaving() && is_new_change))
                 && !planted(Bug::RemovedLeaderChangesMembers)
             {
-                let text =
-                    "the leader was removed from the cluster; nothing was changed. Try again in a moment";
+                let text = "the leader is being removed; nothing was changed. Try again in a moment";
                 return Err(Error::new(ErrorKind::Unavailable, text));
             }
             match self.raft.change_membership(change.clone(), false).await {

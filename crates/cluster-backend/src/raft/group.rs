@@ -391,7 +391,7 @@ impl Group {
     }
 
     /// Whether the newest set of voters lacks this node.
-    fn is_leaving(&self) -> bool {
+    pub(super) fn is_leaving(&self) -> bool {
         let (me, metrics) = (NodeId(self.me.now().node_id), self.raft.metrics());
         let members = &metrics.borrow_watched().membership_config;
         members.get_joint_config().last().is_some_and(|voters| !voters.contains(&me))

@@ -48,9 +48,10 @@ const SEEDS: u64 = 300;
 /// How many seeds of each scenario must pass without a bug. The crash tests run more of them.
 const SOUND_SEEDS: u64 = 2;
 
-/// The seeds that catch the bugs which the first seeds miss. The hunt tries them first and then all others,
+/// The seeds that catch the bugs which the first scenarios and seeds miss. The hunt tries them first and then all others,
 /// in case the random draws have changed.
 const MET_LATER: &[(&str, &str, u64)] = &[
+    ("BackupRecordFirst", "backups", 0),
     ("CheckpointAboveMark", "cuts_in_care", 1),
     ("CoveredKeysBelieved", "rotten_checkpoint", 1),
     ("CutBeforeSmall", "record_log_on_a_failing_disk", 6),
@@ -58,14 +59,20 @@ const MET_LATER: &[(&str, &str, u64)] = &[
     ("ExpiredUncoversOlder", "without_checkpoints", 6),
     ("GapOutlivesPut", "ranges", 1),
     ("IndexBeforeLog", "failing_disk", 2),
+    ("NamespaceNumberReused", "namespaces", 0),
+    ("NamespaceSweptTooEarly", "namespaces", 0),
     ("PartLosesTombstones", "without_checkpoints", 7),
+    ("PhantomMissed", "transactions", 0),
     ("PublishBeforeWrite", "failing_disk", 2),
+    ("RangeForgotten", "ranges", 0),
     ("RangeRetiredTooEarly", "namespaces", 1),
+    ("RangeSweptTooEarly", "ranges", 0),
     ("RegistrationPassedOver", "namespace_rot", 1),
     ("SmallLeftOut", "record_log_cuts", 79),
     ("SortLosesTombstones", "sorting", 0),
     ("StaleCheckpointBelieved", "namespaces", 4),
     ("SystemEntriesApart", "ranges", 1),
+    ("TruncationNotLogged", "record_log_cuts", 0),
 ];
 
 fn seeds(otherwise: u64) -> u64 {
