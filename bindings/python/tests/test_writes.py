@@ -153,7 +153,10 @@ def test_entries_expire(db: pentad.Store) -> None:
     assert info is not None
     assert info.deadline is not None
     assert timedelta(minutes=59) < info.deadline - datetime.now(UTC) <= timedelta(hours=1)
-    time.sleep(0.1)
+    # In a cluster an entry ends with the next tick of the replicated clock.
+    limit = time.monotonic() + 30
+    while "a" in db and time.monotonic() < limit:
+        time.sleep(0.02)
     assert list(db) == [b"b", b"c"]
     assert db.expire("b", None)
     info = db.info("b")
