@@ -39,6 +39,8 @@ use crate::troubles::Troubles;
 /// that needs no disk access. After that its disk is slow or the node is gone. With the default timeouts this
 /// is 4.8 s.
 const ANSWER_TIMES: u32 = 32;
+/// A sound stream has a few empty requests in a row, which announce commits.
+const EMPTY_IN_A_ROW_MAX: usize = 32;
 
 pub(crate) type Snapshot = openraft::Snapshot<LeaderId, NodeId, Member, SnapshotData>;
 type Answer = Result<StreamAppendResult<Types>, RPCError<Types>>;
@@ -158,6 +160,22 @@ impl PeerLink {
     }
 }
 
+/// Ends a stream of requests after [`EMPTY_IN_A_ROW_MAX`] empty ones.
+///
+/// If the next entries of a stream were purged, openraft sends empty requests for ever, even after the follower
+/// has installed a snapshot. It takes up the new position only in a new stream.
+fn until_stuck<T>(
+    requests: impl Stream<Item = T> + Unpin,
+    is_empty: fn(&T) -> bool,
+) -> impl Stream<Item = T> {
+    futures_util::stream::unfold((requests, 0), move |(mut requests, empty)| async move {
+        let request = if empty < EMPTY_IN_A_ROW_MAX { requests.next().await? } else { return None };
+        let empty = if is_empty(&request) { empty + 1 } else { 0 };
+        Some((request, (requests, empty)))
+    })
+    .fuse()
+}
+
 impl RaftNetworkV2<Types> for PeerLink {
     type SnapshotData = SnapshotData;
 
@@ -195,6 +213,7 @@ impl RaftNetworkV2<Types> for PeerLink {
             let mut input = input;
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
             let input = futures_util::stream::once(std::future::ready(first)).chain(input);
+            let input = until_stuck(input, |request| request.entries.is_empty());
             let mut client = self.client()?;
             let under_way = Arc::new(AtomicU64::new(0));
             let (sent, mut header) = (Arc::clone(&under_way), Some(self.header()));
@@ -355,4 +374,19 @@ fn vote_answer(message: wire::VoteResponse) -> Result<VoteResponse<Types>, Malfo
 
 fn malformed(error: &Malformed) -> RPCError<Types> {
     RPCError::Network(NetworkError::from_string(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{StreamExt as _, stream};
+
+    use super::{EMPTY_IN_A_ROW_MAX, until_stuck};
+
+    /// A follower got no entry any more after a snapshot, and the log of its leader grew without end.
+    #[tokio::test]
+    async fn f22_a_stream_ends_when_it_carries_only_empty_requests() {
+        let sent = |is_empty| until_stuck(stream::iter(0..1_000), is_empty).count();
+        assert_eq!(sent(|number| *number >= 5).await, 5 + EMPTY_IN_A_ROW_MAX);
+        assert_eq!(sent(|number| number % EMPTY_IN_A_ROW_MAX != 0).await, 1_000);
+    }
 }
