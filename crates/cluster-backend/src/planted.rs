@@ -51,6 +51,8 @@ pub(crate) enum Bug {
     RemovedLeaderChangesMembers,
     /// A founder records that it has a log before that log is durable.
     FoundedBeforeSync,
+    /// An answer from before a pause counts for a request from after it.
+    OldAnswerRenewsLease,
     /// No leader completes a change of members that another one has begun.
     HalfChangeLeft,
     /// The wall clock of the leader is the time of the cluster.

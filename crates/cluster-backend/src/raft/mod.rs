@@ -32,6 +32,7 @@ mod group;
 mod inbound;
 mod log_store;
 mod network;
+mod pipeline;
 mod replica;
 mod snapshot_in;
 mod snapshot_out;

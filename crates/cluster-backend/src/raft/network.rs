@@ -6,7 +6,6 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
@@ -25,6 +24,7 @@ use tonic::Code;
 use super::addresses::Addresses;
 use super::convert::{Malformed, Wire};
 use super::full_disks::FullDisks;
+use super::pipeline::Pipeline;
 use super::replica::SnapshotData;
 use super::snapshot_out;
 use super::time::ClusterTime;
@@ -39,8 +39,6 @@ use crate::troubles::Troubles;
 /// that needs no disk access. After that its disk is slow or the node is gone. With the default timeouts this
 /// is 4.8 s.
 const ANSWER_TIMES: u32 = 32;
-/// A sound stream has a few empty requests in a row, which announce commits.
-const EMPTY_IN_A_ROW_MAX: usize = 32;
 
 pub(crate) type Snapshot = openraft::Snapshot<LeaderId, NodeId, Member, SnapshotData>;
 type Answer = Result<StreamAppendResult<Types>, RPCError<Types>>;
@@ -160,22 +158,6 @@ impl PeerLink {
     }
 }
 
-/// Ends a stream of requests after [`EMPTY_IN_A_ROW_MAX`] empty ones.
-///
-/// If the next entries of a stream were purged, openraft sends empty requests for ever, even after the follower
-/// has installed a snapshot. It takes up the new position only in a new stream.
-fn until_stuck<T>(
-    requests: impl Stream<Item = T> + Unpin,
-    is_empty: fn(&T) -> bool,
-) -> impl Stream<Item = T> {
-    futures_util::stream::unfold((requests, 0), move |(mut requests, empty)| async move {
-        let request = if empty < EMPTY_IN_A_ROW_MAX { requests.next().await? } else { return None };
-        let empty = if is_empty(&request) { empty + 1 } else { 0 };
-        Some((request, (requests, empty)))
-    })
-    .fuse()
-}
-
 impl RaftNetworkV2<Types> for PeerLink {
     type SnapshotData = SnapshotData;
 
@@ -213,48 +195,43 @@ impl RaftNetworkV2<Types> for PeerLink {
             let mut input = input;
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
             let input = futures_util::stream::once(std::future::ready(first)).chain(input);
-            let input = until_stuck(input, |request| request.entries.is_empty());
             let mut client = self.client()?;
-            let under_way = Arc::new(AtomicU64::new(0));
-            let (sent, mut header) = (Arc::clone(&under_way), Some(self.header()));
+            let (pipeline, mut header) = (Pipeline::default(), Some(self.header()));
             let time = Arc::clone(&self.network.time);
-            let messages = input.map(move |request| {
-                sent.fetch_add(1, Ordering::Relaxed);
-                append_message(header.take(), &request, time.lead())
-            });
+            let requests = pipeline.clone().send(input, |request| request.entries.is_empty());
+            let messages = requests.map(move |request| append_message(header.take(), &request, time.lead()));
             let answers = match seams::timeout(answer_max, client.append(messages)).await {
                 Ok(answers) => answers.map_err(|status| self.failed(&status))?.into_inner(),
                 Err(_) => return Err(self.late(RPCTypes::AppendEntries, answer_max)),
             };
             let way: &'s Self = self;
-            let stream = futures_util::stream::unfold(Some(answers), move |state| {
-                let under_way = Arc::clone(&under_way);
-                async move {
-                    let mut answers = state?;
-                    let message = loop {
-                        match seams::timeout(answer_max, answers.message()).await {
-                            Ok(message) => break message,
+            let stream =
+                futures_util::stream::unfold(Some((answers, pipeline, None)), move |state| async move {
+                    let (mut answers, pipeline, hold) = state?;
+                    drop(hold);
+                    loop {
+                        let message = match seams::timeout(answer_max, answers.message()).await {
+                            Ok(Ok(message)) => message?,
+                            Ok(Err(status)) => return Some((Err(way.failed(&status)), None)),
                             // No request is pending, so no response is due.
-                            Err(_) if under_way.load(Ordering::Relaxed) == 0 => {}
+                            Err(_) if pipeline.is_idle() => continue,
                             Err(_) => {
                                 return Some((Err(way.late(RPCTypes::AppendEntries, answer_max)), None));
                             }
+                        };
+                        way.network.full_disks.note(way.target.0, message.is_full);
+                        if let Some(wire::append_response::Result::Failure(failure)) = &message.result {
+                            way.network.me.hear_refusal(&failure.message);
                         }
-                    };
-                    let message = match message {
-                        Ok(message) => message?,
-                        Err(status) => return Some((Err(way.failed(&status)), None)),
-                    };
-                    under_way.fetch_sub(1, Ordering::Relaxed);
-                    way.network.full_disks.note(way.target.0, message.is_full);
-                    if let Some(wire::append_response::Result::Failure(failure)) = &message.result {
-                        way.network.me.hear_refusal(&failure.message);
+                        let answer = append_answer(message);
+                        if !matches!(answer, Ok(Ok(_))) {
+                            return Some((answer, None));
+                        }
+                        if let Some(hold) = pipeline.acknowledge() {
+                            return Some((answer, Some((answers, pipeline, Some(hold)))));
+                        }
                     }
-                    let answer = append_answer(message);
-                    let goes_on = matches!(answer, Ok(Ok(_)));
-                    Some((answer, goes_on.then_some(answers)))
-                }
-            });
+                });
             Ok(Box::pin(stream) as BoxStream<'s, Answer>)
         })
     }
@@ -374,19 +351,4 @@ fn vote_answer(message: wire::VoteResponse) -> Result<VoteResponse<Types>, Malfo
 
 fn malformed(error: &Malformed) -> RPCError<Types> {
     RPCError::Network(NetworkError::from_string(error))
-}
-
-#[cfg(test)]
-mod tests {
-    use futures_util::{StreamExt as _, stream};
-
-    use super::{EMPTY_IN_A_ROW_MAX, until_stuck};
-
-    /// A follower got no entry any more after a snapshot, and the log of its leader grew without end.
-    #[tokio::test]
-    async fn f22_a_stream_ends_when_it_carries_only_empty_requests() {
-        let sent = |is_empty| until_stuck(stream::iter(0..1_000), is_empty).count();
-        assert_eq!(sent(|number| *number >= 5).await, 5 + EMPTY_IN_A_ROW_MAX);
-        assert_eq!(sent(|number| number % EMPTY_IN_A_ROW_MAX != 0).await, 1_000);
-    }
 }

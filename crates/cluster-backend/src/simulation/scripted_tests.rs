@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use pentad_client::wire;
 
 use super::cluster::{cluster, on_node};
-use super::executor::MS;
+use super::executor::{MS, below, time_ns};
 use super::faults::cut;
 use super::plan::Plan;
 use super::process::Process;
@@ -16,6 +16,7 @@ use super::scenario::{in_time, recover, run_script, write_at};
 use super::tasks::spawn_here;
 use super::timers::pass;
 use crate::planted::{Bug, PLANTED};
+use crate::raft::Certainty;
 
 /// Runs `script` on a working cluster. It gets the process of the leader, which is machine 1.
 fn check(bug: Bug, broken: &str, nodes: usize, script: impl AsyncFn(Rc<Process>) + Copy + 'static) {
@@ -168,6 +169,36 @@ fn f23_a_removed_leader_changes_no_members() {
         })
         .await;
     });
+}
+
+/// A leader was paused with an append under way. The old answers renewed its lease, although it had a successor.
+#[test]
+#[ignore = "too slow for ci: cargo xtask planted --cluster"]
+fn f21_answers_from_before_a_pause_renew_no_lease() {
+    let finding = |seed| {
+        let plan = Plan { nodes: 3, network_latency_ns: 5 * MS, disk_latency_ns: MS, ..Plan::of(seed) };
+        let script = async {
+            recover().await;
+            let leader = cluster().process(1);
+            spawn_here(async { write_at(&cluster().process(1)).await });
+            pass(below(8 * MS)).await;
+            leader.paused_until_ns.set(time_ns() + 3_000 * MS);
+            pass(3_000 * MS).await;
+            for _ in 0..20 {
+                let leased =
+                    on_node(&leader, async |node| node.group()?.read_index(Certainty::Lease).await).await;
+                let is_replaced = cluster().leader().is_some_and(|leader| leader.machine != 1);
+                assert!(!(is_replaced && leased.unwrap().is_ok()), "a stale lease");
+            }
+        };
+        run_script(plan, script).finding
+    };
+    PLANTED.set(Some(Bug::OldAnswerRenewsLease));
+    let findings: Vec<_> = (0..200).filter_map(finding).collect();
+    println!("OldAnswerRenewsLease: {} of 200 seeds fail", findings.len());
+    assert!(findings.iter().any(|finding| finding.text.contains("lease")), "{findings:?}");
+    PLANTED.set(None);
+    assert_eq!((0..200).find_map(finding), None);
 }
 
 #[test]
