@@ -16,9 +16,9 @@ use crate::run::Task;
 use crate::workspace::Workspace;
 use crate::{faults, layers, tidy};
 
-/// Printed before the first check. An estimate for two idle processors.
+/// Printed before the first check. Measured on two idle processors.
 const DURATION: &str =
-    "about 12 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
+    "about 14 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
 
 /// The options of `ci`.
 #[derive(Debug, Args)]

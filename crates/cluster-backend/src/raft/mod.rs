@@ -12,6 +12,7 @@
 //! | `log_store` | the Raft log, in the engine's record log |
 //! | `replica` | the state machine, in the engine's store |
 //! | `network` | sends messages to another node |
+//! | `pipeline` | keeps the answers of a stream of appends from counting for later requests |
 //! | `inbound` | handles messages from other nodes |
 //! | `snapshot_out`, `snapshot_in` | transfer of snapshots |
 //! | `changing` | membership changes |
