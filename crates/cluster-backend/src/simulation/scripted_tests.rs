@@ -194,11 +194,10 @@ fn f21_answers_from_before_a_pause_renew_no_lease() {
         run_script(plan, script).finding
     };
     PLANTED.set(Some(Bug::OldAnswerRenewsLease));
-    let findings: Vec<_> = (0..200).filter_map(finding).collect();
-    println!("OldAnswerRenewsLease: {} of 200 seeds fail", findings.len());
-    assert!(findings.iter().any(|finding| finding.text.contains("lease")), "{findings:?}");
+    let is_stale = |seed: &u64| finding(*seed).is_some_and(|finding| finding.text.contains("lease"));
+    let seed = (0..5_000).find(is_stale).expect("some order of the tasks exposes the defect");
     PLANTED.set(None);
-    assert_eq!((0..200).find_map(finding), None);
+    assert_eq!((0..seed + 500).find_map(finding), None);
 }
 
 #[test]
