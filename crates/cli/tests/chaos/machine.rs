@@ -13,7 +13,8 @@ const NAMESPACES: [&str; 5] = ["--net", "--mount", "--pid", "--kill-child", "--m
 const TRIAL: &str = "
     ip link add switch type bridge; ip link add cable type veth peer name plug
     tc qdisc add dev cable root tbf rate 1mbit burst 2k latency 1s; nft add table ip trial
-    faketime -f +0 true; xfs_io -V; mkdir disk; mkfs.ext4 -q image 8M; mount -o loop image disk";
+    mount -t tmpfs none /dev/shm; faketime -f +0 true
+    xfs_io -V; mkdir disk; mkfs.ext4 -q image 8M; mount -o loop image disk";
 
 /// Runs a shell script in `directory`. Returns its output.
 fn shell(directory: &Path, script: &str) -> String {
@@ -50,7 +51,7 @@ impl Machine {
     /// Creates the switch that connects the clients and all machines.
     pub(crate) fn create_network() {
         let script = "
-            test $(ip route show table all | wc -l) = 0; mount -t tmpfs none /run
+            test $(ip route show table all | wc -l) = 0; mount -t tmpfs none /run; mount -t tmpfs none /dev/shm
             ip link add switch address 02:00:00:00:00:01 type bridge
             ip addr add 10.0.0.254/24 dev switch; ip link set switch up";
         shell(Path::new("/"), script);
@@ -78,6 +79,8 @@ impl Machine {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/run/netns/m{}", self.number)).arg(program);
         if self.clock_error_hours != 0 {
+            // Killed processes leave these files behind, and they would block the next process with the same id.
+            self.shell("rm -f /dev/shm/*faketime_*");
             command.env("LD_PRELOAD", self.shell("faketime -m -f +0 printenv LD_PRELOAD").trim());
             command.env("FAKETIME", format!("{:+}h", self.clock_error_hours));
             command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
