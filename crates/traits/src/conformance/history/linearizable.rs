@@ -38,6 +38,12 @@ fn depends_on_change(next: &Operation, before: Option<Value>) -> bool {
     }
 }
 
+/// Whether the operation has returned and changes nothing. If it fits now, no later place is better.
+fn is_read(operation: &Operation) -> bool {
+    operation.returned_ns.is_some()
+        && matches!(operation.action, Action::Get(_) | Action::Swap { swapped: Some(false), .. })
+}
+
 /// The call or the return of an operation, in order of time.
 #[derive(Clone, Copy, Debug)]
 struct Event {
@@ -77,6 +83,15 @@ impl Events {
         events[last].after = 0;
         events[0].before = last;
         Self { events, places }
+    }
+
+    /// The first call that can come next and is wanted. Without one, the first return; 0 if none is left.
+    fn first_call(&self, is_wanted: impl Fn(usize) -> bool) -> usize {
+        let mut at = self.events[0].after;
+        while at != 0 && self.events[at].is_call && !is_wanted(self.events[at].operation) {
+            at = self.events[at].after;
+        }
+        at
     }
 
     fn take(&mut self, operation: usize) {
@@ -119,6 +134,9 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
     let mut tried: HashSet<_> = HashSet::new();
     let mut state = None;
     let mut steps: Vec<(usize, Option<Value>)> = Vec::new();
+    // Without this rule, the search would try every subset of the reads that wait for a paused node.
+    let fits_as_read =
+        |at: usize, state| is_read(&operations[at]) && step(state, operations[at].action).is_some();
     let mut at = list.events[0].after;
     while at != 0 {
         let event = list.events[at];
@@ -129,14 +147,20 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
             let is_open = this.returned_ns.is_none();
             let next = step(state, this.action)
                 .filter(|next| !(is_open && *next == state))
-                .filter(|_| after_open.is_none_or(|(_, before)| depends_on_change(this, *before)))
+                .filter(|_| {
+                    is_read(this) || after_open.is_none_or(|(_, before)| depends_on_change(this, *before))
+                })
                 .filter(|next| tried.insert((taken ^ name_of(operation), *next, is_open.then_some(state))));
             if let Some(next) = next {
                 taken ^= name_of(operation);
                 steps.push((operation, state));
                 state = next;
                 list.take(operation);
-                at = list.events[0].after;
+                let read = list.first_call(|next| fits_as_read(next, state));
+                at = if list.events[read].is_call { read } else { list.events[0].after };
+            } else if fits_as_read(operation, state) {
+                // The search has failed behind this read before.
+                at = list.first_call(|_| false);
             } else {
                 at = event.after;
             }
@@ -150,7 +174,8 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
             state = before;
             taken ^= name_of(last);
             list.put_back(last);
-            at = list.events[list.places[last].0].after;
+            let behind = list.events[list.places[last].0].after;
+            at = if is_read(&operations[last]) { list.first_call(|_| false) } else { behind };
         }
     }
     true
@@ -240,6 +265,15 @@ mod tests {
             done(Action::Put(2), 3, 4),
             done(Action::Get(Some(1)), 5, 6),
         ]);
+        assert!(!is_linearizable(&history));
+    }
+
+    #[test]
+    fn a_stale_read_is_found_among_a_hundred_waiting_reads() {
+        let mut history: Vec<_> = (0..100).map(|from| done(Action::Get(None), from, 900)).collect();
+        history.extend([done(Action::Put(1), 200, 201), done(Action::Delete, 202, 203)]);
+        assert!(is_linearizable(&history));
+        history.push(done(Action::Get(Some(1)), 204, 205));
         assert!(!is_linearizable(&history));
     }
 
