@@ -40,6 +40,10 @@ fn task(workspace: &Workspace, arguments: &Arguments) -> Result<(Task, String)> 
         "--target-dir",
         target,
     ];
+    // Only on demand, because it brings serde.
+    if env::var_os("LOOM_CHECKPOINT_FILE").is_some() {
+        line.extend(["--features", "loom-checkpoint"]);
+    }
     match &arguments.test {
         Some(test) => line.extend([test, "--", "--nocapture"]),
         None => line.push("loom_"),
