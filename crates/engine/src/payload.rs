@@ -134,7 +134,10 @@ impl PayloadRef {
             if checksum::plain(self.bytes(self.start, self.length)?) != self.checksum {
                 return Err(self.rotten(self.start));
             }
-            self.segment.touched().insert(self.mark);
+            // Marks take memory, and compaction reads each value once.
+            if self.policy == VerifyReads::FirstTouch {
+                self.segment.touched().insert(self.mark);
+            }
         }
         Ok(())
     }

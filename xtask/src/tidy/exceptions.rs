@@ -42,6 +42,11 @@ pub(crate) const EXCEPTIONS: &[Exception] = &[
     },
     Exception {
         rule: "unsafe",
+        path: "crates/engine/src/seams/page_cache.rs",
+        reason: "gives advice to the page cache; no call changes a byte",
+    },
+    Exception {
+        rule: "unsafe",
         path: "crates/engine/src/seams/fields.rs",
         reason: "vector instructions, which the language lets be called in such blocks alone; one block",
     },

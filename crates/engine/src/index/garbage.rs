@@ -35,8 +35,9 @@ pub(super) struct Garbage {
     /// compaction has moved it.
     expired_at: BinaryHeap<Reverse<Lapse>>,
     expired_in: BinaryHeap<Reverse<Lapse>>,
-    /// Where all that waits in the two lines stands. Made when compaction asks, and dropped when it is done.
-    standing: Option<HashMap<Address, Spot>>,
+    /// The places of versions in the two lines, including some that have left. Compaction brings it up to date
+    /// when it asks, so that commits do not pay for it, and drops it when it is done.
+    standing: HashMap<Address, Spot>,
     /// The sizes of all that waits in the two lines.
     bytes: u64,
 }
@@ -56,20 +57,20 @@ struct Line<T> {
     waiting: VecDeque<(Sequence, Extent, T)>,
     /// How many have left it.
     left: u64,
+    /// The places below this one have entered `Garbage::standing`.
+    listed: u64,
 }
 
 impl<T> Default for Line<T> {
     fn default() -> Self {
-        Self { waiting: VecDeque::new(), left: 0 }
+        Self { waiting: VecDeque::new(), left: 0, listed: 0 }
     }
 }
 
 impl<T> Line<T> {
-    /// Lets one in; returns its place.
-    fn push(&mut self, due: Sequence, extent: Extent, more: T) -> u64 {
+    fn push(&mut self, due: Sequence, extent: Extent, more: T) {
         debug_assert!(self.waiting.back().is_none_or(|(last, ..)| *last <= due), "commits come in order");
         self.waiting.push_back((due, extent, more));
-        self.left + self.waiting.len() as u64 - 1
     }
 
     /// Takes the next ones whose commit the horizon includes.
@@ -91,8 +92,12 @@ impl<T> Line<T> {
         self.waiting.get_mut(place).map(|(_, extent, _)| extent)
     }
 
-    fn places(&self) -> impl Iterator<Item = (Address, u64)> {
-        self.waiting.iter().map(|(_, extent, _)| extent.address).zip(self.left..)
+    /// The waiting versions that no earlier call has returned, with their places.
+    fn unlisted(&mut self) -> impl Iterator<Item = (Address, u64)> {
+        let first = self.listed.max(self.left);
+        self.listed = self.left + self.waiting.len() as u64;
+        let skipped = usize::try_from(first - self.left).expect("a place in the line");
+        self.waiting.range(skipped..).map(|(_, extent, _)| extent.address).zip(first..)
     }
 
     fn memory_bytes(&self) -> u64 {
@@ -103,21 +108,14 @@ impl<T> Line<T> {
 impl Garbage {
     /// Queues a version until every view in use includes the commit that replaced it; called in the order of commits.
     pub(super) fn push_older(&mut self, due: Sequence, extent: Extent) {
-        let place = self.older.push(due, extent, ());
-        self.came(extent, Spot::Older(place));
+        self.older.push(due, extent, ());
+        self.bytes += extent.bytes;
     }
 
     /// Queues a tombstone until every view in use includes its commit.
     pub(super) fn push_tombstone(&mut self, due: Sequence, hash: u64, extent: Extent) {
-        let place = self.tombstones.push(due, extent, hash);
-        self.came(extent, Spot::Tombstone(place));
-    }
-
-    fn came(&mut self, extent: Extent, spot: Spot) {
+        self.tombstones.push(due, extent, hash);
         self.bytes += extent.bytes;
-        if let Some(standing) = &mut self.standing {
-            standing.insert(extent.address, spot);
-        }
     }
 
     /// Queues a key whose newest version, born then, has expired, until every view in use includes that version.
@@ -148,35 +146,40 @@ impl Garbage {
 
     /// Whether a version is queued that stands here.
     pub(super) fn holds(&mut self, address: Address) -> bool {
-        self.standing().contains_key(&address)
+        self.standing().get(&address).copied().is_some_and(|spot| self.at(spot).is_some())
     }
 
     /// Notes that a version which is queued stands elsewhere now.
     pub(super) fn relocate(&mut self, from: Address, to: Extent) {
         let Some(spot) = self.standing().remove(&from) else { return };
-        let extent = match spot {
+        let Some(before) = self.at(spot).map(|extent| std::mem::replace(extent, to)) else { return };
+        self.bytes = self.bytes - before.bytes + to.bytes;
+        self.standing.insert(to.address, spot);
+    }
+
+    /// The version at a place, unless it has left.
+    fn at(&mut self, spot: Spot) -> Option<&mut Extent> {
+        match spot {
             Spot::Older(place) => self.older.at(place),
             Spot::Tombstone(place) => self.tombstones.at(place),
-        };
-        if let Some(extent) = extent {
-            self.bytes = self.bytes - extent.bytes + to.bytes;
-            *extent = to;
         }
-        self.standing().insert(to.address, spot);
     }
 
     fn standing(&mut self) -> &mut HashMap<Address, Spot> {
         let Self { standing, older, tombstones, .. } = self;
-        standing.get_or_insert_with(|| {
-            let older = older.places().map(|(address, place)| (address, Spot::Older(place)));
-            let tombstones = tombstones.places().map(|(address, place)| (address, Spot::Tombstone(place)));
-            older.chain(tombstones).collect()
-        })
+        if standing.len() > 2 * (older.waiting.len() + tombstones.waiting.len()) {
+            // Most of the listed versions have left.
+            (*standing, older.listed, tombstones.listed) = (HashMap::new(), 0, 0);
+        }
+        standing.extend(older.unlisted().map(|(address, place)| (address, Spot::Older(place))));
+        standing.extend(tombstones.unlisted().map(|(address, place)| (address, Spot::Tombstone(place))));
+        standing
     }
 
     /// Gives the memory back that it takes to tell where something waits.
     pub(super) fn moves_are_done(&mut self) {
-        self.standing = None;
+        self.standing = HashMap::new();
+        (self.older.listed, self.tombstones.listed) = (0, 0);
     }
 
     /// The next versions, `limit` of each sort at most, that wait for what every view at or above `horizon` includes.
@@ -189,9 +192,6 @@ impl Garbage {
         self.tombstones.shrink();
         for extent in taken.iter().filter_map(Waste::extent) {
             self.bytes -= extent.bytes;
-            if let Some(standing) = &mut self.standing {
-                standing.remove(&extent.address);
-            }
         }
         let by_offset = |born: u64| horizon.includes(Born::At(LogOffset(born)));
         let by_sequence = |born: u64| horizon.includes(Born::In(Sequence(born)));
@@ -229,10 +229,7 @@ impl Garbage {
         self.older.memory_bytes()
             + self.tombstones.memory_bytes()
             + bytes_of(self.expired_at.capacity() + self.expired_in.capacity(), size_of::<Lapse>())
-            + self
-                .standing
-                .as_ref()
-                .map_or(0, |standing| table_bytes(standing.capacity(), size_of::<(Address, Spot)>()))
+            + table_bytes(self.standing.capacity(), size_of::<(Address, Spot)>())
     }
 }
 

@@ -131,7 +131,7 @@ impl<E: Entries> Index<E> {
         let named =
             (named_live > 0).then_some([named_live, 0]).into_iter().chain(named.into_iter().map(pair));
         IndexImage {
-            slots: self.slots.freeze(),
+            slots: self.slots.freeze(self.entries.scratch()),
             keys: self.keys.present(),
             hashes: self.hashes.present(),
             system: self.system.present(),

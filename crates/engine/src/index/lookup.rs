@@ -84,31 +84,29 @@ impl<E: Entries> Index<E> {
         found.into_iter().map(|(space, key, _)| (space, key)).collect()
     }
 
-    /// About `limit` live rows of a space between the bounds in key order, fewer at the end alone, ascending from the lower or descending from the
-    /// upper bound; hash-only entries are not among them. Bounds that leave nothing between them are no error. A
-    /// long range is read by calling again with the last key as an excluded bound. A row that cannot be read has the key
-    /// `""` and is never the last one, but at the end. The cost follows the rows
-    /// returned and the keys passed over because they are dead, or not there yet, at this view.
-    pub(crate) fn page_in<K>(
+    /// Shows about `limit` live rows between the bounds in key order, fewer only at the end. To read a long
+    /// range, call again with the last key as an excluded bound. An unreadable row has the key `""`, and ends
+    /// a page only at the end of the range. The cost follows the rows shown and the dead keys between them.
+    pub(crate) fn page_in(
         &self,
         space: Space,
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
         view: View,
         limit: usize,
         direction: Direction,
-        copy: impl Fn(&[u8]) -> K,
-    ) -> Vec<(K, Version)> {
-        let mut rows = Vec::with_capacity(limit.min(512));
+        mut show: impl FnMut(Address, &Entry<'_>),
+    ) {
         if limit == 0 {
-            return rows;
+            return;
         }
+        let mut rows = 0;
         self.scan(space, bounds, view, direction, |address, entry| {
-            rows.push((copy(entry.key), Version::of(address, entry)));
+            show(address, entry);
+            rows += 1;
             // Behind one that cannot be read nobody could go on.
-            let is_end = rows.len() >= limit && !entry.is_damaged;
+            let is_end = rows >= limit && !entry.is_damaged;
             if is_end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        rows
     }
 
     /// Returns the versions that compaction must keep, for at most `limit` keys after `after`, in key order.

@@ -3,7 +3,7 @@
 //! Invariant: an entry reported as unneeded stays unneeded, because a replaced and dropped version never
 //! returns.
 
-use super::entries::{Entries, Entry};
+use super::entries::{Entries, Entry, Look};
 use super::facade::Index;
 use super::key::Space;
 use super::key_order::{KeyPiece, sort};
@@ -24,6 +24,7 @@ impl<E: Entries> Index<E> {
         /// Entries that are asked for under one hold of the lock.
         const SLICE: usize = 64;
         for slice in entries.chunks(SLICE) {
+            slice.iter().for_each(|(hash, _)| self.slots.fetch(*hash));
             // Nothing is split or crowded meanwhile, so that no entry is missed on its way from one place to another.
             let mut garbage = self.writer();
             for &(hash, address) in slice {
@@ -43,6 +44,17 @@ impl<E: Entries> Index<E> {
         for space in Space::ALL {
             self.ordered(space).prepare_moves(&self.keys_of(space), &self.drops_of(space));
         }
+    }
+
+    /// Fetches these copies and their slots, so that the cache misses of their relocations overlap.
+    pub(crate) fn fetch_copies(&self, copies: impl Iterator<Item = Address>) {
+        let mut look = self.entries.look();
+        let hash = |address| {
+            look.fetch(address);
+            look.plain(address).map(|entry| entry.hash())
+        };
+        let hashes: Vec<u64> = copies.filter_map(hash).collect();
+        hashes.into_iter().for_each(|hash| self.slots.fetch(hash));
     }
 
     /// Notes that compaction copied the entry at `from` to `to`; returns the bytes that it takes there, or `None` if nobody

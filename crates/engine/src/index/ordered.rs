@@ -9,7 +9,7 @@
 //! and a bounded share of dead ones: a merge is due when a quarter of the records are dead.
 
 use std::ops::Bound;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::drops::Drops;
@@ -19,14 +19,22 @@ pub(crate) use super::runs::Direction;
 use super::runs::{Again, Cursor, Effort, Entry, Keep, Keys, List, Mark, Present, Run, Runs, Stale};
 use super::version::{VersionKind, View};
 use crate::address::Address;
+use crate::format::UNIT;
 use crate::planted::{Bug, planted};
 
 /// So many dead keys side by side are noted, so that the next range jumps over them.
 const NOTED: usize = 4;
 /// A range that has read so many versions from several runs asks for a merge.
 const SCATTERED: usize = 4096;
+/// A seek in one more run costs about as much as merging this many records.
+const SEEK_RECORDS: usize = 4;
+/// A row from several runs costs about as much as merging it. Ranges report this many rows at a time.
+const COUNTED_ROWS: usize = 32;
 /// How many versions ahead the log is fetched: about what a miss takes.
 const AHEAD: usize = 16;
+/// Versions that are fetched together. A prefetch waits for its page table entry, and only neighbouring
+/// instructions wait at the same time.
+const BURST: usize = 4;
 /// A store is idle when nothing was written for so long; less is a pause of a writer that was held up.
 const IDLE_MIN: Duration = Duration::from_millis(100);
 /// An idle store merges at once if the smaller runs hold at least one record for this many in the largest
@@ -45,6 +53,10 @@ pub(super) struct Ordered {
     gaps: Gaps,
     /// A range would be read faster if the runs were merged.
     is_asked: AtomicBool,
+    /// The work that ranges have spent on reading several runs, in records that a merge could have written.
+    wasted: AtomicUsize,
+    /// The same at the last call of [`Ordered::maintain`].
+    wasted_before: AtomicUsize,
 }
 
 /// Between which keys.
@@ -237,8 +249,19 @@ impl Ordered {
             return Done { is_more, left_out: Some(self.runs.take_left_out()) };
         }
         let settles = runs > 1 && is_quiet && ((records - largest) * SETTLED >= largest || is_long(records));
-        let effort = if settles { Effort::Settle } else { Effort::Due };
+        let effort = if settles { Effort::Settle } else { self.budget().map_or(Effort::Due, Effort::Within) };
         Done { is_more: self.runs.maintain(keys, keep, effort), left_out: None }
+    }
+
+    fn waste(&self, records: usize) {
+        self.wasted.fetch_add(records, Ordering::Relaxed);
+    }
+
+    /// How many records a merge may write for the sake of ranges: the highest bit of `wasted` that has changed.
+    /// So a budget of `n` comes once for every `n` that ranges waste.
+    fn budget(&self) -> Option<usize> {
+        let wasted = self.wasted.load(Ordering::Relaxed);
+        (self.wasted_before.swap(wasted, Ordering::Relaxed) ^ wasted).checked_ilog2().map(|bit| 1 << bit)
     }
 
     /// Whether a range has asked for a merge since the last one.
@@ -324,22 +347,33 @@ impl Ordered {
     ) -> Result<(), Stop> {
         let mut cursor = self.runs.cursor_at(view, keys, bounds, direction);
         cursor.ahead(AHEAD).for_each(|address| visitor.fetch(address));
+        let (mut burst, mut noted) = ([Address::at(0, UNIT); BURST], 0);
         let mut is_new_key = true;
         let mut is_hidden = false;
         let has_no_edge = direction == Direction::Backward && bounds.1 == Bound::Unbounded;
         let mut stretch = Stretch { dead: 0, edge: if has_no_edge { Edge::Unknown } else { Edge::Bound } };
-        let mut scattered = 0;
+        let (merged_runs, mut scattered) = (cursor.merged_runs(), 0_usize);
+        if merged_runs > 0 {
+            self.waste(SEEK_RECORDS * merged_runs);
+        }
         while let Some(mut row) = cursor.next(&self.runs, keys)? {
             #[cfg(any(test, feature = "sim"))]
             crate::seams::sim::steps::count();
-            if cursor.is_of_many() {
+            if merged_runs > 0 {
                 scattered += 1;
+                if scattered.is_multiple_of(COUNTED_ROWS) {
+                    self.waste(COUNTED_ROWS);
+                }
                 if scattered == SCATTERED {
                     self.is_asked.store(true, Ordering::Relaxed);
                 }
             }
-            if let Some(address) = cursor.at_distance(AHEAD) {
-                visitor.fetch(address);
+            if let Some(address) = cursor.at_distance(AHEAD - 1) {
+                burst[noted] = address;
+                noted = (noted + 1) % BURST;
+                if noted == 0 {
+                    burst.iter().for_each(|address| visitor.fetch(*address));
+                }
             }
             is_new_key |= !row.same_key_as_before;
             is_hidden &= row.same_key_as_before;

@@ -167,7 +167,7 @@ impl<E: Entries, L: Look, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Visi
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn fetch(&mut self, address: Address) {
         self.look.fetch(address);
     }

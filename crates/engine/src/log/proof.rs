@@ -6,7 +6,8 @@
 //!
 //! Invariant: the head and the key of an entry are used only after their frame was verified. A damaged frame
 //! is verified again at every read, and fails every time. Frames that were read at open or written since
-//! count as verified.
+//! count as verified. The one exception is a `get` that finds its key and a value with the right checksum
+//! (`Index::newest_unproven`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -71,6 +72,12 @@ impl Segment {
             None => true,
             Some(proof) => proof.has(offset) || self.judge(proof, offset, alignment),
         }
+    }
+
+    /// Whether an entry can have these bytes. A damaged length must not lead a reader behind the end of the file.
+    #[inline]
+    pub(crate) fn may_span(&self, bytes: std::ops::Range<u64>) -> bool {
+        self.proof().is_none_or(|proof| bytes.end <= proof.end || bytes.start >= proof.end)
     }
 
     /// Verifies the frames that reach into the region of `offset`. Returns whether the frame at `offset` is

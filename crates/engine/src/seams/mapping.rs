@@ -196,6 +196,17 @@ impl StoreMap {
         self.map.prefetch::<LINES>(offset);
     }
 
+    /// Announces a read at `offset`, in case it needs the disk. Maps that are read by turns need different lanes.
+    #[inline]
+    pub(crate) fn read_ahead(&self, offset: u64, lane: usize) {
+        if let Ok(offset) = usize::try_from(offset)
+            && offset < self.map.lent
+        {
+            let start = self.map.start.addr().get();
+            super::read_ahead::entry(start..start + self.map.lent, offset, lane);
+        }
+    }
+
     /// See [`Map::read_here_and_there`].
     pub(crate) fn read_here_and_there(&self) {
         self.map.read_here_and_there();

@@ -15,8 +15,10 @@ mod growing;
 pub(crate) mod lock;
 mod mapping;
 mod memory_disk;
+mod page_cache;
 mod private_map;
 mod random;
+mod read_ahead;
 mod real_disk;
 mod region;
 mod remembering_disk;
@@ -28,6 +30,7 @@ mod store_file;
 pub(crate) mod sync;
 #[cfg(watched)]
 mod watched;
+mod writeback;
 
 pub use allocator::give_back_freed_memory;
 pub use bus_error::report_bus_errors;
@@ -46,6 +49,7 @@ pub(crate) use private_map::Slab;
 #[cfg(not(loom))]
 pub(crate) use private_map::Zeros;
 pub use random::{OsRandom, Random};
+pub(crate) use read_ahead::will_read;
 pub use real_disk::RealDisk;
 pub use region::Region;
 pub(crate) use remembering_disk::RememberingDisk;

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
-use super::store_file;
 use super::{Access, Disk, File, Lock, LockMode, Map, PathKind, PrivateMap, ScratchMap};
+use super::{store_file, writeback};
 
 /// Uses `pread`, `pwrite`, `fallocate`, `fdatasync` and `mmap` for files, and `flock` for locks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -128,7 +128,9 @@ impl File for RealFile {
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
-        self.file.write_at(buffer, offset)
+        let count = self.file.write_at(buffer, offset)?;
+        writeback::after_write(&self.file, offset..offset + count as u64)?;
+        Ok(count)
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {

@@ -5,10 +5,8 @@ use std::sync::Arc;
 
 use arc_swap::Guard;
 
-use super::row::{FETCH_BYTES, Lanes, Row};
 use crate::address::Address;
 use crate::format::entry::{EntryHead, Layout, Lineage, Place, Plain};
-use crate::format::segment_header::SegmentKind;
 use crate::index::{Born, Entries, Entry, Look, Name, Rank, Space, Spelled, VersionKind};
 use crate::log::frame_of::{FrameOf, frame_of, lineage_of_silent};
 use crate::log::segment::Segment;
@@ -64,12 +62,7 @@ impl Entries for LogEntries {
     }
 
     fn look(&self) -> impl Look {
-        LogLook {
-            held: self.segments.for_reads(),
-            row: Row::default(),
-            lanes: Lanes::default(),
-            alignment: self.alignment,
-        }
+        LogLook { held: self.segments.for_reads(), alignment: self.alignment }
     }
 
     #[inline]
@@ -86,15 +79,18 @@ impl Entries for LogEntries {
 #[derive(Debug)]
 struct LogLook<'t> {
     held: Held<'t>,
-    row: Row,
-    lanes: Lanes,
     alignment: u64,
 }
 
 impl Look for LogLook<'_> {
-    #[inline]
+    #[inline(always)]
     fn plain(&self, address: Address) -> Option<Entry<'_>> {
         plain_in(self.held.table(), address, self.alignment)
+    }
+
+    #[inline(always)]
+    fn unproven(&self, address: Address) -> Option<Entry<'_>> {
+        unproven_entry(self.held.table().in_slot(address.slot())?, address.offset(), self.alignment)
     }
 
     #[inline]
@@ -102,9 +98,9 @@ impl Look for LogLook<'_> {
         reach_in(self.held.table(), address);
     }
 
-    #[inline]
+    #[inline(always)]
     fn fetch(&mut self, address: Address) {
-        fetch_in(self.held.table(), address, &mut self.row, &mut self.lanes);
+        fetch_in(self.held.table(), address);
     }
 
     fn lineage(&self, address: Address) -> Option<Lineage> {
@@ -138,9 +134,14 @@ impl LogGlance<'_> {
 }
 
 impl Look for LogGlance<'_> {
-    #[inline]
+    #[inline(always)]
     fn plain(&self, address: Address) -> Option<Entry<'_>> {
         plain_in(self.table(), address, self.alignment)
+    }
+
+    #[inline(always)]
+    fn unproven(&self, address: Address) -> Option<Entry<'_>> {
+        unproven_entry(self.table().in_slot(address.slot())?, address.offset(), self.alignment)
     }
 
     #[inline]
@@ -186,17 +187,11 @@ fn reach_in(table: &Table, address: Address) {
     }
 }
 
-#[inline]
-fn fetch_in(table: &Table, address: Address, row: &mut Row, lanes: &mut Lanes) {
+#[inline(always)]
+fn fetch_in(table: &Table, address: Address) {
     let Some(segment) = table.in_slot(address.slot()) else { return };
     let Some(map) = segment.kept_map() else { return };
-    if segment.kind == SegmentKind::Compacted {
-        if let Some(start) = lanes.goes_on(address) {
-            map.fetch(start, Lanes::FETCH_BYTES);
-        }
-    } else if let Some(start) = row.goes_on(address) {
-        map.fetch(start, FETCH_BYTES);
-    }
+    map.read_ahead(address.offset(), address.slot());
     map.prefetch::<LINES_AHEAD>(address.offset());
     segment.touched().prefetch(address.offset());
 }
@@ -215,8 +210,17 @@ fn show_in<R>(segment: &Segment, address: Address, alignment: u64, read: impl Fn
 /// The entry, if it has no unusual flags.
 #[inline(always)]
 fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
-    let map = segment.kept_map().filter(|_| segment.holds(offset, alignment))?;
+    if segment.holds(offset, alignment) { unproven_entry(segment, offset, alignment) } else { None }
+}
+
+/// The same without verifying its frame.
+#[inline(always)]
+fn unproven_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
+    let map = segment.kept_map()?;
     let plain = Plain::decode(map.slice(offset, Plain::BYTES)?, offset, alignment)?;
+    if !segment.may_span(offset..plain.end()) {
+        return None;
+    }
     let (born, implied) = if plain.is_moved() {
         let behind = || Some(u64::from_le_bytes(*map.slice(offset + Plain::BYTES, 8)?.first_chunk()?));
         let sequence = plain.sequence(behind)?;

@@ -1,21 +1,21 @@
 //! Ranges: the rows of one consistent view in key order, from both ends.
 
-use std::collections::VecDeque;
 use std::ops::{Bound, ControlFlow, RangeBounds};
 
 use bytes::{Buf, Bytes};
 
+use super::fetched::{Fetched, Row};
 use super::handle::Store;
 use super::read::{Hit, Target};
 use super::snapshot::{PinnedView, Snapshot};
 use crate::error::Result;
 use crate::hash::key_hash;
-use crate::index::{Direction, Version};
+use crate::index::Direction;
 use crate::value::{Value, ValueReader};
 
 /// Rows to fetch from the index at a time: few at first, because most ranges are short, then more and more.
 const PAGE_FIRST: usize = 16;
-const PAGE_MAX: usize = 512;
+const PAGE_MAX: usize = 256;
 
 /// The bounds of a range, owned.
 type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
@@ -44,36 +44,40 @@ pub(crate) fn prefix_bounds(prefix: &[u8]) -> Bounds {
 /// The cost is in proportion to the rows taken. A row whose value fails its checksum is an error, and the
 /// rows after it still follow. A row whose key is damaged is an error too; if several rows could be the
 /// damaged one, each of them is an error.
+///
+/// Neighbouring keys share an allocation of 512 bytes. To keep a few of many keys for long, copy them.
 #[derive(Debug)]
 pub struct Range {
     pinned: PinnedView,
     /// Bounds of full keys.
     lower: Bound<Vec<u8>>,
     upper: Bound<Vec<u8>>,
-    front: VecDeque<Row>,
-    back: VecDeque<Row>,
+    front: Fetched,
+    back: Fetched,
     page: usize,
     /// Whether the index has no rows left between those fetched from both ends.
     exhausted: bool,
+    /// Whether the caller will read the values.
+    has_values: bool,
 }
 
 impl Range {
     pub(crate) fn new(pinned: PinnedView, bounds: Bounds) -> Self {
-        let (front, back) = (VecDeque::new(), VecDeque::new());
+        let (front, back) = (Fetched::default(), Fetched::default());
         let (lower, upper) = pinned.keyspace.bounds(bounds);
         let exhausted = !pinned.core.namespaces.shows(pinned.keyspace, pinned.view);
-        Self { pinned, lower, upper, front, back, page: PAGE_FIRST, exhausted }
+        Self { pinned, lower, upper, front, back, page: PAGE_FIRST, exhausted, has_values: true }
     }
 
     /// Only the keys. Values are not read, so damaged values cause no errors; damaged keys do.
     pub fn keys(self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
         Rows {
-            range: self,
-            read: |range: &Range, (key, version): Row| {
-                if version.is_readable() {
-                    range.checked(range.own_key(key))
+            range: Self { has_values: false, ..self },
+            read: |range: &Range, row: Row| {
+                if row.version.is_readable() {
+                    range.checked(range.own_key(row.key))
                 } else {
-                    range.row((key, version)).map(|(key, _)| key)
+                    range.row(row).map(|(key, _)| key)
                 }
             },
         }
@@ -82,7 +86,7 @@ impl Range {
     /// Keys with readers for their values. The readers verify piece by piece, for values of any length.
     pub fn readers(self) -> impl DoubleEndedIterator<Item = Result<(Bytes, ValueReader)>> {
         Rows {
-            range: self,
+            range: Self { has_values: false, ..self },
             read: |range: &Range, row: Row| {
                 range.read(row, |hit| Ok(ValueReader::new(range.pinned.core.payload_of(hit)?)))
             },
@@ -136,7 +140,7 @@ impl Range {
             Direction::Forward => (&mut self.front, &mut self.back),
             Direction::Backward => (&mut self.back, &mut self.front),
         };
-        let (first, last) = (std::mem::take(first), std::mem::take(last));
+        let (first, last) = (std::mem::take(first).rows, std::mem::take(last).rows);
         if let Some(end) = self.visit_fetched(first, &mut visit)? {
             return Ok(Some(end));
         }
@@ -177,9 +181,9 @@ impl Range {
             let in_place = entry.value.and_then(|value| value.verified(core.options.verify_reads));
             let visited = match in_place {
                 Some(value) => Ok(visit(key, value)),
-                None if entry.is_damaged => self
-                    .row((Bytes::copy_from_slice(entry.key), Version::of(address, entry)))
-                    .map(|(key, value)| visit(&key, &value)),
+                None if entry.is_damaged => {
+                    self.row(Row::of(address, entry)).map(|(key, value)| visit(&key, &value))
+                }
                 None => self.value_of(key).map(|value| visit(key, &value)),
             };
             match visited {
@@ -207,50 +211,52 @@ impl Range {
         if self.exhausted {
             return;
         }
-        let rows = self.pinned.core.index.page_in(
+        let fetched = if direction == Direction::Forward { &mut self.front } else { &mut self.back };
+        let policy = self.has_values.then_some(self.pinned.core.options.verify_reads);
+        fetched.rows.reserve(self.page);
+        self.pinned.core.index.page_in(
             self.pinned.keyspace.keys(),
             (self.lower.as_ref().map(Vec::as_slice), self.upper.as_ref().map(Vec::as_slice)),
             self.pinned.view,
             self.page,
             direction,
-            Bytes::copy_from_slice,
+            |address, entry| fetched.push(address, entry, policy),
         );
-        let is_end = rows.last().is_none_or(|(_, last)| !last.is_readable());
-        self.exhausted = is_end || rows.len() < self.page;
+        let last = fetched.rows.back();
+        self.exhausted =
+            last.is_none_or(|last| !last.version.is_readable()) || fetched.rows.len() < self.page;
         self.page = (self.page * 2).min(PAGE_MAX);
-        if let Some((last, _)) = rows.last() {
-            let bound = Bound::Excluded(last.to_vec());
+        if let Some(last) = last {
+            let bound = Bound::Excluded(last.key.to_vec());
             match direction {
                 Direction::Forward => self.lower = bound,
                 Direction::Backward => self.upper = bound,
             }
         }
-        match direction {
-            Direction::Forward => self.front = rows.into(),
-            Direction::Backward => self.back = rows.into(),
-        }
     }
 
+    #[inline(always)]
     fn take_front(&mut self) -> Option<Row> {
-        if self.front.is_empty() {
+        if self.front.rows.is_empty() {
             self.fetch(Direction::Forward);
         }
         // If this end has no rows left, the last row that the other end fetched is next.
-        self.front.pop_front().or_else(|| self.back.pop_back())
+        self.front.rows.pop_front().or_else(|| self.back.rows.pop_back())
     }
 
+    #[inline(always)]
     fn take_back(&mut self) -> Option<Row> {
-        if self.back.is_empty() {
+        if self.back.rows.is_empty() {
             self.fetch(Direction::Backward);
         }
-        self.back.pop_front().or_else(|| self.front.pop_back())
+        self.back.rows.pop_front().or_else(|| self.front.rows.pop_back())
     }
 
     fn checked<T>(&self, item: T) -> Result<T> {
         self.pinned.core.check_open().map(|()| item)
     }
 
-    fn read<T>(&self, (key, version): Row, read: impl Fn(&Hit) -> Result<T>) -> Result<(Bytes, T)> {
+    fn read<T>(&self, Row { key, version, .. }: Row, read: impl Fn(&Hit) -> Result<T>) -> Result<(Bytes, T)> {
         let core = &self.pinned.core;
         core.check_open()?;
         let keyspace = self.pinned.keyspace;
@@ -268,22 +274,31 @@ impl Range {
     }
 
     /// The key without the number of its namespace.
+    #[inline]
     fn own_key(&self, mut full: Bytes) -> Bytes {
         let start = full.len() - self.pinned.keyspace.strip(&full).len();
         full.advance(start);
         full
     }
 
+    #[inline(always)]
     fn row(&self, row: Row) -> Result<(Bytes, Value)> {
+        self.pinned.core.check_open()?;
+        match row.verified_value(&self.pinned.core) {
+            Some(value) => Ok((self.own_key(row.key), value)),
+            None => self.unverified_row(row),
+        }
+    }
+
+    fn unverified_row(&self, row: Row) -> Result<(Bytes, Value)> {
         let core = &self.pinned.core;
-        core.check_open()?;
-        let in_place = core.index.show(row.1.address, |entry| {
-            let place = entry.value.filter(|_| *entry.key == *row.0)?;
+        let in_place = core.index.show(row.version.address, |entry| {
+            let place = entry.value.filter(|_| *entry.key == *row.key)?;
             place.verified(core.options.verify_reads)?;
             Some(Value::new(place.map.clone(), place.start, place.length))
         });
         match in_place.flatten() {
-            Some(value) => Ok((self.own_key(row.0), value)),
+            Some(value) => Ok((self.own_key(row.key), value)),
             // The value is large, damaged, or has moved.
             None => self.read(row, |hit| core.value_of(hit)),
         }
@@ -335,12 +350,10 @@ impl IntoIterator for &Snapshot {
     }
 }
 
-/// A key and its version.
-type Row = (Bytes, Version);
-
 impl Iterator for Range {
     type Item = Result<(Bytes, Value)>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let row = self.take_front()?;
         Some(self.row(row))
@@ -348,6 +361,7 @@ impl Iterator for Range {
 }
 
 impl DoubleEndedIterator for Range {
+    #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
         let row = self.take_back()?;
         Some(self.row(row))

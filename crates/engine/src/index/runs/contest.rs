@@ -170,6 +170,23 @@ impl Contest {
         Ok(())
     }
 
+    /// Takes more records from the run that supplied the last key: all of its block that the windows place
+    /// before the heads of the other runs. Most keys of a range come from its largest run in this way.
+    pub(super) fn streak(&mut self, runs: &[impl Borrow<Run>]) -> Option<(usize, Range<usize>)> {
+        if self.is_dislocated || !self.aside.is_empty() || self.waiting != [self.last] {
+            return None;
+        }
+        let rival = self.queue.last().map(|rival| self.lanes[*rival].window);
+        let lane = &mut self.lanes[self.last];
+        let (number, records) = (lane.run, lane.take_before(rival, runs[lane.run].borrow(), self.direction));
+        if records.is_empty() {
+            return None;
+        }
+        self.waiting.clear();
+        self.arrive(runs, self.last);
+        Some((number, records))
+    }
+
     /// Adds to `versions` the set-aside records that may have the key of the next `count` lanes. A record
     /// that can have neither this key nor a later one comes before the key; the function then returns true.
     fn guess(&mut self, runs: &[impl Borrow<Run>], count: usize, versions: &mut Vec<Taken>) -> bool {
@@ -233,8 +250,14 @@ impl Contest {
     }
 
     /// The remaining records of the run that supplied the last record.
+    #[inline]
     pub(super) fn leading(&self) -> Option<(usize, Range<usize>)> {
         self.lanes.get(self.last).map(|lane| (lane.run, lane.left.clone()))
+    }
+
+    /// The remaining records of each run.
+    pub(super) fn rests(&self) -> impl Iterator<Item = (usize, Range<usize>)> {
+        self.lanes.iter().map(|lane| (lane.run, lane.left.clone()))
     }
 
     /// Takes the versions that a lane has of its key, and moves it on.
@@ -398,6 +421,38 @@ impl Lane {
             Direction::Backward => self.left.end = taken.start,
         }
         taken
+    }
+
+    /// Takes the next records of the block whose windows come before `rival`. The versions of a key stay
+    /// together.
+    fn take_before(&mut self, rival: Option<Window>, run: &Run, direction: Direction) -> Range<usize> {
+        let (Range { start, end }, block) = (self.left.clone(), run.records(self.block));
+        let block = block.start.max(start)..block.end.min(end);
+        let is_before = |record: &usize| {
+            let window = self.lens.apply(run.window(*record));
+            rival.is_none_or(
+                |rival| if direction == Direction::Forward { window < rival } else { window > rival },
+            )
+        };
+        let splits_key = |cut: usize| start < cut && cut < end && run.cell(cut).same_as_before();
+        match direction {
+            Direction::Forward => {
+                let mut cut = start + block.take_while(is_before).count();
+                while splits_key(cut) {
+                    cut -= 1;
+                }
+                self.left.start = cut;
+                start..cut
+            }
+            Direction::Backward => {
+                let mut cut = end - block.rev().take_while(is_before).count();
+                while splits_key(cut) {
+                    cut += 1;
+                }
+                self.left.end = cut;
+                cut..end
+            }
+        }
     }
 
     /// The next record; of several versions any serves, as they have the same key.

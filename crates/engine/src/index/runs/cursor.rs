@@ -52,7 +52,11 @@ pub(crate) enum Again {
 pub(crate) struct Cursor {
     list: Guard<Arc<List>>,
     direction: Direction,
-    source: Source,
+    streak: Streak,
+    /// The records behind the streak, if the range lies in several runs.
+    contest: Option<Contest>,
+    /// The length of the largest run in the contest.
+    largest: usize,
     /// Versions of the current key that were not given yet.
     versions: Vec<Taken>,
     /// How many of the ranges in `versions` were given in full.
@@ -60,17 +64,14 @@ pub(crate) struct Cursor {
     is_new_key: bool,
 }
 
-/// Where keys come from.
-#[derive(Debug)]
-enum Source {
-    /// From one run: the records left, and those of the current key that were not given yet.
-    One {
-        run: usize,
-        left: Range<usize>,
-        key: Range<usize>,
-        is_first: bool,
-    },
-    Many(Contest),
+/// Records of one run that come next, without a key of another run between them.
+#[derive(Debug, Default)]
+struct Streak {
+    run: usize,
+    left: Range<usize>,
+    /// Backwards: the versions of the current key that were not given yet.
+    key: Range<usize>,
+    is_first: bool,
 }
 
 impl Runs {
@@ -111,12 +112,25 @@ impl Runs {
             if reading.met_gone() && !self.are_current(&list) {
                 continue;
             }
-            let source = match first {
-                None => Source::one(0, 0..0),
-                Some((run, range)) if ranges.is_empty() => Source::one(run, range),
-                Some(first) => Source::Many(Contest::new(direction, std::iter::once(first).chain(ranges))),
+            let (streak, contest) = match first {
+                None => (Streak::default(), None),
+                Some(only) if ranges.is_empty() => (Streak::of(only), None),
+                Some(first) => {
+                    (Streak::default(), Some(Contest::new(direction, std::iter::once(first).chain(ranges))))
+                }
             };
-            return Cursor { list, direction, source, versions: Vec::new(), given: 0, is_new_key: true };
+            let lengths = contest.iter().flat_map(Contest::rests).map(|(run, _)| list[run].len());
+            let (largest, versions) = (lengths.max().unwrap_or(0), Vec::new());
+            return Cursor {
+                list,
+                direction,
+                streak,
+                contest,
+                largest,
+                versions,
+                given: 0,
+                is_new_key: true,
+            };
         }
     }
 
@@ -140,9 +154,16 @@ impl Runs {
     }
 }
 
-impl Source {
-    fn one(run: usize, left: Range<usize>) -> Self {
-        Self::One { run, left, key: 0..0, is_first: true }
+impl Streak {
+    fn of((run, left): (usize, Range<usize>)) -> Self {
+        Self { run, left, key: 0..0, is_first: true }
+    }
+
+    #[inline(always)]
+    fn next(&mut self, list: &List, direction: Direction) -> Option<Row> {
+        let (record, is_new) = next_of_one(list, self.run, &mut self.left, &mut self.key, direction)?;
+        let is_first = std::mem::take(&mut self.is_first);
+        Some(row(list, self.run, record, !is_new && !is_first, false))
     }
 }
 
@@ -153,26 +174,24 @@ impl Cursor {
     ///
     /// [`Stale`], and again from then on, when the next key cannot be told because the runs that the cursor reads
     /// were merged and their records moved since.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn next<K: Keys>(&mut self, runs: &Runs, keys: &K) -> Result<Option<Row>, Stale> {
-        match &mut self.source {
-            Source::One { run, left, key, is_first } => {
-                let Some((record, is_new)) = next_of_one(&self.list, *run, left, key, self.direction) else {
-                    return Ok(None);
-                };
-                let same = !is_new && !*is_first;
-                *is_first = false;
-                Ok(Some(row(&self.list, *run, record, same, false)))
-            }
-            Source::Many(_) => self.next_of_many(runs, keys),
+        match self.streak.next(&self.list, self.direction) {
+            Some(row) => Ok(Some(row)),
+            None => self.next_of_many(runs, keys),
         }
     }
 
+    #[inline(never)]
     fn next_of_many<K: Keys>(&mut self, runs: &Runs, keys: &K) -> Result<Option<Row>, Stale> {
         if self.given == self.versions.len() {
             self.versions.clear();
             self.given = 0;
-            let Source::Many(contest) = &mut self.source else { return Ok(None) };
+            let Some(contest) = &mut self.contest else { return Ok(None) };
+            if let Some(streak) = contest.streak(&self.list) {
+                self.streak = Streak::of(streak);
+                return Ok(self.streak.next(&self.list, self.direction));
+            }
             while let Err(lost) = contest.next(&self.list, keys, &mut self.versions) {
                 pass(contest, lost, &self.list, runs)?;
             }
@@ -190,16 +209,29 @@ impl Cursor {
         Ok(Some(row))
     }
 
-    /// The addresses of the next `count` versions of the run that leads, for reading ahead; nothing is consumed.
+    /// The addresses of about the next `count` versions, for reading ahead; nothing is consumed.
     pub(crate) fn ahead(&self, count: usize) -> impl Iterator<Item = Address> {
-        let (run, left) = self.leading();
-        let (forward, backward) = match self.direction {
-            Direction::Forward => (left.start..left.end.min(left.start + count), 0..0),
-            Direction::Backward => (0..0, left.start.max(left.end.saturating_sub(count))..left.end),
-        };
-        let run = self.list.get(run);
-        let records = forward.chain(backward.rev());
-        records.filter_map(move |record| Some(run?.cell(record).address()))
+        let only = Some((self.streak.run, self.streak.left.clone())).filter(|(_, left)| !left.is_empty());
+        only.into_iter().chain(self.contest.iter().flat_map(Contest::rests)).flat_map(move |(run, left)| {
+            (0..self.share(run, count).min(left.len())).map(move |step| {
+                let record = if self.direction == Direction::Forward {
+                    left.start + step
+                } else {
+                    left.end - 1 - step
+                };
+                self.list[run].cell(record).address()
+            })
+        })
+    }
+
+    /// How far to read ahead in a run, if it is `count` in the largest. A small run supplies few keys.
+    #[inline]
+    fn share(&self, run: usize, count: usize) -> usize {
+        match self.list[run].len() {
+            length if length >= self.largest / 4 => count,
+            length if length >= self.largest / 64 => count / 4,
+            _ => 0,
+        }
     }
 
     /// The address that the run that leads comes to in `distance` versions, the next one being at 0. A caller that
@@ -207,6 +239,7 @@ impl Cursor {
     #[inline]
     pub(crate) fn at_distance(&self, distance: usize) -> Option<Address> {
         let (run, left) = self.leading();
+        let distance = if self.contest.is_some() { self.share(run, distance) } else { distance };
         if distance >= left.len() {
             return None;
         }
@@ -217,10 +250,9 @@ impl Cursor {
         Some(self.list[run].cell(record).address())
     }
 
-    /// Whether it reads several runs.
-    #[inline]
-    pub(crate) fn is_of_many(&self) -> bool {
-        matches!(self.source, Source::Many(_))
+    /// How many runs it merges; 0 if the range lies in one run.
+    pub(crate) fn merged_runs(&self) -> usize {
+        self.contest.iter().flat_map(Contest::rests).count()
     }
 
     /// Whether nothing has come between two keys, the second excluded, since the cursor was opened, that a view could see.
@@ -254,15 +286,17 @@ impl Cursor {
 
     #[inline]
     fn leading(&self) -> (usize, Range<usize>) {
-        match &self.source {
-            Source::One { run, left, .. } => (*run, left.clone()),
-            Source::Many(contest) => contest.leading().unwrap_or((0, 0..0)),
+        let Streak { run, left, .. } = &self.streak;
+        match self.contest.as_ref().and_then(Contest::leading) {
+            None => (*run, left.clone()),
+            Some(rest) if left.is_empty() => rest,
+            Some((_, rest)) => (*run, left.start.min(rest.start)..left.end.max(rest.end)),
         }
     }
 }
 
 /// The next record of a single run, and whether it is the first version of its key.
-#[inline]
+#[inline(always)]
 fn next_of_one(
     list: &List,
     run: usize,

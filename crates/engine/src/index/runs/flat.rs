@@ -254,6 +254,9 @@ impl Flat<'_> {
 
     /// Takes records that only their keys tell apart; those whose segments have gone are left out.
     fn tied(&mut self, group: &[Item], keys: &impl Keys, keep: &impl Keep) -> Result<(), Halt> {
+        if self.is_one_key(group, keys) {
+            return self.key(group, keys, keep);
+        }
         let mut read: Vec<(Box<[u8]>, Item)> = Vec::with_capacity(group.len());
         for &item in group {
             let (run, record) = source(item);
@@ -269,6 +272,15 @@ impl Flat<'_> {
             self.key(&versions, keys, keep)?;
         }
         Ok(())
+    }
+
+    /// Whether all records are readable and have the same key, as nearly all with equal windows do.
+    fn is_one_key(&self, group: &[Item], keys: &impl Keys) -> bool {
+        let address = |item: &Item| self.sources.cell(*item).address();
+        let are_all = |first: &[u8]| {
+            group[1..].iter().all(|item| keys.key(address(item), |key| key == first) == Ok(true))
+        };
+        keys.key(address(&group[0]), are_all) == Ok(true)
     }
 
     /// Takes the versions of the next key, newest first.

@@ -49,6 +49,8 @@ pub(crate) type List = Vec<Arc<Run>>;
 pub(crate) enum Effort {
     /// Merges what is due by size.
     Due,
+    /// Also merges young runs with at most this many records together, because ranges pay for each run.
+    Within(usize),
     /// Also merges until one run of the present is left.
     Settle,
     /// Merges all of the present, were it a single run, so that what only older views see parts from it.
@@ -339,6 +341,9 @@ impl Writer {
         match effort {
             Effort::Rewrite => self.free(list, 0..list.len()).find(|part| !part.is_empty()),
             Effort::Part => self.free(list, 0..present).last().filter(|part| !part.is_empty()),
+            Effort::Within(budget) => self
+                .range_to_merge(list, Effort::Due)
+                .or_else(|| shape::within(&lengths(&self.free(list, 0..present).next()?), budget)),
             Effort::Settle | Effort::Due => {
                 let is_settled = |part: &Range<usize>| effort == Effort::Due || part.len() < 2;
                 let merged =

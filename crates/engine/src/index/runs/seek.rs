@@ -12,6 +12,7 @@ use std::ops::{Bound, Range};
 use super::keys::{Keys, Missing};
 use super::run::{BLOCK, Run};
 use super::window::Window;
+use crate::seams::will_read;
 
 /// The log as one reader reads it.
 pub(super) struct Reading<'k, K> {
@@ -71,6 +72,11 @@ impl Run {
         let Some(block) = self.blocks_below(key, rest, reading).checked_sub(1) else {
             return self.settle(0, key, rest, reading);
         };
+        if self.pieces.heap_bytes() == 0 || self.cells.heap_bytes() == 0 {
+            let around = block.saturating_sub(2) * BLOCK..self.len().min((block + 3) * BLOCK);
+            will_read(&self.pieces[around.clone()]);
+            will_read(&self.cells[around]);
+        }
         let (place, is_sure) = self.first_in_block(block, key, rest, reading);
         if is_sure { place } else { self.settle(place.record, key, rest, reading) }
     }

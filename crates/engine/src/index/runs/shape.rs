@@ -38,6 +38,24 @@ pub(super) fn due(lengths: &[usize]) -> Option<Range<usize>> {
     (of_level >= fan_in(level)).then_some(0..end)
 }
 
+/// The young runs to merge for the sake of ranges, with at most `budget` records. A large run is not rewritten
+/// for a few new records, because those cost a range little.
+pub(super) fn within(lengths: &[usize], budget: usize) -> Option<Range<usize>> {
+    const SMALL: usize = 4096;
+    const GROWTH: usize = 32;
+    let (mut younger, mut end) = (0, 0);
+    for (at, length) in lengths.iter().enumerate() {
+        if younger + length > budget {
+            break;
+        }
+        if *length <= SMALL.max(younger * GROWTH) {
+            end = at + 1;
+        }
+        younger += length;
+    }
+    (end > 1).then_some(0..end)
+}
+
 fn fan_in(level: u32) -> usize {
     if level == 0 { TINY_FAN_IN } else { FAN_IN }
 }
@@ -60,7 +78,16 @@ fn level_of(length: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::{due, forced};
+    use super::{due, forced, within};
+
+    #[test]
+    fn ranges_get_a_merge_within_their_budget_but_no_rewrite_for_a_few_records() {
+        assert_eq!(within(&[1, 8, 600, 10_000], 8), None);
+        assert_eq!(within(&[1, 8, 600, 10_000], 10_000), Some(0..3));
+        assert_eq!(within(&[1, 8, 600, 10_000], 20_000), Some(0..4));
+        assert_eq!(within(&[1, 8, 1_000_000], usize::MAX), Some(0..2));
+        assert_eq!(within(&[1, 100_000, 1_000_000], usize::MAX), Some(0..3));
+    }
 
     #[test]
     fn four_runs_of_a_level_are_merged_with_the_younger_ones_and_without_the_older() {

@@ -32,7 +32,8 @@ pub(super) const KNOWN_MIN: u32 = 2;
 pub(super) const FAR: usize = 7;
 
 /// The contents of a slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, bytemuck::Pod, bytemuck::Zeroable)]
+#[repr(transparent)]
 pub(super) struct Slot(pub(super) u64);
 
 /// The field that a new entry of some hash would have, which is what the fields of older ones are compared with.

@@ -14,6 +14,7 @@ use super::slot::{Field, Slot};
 use super::split::Split;
 use super::state::{Place, State};
 use crate::address::Address;
+use crate::seams::Scratch;
 use crate::seams::sync::atomic::{AtomicU64, Ordering};
 
 /// The table holds no more keys of one hash.
@@ -101,9 +102,9 @@ impl SlotTable {
     }
 
     /// Keeps the table as it is now until [`SlotTable::thaw`]. Called like the calls that change it.
-    pub(in super::super) fn freeze(&self) -> SlotImage {
+    pub(in super::super) fn freeze(&self, scratch: &Scratch) -> SlotImage {
         let image = SlotImage { state: self.state().0, len: self.len() };
-        self.freeze.begin(image, self.state().pages());
+        self.freeze.begin(image, self.state().pages(), scratch);
         image
     }
 
@@ -116,13 +117,14 @@ impl SlotTable {
         let held = self.directory.unread_group(group, pages);
         if let Some(bytes) = held.filter(|_| !self.freeze.has_kept(first..end)) {
             out.extend_from_slice(bytes);
-            self.freeze.take(end, |_, _| ());
+            self.freeze.skip(end);
             return;
         }
-        self.freeze.take(end, |number, kept| match kept {
-            Some(words) => image::encode(words, out),
-            None => image::encode(&self.directory.page(number).words(), out),
-        });
+        self.freeze.take(
+            end,
+            |number| self.directory.page(number).words(),
+            |words| image::encode(words, out),
+        );
     }
 
     /// Keeps nothing any more.
@@ -181,11 +183,10 @@ impl SlotTable {
         loop {
             let place = state.place(mixed);
             let page = self.directory.page(place.page);
-            self.freeze.before_change(place.page, page);
             let field = Field::new(mixed, place.consumed);
             let (refused, free) = match search(page, home(mixed), field, &mut is_it) {
                 Search::Is { spot, distance, address: old } => {
-                    page.store(spot, Slot::new(field, distance, address));
+                    self.store((place.page, page), spot, Slot::new(field, distance, address));
                     return Set::Replaced(old);
                 }
                 Search::IsNot { refused, free } => (refused, free),
@@ -194,7 +195,7 @@ impl SlotTable {
                 return Set::Crowded;
             }
             if let Some((spot, distance)) = free {
-                page.store(spot, Slot::new(field, distance, address));
+                self.store((place.page, page), spot, Slot::new(field, distance, address));
                 self.count(self.len() + 1);
                 return Set::Inserted;
             }
@@ -212,19 +213,20 @@ impl SlotTable {
     /// The entry of a hash at one address was moved to another. Whether it was there. Does not look at the log.
     pub(in super::super) fn replace(&self, hash: u64, from: Address, to: Address) -> bool {
         let mixed = self.secret.mix(hash);
-        let (page, field) = self.page_to_write(mixed);
+        let (number, page, field) = self.page_to_write(mixed);
         let search = search(page, home(mixed), field, &mut |address| address == from);
         let Search::Is { spot, distance, .. } = search else { return false };
-        page.store(spot, Slot::new(field, distance, to));
+        self.store((number, page), spot, Slot::new(field, distance, to));
         true
     }
 
     /// Takes the entry of a hash at an address out. Whether it was there. Does not look at the log.
     pub(in super::super) fn remove(&self, hash: u64, address: Address) -> bool {
         let mixed = self.secret.mix(hash);
-        let (page, field) = self.page_to_write(mixed);
+        let (number, page, field) = self.page_to_write(mixed);
         let search = search(page, home(mixed), field, &mut |candidate| candidate == address);
         let Search::Is { spot, .. } = search else { return false };
+        self.freeze.before_change(number, page);
         page.erase(spot);
         self.count(self.len() - 1);
         true
@@ -366,11 +368,16 @@ impl SlotTable {
     }
 
     /// For the writer, who sees no split under way.
-    fn page_to_write(&self, mixed: Mixed) -> (&Page, Field) {
+    fn page_to_write(&self, mixed: Mixed) -> (u64, &Page, Field) {
         let place = self.state().place(mixed);
         let page = self.directory.page(place.page);
-        self.freeze.before_change(place.page, page);
-        (page, Field::new(mixed, place.consumed))
+        (place.page, page, Field::new(mixed, place.consumed))
+    }
+
+    #[inline]
+    fn store(&self, (number, page): (u64, &Page), spot: Spot, slot: Slot) {
+        self.freeze.before_store(number, page, spot);
+        page.store(spot, slot);
     }
 
     /// Whether the table may grow for the sake of one page.
@@ -422,7 +429,7 @@ impl SlotTable {
                     same += 1;
                 } else {
                     let field = Field::new(self.secret.mix(own), place.consumed);
-                    page.store(Spot { line, slot }, word.with_field(field));
+                    self.store((place.page, page), Spot { line, slot }, word.with_field(field));
                 }
             }
         }
@@ -432,6 +439,11 @@ impl SlotTable {
 
 #[cfg(all(test, not(loom)))]
 impl SlotTable {
+    /// See [`Freeze::copies`].
+    pub(super) fn frozen_copies(&self) -> usize {
+        self.freeze.copies()
+    }
+
     /// All pages, for the tests to look at.
     pub(super) fn pages(&self) -> impl Iterator<Item = (u64, &Page)> {
         (0..self.state().pages()).map(|number| (number, self.directory.page(number)))

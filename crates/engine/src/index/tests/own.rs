@@ -35,6 +35,10 @@ impl<E: Entries> Index<E> {
         limit: usize,
         direction: Direction,
     ) -> Vec<(Arc<[u8]>, Version)> {
-        self.page_in(Space::Keys, (lower, upper), view, limit, direction, |key| key.into())
+        let mut rows = Vec::new();
+        self.page_in(Space::Keys, (lower, upper), view, limit, direction, |address, entry| {
+            rows.push((entry.key.into(), Version::of(address, entry)));
+        });
+        rows
     }
 }

@@ -14,11 +14,12 @@ use super::choice::{Choice, Limit};
 use super::output::{Origin, Output};
 use super::scan::Scan;
 use super::source::{Birth, Nobody, Source, Sources, frames_of, header_at, note_damage};
+use super::swap::TOGETHER;
 use crate::address::Address;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::entry::Moved;
 use crate::format::segment_header::{self, SegmentKind};
-use crate::index::{Name, Space, Spelled, Version, VersionKind};
+use crate::index::{Look, Name, Space, Spelled, Version, VersionKind};
 use crate::log::frame_writer::{Draft, DraftSubject, DraftValue};
 use crate::log::segment::Segment;
 use crate::numbers::SegmentId;
@@ -270,7 +271,12 @@ impl Core {
         pace: &Pace<'_>,
     ) -> Result<()> {
         output.expect_entries(scan.len());
-        for kept in scan.kept() {
+        let mut ahead = scan.kept();
+        for (at, kept) in scan.kept().enumerate() {
+            if at.is_multiple_of(TOGETHER) {
+                let (next, look) = (Vec::from_iter(ahead.by_ref().take(TOGETHER)), self.index.look());
+                next.iter().for_each(|kept| look.reach(kept.address));
+            }
             let shown = self.index.show(kept.address, |entry| {
                 let subject = entry.space.draft_subject(entry.key);
                 (!entry.is_damaged).then(|| (subject, Version::of(kept.address, entry)))

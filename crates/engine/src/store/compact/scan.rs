@@ -49,7 +49,7 @@ struct Reading<'a> {
     hides: bool,
     horizon: View,
     segment: Arc<Segment>,
-    /// Entries of the frame that are not the newest of their keys.
+    /// Entries of the frame that are not known to be the newest of their keys.
     others: Vec<(Space, Kept)>,
     /// Where those stand, with the hashes of their keys.
     places: Vec<(u64, Address)>,
@@ -69,7 +69,9 @@ impl Visit for Reading<'_> {
         let kept =
             Kept { piece: KeyPiece::of(key), address: self.segment.address(layout.start), hides: false };
         let index = &self.core.index;
-        if index.is_newest(space, key, hash, kept.address) {
+        // Values without a deadline hide nothing, so they are looked up together at the end of the frame.
+        let may_hide = head.is_tombstone() || head.deadline.is_some();
+        if may_hide && index.is_newest(space, key, hash, kept.address) {
             return self.keep(space, kept);
         }
         // The time is read now: the entry may have expired and left the index since the scan began.

@@ -13,8 +13,8 @@ use crate::log::resume::draft_of;
 use crate::log::scan::{Depth, Verdict};
 use crate::store::core::Core;
 
-/// Bytes that the system is asked for at the start of a frame: that frame and the next one.
-const FETCH_BYTES: u64 = 512 << 10;
+/// Bytes that the system is asked for at the start of a frame: about that frame and the next one.
+const FETCH_BYTES: u64 = 320 << 10;
 
 /// A position in a finished output.
 #[derive(Debug)]

@@ -21,6 +21,7 @@ use crate::store::pace::Pace;
 
 /// Bytes of an input that the system is asked for at a time.
 const FETCH_BYTES: u64 = 1 << 20;
+const SAMPLED: usize = 32;
 
 /// Notes that a segment has to be left alone, if that is what an error says.
 pub(super) fn note_damage(error: &Error, segment: SegmentId, damaged: &mut BTreeSet<SegmentId>) {
@@ -74,6 +75,8 @@ pub(super) struct Source {
     alignment: u64,
     /// Starts of entries in units of [`UNIT`], ascending.
     starts: Vec<u32>,
+    /// Every [`SAMPLED`]th start. A search among all of them would miss the cache at most steps.
+    samples: Vec<u32>,
     /// The frames that those lie in.
     commits: Vec<Commit>,
 }
@@ -134,7 +137,8 @@ impl Source {
             offset += header.frame_length();
         }
         let alignment = core.identity.alignment.bytes();
-        Ok(Self { segment: Arc::clone(segment), alignment, starts, commits })
+        let samples = starts.iter().copied().step_by(SAMPLED).collect();
+        Ok(Self { segment: Arc::clone(segment), alignment, starts, samples, commits })
     }
 
     /// The commit of the entry at `offset`.
@@ -145,7 +149,9 @@ impl Source {
         if let Some(moved) = head.moved {
             return Some(Birth { moved, lineage: said(Lineage::UNKNOWN) });
         }
-        let at = self.starts.binary_search(&u32::try_from(offset / UNIT).ok()?).ok()?;
+        let start = u32::try_from(offset / UNIT).ok()?;
+        let near = self.samples.partition_point(|sample| *sample <= start).checked_sub(1)? * SAMPLED;
+        let at = near + self.starts[near..].iter().take(SAMPLED).position(|other| *other == start)?;
         let at = u32::try_from(at).ok()?;
         let behind = self.commits.partition_point(|commit| commit.first <= at);
         let commit = self.commits.get(behind.checked_sub(1)?)?;

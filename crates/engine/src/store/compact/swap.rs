@@ -13,7 +13,6 @@ use crate::commit::job::Job;
 use crate::error::Result;
 use crate::format::catalog::Catalog;
 use crate::format::segment_header::SegmentKind;
-use crate::index::Look;
 use crate::log::create::discard;
 use crate::log::failure::Failure;
 use crate::log::segment::Segment;
@@ -23,6 +22,8 @@ use crate::store::pace::Pace;
 
 /// The pacing cost of updating one address in the index. Reading this many bytes takes about as long.
 const ENTRY_BYTES: u64 = 128;
+/// Entries that are fetched into the cache at a time.
+pub(super) const TOGETHER: usize = 32;
 
 impl Core {
     /// Puts the output in place of the inputs.
@@ -72,11 +73,12 @@ impl Core {
             ..CompactReport::default()
         };
         self.segments.change(output.segments.iter().map(|(_, segment)| Arc::clone(segment)), &[]);
-        // A long output has left the page cache by now.
-        let mut ahead = self.index.look();
-        for entry in output.moved.iter() {
+        for (at, entry) in output.moved.iter().enumerate() {
+            if at.is_multiple_of(TOGETHER) {
+                self.index
+                    .fetch_copies(output.moved[at..].iter().take(TOGETHER).map(|next| next.to(&output).1));
+            }
             let (segment, to) = entry.to(&output);
-            ahead.fetch(to);
             if entry.hides() {
                 self.index.relocate_hiding(entry.from(), to);
             } else if let Some(bytes) = self.index.relocate_entry(entry.from(), to) {
@@ -85,7 +87,6 @@ impl Core {
             report.entries += 1;
             pace.rest(ENTRY_BYTES);
         }
-        drop(ahead);
         self.index.moves_are_done();
         // The index must forget the omitted versions below the horizon before their segment is removed.
         // Afterwards it cannot read their keys.

@@ -35,7 +35,8 @@ fn history(shape: Shape, seed: u64) {
         match dice.roll(6) {
             0 => while pair.maintain(Effort::Settle) {},
             1 => drop(pair.maintain(Effort::Rewrite)),
-            2 | 3 => while pair.maintain(Effort::Due) {},
+            2 => while pair.maintain(Effort::Due) {},
+            3 => while pair.maintain(Effort::Within(300)) {},
             _ => {}
         }
         pair.check();

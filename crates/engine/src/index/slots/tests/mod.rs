@@ -9,6 +9,8 @@ mod checks;
 mod corners;
 #[cfg(not(loom))]
 pub(super) mod dice;
+#[cfg(not(loom))]
+mod frozen;
 mod hashes;
 #[cfg(loom)]
 mod models;
