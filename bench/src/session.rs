@@ -51,7 +51,8 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
         collected.keep(earlier.sets, &data_sets);
     }
     for (data, stages) in &plan {
-        let limit = data.memory_part.map(|part| MemoryLimit::make(allowed_bytes(*data, part))).transpose()?;
+        let limit =
+            data.memory_part.map(|part| MemoryLimit::make(allowed_bytes(*data, part, stages))).transpose()?;
         let mut failed: Vec<EngineKind> = Vec::new();
         for pass in 0..arguments.passes {
             // The first engine of one pass runs last in the next, and no engine always follows the same one.
@@ -72,8 +73,13 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
                 }
                 let begun = Instant::now();
                 flush(scratch.path())?;
-                let limit = limit.as_ref().filter(|_| *stage != Stage::YcsbLoad);
+                let limit = limit.as_ref().filter(|_| !matches!(stage, Stage::YcsbLoad | Stage::LargeFill));
                 let outcome = match run_stage(arguments, *kind, *stage, *data, &directory, limit) {
+                    Err(error @ Error::Child { .. }) if *stage == Stage::LargeLoad => {
+                        let mut outcome = Outcome::default();
+                        outcome.skip("large", "load", &error.to_string());
+                        outcome
+                    }
                     // A store that needs more than it may take is killed; the others go on.
                     Err(error @ Error::Child { .. }) if limit.is_some() => {
                         eprintln!("{error}; {} is left out from here on", kind.name());
@@ -102,13 +108,14 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
     write_report(arguments, &machine, &collected)
 }
 
-/// The memory limit of a stage: a part of the keys and values, its own copies of all keys in two orders, and
-/// the memory of the program itself.
-fn allowed_bytes(data: DataSet, part: u64) -> u64 {
+/// The memory limit of a stage: a part of the keys and values, the memory of the program itself, and its
+/// copies of all keys in two orders if a stage makes them.
+fn allowed_bytes(data: DataSet, part: u64, stages: &[Stage]) -> u64 {
     const PROGRAM_BYTES: u64 = 16 << 20;
     let values = data.entries() * data.value_bytes() as u64;
     let keys = data.logical_bytes().saturating_sub(values);
-    data.logical_bytes() / part + 2 * keys + PROGRAM_BYTES
+    let holds_keys = stages.iter().any(|stage| !matches!(stage.store(), "ycsb" | "large"));
+    data.logical_bytes() / part + PROGRAM_BYTES + if holds_keys { 2 * keys } else { 0 }
 }
 
 /// Starts this program again for one stage.

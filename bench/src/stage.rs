@@ -36,6 +36,9 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
                 | Stage::Sessions
                 | Stage::YcsbLoad
                 | Stage::Ycsb
+                | Stage::LargeLoad
+                | Stage::LargeFill
+                | Stage::LargeRead
         ),
         plain_calls: arguments.stage == Stage::Ordinary,
     };

@@ -62,6 +62,10 @@ pub(crate) enum Size {
     #[value(name = "v100-10m")]
     #[serde(rename = "v100-10m")]
     V100Ten,
+    /// 100,000,000 values of 100 bytes, for the workload `large`.
+    #[value(name = "v100-100m")]
+    #[serde(rename = "v100-100m")]
+    V100Hundred,
 }
 
 impl Size {
@@ -73,6 +77,7 @@ impl Size {
             Self::V1k => "v1k",
             Self::V4k => "v4k",
             Self::V100Ten => "v100-10m",
+            Self::V100Hundred => "v100-100m",
         }
     }
 
@@ -81,12 +86,13 @@ impl Size {
             Self::V100 | Self::V8 | Self::V1k => 1_000_000,
             Self::V4k => 100_000,
             Self::V100Ten => 10_000_000,
+            Self::V100Hundred => 100_000_000,
         }
     }
 
     fn value_bytes(self) -> usize {
         match self {
-            Self::V100 | Self::V100Ten => 100,
+            Self::V100 | Self::V100Ten | Self::V100Hundred => 100,
             Self::V8 => 8,
             Self::V1k => 1000,
             Self::V4k => 4096,
@@ -130,6 +136,12 @@ impl DataSet {
             Some(part) => self.logical_bytes() / part / 4,
             None => (self.logical_bytes() * 2).max(64 << 20),
         }
+    }
+
+    /// The size of a memtable or segment if memory is limited: the usual 64 MiB for 2 GiB, less for less.
+    pub(crate) fn buffer_bytes(self) -> Option<u64> {
+        self.memory_part
+            .map(|part| (self.logical_bytes() / part / 32).next_power_of_two().clamp(1 << 20, 64 << 20))
     }
 
     /// The entries in the order in which they are loaded.

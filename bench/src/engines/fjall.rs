@@ -48,9 +48,12 @@ impl Engine for Fjall {
         let database =
             Database::builder(&place.directory).cache_size(cache).open().during(NAME, "opening")?;
         let large = place.data.value_bytes() >= LARGE_BYTES;
-        let options =
-            || KeyspaceCreateOptions::default().with_kv_separation(large.then(KvSeparationOptions::default));
-        let rows = database.keyspace("rows", options).during(NAME, "opening its keyspace")?;
+        let mut options =
+            KeyspaceCreateOptions::default().with_kv_separation(large.then(KvSeparationOptions::default));
+        if let Some(bytes) = place.data.buffer_bytes() {
+            options = options.max_memtable_size(bytes);
+        }
+        let rows = database.keyspace("rows", || options).during(NAME, "opening its keyspace")?;
         Ok(Self { database, rows, durable: place.durable })
     }
 

@@ -46,6 +46,10 @@ impl Engine for Pentad {
         if place.retention_off {
             options = options.retention(Retention::Commits(0));
         }
+        if let Some(bytes) = place.data.buffer_bytes() {
+            // The slot table takes more memory than the caches of the others, so the rest of the index gets little.
+            options = options.segment_bytes(bytes).index_memory_bytes(bytes);
+        }
         let store = options.open(&place.directory).during(NAME, "opening")?;
         Ok(Self { store, plain_calls: place.plain_calls })
     }

@@ -58,6 +58,11 @@ impl Engine for RocksDb {
             options.set_enable_blob_files(true);
             options.set_enable_blob_gc(true);
         }
+        if let Some(bytes) = place.data.buffer_bytes() {
+            options.set_write_buffer_size(usize::try_from(bytes).during(NAME, "sizing the memtable")?);
+            options.set_target_file_size_base(bytes);
+            options.set_max_bytes_for_level_base(4 * bytes);
+        }
         let family = [("default", options.clone())];
         let database = DB::open_cf_with_opts(&options, &place.directory, family).during(NAME, "opening")?;
         Ok(Self { database, durable: place.durable })

@@ -1,4 +1,4 @@
-//! Time: wall time, and the processor time of all threads of this process.
+//! Wall time, and the processor time and disk traffic of all threads of this process.
 //!
 //! On a busy machine the wall clock also counts the waiting for a processor. Processor time does not, which makes it
 //! the better figure there, except for what waits for the disk.
@@ -47,10 +47,43 @@ impl Meter {
     }
 }
 
+/// Bytes that this process has moved between disks and memory, including those of memory maps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Traffic {
+    pub(crate) read: u64,
+    pub(crate) written: u64,
+}
+
+impl Traffic {
+    /// Since the start of the process.
+    pub(crate) fn so_far() -> Result<Self> {
+        let (usage, bytes) = (usage()?, |blocks| u64::try_from(blocks).unwrap_or(0) * 512);
+        Ok(Self { read: bytes(usage.block_reads()), written: bytes(usage.block_writes()) })
+    }
+}
+
+/// Waits until the other threads have rested for four seconds. Returns how long they worked.
+pub(crate) fn wait_until_idle() -> Result<Duration> {
+    const LOOK: Duration = Duration::from_millis(500);
+    let (begun, mut worked) = (Instant::now(), Duration::ZERO);
+    while begun.elapsed() < worked + 8 * LOOK {
+        let (traffic, meter) = (Traffic::so_far()?, Meter::start()?);
+        std::thread::sleep(LOOK);
+        if meter.stop()?.cpu > LOOK / 20 || Traffic::so_far()? != traffic {
+            worked = begun.elapsed();
+        }
+    }
+    Ok(worked)
+}
+
+fn usage() -> Result<Usage> {
+    getrusage(UsageWho::RUSAGE_SELF)
+        .map_err(|error| Error::System { what: "getrusage", reason: error.to_string() })
+}
+
 /// User and system time of this process.
 fn cpu_time() -> Result<Duration> {
-    let usage: Usage = getrusage(UsageWho::RUSAGE_SELF)
-        .map_err(|error| Error::System { what: "getrusage", reason: error.to_string() })?;
+    let usage = usage()?;
     Ok(duration(usage.user_time()) + duration(usage.system_time()))
 }
 

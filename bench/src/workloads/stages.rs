@@ -7,7 +7,7 @@ use std::fmt;
 use clap::ValueEnum;
 
 use super::{
-    churn, mixed, ordinary, queue, sessions, stream, w01_load, w02_durable_puts, w03_get, w04_absent,
+    churn, large, mixed, ordinary, queue, sessions, stream, w01_load, w02_durable_puts, w03_get, w04_absent,
     w05_ranges, w06_overwrite, w07_get_many, w08_open, ycsb,
 };
 use crate::data::{DataSet, Size};
@@ -16,9 +16,9 @@ use crate::error::Result;
 use crate::outcome::Outcome;
 
 /// The names that `--workloads` takes.
-pub(crate) const WORKLOADS: [&str; 17] = [
+pub(crate) const WORKLOADS: [&str; 18] = [
     "W1", "W2", "W3", "W4", "W5", "W6", "W7", "W8", "W9", "W10", "mixed", "churn", "queue", "sessions",
-    "stream", "ordinary", "ycsb",
+    "stream", "ordinary", "ycsb", "large",
 ];
 
 /// The work of one process.
@@ -57,11 +57,17 @@ pub(crate) enum Stage {
     YcsbLoad,
     /// Runs YCSB A to F on it.
     Ycsb,
+    /// Loads a store that is larger than memory, for a limited time.
+    LargeLoad,
+    /// Adds the missing rows.
+    LargeFill,
+    /// Opens and reads it.
+    LargeRead,
 }
 
 impl Stage {
     /// In the order in which they run.
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 19] = [
         Self::Load,
         Self::Open,
         Self::Read,
@@ -78,6 +84,9 @@ impl Stage {
         Self::Ordinary,
         Self::YcsbLoad,
         Self::Ycsb,
+        Self::LargeLoad,
+        Self::LargeFill,
+        Self::LargeRead,
     ];
 
     /// The workloads that it has figures of.
@@ -96,6 +105,7 @@ impl Stage {
             Self::StreamWrite | Self::StreamRead => &["stream"],
             Self::Ordinary => &["ordinary"],
             Self::YcsbLoad | Self::Ycsb => &["ycsb"],
+            Self::LargeLoad | Self::LargeFill | Self::LargeRead => &["large"],
         }
     }
 
@@ -108,6 +118,7 @@ impl Stage {
             Self::StreamWrite | Self::StreamRead => "stream",
             Self::Ordinary => "ordinary",
             Self::YcsbLoad | Self::Ycsb => "ycsb",
+            Self::LargeLoad | Self::LargeFill | Self::LargeRead => "large",
             _ => "rows",
         }
     }
@@ -126,6 +137,7 @@ impl Stage {
             | Self::StreamRead => first,
             // It would show nothing with ten million entries that it does not show with one.
             Self::Mixed => data.size != Size::V100Ten,
+            Self::LargeLoad | Self::LargeFill | Self::LargeRead => data.memory_part.is_some(),
             _ => true,
         };
         let mut stages: Vec<Self> =
@@ -164,6 +176,9 @@ impl Stage {
             Self::Ordinary => ordinary::run::<E>(place, &mut outcome)?,
             Self::YcsbLoad => ycsb::load::<E>(place)?,
             Self::Ycsb => ycsb::run::<E>(place, &mut outcome)?,
+            Self::LargeLoad => large::load::<E>(place, &mut outcome)?,
+            Self::LargeFill => large::fill::<E>(place)?,
+            Self::LargeRead => large::read::<E>(place, &mut outcome)?,
         }
         Ok(outcome)
     }
