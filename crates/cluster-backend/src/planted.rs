@@ -67,6 +67,8 @@ pub(crate) enum Bug {
     OlderMembersMeanRemoval,
     /// A leader chooses an id before its store knows all former members.
     IdFromLaggingStore,
+    /// A follower installs a snapshot although its log reaches further.
+    SnapshotBelowLogInstalled,
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
+use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
     VoteResponse,
@@ -239,10 +240,7 @@ impl Group {
                     Some(Part::Checksum(checksum)) => {
                         let data = blocking(move || incoming.finish(checksum)).await?;
                         let snapshot = Snapshot { meta: data.files.meta.clone(), snapshot: data };
-                        let answer = self.raft.install_full_snapshot(vote, snapshot).await;
-                        let answer =
-                            answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?;
-                        return Ok(answer.vote.to_wire());
+                        return Ok(self.install(vote, snapshot).await?.to_wire());
                     }
                     Some(Part::Start(_)) => return Err(Malformed("a snapshot begins twice").into()),
                     None => {
@@ -251,6 +249,27 @@ impl Group {
                 }
             }
         })
+    }
+
+    /// Hands a received snapshot to openraft. Returns the vote of this node.
+    pub(crate) async fn install(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote> {
+        let stopped = |error: &dyn std::error::Error| Error::new(ErrorKind::Stopped, error.to_string());
+        let (last, end) = (snapshot.meta.last_log_id, self.raft.metrics().borrow_watched().last_log_index);
+        if end > last.map(|last| last.index) && !planted(Bug::SnapshotBelowLogInstalled) {
+            // After an installation, openraft would apply the later entries only with the next append. If the
+            // log has the last entry of the snapshot, this commits it, and openraft ignores the snapshot.
+            let commit =
+                AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
+            self.raft.append_entries(commit).await.map_err(|error| stopped(&error))?;
+        }
+        Ok(self.raft.install_full_snapshot(vote, snapshot).await.map_err(|error| stopped(&error))?.vote)
+    }
+
+    /// The arguments of [`Group::install`] that this leader would send.
+    #[cfg(test)]
+    pub(crate) async fn offer(&self) -> (Vote, Snapshot) {
+        let vote = self.raft.metrics().borrow_watched().vote;
+        (vote, self.raft.get_snapshot().await.unwrap().unwrap())
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `group` | the interface for the rest of the node |
+//! | `group`, `group_state` | the interface for the rest of the node |
 //! | `types` | the type parameters of openraft |
 //! | `convert` | conversion of these types to messages |
 //! | `log_store` | the Raft log, in the engine's record log |
@@ -30,6 +30,7 @@ mod changing;
 pub(crate) mod convert;
 mod full_disks;
 mod group;
+mod group_state;
 mod inbound;
 mod log_store;
 mod network;
@@ -42,7 +43,8 @@ mod timing;
 pub(crate) mod types;
 
 pub(crate) use alone::StoppedGroup;
-pub(crate) use group::{Certainty, Group, MemberState, State};
+pub(crate) use group::{Certainty, Group};
+pub(crate) use group_state::{MemberState, State};
 pub(crate) use inbound::Inbound;
 #[cfg(test)]
 pub(crate) use log_store::DurableLog;

@@ -14,6 +14,7 @@ use super::plan::Plan;
 use super::process::Process;
 use super::scenario::{in_time, recover, run_script, write_at};
 use super::tasks::spawn_here;
+use super::tests::with_logs;
 use super::timers::pass;
 use crate::planted::{Bug, PLANTED};
 use crate::raft::Certainty;
@@ -32,12 +33,13 @@ fn check(bug: Bug, broken: &str, nodes: usize, script: impl AsyncFn(Rc<Process>)
             recovery_ns: 4_000 * MS,
             ..Plan::of(seed)
         };
-        let report = run_script(plan, async move {
+        let script = async move {
             recover().await;
             script(cluster().process(1)).await;
             recover().await;
-        });
-        report.finding
+        };
+        let run = || run_script(plan, script);
+        if std::env::var_os("RUST_LOG").is_some() { with_logs(run) } else { run() }.finding
     };
     // A script does not fix the order of all tasks.
     let exposed = (0..10).find_map(|seed| Some((seed, run(Some(bug), seed)?)));
@@ -168,6 +170,30 @@ fn f23_a_removed_leader_changes_no_members() {
             node.group().unwrap().remove(3).await.unwrap_err();
         })
         .await;
+    });
+}
+
+/// The acknowledgements of a follower were lost, so it got a snapshot of entries that it had. openraft then lost
+/// track of the entries behind the snapshot.
+#[test]
+fn f22_a_follower_keeps_a_log_that_reaches_beyond_the_snapshot() {
+    check(Bug::SnapshotBelowLogInstalled, "no panic", 3, async |leader| {
+        let before = applied(&leader);
+        cluster().links.borrow_mut().cut.extend([(2, 1), (3, 1), (3, 2)]);
+        // Node 2 gets the first entry, and node 3 both. Only the first is committed.
+        for follower in [2, 3] {
+            spawn_here(async { write_at(&cluster().process(1)).await });
+            pass(20 * MS).await;
+            cluster().links.borrow_mut().cut.insert((1, follower));
+        }
+        cluster().links.borrow_mut().cut.remove(&(2, 1));
+        until(|| applied(&leader) > before).await;
+        on_node(&leader, async |node| node.snapshot().await.unwrap()).await;
+        // On the network, the snapshot would seldom overtake all heartbeats.
+        let (vote, snapshot) =
+            on_node(&leader, async |node| node.group().unwrap().offer().await).await.unwrap();
+        on_node(&cluster().process(3), async move |node| node.group()?.install(vote, snapshot).await).await;
+        cluster().links.borrow_mut().cut.clear();
     });
 }
 

@@ -19,9 +19,13 @@ fn variable(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, which is no number")))
 }
 
-/// Runs a plan, and prints the logs of all nodes with the simulated time and the machine.
 fn replay(plan: Plan) -> Report {
     println!("{plan:?}");
+    with_logs(|| run(plan))
+}
+
+/// Prints the logs of all nodes during `run`, with the simulated time and the machine.
+pub(super) fn with_logs(run: impl FnOnce() -> Report) -> Report {
     let stamp: fn(&mut Writer<'_>) -> fmt::Result =
         |line| write!(line, "{:6} ms m{}", time_ns() / MS, process().map_or(0, |process| process.machine));
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| "pentad=info".into());
@@ -30,7 +34,7 @@ fn replay(plan: Plan) -> Report {
         .with_timer(stamp)
         .with_target(false)
         .with_ansi(false);
-    tracing::subscriber::with_default(logs.with_test_writer().finish(), || run(plan))
+    tracing::subscriber::with_default(logs.with_test_writer().finish(), run)
 }
 
 #[test]
