@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use pentad_engine::seams::Clock;
 use pentad_engine::seams::sim::{Rng, SimDisk};
-use pentad_engine::{Durability, verify};
+use pentad_engine::{Durability, ErrorKind, verify};
 
 use super::seeds::each_seed;
 use crate::harness::collisions::colliding_key;
@@ -91,6 +91,50 @@ fn f03_f04_a_flip_in_every_byte_of_a_store_with_a_checkpoint_is_found_and_never_
         }
     }
     assert!(of_checkpoint > 500 && read_failed > 300, "{of_checkpoint}, {read_failed}, {refused}");
+}
+
+/// A get does not verify the frame if its key and the checksum of its value agree.
+#[test]
+fn f03_no_flipped_bit_of_a_head_changes_a_get_or_fails_a_neighbour() {
+    let mut world = World::new(5);
+    world.checkpoint_bytes = 0;
+    world.open().unwrap();
+    let put = |key: &[u8], value: &[u8], end| Change::Put { key: key.into(), value: value.into(), end };
+    let changes = vec![
+        put(b"neighbour", b"whole", End::Never),
+        put(b"plain", b"value", End::Never),
+        put(b"empty", b"", End::Never),
+        put(b"expired", b"old", End::AfterNs(1 << 40)),
+    ];
+    world.commit(&Request::of(Durability::Disk, changes)).unwrap();
+    world.commit(&Request::put(Durability::Disk, "deleted", b"old")).unwrap();
+    // The snapshot keeps the tombstone in the index.
+    let _snapshot = world.store().snapshot();
+    world.commit(&Request::delete(Durability::Disk, "deleted")).unwrap();
+    world.close().unwrap();
+    world.clock.advance(2 << 40);
+    let image = world.disk.image();
+    let (file, bytes) =
+        image.iter().rfind(|(path, _)| path.extension().is_some_and(|kind| kind == "log")).unwrap();
+    for (key, head_bytes, expected) in
+        [("plain", 12, Some("value")), ("empty", 12, Some("")), ("expired", 20, None), ("deleted", 12, None)]
+    {
+        let start = bytes.windows(key.len()).rposition(|found| found == key.as_bytes()).unwrap();
+        for bit in 8 * (start - head_bytes)..8 * (start + key.len()) {
+            let disk =
+                SimDisk::from_image(0, &edited(&image, file, |bytes| bytes[bit / 8] ^= 1 << (bit % 8)));
+            let store = world.options_on(&disk).whole_history(false).open_read_only(STORE).unwrap();
+            for read in [store.get(key), store.get_many(&[key]).map(|mut values| values.remove(0))] {
+                match read {
+                    Ok(value) => {
+                        assert_eq!(value.as_deref(), expected.map(str::as_bytes), "{key}, bit {bit}")
+                    }
+                    Err(error) => assert_eq!(error.kind(), ErrorKind::Damaged, "{key}, bit {bit}"),
+                }
+            }
+            assert_eq!(store.get("neighbour").unwrap().unwrap(), "whole", "{key}, bit {bit}");
+        }
+    }
 }
 
 #[test]
