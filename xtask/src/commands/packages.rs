@@ -11,6 +11,21 @@ use crate::error::{Error, Result};
 use crate::run::Task;
 use crate::workspace::Workspace;
 
+/// An empty package with the features that tests add to two crates, so that their dependants are already built.
+const SAME_FEATURES: &str = r#"
+[package]
+name = "same-features"
+edition = "2024"
+
+[lib]
+path = "empty.rs"
+doc = false
+
+[dependencies]
+regex-syntax = "*"
+serde_json = { version = "*", features = ["unbounded_depth"] }
+"#;
+
 /// Packages all published crates and checks them.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     let place = workspace.target().join("packages");
@@ -40,6 +55,8 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
         let name = package.rsplit_once('-').map_or(package.as_str(), |(name, _)| name);
         manifest.push_str(&format!("{name} = {{ path = \"{package}\" }}\n"));
     }
+    manifest.push_str(SAME_FEATURES);
+    write(&place.join("empty.rs"), "")?;
     // The same profiles and third-party versions as in the workspace, so that these crates are already built.
     let root = read(&workspace.root().join("Cargo.toml"))?;
     manifest.push_str(root.find("[profile.").map_or("", |profiles| &root[profiles..]));
