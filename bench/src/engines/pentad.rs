@@ -36,7 +36,8 @@ pub(crate) struct PentadReader<'a> {
 
 impl Engine for Pentad {
     const SETTINGS: &'static str = "defaults; durability Os with one sync at the end where nothing has to be durable \
-                                    before, else Disk; retention off where rows are overwritten, deleted or expire, except in `ordinary`";
+                                    before, else Disk; retention off in `large` and where rows are overwritten, \
+                                    deleted or expire, except in `ordinary`";
 
     type Reader<'a> = PentadReader<'a>;
 
