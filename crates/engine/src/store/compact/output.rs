@@ -23,8 +23,9 @@ use crate::seams::Growing;
 use crate::store::core::Core;
 use crate::store::pace::Pace;
 
-/// Entries that go into one frame, up to so many bytes.
-const FRAME_BYTES: u64 = 256 << 10;
+/// Entries that go into one frame, up to so many bytes. After an open, the first range or overwrite in a frame
+/// reads all of it.
+const FRAME_BYTES: u64 = 48 << 10;
 /// Bytes that are written before they are synced.
 const SYNC_BYTES: u64 = 8 << 20;
 

@@ -14,7 +14,7 @@ use crate::log::scan::{Depth, Verdict};
 use crate::store::core::Core;
 
 /// Bytes that the system is asked for at the start of a frame: about that frame and the next one.
-const FETCH_BYTES: u64 = 320 << 10;
+const FETCH_BYTES: u64 = 96 << 10;
 
 /// A position in a finished output.
 #[derive(Debug)]
