@@ -121,6 +121,10 @@ impl Freeze {
             show(&words);
             frozen.next += 1;
         }
+        if frozen.next == frozen.pages {
+            // The rest of the checkpoint takes long, and needs no copy.
+            frozen.copies = Growing::new(Scratch::unbounded());
+        }
     }
 
     /// Passes over the next pages up to `end`, of which none has changed.

@@ -25,6 +25,7 @@ fn image(table: &SlotTable, mut between: impl FnMut()) -> Vec<u8> {
         between();
         table.take_group(group, &mut bytes);
     }
+    assert_eq!(table.frozen_copies(), 0, "copies outlive the last page");
     table.thaw();
     bytes
 }
