@@ -18,9 +18,16 @@ pub(crate) fn verify(path: &Path, context: &str) -> bool {
     report.torn_tail.is_some()
 }
 
-/// Opens a store for writing, which must always be possible.
+/// Opens a store for writing, which must always be possible. It does not compact, because [`no_orphans`]
+/// would take an unfinished output for an orphan.
 pub(crate) fn open(path: &Path, options: &Options, context: &str) -> Store {
-    options.clone().create(false).open(path).unwrap_or_else(|error| panic!("{context}: open: {error}"))
+    options
+        .clone()
+        .create(false)
+        .auto_compact(false)
+        .auto_sort(false)
+        .open(path)
+        .unwrap_or_else(|error| panic!("{context}: open: {error}"))
 }
 
 /// All rows, with their values verified.

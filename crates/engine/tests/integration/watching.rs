@@ -262,6 +262,7 @@ fn a_task_is_woken_for_each_commit_and_only_then() {
     let woken = Arc::new(Counting(AtomicUsize::new(0), thread::current()));
     let waker = Waker::from(Arc::clone(&woken));
     let mut context = Context::from_waker(&waker);
+    assert!(watch.poll_next(&mut context).is_pending());
     let mut run = |watch: &mut Watch| {
         let mut next = pin!(poll_fn(|context| watch.poll_next(context)));
         loop {
@@ -273,11 +274,14 @@ fn a_task_is_woken_for_each_commit_and_only_then() {
     };
     thread::scope(|scope| {
         scope.spawn(|| {
-            thread::sleep(Duration::from_millis(20));
             for n in 1..=3 {
                 put(&store, "k", &n.to_string());
             }
         });
+        // A poll would find the commits without a wakeup.
+        for _ in (0..60).take_while(|_| woken.0.load(Ordering::SeqCst) == 0) {
+            thread::park_timeout(Duration::from_secs(1));
+        }
         for n in 1..=3 {
             let event = run(&mut watch).unwrap().unwrap();
             assert_eq!(words(&commit(Some(event))), format!("{n}: k={n}"));
