@@ -9,6 +9,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError};
@@ -24,6 +25,7 @@ use super::full_disks::FullDisks;
 use super::group_state::{MemberState, State};
 use super::log_store::LogStore;
 use super::network::Network;
+use super::proposals::Proposals;
 use super::replica::{Applier, GroupDirectory, Saver, SnapshotFiles, View};
 use super::time::ClusterTime;
 use super::timing::Timing;
@@ -41,6 +43,7 @@ use crate::troubles::Troubles;
 const CLOSE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) type RaftHandle = Raft<Types, Applier>;
+type WriteError = RaftError<Types, ClientWriteError<Types>>;
 
 /// The guarantee that a read needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -69,6 +72,7 @@ impl Deref for Group {
 /// The parts of a group.
 pub(crate) struct Parts {
     pub(super) raft: RaftHandle,
+    proposals: Proposals<Command, Result<wire::CommandResult, Box<WriteError>>>,
     log: LogStore,
     /// How many entries stay in the log although a snapshot covers them.
     log_kept: u64,
@@ -145,8 +149,14 @@ impl Group {
             let raft = raft.map_err(|error| start_error(&error))?;
             let silent_until = if had_log { seams::now() + timing.election_min } else { seams::now() };
             let sleep = Sleep::new(Reading::now());
+            let writer = raft.clone();
+            let proposals = Proposals::start(move |command| {
+                let raft = writer.clone();
+                async move { Ok(raft.client_write(command).await?.data.0) }.boxed()
+            });
             Ok(Self(Arc::new(Parts {
                 raft,
+                proposals,
                 log,
                 log_kept,
                 view,
@@ -225,9 +235,9 @@ impl Group {
     /// the outcome may be unknown.
     pub(crate) fn propose(&self, command: wire::Command) -> BoxFuture<'_, Result<wire::CommandResult>> {
         Box::pin(async move {
-            match self.raft.client_write(Command::from(command)).await {
-                Ok(response) => Ok(response.data.0),
-                Err(error) => Err(self.write_error(error)),
+            match self.proposals.propose(Command::from(command)).await {
+                Some(result) => result.map_err(|error| self.write_error(*error)),
+                None => Err(stopped(&"it is shutting down").with_unknown_outcome()),
             }
         })
     }
@@ -452,7 +462,7 @@ impl Group {
         })
     }
 
-    pub(super) fn write_error(&self, error: RaftError<Types, ClientWriteError<Types>>) -> Error {
+    pub(super) fn write_error(&self, error: WriteError) -> Error {
         match error {
             RaftError::Fatal(error) => stopped(&error).with_unknown_outcome(),
             RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => self.not_leader(&forward),

@@ -7,6 +7,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `group`, `group_state` | the interface for the rest of the node |
+//! | `proposals` | gathers writes into batches |
 //! | `types` | the type parameters of openraft |
 //! | `convert` | conversion of these types to messages |
 //! | `log_store` | the Raft log, in the engine's record log |
@@ -35,6 +36,7 @@ mod inbound;
 mod log_store;
 mod network;
 mod pipeline;
+mod proposals;
 mod replica;
 mod snapshot_in;
 mod snapshot_out;
