@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use pentad_engine::Options;
+use pentad_engine::{Compression, Options};
 
 pub(crate) use self::backup::{BackupArgs, BackupsArgs, RestoreArgs};
 use self::bench::BENCH_AFTER_HELP;
@@ -69,6 +69,12 @@ pub(crate) struct Global {
     /// How long to wait while another process has the store open, as in 30s or 5m; 0 does not wait
     #[arg(id = "lock_timeout", long = "wait", value_name = "TIME", global = true, value_parser = patience, default_value = "10s")]
     lock_timeout: Duration,
+    /// Compress the values that are written or compacted, with LZ4
+    #[arg(long, global = true, conflicts_with = "endpoints")]
+    compress: bool,
+    /// Memory for the ordered index; the rest of it goes into files [default: 512 MiB]
+    #[arg(long, value_name = "BYTES", global = true, conflicts_with = "endpoints")]
+    pub(crate) index_memory_bytes: Option<u64>,
     /// Print results as JSON, one object on each line
     #[arg(long, global = true)]
     pub(crate) json: bool,
@@ -373,11 +379,17 @@ impl Global {
     ///
     /// # Errors
     ///
-    /// [`Failure::Usage`] when a namespace of such a store was named.
+    /// [`Failure::Usage`] when an option does not apply to such a store.
     pub(crate) fn bucket(&self) -> Result<Option<&str>> {
         let url = self.store.as_deref().and_then(url_of).filter(|_| self.endpoints.is_empty());
         if url.is_some() && self.namespace.is_some() {
             let text = "a store on object storage has no namespaces; give each one a URL of its own";
+            return Err(Failure::Usage(text.to_owned()));
+        }
+        if (url.is_some() || !self.endpoints.is_empty())
+            && (self.compress || self.index_memory_bytes.is_some())
+        {
+            let text = "--compress and --index-memory-bytes apply to a directory; for a cluster, give them to `serve`";
             return Err(Failure::Usage(text.to_owned()));
         }
         Ok(url)
@@ -385,7 +397,12 @@ impl Global {
 
     /// The options for opening a store.
     pub(crate) fn options(&self) -> Options {
-        Options::new().lock_timeout(self.lock_timeout)
+        let options = Options::new().lock_timeout(self.lock_timeout).compression(self.compression());
+        self.index_memory_bytes.into_iter().fold(options, Options::index_memory_bytes)
+    }
+
+    pub(crate) fn compression(&self) -> Compression {
+        if self.compress { Compression::Lz4 } else { Compression::None }
     }
 
     /// Decodes a key argument into bytes. `what` names the argument in the error message.

@@ -50,6 +50,6 @@ pub use error::{Error, ErrorKind, Result};
 pub use gateway::{Connection, Gateway, Guest, Protocol};
 pub use node::{Node, NodeBuilder, Survivor};
 pub use pentad_client::Security;
-pub use pentad_engine::{Backups, Retention};
+pub use pentad_engine::{Backups, Compression, Retention};
 pub use pentad_traits::{ClientApi, ClientApiError, KvBackend, KvError, ReadConsistencyPolicy, StoreEngine};
 pub use raft::Timing;

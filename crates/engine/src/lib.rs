@@ -29,6 +29,7 @@ mod address;
 mod backup;
 mod batch;
 mod commit;
+mod compression;
 mod error;
 mod format;
 #[cfg(feature = "fuzz")]
@@ -54,6 +55,7 @@ mod value;
 
 pub use backup::{ArrivingBackup, BackupInfo, BackupReport, Backups, MissingPart, RestoreReport};
 pub use batch::{Batch, Expect, Expiry, Outcome, Payload};
+pub use compression::Compression;
 pub use error::{Error, ErrorKind, Result, escape_key};
 pub use hash::key_hash;
 pub use numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};

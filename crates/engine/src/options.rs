@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backup::Backups;
+use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result};
 use crate::seams::{Environment, MEMORY_DIRECTORY, MemoryDisk};
 use crate::store::Store;
@@ -96,6 +97,7 @@ pub struct Options {
     pub(crate) snapshots_max: u64,
     pub(crate) durability: Durability,
     pub(crate) verify_reads: VerifyReads,
+    pub(crate) compression: Compression,
     pub(crate) create: bool,
     pub(crate) auto_compact: bool,
     pub(crate) auto_sort: bool,
@@ -129,6 +131,7 @@ impl Options {
             snapshots_max: 65_536,
             durability: Durability::default(),
             verify_reads: VerifyReads::default(),
+            compression: Compression::None,
             create: true,
             auto_compact: true,
             auto_sort: true,
@@ -198,6 +201,15 @@ impl Options {
     /// When the checksums of values are verified. Default [`VerifyReads::FirstTouch`].
     pub fn verify_reads(mut self, verify: VerifyReads) -> Self {
         self.verify_reads = verify;
+        self
+    }
+
+    /// Compresses the values that commits write and compactions move. Default [`Compression::None`].
+    ///
+    /// Each read expands a compressed value into memory of its own, [`Store::entry_info`] too. Any open can
+    /// read such values; versions of Pentad without this option refuse the store.
+    pub fn compression(mut self, compression: Compression) -> Self {
+        self.compression = compression;
         self
     }
 

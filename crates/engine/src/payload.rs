@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::compression;
 use crate::error::{Error, Result, escape_key};
 use crate::format::CHUNK_BYTES;
 use crate::format::checksum;
@@ -40,6 +41,16 @@ pub(crate) struct PayloadRef {
     pub(crate) name: Vec<u8>,
     /// Set when the table has matched the checksum of the whole value.
     pub(crate) table_holds: OnceLock<()>,
+    pub(crate) form: Form,
+}
+
+/// The relation between the stored bytes and the value.
+#[derive(Clone, Debug)]
+pub(crate) enum Form {
+    Plain,
+    /// Reads return the stored bytes, as compaction needs them.
+    Compressed,
+    Expanded(Value),
 }
 
 /// A value in one piece, in a segment that stays mapped. It may not have been verified yet.
@@ -77,8 +88,25 @@ impl<'a> InPlace<'a> {
 }
 
 impl PayloadRef {
+    /// Verifies and expands a compressed value.
+    pub(crate) fn expanded(mut self) -> Result<Self> {
+        if let Form::Compressed = self.form {
+            let value = compression::expand(self.piece(0)?, self.alignment).ok_or_else(|| {
+                let text = format!("the value of {} cannot be expanded", escape_key(&self.name));
+                Error::damaged(&self.segment.path, self.start, text)
+            })?;
+            self.form = Form::Expanded(value);
+        }
+        Ok(self)
+    }
+
     pub(crate) fn length(&self) -> u64 {
-        self.length
+        if let Form::Expanded(value) = &self.form { value.len() as u64 } else { self.length }
+    }
+
+    /// The checksum of the bytes that [`Self::value`] returns.
+    pub(crate) fn value_checksum(&self) -> u32 {
+        if let Form::Expanded(value) = &self.form { checksum::plain(value) } else { self.checksum }
     }
 
     fn bytes(&self, start: u64, length: u64) -> Result<&[u8]> {
@@ -91,6 +119,9 @@ impl PayloadRef {
 
     /// The whole value, verified.
     pub(crate) fn value(self) -> Result<Value> {
+        if let Form::Expanded(value) = self.form {
+            return Ok(value);
+        }
         self.bytes(self.start, self.length)?;
         if self.table.is_some() {
             let mut at = 0;
@@ -105,6 +136,12 @@ impl PayloadRef {
 
     /// The verified bytes from `position` to the end of its piece. Empty at the end of the value.
     pub(crate) fn piece(&self, position: u64) -> Result<&[u8]> {
+        if let Form::Expanded(value) = &self.form {
+            return Ok(usize::try_from(position)
+                .ok()
+                .and_then(|start| value.get(start..))
+                .unwrap_or_default());
+        }
         if position >= self.length {
             return Ok(&[]);
         }

@@ -13,7 +13,7 @@ use crate::seams::StoreMap;
 ///
 /// It stays valid, with the same bytes, after its key is overwritten or deleted, after a compaction and after
 /// the store is closed. The disk space of its segment is freed when the last value in that segment is
-/// dropped. Converts to [`Bytes`] without a copy.
+/// dropped. Converts to [`Bytes`] without a copy. A value that was stored compressed has memory of its own.
 #[derive(Clone)]
 pub struct Value {
     map: StoreMap,

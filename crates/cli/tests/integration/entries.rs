@@ -202,3 +202,12 @@ fn a_scan_in_pages_gives_every_key_once_and_refuses_a_token_of_another() {
         assert_eq!(refused.code, 2, "{}", refused.errors);
     }
 }
+
+#[test]
+fn a_compressed_value_is_small_and_is_read_without_the_option() {
+    let (sandbox, value) = (Sandbox::new(), "again and ".repeat(10_000));
+    sandbox.done(&["put", "--compress", "--index-memory-bytes", "0", "key", &value]);
+    assert_eq!(sandbox.done(&["get", "key"]).bytes, value.as_bytes());
+    let stats: serde_json::Value = serde_json::from_slice(&sandbox.done(&["stats", "--json"]).bytes).unwrap();
+    assert!(stats["live_bytes"].as_u64().unwrap() < 1000, "{stats}");
+}

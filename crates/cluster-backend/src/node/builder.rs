@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use pentad_client::security::{Credentials, NODE, Role, Security, check_address};
 use pentad_client::{InterfaceLimits, VALUE_BYTES_MAX};
-use pentad_engine::Retention;
+use pentad_engine::{Compression, Options, Retention};
 use tokio::runtime::{Builder, Runtime};
 
 use super::comparing;
@@ -49,6 +49,8 @@ pub struct NodeBuilder {
     timing: Timing,
     limits: Limits,
     retention: Option<Retention>,
+    compression: Compression,
+    index_memory_bytes: Option<u64>,
     security: Security,
     threads: usize,
     interface: InterfaceLimits,
@@ -75,6 +77,8 @@ impl NodeBuilder {
                 services: ServiceLimits::default(),
             },
             retention: None,
+            compression: Compression::None,
+            index_memory_bytes: None,
             security: Security::default(),
             threads,
             interface: InterfaceLimits { kv_value_bytes_max: VALUE_BYTES_MAX, ..InterfaceLimits::default() },
@@ -246,6 +250,19 @@ impl NodeBuilder {
         self
     }
 
+    /// See [`Options::compression`]. Nodes may differ in it, but all must know the option, because snapshots
+    /// carry compressed values. The Raft log is not compressed.
+    pub fn compression(mut self, compression: Compression) -> Self {
+        self.compression = compression;
+        self
+    }
+
+    /// See [`Options::index_memory_bytes`].
+    pub fn index_memory_bytes(mut self, bytes: u64) -> Self {
+        self.index_memory_bytes = Some(bytes);
+        self
+    }
+
     /// The number of threads of the node's runtime. Default: one for each processor, 2 to 8.
     pub fn threads(mut self, threads: usize) -> Self {
         self.threads = threads.max(1);
@@ -287,7 +304,11 @@ impl NodeBuilder {
             checked.map_err(|text| Error::new(ErrorKind::InvalidInput, text))?;
         }
         // This comes first, because it frees the disk space that is reserved for the start.
-        let group = GroupDirectory::open(directory.group(), self.retention)?;
+        let mut options = Options::new().compression(self.compression);
+        if let Some(bytes) = self.index_memory_bytes {
+            options = options.index_memory_bytes(bytes);
+        }
+        let group = GroupDirectory::open_with(directory.group(), self.retention, options)?;
         let me = self.identity(&directory.identity(), &address)?;
         if let Some(credentials) = credentials {
             me.encrypts_with(credentials);

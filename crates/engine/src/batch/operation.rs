@@ -21,6 +21,9 @@ const COPIED_OWNED_MAX: usize = 512;
 /// Longer borrowed values get their own allocation, so that the buffer does not have to move for them.
 const COPIED_BORROWED_MAX: usize = 32 << 10;
 
+/// Room behind the first key, so that a short value needs no second allocation.
+const SPARE_BYTES: usize = 256;
+
 /// How many rows ahead a value is prefetched, and how many cache lines of it.
 const ROWS_AHEAD: usize = 8;
 const LINES_AHEAD: usize = 3;
@@ -351,6 +354,9 @@ impl Contents {
 
     fn copy(&mut self, bytes: &[u8]) -> Span {
         let start = self.buffer.len();
+        if self.buffer.capacity() == 0 {
+            self.buffer = Vec::with_capacity(bytes.len() + SPARE_BYTES);
+        }
         self.buffer.extend_from_slice(bytes);
         Span { start, length: bytes.len() }
     }

@@ -16,11 +16,12 @@ pub(crate) use self::ranges::RangeDelete;
 use super::item::{Item, ItemKey, ItemValue};
 use super::overlay::{Overlay, Owner};
 use crate::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span};
+use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::hash::key_hash;
 use crate::index::{KeySpan, Name, View};
 use crate::keyspace::Keyspace;
-use crate::log::frame_writer::PayloadBytes;
+use crate::log::frame_writer::{FrameValue, PayloadBytes};
 use crate::numbers::{Sequence, Timestamp};
 use crate::options::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use crate::store::core::Core;
@@ -67,6 +68,8 @@ pub(crate) struct Plan<'g> {
     pub(crate) bytes: u64,
     /// The most bytes that the items can take in the frame.
     pub(crate) bytes_max: u64,
+    /// Whether a value is compressed.
+    pub(crate) is_compressed: bool,
     pub(crate) deleted: u64,
     pub(crate) counter: Option<i64>,
     /// The namespaces that the batch drops, with the keys of the system entries that registered them.
@@ -87,6 +90,21 @@ impl<'g> Plan<'g> {
         self.bytes += entry.content_bytes();
         self.bytes_max += entry.bytes_max(alignment);
         self.items.push(item);
+    }
+
+    /// Compresses the values. The limits count their original lengths, so all replicas refuse the same commits.
+    fn compress(&mut self, compression: Compression) {
+        if compression == Compression::None {
+            return;
+        }
+        for item in &mut self.items {
+            if let FrameValue::Inline(value) = item.entry().value
+                && let Some(stored) = compression.apply(value)
+            {
+                item.value = ItemValue::Compressed(PayloadBytes::Owned(stored.into()));
+                self.is_compressed = true;
+            }
+        }
     }
 
     /// Whether the batch is written to the log, with a sequence or as system entries alone.
@@ -225,6 +243,7 @@ impl<'g> Evaluation<'g> {
         if !plan.items.is_empty() || !plan.dropped.is_empty() || !plan.ranges.is_empty() || batch.always {
             plan.sequence = Some(self.last_sequence.next());
         }
+        plan.compress(self.core.options.compression);
         self.plan_system(batch, &mut plan)?;
         Ok(plan)
     }

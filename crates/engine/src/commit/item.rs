@@ -43,7 +43,13 @@ pub(crate) enum ItemValue<'g> {
     Tombstone,
     Given(&'g [u8]),
     Made(PayloadBytes),
-    External { segment: SegmentId, length: u64, checksum: u32 },
+    /// The stored form of a value. Only a finished plan has it.
+    Compressed(PayloadBytes),
+    External {
+        segment: SegmentId,
+        length: u64,
+        checksum: u32,
+    },
 }
 
 impl Item<'_> {
@@ -62,6 +68,7 @@ impl Item<'_> {
             ItemValue::Tombstone => FrameValue::Tombstone,
             ItemValue::Given(bytes) => FrameValue::Inline(bytes),
             ItemValue::Made(bytes) => FrameValue::Inline(bytes),
+            ItemValue::Compressed(bytes) => FrameValue::Compressed(bytes),
             ItemValue::External { segment, length, checksum } => {
                 FrameValue::External { segment: *segment, length: *length, checksum: *checksum }
             }
@@ -127,6 +134,7 @@ impl From<DraftValue> for ItemValue<'_> {
         match value {
             DraftValue::Tombstone => Self::Tombstone,
             DraftValue::Inline(bytes) => Self::Made(bytes),
+            DraftValue::Compressed(bytes) => Self::Compressed(bytes),
             DraftValue::External { segment, length, checksum } => {
                 Self::External { segment, length, checksum }
             }

@@ -66,6 +66,9 @@ struct Entries {
 
 impl Leader<Job, JobResult> for Core {
     fn lead(&self, jobs: &[Job]) -> Vec<JobResult> {
+        if let [only] = jobs {
+            return self.lead_run(&[only]);
+        }
         let mut results = Vec::with_capacity(jobs.len());
         let mut run = Vec::new();
         for job in jobs {
@@ -227,8 +230,11 @@ impl Core {
         let mut written = Vec::new();
         let mut entries = Entries::default();
         if bytes > 0 {
-            self.announce_system(steps)?;
-            self.announce_ranges(steps)?;
+            self.announce(News::NamedEntries, steps, |plan| {
+                plan.items.iter().any(|item| item.key.is_system())
+            })?;
+            self.announce(News::RangeTombstones, steps, |plan| !plan.ranges.is_empty())?;
+            self.announce(News::CompressedValues, steps, |plan| plan.is_compressed)?;
             let keeps_lineages = self.announce_lineages(steps)?;
             writer.reserve(bytes, purpose)?;
             self.resolve(steps, &mut entries);
@@ -278,7 +284,7 @@ impl Core {
                 }
             }
             if planted(Bug::IndexBeforeLog) {
-                self.make_visible(writer, steps, &written, &entries);
+                self.make_visible(writer, steps, &written, &entries, time);
             }
             writer.write(frames)?;
         }
@@ -288,28 +294,22 @@ impl Core {
         if bytes > 0 && planted(Bug::IndexBeforeLog) {
             writer.active.segment.set_end(writer.active.tail);
         } else {
-            self.make_visible(writer, steps, &written, &entries);
+            self.make_visible(writer, steps, &written, &entries, time);
         }
         Ok(written.into_iter().map(|written| written.tail).collect())
     }
 
-    /// Announces system entries in the identity before the first one is written.
-    fn announce_system(&self, steps: &[Step<'_>]) -> Result<(), Failure> {
-        let is_system = |item: &Item<'_>| item.key.is_system();
-        let wanted = || steps.iter().any(|step| step.items().iter().any(is_system));
-        if self.announced.has(News::NamedEntries) || !wanted() {
+    /// Announces a feature in the identity before the first commit that `uses` it is written.
+    fn announce(
+        &self,
+        news: News,
+        steps: &[Step<'_>],
+        uses: impl Fn(&Plan<'_>) -> bool,
+    ) -> Result<(), Failure> {
+        if self.announced.has(news) || !steps.iter().filter_map(Step::plan).any(uses) {
             return Ok(());
         }
-        self.announced.say(News::NamedEntries, &*self.environment.disk, &self.dir, &self.catalog)
-    }
-
-    /// Announces range tombstones in the identity before the first one is written.
-    fn announce_ranges(&self, steps: &[Step<'_>]) -> Result<(), Failure> {
-        let is_wanted = steps.iter().filter_map(Step::plan).any(|plan| !plan.ranges.is_empty());
-        if !is_wanted {
-            return Ok(());
-        }
-        self.announced.say(News::RangeTombstones, &*self.environment.disk, &self.dir, &self.catalog)
+        self.announced.say(news, &*self.environment.disk, &self.dir, &self.catalog)
     }
 
     /// Whether a commit may delete a range that is large enough for a range tombstone. Costs a few searches
@@ -421,6 +421,7 @@ impl Core {
         steps: &[Step<'_>],
         written: &[Written],
         entries: &Entries,
+        began: Timestamp,
     ) {
         let segment = Arc::clone(&writer.active.segment);
         segment.set_end(writer.active.tail);
@@ -463,8 +464,7 @@ impl Core {
         }
         if !changes.is_empty() {
             // At most the time of the group, because its commits may become the first ones in the history.
-            let mut horizon = self.horizon();
-            horizon.time = horizon.time.min(writer.state.time);
+            let horizon = self.horizon_at(began);
             for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
                 self.note_ranges(step, segment.log_offset(written.offset));
             }
@@ -476,7 +476,10 @@ impl Core {
             }
         }
         // Also on a stopped clock: a visible commit took place no later than now.
-        self.time.raise(writer.state.time);
+        let now = began.max(writer.state.time);
+        if now > began {
+            self.time.raise(now);
+        }
         if let Some(last) = written.last() {
             // Users see a tail that only commits and system entries advance, not marks and floors.
             self.published.publish(writer.state.last_sequence, last.tail);
@@ -488,12 +491,12 @@ impl Core {
         }
         self.retain(writer.tail());
         self.counters.group(commits, writer.syncs);
-        self.note_expiries();
+        self.note_expiries_at(now);
         let horizon =
             if planted(Bug::PrunePastReader) && steps.iter().any(|s| matches!(s, Step::Prune { .. })) {
                 self.view()
             } else {
-                self.horizon()
+                self.horizon_at(now)
             };
         self.index.collect(horizon, &mut |version| dead.note(version));
         self.count_dead_bytes(dead);

@@ -110,6 +110,8 @@ pub(crate) enum SectionKind {
     NamedDeadlines,
     /// The range tombstones that still hide entries in the runs or the slot table: sequence and number.
     HidingRanges,
+    /// The checksums of the whole pages of the covered segments, segment by segment.
+    PageSums,
 }
 
 /// A section of the file.
@@ -131,7 +133,7 @@ pub(crate) struct Chunk {
 }
 
 impl SectionKind {
-    const ALL: [(Self, u32); 12] = [
+    const ALL: [(Self, u32); 13] = [
         (Self::Slots, 1),
         (Self::KeyRun, 2),
         (Self::HashRun, 3),
@@ -144,6 +146,7 @@ impl SectionKind {
         (Self::NamedHashRun, 10),
         (Self::NamedDeadlines, 11),
         (Self::HidingRanges, 12),
+        (Self::PageSums, 13),
     ];
 
     fn code(self) -> u32 {

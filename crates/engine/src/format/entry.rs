@@ -1,6 +1,9 @@
 //! Entries: the fixed part, the optional fields that its flags announce, and the key (`docs/format.md` §6).
 //! This module does not touch values.
 
+mod plain;
+
+pub(crate) use self::plain::Plain;
 use super::bytes::{array_at, put_at, u16_at, u32_at, u64_at};
 use super::packed::Packed;
 use super::{CHUNK_BYTES, NUMBERS_END, UNIT, align_up};
@@ -15,12 +18,18 @@ const NAMESPACE: u16 = 1 << 3;
 const HASH_ONLY: u16 = 1 << 4;
 const EXTERNAL: u16 = 1 << 5;
 const CHUNKED: u16 = 1 << 6;
+const CODEC: u16 = 1 << 7;
 const LINEAGE: u16 = 1 << 11;
+/// The only codec id.
+const LZ4: u16 = 1;
+/// A tombstone has no payload, so in a packed entry with one that flag announces a codec.
+const PACKED_CODEC: u16 = TOMBSTONE;
 /// Every packed entry is a moved one, so that flag announces its lineage instead.
 const PACKED_LINEAGE: u16 = MOVED;
 /// The length of the fields of a moved entry that is not packed. The lineage is at their end.
 const MOVED_BYTES: u64 = 32;
-const KNOWN: u16 = TOMBSTONE | DEADLINE | MOVED | NAMESPACE | HASH_ONLY | EXTERNAL | CHUNKED | LINEAGE;
+const KNOWN: u16 =
+    TOMBSTONE | DEADLINE | MOVED | NAMESPACE | HASH_ONLY | EXTERNAL | CHUNKED | CODEC | LINEAGE;
 
 /// The most bytes of an entry before the padding of its value: fixed part, optional fields and key.
 pub(crate) const HEAD_BYTES_MAX: u64 = 12 + 8 + 32 + 8 + 16 + 4 + 65_535;
@@ -61,6 +70,8 @@ pub(crate) enum Place {
     None,
     /// In the frame.
     Inline { length: u64, checksum: u32 },
+    /// In the frame, compressed. The length and the checksum are those of the stored bytes.
+    Compressed { length: u64, checksum: u32 },
     /// In a stream segment.
     External { segment: SegmentId, length: u64, checksum: u32 },
 }
@@ -160,133 +171,6 @@ impl Layout {
     }
 }
 
-/// The offsets of the parts of a plain entry in its segment. Nearly every entry is plain: a value in one
-/// piece under a user key, without a deadline. This decoder exists for speed; [`EntryHead::decode`] returns
-/// the same facts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Plain {
-    pub(crate) key: u64,
-    pub(crate) key_length: u64,
-    pub(crate) payload: u64,
-    pub(crate) payload_length: u64,
-    pub(crate) checksum: u32,
-    commit: Commit,
-    /// The offset of the lineage, if the entry records it.
-    pub(crate) lineage: Option<u64>,
-}
-
-/// Where a plain entry records its commit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Commit {
-    /// Nowhere: the entry stands in the frame of its commit.
-    Frame,
-    /// Behind the fixed part.
-    Field,
-    Packed(Packed),
-}
-
-impl Plain {
-    /// How many bytes [`Plain::decode`] needs.
-    pub(crate) const BYTES: u64 = FIXED as u64;
-
-    /// The layout of the entry at `start` of its segment, if the entry is plain.
-    #[inline(always)]
-    pub(crate) fn decode(fixed: &[u8], start: u64, alignment: u64) -> Option<Self> {
-        let fixed = fixed.first_chunk::<FIXED>()?;
-        let flags = u16_at(fixed, 0);
-        let mut key_length = u64::from(u16_at(fixed, 2));
-        let mut payload_length = u64::from(u32_at(fixed, 4));
-        let optional = start + FIXED as u64;
-        let (key, commit, lineage) = match flags {
-            0 => (optional, Commit::Frame, None),
-            LINEAGE => (optional + Lineage::BYTES, Commit::Frame, Some(optional)),
-            MOVED => (optional + MOVED_BYTES, Commit::Field, Some(optional + MOVED_BYTES - Lineage::BYTES)),
-            _ => {
-                let word = Packed::of(fixed)?;
-                (key_length, payload_length) = (word.key_length(), word.payload_length());
-                let behind = optional + word.rank_bytes();
-                match word.flags() {
-                    0 => (behind, Commit::Packed(word), None),
-                    PACKED_LINEAGE => (behind + Lineage::BYTES, Commit::Packed(word), Some(behind)),
-                    _ => return None,
-                }
-            }
-        };
-        if payload_length > super::CHUNKED_ABOVE {
-            return None;
-        }
-        let payload = align_up(key + key_length, if payload_length == 0 { UNIT } else { alignment });
-        Some(Self { key, key_length, payload, payload_length, checksum: u32_at(fixed, 8), commit, lineage })
-    }
-
-    /// Whether compaction has moved the entry here. Without a recorded lineage it is then the first version
-    /// of its key.
-    #[inline]
-    pub(crate) fn is_moved(&self) -> bool {
-        self.commit != Commit::Frame
-    }
-
-    /// The commit of a moved entry, if it is valid. `behind` reads the word behind the fixed part.
-    #[inline(always)]
-    pub(crate) fn sequence(&self, behind: impl FnOnce() -> Option<u64>) -> Option<Sequence> {
-        let sequence = match self.commit {
-            Commit::Frame => return None,
-            Commit::Field => Sequence(behind()?),
-            Commit::Packed(word) => word.rank(behind)?.0,
-        };
-        (sequence.0 < NUMBERS_END).then_some(sequence)
-    }
-
-    /// The same, but only if there are no optional fields, which could contradict each other. This is the
-    /// first version of a key.
-    #[inline]
-    pub(crate) fn decode_first(fixed: &[u8], start: u64, alignment: u64) -> Option<Self> {
-        Self::decode(fixed, start, alignment).filter(|plain| plain.lineage.is_none() && !plain.is_moved())
-    }
-
-    /// The general layout of this entry, which starts at `start`.
-    #[inline]
-    pub(crate) fn layout(&self, start: u64) -> Layout {
-        let Self { payload, payload_length, .. } = *self;
-        Layout { start, payload, payload_length, table: None, end: self.end() }
-    }
-
-    /// Encodes everything before the key, for an entry that was not moved and has these lengths. Returns its
-    /// layout.
-    #[inline]
-    pub(crate) fn encode(
-        (start, alignment): (u64, u64),
-        lineage: Option<Lineage>,
-        (key_length, payload_length, checksum): (u16, u32, u32),
-        buffer: &mut Vec<u8>,
-    ) -> Self {
-        let mut fixed = [0; FIXED];
-        put_at(&mut fixed, 0, &(if lineage.is_some() { LINEAGE } else { 0 }).to_le_bytes());
-        put_at(&mut fixed, 2, &key_length.to_le_bytes());
-        put_at(&mut fixed, 4, &payload_length.to_le_bytes());
-        put_at(&mut fixed, 8, &checksum.to_le_bytes());
-        let plain = Self::decode(&fixed, start, alignment).expect("it was made one");
-        buffer.reserve(usize::try_from(plain.end() - start).expect("it fits a buffer"));
-        buffer.extend_from_slice(&fixed);
-        if let Some(lineage) = lineage {
-            buffer.extend_from_slice(&lineage.encode());
-        }
-        plain
-    }
-
-    /// The end of the value, without padding.
-    #[inline]
-    pub(crate) fn payload_end(&self) -> u64 {
-        self.payload + self.payload_length
-    }
-
-    /// The end of the entry.
-    #[inline]
-    pub(crate) fn end(&self) -> u64 {
-        align_up(self.payload_end(), UNIT)
-    }
-}
-
 /// Why bytes are not a valid entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EntryFault {
@@ -315,7 +199,10 @@ impl Fixed {
         }
         if let Some(word) = Packed::of(bytes) {
             let lineage = if word.flags() & PACKED_LINEAGE == 0 { 0 } else { LINEAGE };
-            let flags = word.flags() & !PACKED_LINEAGE | lineage;
+            let mut flags = word.flags() & !PACKED_LINEAGE | lineage;
+            if flags & PACKED_CODEC != 0 && word.payload_length() > 0 {
+                flags ^= PACKED_CODEC | CODEC;
+            }
             let key_length = u16::try_from(word.key_length()).map_err(|_| EntryFault::Malformed)?;
             return Ok(Self { flags, key_length, inline: word.payload_length(), packed: Some(word) });
         }
@@ -336,6 +223,7 @@ impl Fixed {
             + has(LINEAGE, Lineage::BYTES)
             + has(HASH_ONLY, 8)
             + has(EXTERNAL, 16)
+            + has(CODEC, 2)
             + has(NAMESPACE, NAMESPACE_BYTES)
             + u64::from(self.key_length)
     }
@@ -370,12 +258,19 @@ impl<'a> EntryHead<'a> {
         let moved = self.moved.filter(|moved| moved.time.is_none() && moved.sequence.0 > 0)?;
         let inline = match self.place {
             Place::None => 0,
-            Place::Inline { length, .. } if length <= super::CHUNKED_ABOVE => length,
-            Place::Inline { .. } | Place::External { .. } => return None,
+            Place::Inline { length, .. } | Place::Compressed { length, .. }
+                if length <= super::CHUNKED_ABOVE =>
+            {
+                length
+            }
+            Place::Inline { .. } | Place::Compressed { .. } | Place::External { .. } => return None,
         };
         let lineage = Some(self.lineage.unwrap_or(Lineage::UNKNOWN))
             .filter(|lineage| self.counts_versions() && *lineage != Lineage::first(moved.sequence));
-        let flags = self.flags(false) & !MOVED | lineage.map_or(0, |_| PACKED_LINEAGE);
+        let mut flags = self.flags(false) & !MOVED | lineage.map_or(0, |_| PACKED_LINEAGE);
+        if flags & CODEC != 0 {
+            flags ^= CODEC | PACKED_CODEC;
+        }
         let lengths = (self.bare_key().len() as u64, inline);
         let (word, rank) = Packed::new(flags, lengths, (moved.sequence, moved.ordinal))?;
         Some(Packing { word, rank, lineage })
@@ -401,6 +296,7 @@ impl<'a> EntryHead<'a> {
         set(has_hash, HASH_ONLY);
         set(matches!(self.place, Place::External { .. }), EXTERNAL);
         set(chunked, CHUNKED);
+        set(matches!(self.place, Place::Compressed { .. }), CODEC);
         set(self.lineage.is_some() && self.moved.is_none(), LINEAGE);
         flags
     }
@@ -423,14 +319,18 @@ impl<'a> EntryHead<'a> {
                 (None, Some(_)) => Lineage::BYTES,
                 (None, None) => 0,
             }
-            + if matches!(self.place, Place::External { .. }) { 16 } else { 0 }
+            + match self.place {
+                Place::External { .. } => 16,
+                Place::Compressed { .. } => 2,
+                Place::None | Place::Inline { .. } => 0,
+            }
             + key
     }
 
     /// The layout of the entry if it starts at `start` of its segment.
     pub(crate) fn layout(&self, start: u64, alignment: u64) -> Layout {
         let inline = match self.place {
-            Place::Inline { length, .. } => length,
+            Place::Inline { length, .. } | Place::Compressed { length, .. } => length,
             Place::None | Place::External { .. } => 0,
         };
         Layout::new(start, start + self.head_length(), inline, inline > super::CHUNKED_ABOVE, alignment)
@@ -440,7 +340,7 @@ impl<'a> EntryHead<'a> {
     pub(crate) fn encode(&self, buffer: &mut Vec<u8>) {
         let (inline, checksum) = match self.place {
             Place::None => (0, 0),
-            Place::Inline { length, checksum } => (length, checksum),
+            Place::Inline { length, checksum } | Place::Compressed { length, checksum } => (length, checksum),
             Place::External { checksum, .. } => (0, checksum),
         };
         let key = self.bare_key();
@@ -476,6 +376,9 @@ impl<'a> EntryHead<'a> {
         if let Place::External { segment, length, .. } = self.place {
             buffer.extend_from_slice(&segment.0.to_le_bytes());
             buffer.extend_from_slice(&length.to_le_bytes());
+        }
+        if let Place::Compressed { .. } = self.place {
+            buffer.extend_from_slice(&LZ4.to_le_bytes());
         }
         match self.subject {
             Subject::Key(_) | Subject::Hash(_) => {}
@@ -525,6 +428,9 @@ impl<'a> EntryHead<'a> {
             let here = field(16);
             (SegmentId(u64_at(bytes, here)), u64_at(bytes, here + 8))
         });
+        if has(CODEC) && u16_at(bytes, field(2)) != LZ4 {
+            return Err(EntryFault::Unknown);
+        }
         let full = &bytes[at..head_end];
         let namespace = has(NAMESPACE).then(|| Keyspace::of_full(full));
         let key = &bytes[head_end - key_length..head_end];
@@ -532,6 +438,7 @@ impl<'a> EntryHead<'a> {
         let contradicts = has(CHUNKED) != chunked
             || (has(TOMBSTONE) && (inline != 0 || checksum != 0 || external.is_some() || deadline.is_some()))
             || (external.is_some() && inline != 0)
+            || (has(CODEC) && (inline == 0 || chunked || namespace == Some(Keyspace::SYSTEM)))
             || (hash.is_some() && key_length != 0)
             || (namespace == Some(Keyspace::OWN))
             || (namespace == Some(Keyspace::SYSTEM)
@@ -546,6 +453,7 @@ impl<'a> EntryHead<'a> {
         let place = match external {
             _ if has(TOMBSTONE) => Place::None,
             Some((segment, length)) => Place::External { segment, length, checksum },
+            None if has(CODEC) => Place::Compressed { length: inline, checksum },
             None => Place::Inline { length: inline, checksum },
         };
         let subject = match (namespace, hash) {

@@ -91,8 +91,11 @@ impl Features {
     const RECORD_LOG: u64 = 1 << 1;
     /// Incompatible: moved entries may be packed.
     pub(crate) const PACKED_ENTRIES: u64 = 1 << 2;
+    /// Incompatible: values may be compressed.
+    pub(crate) const COMPRESSED_VALUES: u64 = 1 << 3;
     /// The incompatible features that this version knows.
-    const KNOWN: u64 = Self::NAMED_ENTRIES | Self::RECORD_LOG | Self::PACKED_ENTRIES;
+    const KNOWN: u64 =
+        Self::NAMED_ENTRIES | Self::RECORD_LOG | Self::PACKED_ENTRIES | Self::COMPRESSED_VALUES;
 
     /// The features of a new directory.
     pub(crate) fn of(kind: LogKind) -> Self {
@@ -248,8 +251,8 @@ mod tests {
     #[test]
     fn unknown_incompatible_features_are_refused() {
         let mut identity = sample();
-        identity.features.incompatible = 8;
-        assert_eq!(Identity::decode(&identity.encode()), Err(IdentityFault::Features(8)));
+        identity.features.incompatible = 16;
+        assert_eq!(Identity::decode(&identity.encode()), Err(IdentityFault::Features(16)));
         identity.features = Features { compatible: 1, read_only_compatible: 2, incompatible: 0 };
         assert_eq!(Identity::decode(&identity.encode()), Ok(identity));
     }

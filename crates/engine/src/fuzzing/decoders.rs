@@ -106,13 +106,15 @@ fn entry(source: &mut Source<'_>) {
     assert!(start + length <= layout.payload && layout.payload + layout.payload_length <= layout.end);
     assert!(layout.end % UNIT == 0 && (layout.payload_length == 0 || layout.payload % alignment == 0));
     match (head.place, layout.table) {
-        (Place::Inline { length, .. }, Some(table)) => {
+        (Place::Inline { length, .. } | Place::Compressed { length, .. }, Some(table)) => {
             assert!(
                 length > CHUNKED_ABOVE && table + 4 * length.div_ceil(CHUNK_BYTES) <= layout.end,
                 "{head:?}"
             );
         }
-        (Place::Inline { length, .. }, None) => assert!(length <= CHUNKED_ABOVE, "{head:?}"),
+        (Place::Inline { length, .. } | Place::Compressed { length, .. }, None) => {
+            assert!(length <= CHUNKED_ABOVE, "{head:?}")
+        }
         (Place::None | Place::External { .. }, table) => {
             assert_eq!((table, layout.payload_length), (None, 0))
         }

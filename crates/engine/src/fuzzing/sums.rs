@@ -95,7 +95,7 @@ impl Sums {
             else {
                 break;
             };
-            let is_inline = matches!(head.place, Place::Inline { .. });
+            let is_inline = matches!(head.place, Place::Inline { .. } | Place::Compressed { .. });
             let within = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(end);
             let payload = within(layout.payload)..within(layout.payload + layout.payload_length);
             if self.payloads && is_inline {

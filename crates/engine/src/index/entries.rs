@@ -89,11 +89,6 @@ pub(crate) trait Look: Debug {
     /// nothing: ask [`Entries::show`].
     fn plain(&self, address: Address) -> Option<Entry<'_>>;
 
-    /// The same, but its head and key may be damaged. It reads nothing but the entry.
-    fn unproven(&self, address: Address) -> Option<Entry<'_>> {
-        self.plain(address)
-    }
-
     /// Called with the address of an entry that is going to be read at once: fetches what else that takes, beside its first
     /// line, so that the waiting for both overlaps.
     fn reach(&self, address: Address);

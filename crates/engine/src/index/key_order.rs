@@ -4,7 +4,7 @@
 //! so that a key is read in the log about as often as its first eight bytes are shared. (Multikey quicksort on words: J.
 //! Bentley and R. Sedgewick, "Fast algorithms for sorting and searching strings", 1997.)
 
-use super::runs::Keys;
+use super::runs::{BURST, Keys};
 use crate::address::Address;
 
 const WORD: usize = 8;
@@ -57,11 +57,16 @@ pub(super) fn sort<T>(
 ) where
     T: Copy,
 {
+    let mut touch = keys.toucher();
     let mut open = vec![(0, entries.len(), 0)];
     while let Some((start, end, depth)) = open.pop() {
         let part = &mut entries[start..end];
         if depth > 0 {
-            for entry in part.iter_mut() {
+            for number in 0..part.len() {
+                if number.is_multiple_of(BURST) {
+                    part.iter().skip(number + 2 * BURST).take(BURST).for_each(|ahead| touch(address(ahead)));
+                }
+                let entry = &mut part[number];
                 let at = address(entry);
                 *piece(entry) = keys.key(at, |key| KeyPiece::at(key, depth)).unwrap_or(KeyPiece::of(b""));
             }

@@ -8,7 +8,7 @@
 //! Merges set them apart in runs that only older views read. So a current range walks over the live records
 //! and a bounded share of dead ones: a merge is due when a quarter of the records are dead.
 
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -16,7 +16,9 @@ use super::drops::Drops;
 use super::entries::{Entries, SpaceKeys};
 use super::gaps::Gaps;
 pub(crate) use super::runs::Direction;
-use super::runs::{Again, Cursor, Effort, Entry, Keep, Keys, List, Mark, Present, Run, Runs, Stale};
+use super::runs::{
+    Again, BURST, Cursor, Effort, Entry, Filled, Keep, Keys, List, Mark, Present, Run, Runs, Stale,
+};
 use super::version::{VersionKind, View};
 use crate::address::Address;
 use crate::format::UNIT;
@@ -32,9 +34,6 @@ const SEEK_RECORDS: usize = 4;
 const COUNTED_ROWS: usize = 32;
 /// How many versions ahead the log is fetched: about what a miss takes.
 const AHEAD: usize = 16;
-/// Versions that are fetched together. A prefetch waits for its page table entry, and only neighbouring
-/// instructions wait at the same time.
-const BURST: usize = 4;
 /// A store is idle when nothing was written for so long; less is a pause of a writer that was held up.
 const IDLE_MIN: Duration = Duration::from_millis(100);
 /// An idle store merges at once if the smaller runs hold at least one record for this many in the largest
@@ -307,6 +306,45 @@ impl Ordered {
         keys: &impl Keys,
     ) -> Vec<Vec<u8>> {
         self.runs.dividers(lower, upper, parts, keys)
+    }
+
+    /// A cursor for [`Ordered::fill`]; `None` if the range begins in a known gap.
+    pub(super) fn cursor(
+        &self,
+        view: &View,
+        bounds: Bounds<'_>,
+        direction: Direction,
+        keys: &impl Keys,
+    ) -> Option<Cursor> {
+        let start = match if direction == Direction::Forward { bounds.0 } else { bounds.1 } {
+            Bound::Included(key) | Bound::Excluded(key) => Some(key),
+            Bound::Unbounded => (direction == Direction::Forward).then_some(&b""[..]),
+        };
+        if start.is_some_and(|key| self.gaps.around(key, view).is_some()) {
+            return None;
+        }
+        let cursor = self.runs.cursor_at(Some(view), keys, bounds, direction).detached();
+        if cursor.merged_runs() > 0 {
+            self.waste(SEEK_RECORDS * cursor.merged_runs());
+        }
+        Some(cursor)
+    }
+
+    /// See [`Cursor::fill`]. `rows` are the numbers of the wanted keys in their range.
+    pub(super) fn fill(
+        &self,
+        cursor: &mut Cursor,
+        keys: &impl Keys,
+        rows: Range<usize>,
+        out: &mut Vec<Address>,
+    ) -> Filled {
+        if cursor.merged_runs() > 0 {
+            self.waste(rows.len());
+            if rows.contains(&SCATTERED) {
+                self.is_asked.store(true, Ordering::Relaxed);
+            }
+        }
+        cursor.fill(&self.runs, keys, rows.len(), out)
     }
 
     /// Shows the versions between the bounds, those of a key side by side and newest first. The addresses are of this moment:

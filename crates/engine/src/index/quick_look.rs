@@ -57,18 +57,6 @@ impl<E: Entries> Index<E> {
         self.plain_at(first, key, hash, look)
     }
 
-    /// The same without reading the rest of the frame, which can be many pages. The caller must verify the value,
-    /// and may then return it: a damaged length or flag moves the key or the value. An empty value proves nothing,
-    /// because a tombstone has the same checksum. The commit and the lineage of the entry stay unverified.
-    #[inline(always)]
-    pub(crate) fn newest_unproven<'l>(&self, key: &[u8], hash: u64, look: &'l impl Look) -> Newest<'l> {
-        let first = self.slots.first(hash);
-        if let First::At(address) = first {
-            look.reach(address);
-        }
-        self.finish_unproven(&Begun { hash, started: None, first }, key, look)
-    }
-
     /// The first of three steps of [`Self::newest_plain`], each of which is made for many keys before the next one, so that
     /// their cache misses overlap.
     #[inline]
@@ -88,24 +76,6 @@ impl<E: Entries> Index<E> {
     /// The third.
     #[inline]
     pub(crate) fn finish<'l>(&self, begun: &Begun<'_>, key: &[u8], look: &'l impl Look) -> Newest<'l> {
-        self.plain_at(begun.first, key, begun.hash, look)
-    }
-
-    /// The third step of [`Self::newest_unproven`].
-    #[inline(always)]
-    pub(crate) fn finish_unproven<'l>(
-        &self,
-        begun: &Begun<'_>,
-        key: &[u8],
-        look: &'l impl Look,
-    ) -> Newest<'l> {
-        if let First::At(address) = begun.first
-            && let Some(entry) = look.unproven(address)
-            && entry.key == key
-            && entry.value.is_some_and(|value| value.length > 0)
-        {
-            return Newest::Plain(address, entry);
-        }
         self.plain_at(begun.first, key, begun.hash, look)
     }
 

@@ -26,6 +26,8 @@ pub(crate) enum News {
     RangeTombstones,
     /// Moved entries can be packed.
     PackedEntries,
+    /// Values can be compressed.
+    CompressedValues,
 }
 
 impl News {
@@ -33,6 +35,7 @@ impl News {
         match self {
             Self::NamedEntries => identity.features.has_named_entries(),
             Self::PackedEntries => identity.features.incompatible & Features::PACKED_ENTRIES != 0,
+            Self::CompressedValues => identity.features.incompatible & Features::COMPRESSED_VALUES != 0,
             Self::Lineages => identity.version >= FormatVersion::LINEAGES,
             Self::RangeTombstones => identity.version >= FormatVersion::RANGE_TOMBSTONES,
         }
@@ -42,6 +45,7 @@ impl News {
         match self {
             Self::NamedEntries => identity.features.incompatible |= Features::NAMED_ENTRIES,
             Self::PackedEntries => identity.features.incompatible |= Features::PACKED_ENTRIES,
+            Self::CompressedValues => identity.features.incompatible |= Features::COMPRESSED_VALUES,
             Self::Lineages => identity.version = identity.version.max(FormatVersion::LINEAGES),
             Self::RangeTombstones => identity.version = identity.version.max(FormatVersion::RANGE_TOMBSTONES),
         }
@@ -57,6 +61,7 @@ pub(crate) struct Announced {
     lineages: AtomicBool,
     range_tombstones: AtomicBool,
     packed_entries: AtomicBool,
+    compressed_values: AtomicBool,
 }
 
 impl Announced {
@@ -71,6 +76,7 @@ impl Announced {
             lineages: both_say(News::Lineages),
             range_tombstones: both_say(News::RangeTombstones),
             packed_entries: both_say(News::PackedEntries),
+            compressed_values: both_say(News::CompressedValues),
         }
     }
 
@@ -80,6 +86,7 @@ impl Announced {
             News::Lineages => &self.lineages,
             News::RangeTombstones => &self.range_tombstones,
             News::PackedEntries => &self.packed_entries,
+            News::CompressedValues => &self.compressed_values,
         }
     }
 

@@ -58,6 +58,7 @@ impl CheckpointWriter {
 
     /// Begins a section. The following bytes belong to it.
     pub(crate) fn begin(&mut self, kind: SectionKind, shape: [u64; 3]) {
+        debug_assert_eq!(self.chunk_at, self.buffer.len(), "the last chunk was not ended");
         let at = self.buffer_at + length_u64(self.buffer.len());
         let padding = usize::try_from(align_up(at, ALIGN) - at).expect("fewer than 64 bytes");
         self.buffer.resize(self.buffer.len() + padding, 0);

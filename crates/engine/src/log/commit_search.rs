@@ -40,7 +40,7 @@ impl CommitPlace {
     ///
     /// When they are damaged.
     pub(crate) fn check(&self, segment: &Segment, alignment: u64) -> Result<()> {
-        if self.header.entries == 0 || segment.holds(self.offset + frame::LENGTH, alignment) {
+        if self.header.entries == 0 || segment.frame_holds(self.offset + frame::LENGTH, alignment) {
             return Ok(());
         }
         let text = format!("the keys of commit {} cannot be read any more", self.header.sequence);

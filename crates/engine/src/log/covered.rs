@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::page_sums::PageSums;
 use super::recovery::LogState;
 use crate::format::catalog::{Catalog, SegmentRecord};
 use crate::format::checkpoint::CoveredSegment;
@@ -24,8 +25,15 @@ pub(crate) struct Covered {
     pub(crate) epoch: u32,
     /// The segment and offset at which that frame ends.
     pub(crate) end: (SegmentId, u64),
-    /// The covered segments, each with its frame starts.
-    pub(crate) segments: BTreeMap<SegmentId, (CoveredSegment, Vec<u32>)>,
+    /// The covered segments.
+    pub(crate) segments: BTreeMap<SegmentId, (CoveredSegment, CoveredParts)>,
+}
+
+/// The parts of the sections that belong to one segment.
+#[derive(Clone, Debug)]
+pub(crate) struct CoveredParts {
+    pub(crate) starts: Vec<u32>,
+    pub(crate) page_sums: PageSums,
 }
 
 impl Covered {

@@ -31,7 +31,7 @@ impl FrameOf {
 
 /// The frame of the entry at `offset` of a log or compacted segment; `None` if the frame is damaged.
 pub(crate) fn frame_of(segment: &Segment, alignment: u64, offset: u64) -> io::Result<Option<FrameOf>> {
-    if !segment.holds(offset, alignment) {
+    if !segment.frame_holds(offset, alignment) {
         return Ok(None);
     }
     let map = segment.map()?;

@@ -4,6 +4,7 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 
+use super::page_sums::PageSums;
 use crate::format::checksum::{self, Nonce, finish_salted};
 use crate::format::entry::{EntryHead, Layout, Lineage, Moved, Place, Plain, Subject};
 use crate::format::frame::{self, FrameHeader};
@@ -73,6 +74,7 @@ impl DraftSubject {
 pub(crate) enum DraftValue {
     Tombstone,
     Inline(PayloadBytes),
+    Compressed(PayloadBytes),
     External { segment: SegmentId, length: u64, checksum: u32 },
 }
 
@@ -97,6 +99,7 @@ impl Draft {
         let value = match &self.value {
             DraftValue::Tombstone => FrameValue::Tombstone,
             DraftValue::Inline(bytes) => FrameValue::Inline(bytes),
+            DraftValue::Compressed(bytes) => FrameValue::Compressed(bytes),
             DraftValue::External { segment, length, checksum } => {
                 FrameValue::External { segment: *segment, length: *length, checksum: *checksum }
             }
@@ -131,6 +134,7 @@ pub(crate) struct FrameEntry<'a> {
 pub(crate) enum FrameValue<'a> {
     Tombstone,
     Inline(&'a [u8]),
+    Compressed(&'a [u8]),
     External { segment: SegmentId, length: u64, checksum: u32 },
 }
 
@@ -138,6 +142,9 @@ impl<'a> FrameEntry<'a> {
     fn head(&self) -> EntryHead<'a> {
         let place = match self.value {
             FrameValue::Tombstone => Place::None,
+            FrameValue::Compressed(bytes) => {
+                Place::Compressed { length: bytes.len() as u64, checksum: checksum::plain(bytes) }
+            }
             FrameValue::Inline(bytes) => {
                 Place::Inline { length: bytes.len() as u64, checksum: checksum::plain(bytes) }
             }
@@ -163,7 +170,7 @@ impl<'a> FrameEntry<'a> {
 
     fn inline_bytes(&self) -> u64 {
         match self.value {
-            FrameValue::Inline(bytes) => bytes.len() as u64,
+            FrameValue::Inline(bytes) | FrameValue::Compressed(bytes) => bytes.len() as u64,
             FrameValue::External { .. } | FrameValue::Tombstone => 0,
         }
     }
@@ -319,7 +326,7 @@ impl<'a> FrameWriter<'a> {
             head.layout(self.position(), self.alignment);
         head.encode(&mut self.buffer);
         self.pad_to(payload);
-        if let FrameValue::Inline(bytes) = entry.value {
+        if let FrameValue::Inline(bytes) | FrameValue::Compressed(bytes) = entry.value {
             self.sum(hasher, SUMMED_BYTES);
             self.payload(bytes);
             self.pad_to(align_up(payload + payload_length, UNIT));
@@ -364,6 +371,18 @@ impl<'a> FrameWriter<'a> {
             self.payloads.push((self.buffer.len(), bytes));
             self.payload_bytes += bytes.len() as u64;
         }
+    }
+
+    /// Adds all frames to the checksums of their pages.
+    pub(crate) fn sum_pages(&self, sums: &mut PageSums) {
+        let (mut from, mut at) = (0, self.start);
+        for (place, payload) in &self.payloads {
+            sums.append(at, &self.buffer[from..*place]);
+            at += (place - from) as u64;
+            sums.append_ends(at, payload);
+            (from, at) = (*place, at + payload.len() as u64);
+        }
+        sums.append(at, &self.buffer[from..]);
     }
 
     /// Writes all frames to `file`.

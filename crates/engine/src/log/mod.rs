@@ -17,6 +17,7 @@ mod finish;
 pub(crate) mod frame_of;
 pub(crate) mod frame_starts;
 pub(crate) mod frame_writer;
+pub(crate) mod page_sums;
 pub(crate) mod policy;
 pub(crate) mod proof;
 pub(crate) mod recovery;

@@ -1,86 +1,118 @@
 //! Tracks which parts of a segment have been verified since the store was opened from a checkpoint.
 //!
-//! An open does not read the frames that a checkpoint covers. They are verified when an entry near them is
-//! first read, together with all frames that reach into the same 4 KiB, so that sequential readers find them
-//! verified.
+//! An open does not read the frames that a checkpoint covers. The first read of an entry compares its pages with
+//! the checksums in the checkpoint. If a page has none or differs, the frames that reach into it decide.
 //!
-//! Invariant: the head and the key of an entry are used only after their frame was verified. A damaged frame
-//! is verified again at every read, and fails every time. Frames that were read at open or written since
-//! count as verified. The one exception is a `get` that finds its key and a value with the right checksum
-//! (`Index::newest_unproven`).
+//! Invariant: the head and the key of an entry are used only after their pages or their frame were verified. A
+//! damaged frame is verified again at every read, and fails every time. Frames that were read at open or written
+//! since count as verified.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::page_sums::{PAGE, page_start};
 use super::scan::{Depth, Frames, Verdict};
 use super::segment::Segment;
-use crate::format::UNIT;
+use crate::format::entry::{EntryHead, Plain};
+use crate::format::{UNIT, checksum};
 use crate::planted::{Bug, planted};
 
-/// How many bytes one bit covers.
-const REGION: u64 = 4096;
-
-/// The verified regions of a segment.
+/// The verified pages of a segment.
 #[derive(Clone, Debug)]
 pub(crate) struct Proof {
     /// The end of the part that the checkpoint covers. Everything after it was read at open.
     end: u64,
-    /// One bit per region that is completely verified.
-    holds: Arc<[AtomicU64]>,
+    /// The pages whose heads and keys are valid.
+    heads: Pages,
+    /// The pages into which only valid frames reach.
+    frames: Pages,
+}
+
+/// A set of pages. Its accesses are relaxed: a bit protects no other memory, because verified bytes never change.
+#[derive(Clone, Debug)]
+struct Pages(Arc<[AtomicU64]>);
+
+impl Pages {
+    #[inline]
+    fn word(&self, page: u64) -> Option<&AtomicU64> {
+        self.0.get(usize::try_from(page / 64).ok()?)
+    }
+
+    #[inline]
+    fn has(&self, page: u64) -> bool {
+        self.word(page).is_some_and(|word| word.load(Ordering::Relaxed) >> (page % 64) & 1 == 1)
+    }
+
+    fn insert(&self, page: u64) {
+        if let Some(word) = self.word(page) {
+            word.fetch_or(1 << (page % 64), Ordering::Relaxed);
+        }
+    }
 }
 
 impl Proof {
     /// Nothing before `end` is verified yet.
     pub(super) fn new(end: u64) -> Self {
-        let words = (end.div_ceil(REGION)).div_ceil(64);
-        Self { end, holds: (0..words).map(|_| AtomicU64::new(0)).collect() }
+        let none = || Pages((0..end.div_ceil(64 * PAGE)).map(|_| AtomicU64::new(0)).collect());
+        Self { end, heads: none(), frames: none() }
     }
 
-    /// Whether `offset` is known to be verified.
-    #[inline]
-    fn has(&self, offset: u64) -> bool {
-        if offset >= self.end {
-            return true;
-        }
-        let (word, bit) = place(offset / REGION);
-        // Relaxed: the bit protects no other memory, because the verified bytes never change.
-        self.holds.get(word).is_some_and(|word| word.load(Ordering::Relaxed) & bit != 0)
-    }
-
-    /// Notes that everything from `start` to `end` is verified.
+    /// Notes that all frames from `start` to `end` are valid.
     fn note(&self, start: u64, end: u64) {
-        let last = if end >= self.end { self.end.div_ceil(REGION) } else { end / REGION };
-        for region in start.div_ceil(REGION)..last {
-            let (word, bit) = place(region);
-            if let Some(word) = self.holds.get(word) {
-                word.fetch_or(bit, Ordering::Relaxed);
-            }
+        let last = if end >= self.end { self.end.div_ceil(PAGE) } else { end / PAGE };
+        for page in start.div_ceil(PAGE)..last {
+            self.heads.insert(page);
+            self.frames.insert(page);
         }
     }
-}
-
-fn place(region: u64) -> (usize, u64) {
-    (usize::try_from(region / 64).unwrap_or(usize::MAX), 1 << (region % 64))
 }
 
 impl Segment {
-    /// Whether the head and the key of the entry at `offset` are valid. Reads a few kilobytes at the first
-    /// call for a region, and nothing later.
+    /// Whether the head and the key of the entry at `offset` are valid.
     #[inline]
     pub(crate) fn holds(&self, offset: u64, alignment: u64) -> bool {
-        match self.proof() {
-            None => true,
-            Some(proof) => proof.has(offset) || self.judge(proof, offset, alignment),
+        let length = || EntryHead::head_length_of(self.kept_map()?.slice(offset, Plain::BYTES)?).ok();
+        self.proof().is_none_or(|proof| offset >= proof.end)
+            || self.head_holds(offset..offset + length().unwrap_or(Plain::BYTES), alignment)
+    }
+
+    /// The same for a caller that has read the length of the head. The first page proves that length.
+    #[inline(always)]
+    pub(crate) fn head_holds(&self, head: Range<u64>, alignment: u64) -> bool {
+        let Some(proof) = self.proof() else { return true };
+        let page = head.start / PAGE;
+        head.start >= proof.end
+            || (page == head.end / PAGE && proof.heads.has(page))
+            || self.judge_head(proof, head, alignment)
+    }
+
+    /// Whether all heads and keys in the frame around `offset` are valid.
+    pub(crate) fn frame_holds(&self, offset: u64, alignment: u64) -> bool {
+        self.proof().is_none_or(|proof| {
+            offset >= proof.end || proof.frames.has(offset / PAGE) || self.judge(proof, offset, alignment)
+        })
+    }
+
+    #[cold]
+    fn judge_head(&self, proof: &Proof, head: Range<u64>, alignment: u64) -> bool {
+        (head.start / PAGE..head.end.div_ceil(PAGE))
+            .all(|page| proof.heads.has(page) || self.judge_page(proof, page))
+            || self.frame_holds(head.start, alignment)
+    }
+
+    fn judge_page(&self, proof: &Proof, page: u64) -> bool {
+        let (start, end) = (page_start(page), (page + 1) * PAGE);
+        let Some(sum) = self.page_sums().get(page).filter(|_| end <= proof.end) else { return false };
+        let bytes = self.kept_map().and_then(|map| map.slice(start, end - start));
+        let holds = bytes.map(checksum::plain) == Some(sum);
+        if holds {
+            proof.heads.insert(page);
         }
+        holds
     }
 
-    /// Whether an entry can have these bytes. A damaged length must not lead a reader behind the end of the file.
-    #[inline]
-    pub(crate) fn may_span(&self, bytes: std::ops::Range<u64>) -> bool {
-        self.proof().is_none_or(|proof| bytes.end <= proof.end || bytes.start >= proof.end)
-    }
-
-    /// Verifies the frames that reach into the region of `offset`. Returns whether the frame at `offset` is
+    /// Verifies the frames that reach into the page of `offset`. Returns whether the frame at `offset` is
     /// valid.
     #[cold]
     fn judge(&self, proof: &Proof, offset: u64, alignment: u64) -> bool {
@@ -90,16 +122,16 @@ impl Segment {
         let Some(map) = self.kept_map() else { return false };
         let end = proof.end.min(map.length());
         let mut frames = Frames::up_to(self, map, alignment, end);
-        let region = offset / REGION * REGION;
-        // Frames that end before the region are skipped.
-        let mut at = self.frame_starts().before(region);
+        let page = offset / PAGE * PAGE;
+        // Frames that end before the page are skipped.
+        let mut at = self.frame_starts().before(page);
         let mut whole_from = None;
         let mut holds = false;
-        while at < end && at < region + REGION {
+        while at < end && at < page + PAGE {
             // A frame with a damaged header reaches to the next valid header. The search stops at the end of
-            // the region, because frames after it prove nothing about this one and may no longer exist.
+            // the page, because frames after it prove nothing about this one and may no longer exist.
             let Ok(Some((header, _))) = frames.header(at) else {
-                frames.end = end.min(region + REGION);
+                frames.end = end.min(page + PAGE);
                 let found = frames.find_header(at + UNIT);
                 (at, whole_from) = match found {
                     Ok(Some((next, _))) => (next, None),
@@ -109,10 +141,8 @@ impl Segment {
                 continue;
             };
             let next = at + header.frame_length();
-            if next > region {
-                if header.frame_length() > 4 * REGION
-                    && header.body_length < u64::from(header.entries) * REGION
-                {
+            if next > page {
+                if header.frame_length() > 4 * PAGE && header.body_length < u64::from(header.entries) * PAGE {
                     // Every page has a key. One request replaces a page fault for each.
                     map.fetch(at, header.frame_length());
                 }

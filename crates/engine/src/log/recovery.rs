@@ -332,7 +332,7 @@ fn open_segment(
     }
     let segment = Segment::mapped(dir, &record, map);
     let segment = match covered {
-        Some((covered, starts)) => segment.covered(covered, starts.clone()),
+        Some((covered, parts)) => segment.covered(covered, parts.clone()),
         None => segment,
     };
     Ok(Some((Arc::new(segment), length)))

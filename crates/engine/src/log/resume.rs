@@ -208,11 +208,11 @@ fn rewrite(
 /// Converts an entry in a map to a draft, so that it can be written again.
 pub(crate) fn draft_of(head: &EntryHead<'_>, layout: &Layout, map: &StoreMap) -> Draft {
     let subject = DraftSubject::from(head.subject);
+    let stored = |length| PayloadBytes::Mapped(Value::new(map.clone(), layout.payload, length));
     let value = match head.place {
         Place::None => DraftValue::Tombstone,
-        Place::Inline { length, .. } => {
-            DraftValue::Inline(PayloadBytes::Mapped(Value::new(map.clone(), layout.payload, length)))
-        }
+        Place::Inline { length, .. } => DraftValue::Inline(stored(length)),
+        Place::Compressed { length, .. } => DraftValue::Compressed(stored(length)),
         Place::External { segment, length, checksum } => DraftValue::External { segment, length, checksum },
     };
     Draft { subject, value, deadline: head.deadline, moved: head.moved, lineage: head.lineage }

@@ -195,7 +195,7 @@ impl<S: Source> Frames<S> {
                 return Ok(None);
             };
             let checksum = match head.place {
-                Place::Inline { checksum, .. } => checksum,
+                Place::Inline { checksum, .. } | Place::Compressed { checksum, .. } => checksum,
                 Place::None | Place::External { .. } => 0,
             };
             (layout, checksum)

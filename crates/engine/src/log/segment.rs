@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, Weak};
 
+use super::covered::CoveredParts;
 use super::frame_starts::FrameStarts;
+use super::page_sums::PageSums;
 use super::proof::Proof;
 use super::touched::Touched;
 use crate::address::Address;
@@ -19,7 +21,7 @@ use crate::format::names;
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{CHUNK_BYTES, UNIT, align_up};
 use crate::numbers::{LogOffset, SegmentId};
-use crate::seams::lock::{Mutex, OnceLock};
+use crate::seams::lock::{Mutex, MutexGuard, OnceLock};
 use crate::seams::{Access, Disk, StoreMap, WeakStoreMap};
 
 /// A segment of an open store.
@@ -49,6 +51,7 @@ pub(crate) struct Segment {
     /// The slot in the segment table, to which addresses refer.
     slot: OnceLock<u32>,
     frame_starts: FrameStarts,
+    page_sums: Mutex<PageSums>,
     /// Tracks which frames are verified. `None` if all frames were read at open or written since.
     proof: Option<Proof>,
     touched: Touched,
@@ -96,6 +99,7 @@ impl Segment {
             lease: Weak::new(),
             slot: OnceLock::new(),
             frame_starts: FrameStarts::default(),
+            page_sums: Mutex::default(),
             proof: None,
             touched,
             map,
@@ -103,14 +107,19 @@ impl Segment {
     }
 
     /// Adds the facts from a checkpoint.
-    pub(crate) fn covered(self, covered: &CoveredSegment, starts: Vec<u32>) -> Self {
+    pub(crate) fn covered(self, covered: &CoveredSegment, parts: CoveredParts) -> Self {
         self.end.fetch_max(covered.end, Ordering::Relaxed);
         self.live_bytes.store(covered.live_bytes.cast_signed(), Ordering::Relaxed);
         self.hiding_bytes.store(covered.hiding_bytes, Ordering::Relaxed);
         self.raise_last_sequence(covered.last_sequence);
         covered.streams.iter().for_each(|stream| self.refer(*stream));
         self.set_slot(covered.slot);
-        Self { proof: Some(Proof::new(covered.end)), frame_starts: FrameStarts::of(starts), ..self }
+        Self {
+            proof: Some(Proof::new(covered.end)),
+            frame_starts: FrameStarts::of(parts.starts),
+            page_sums: Mutex::new(parts.page_sums),
+            ..self
+        }
     }
 
     /// The same segment with a longer map.
@@ -131,6 +140,7 @@ impl Segment {
             lease: self.lease.clone(),
             slot: OnceLock::new(),
             frame_starts: self.frame_starts.copy(),
+            page_sums: Mutex::new(self.page_sums().clone()),
             proof: self.proof.clone(),
             touched: Touched::new(map.length(), UNIT),
             map: Mapping::Kept(map),
@@ -206,6 +216,11 @@ impl Segment {
     /// The remembered starts of frames.
     pub(crate) fn frame_starts(&self) -> &FrameStarts {
         &self.frame_starts
+    }
+
+    /// The checksums of its pages.
+    pub(crate) fn page_sums(&self) -> MutexGuard<'_, PageSums> {
+        self.page_sums.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The address of the entry that starts at `offset`.

@@ -20,7 +20,7 @@ use super::segment_table::SegmentTable;
 use crate::error::{Error, is_full};
 use crate::format::catalog::{Catalog, Sealed};
 use crate::format::frame::{FrameHeader, FrameKind};
-use crate::format::identity::Identity;
+use crate::format::identity::{Identity, LogKind};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 use crate::planted::{Bug, planted};
@@ -159,6 +159,9 @@ impl LogWriter {
         frames
             .write_to(&*self.active.file)
             .map_err(|e| Failure::Fatal(Error::io("write to", &self.active.segment.path, &e)))?;
+        if self.shared.identity.log_kind() == LogKind::Commits {
+            frames.sum_pages(&mut self.active.segment.page_sums());
+        }
         self.active.tail = frames.position();
         self.buffers = frames.into_buffers();
         self.active.segment.raise_last_sequence(self.state.last_sequence.0);

@@ -57,6 +57,8 @@ enum Source {
     /// Any other file.
     File(MmapRaw),
     Region(Region),
+    /// Bytes that never change.
+    Heap(Vec<u8>),
 }
 
 impl Map {
@@ -90,6 +92,7 @@ impl Map {
     fn of_mapped(mapped: Arc<Mapped>) -> Self {
         let lent = match &mapped.source {
             Source::StoreFile(map) => NonNull::new(map.as_mut_ptr()).map(|start| (start, map.len())),
+            Source::Heap(bytes) => NonNull::new(bytes.as_ptr().cast_mut()).map(|start| (start, bytes.len())),
             Source::File(_) | Source::Region(_) => None,
         };
         let (start, lent) = lent.unwrap_or((NonNull::dangling(), 0));
@@ -129,7 +132,9 @@ impl Map {
     pub fn downgrade(&self) -> WeakMap {
         WeakMap {
             source: match &self.mapped.source {
-                Source::StoreFile(_) | Source::File(_) => WeakSource::File(Arc::downgrade(&self.mapped)),
+                Source::StoreFile(_) | Source::File(_) | Source::Heap(_) => {
+                    WeakSource::File(Arc::downgrade(&self.mapped))
+                }
                 Source::Region(region) => WeakSource::Region(region.clone()),
             },
         }
@@ -141,6 +146,7 @@ impl Map {
         match &self.mapped.source {
             Source::StoreFile(map) | Source::File(map) => map.len() as u64,
             Source::Region(region) => region.length(),
+            Source::Heap(bytes) => bytes.len() as u64,
         }
     }
 
@@ -166,6 +172,7 @@ impl Map {
                 Some(self.mapped.copies.of(start, &bytes))
             }
             Source::Region(region) => region.show(start, wanted, |bytes| self.mapped.copies.of(start, bytes)),
+            Source::Heap(bytes) => bytes.get(usize::try_from(start).ok()?..)?.get(..wanted),
         }
     }
 }
@@ -188,6 +195,11 @@ impl StoreMap {
     /// clone may write to the bytes of the slice in the file.
     pub(crate) unsafe fn new(map: Map) -> Self {
         Self { map }
+    }
+
+    /// Lends these bytes. Nobody can write to them any more.
+    pub(crate) fn of_heap(bytes: Vec<u8>) -> Self {
+        Self { map: Map::new(Source::Heap(bytes)) }
     }
 
     /// See [`Map::prefetch`].
@@ -235,7 +247,7 @@ impl StoreMap {
         // slice lives. The range was checked to be inside the map, which `mapped` keeps as long as `self`,
         // and mapped bytes are always initialised. The caller of `Map::of_store_file` has promised that
         // nobody else changes them (otherwise `lent` is 0), and the caller of `StoreMap::new` that the store
-        // does not.
+        // does not. Bytes on the heap belong to `mapped`, which never changes them.
         Some(unsafe { std::slice::from_raw_parts(self.map.start.as_ptr().add(start), length) })
     }
 

@@ -88,6 +88,13 @@ pub(crate) fn will_read<T>(items: &[T]) {
     hint(|_| Some(items.as_ptr().addr()..items.as_ptr_range().end.addr()));
 }
 
+/// The same with a system call each time, for bytes that are read only once.
+pub(crate) fn will_read_now(bytes: &[u8]) {
+    if !bytes.is_empty() {
+        request(bytes.as_ptr().addr()..bytes.as_ptr_range().end.addr());
+    }
+}
+
 #[inline]
 fn hint(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
     match PAUSE.get() {

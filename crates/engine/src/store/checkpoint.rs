@@ -356,6 +356,12 @@ impl Core {
             let ranges = image.ranges.iter().map(|(sequence, number)| [sequence.0, u64::from(*number)]);
             pairs(writer, SectionKind::HidingRanges, &mut { ranges })?;
         }
+        writer.begin(SectionKind::PageSums, [0; 3]);
+        for (covered, segment) in segments {
+            let sums = segment.page_sums().encode(covered.end);
+            writer.put(&sums)?;
+        }
+        writer.end_chunk()?;
         writer.begin(SectionKind::FrameStarts, [0; 3]);
         for (covered, segment) in segments {
             let count = usize::try_from(covered.starts).expect("what was counted in memory");

@@ -36,6 +36,7 @@ use crate::log::policy::Skipped;
 use crate::log::reserve::Reserve;
 use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{LogWriter, Shared};
+use crate::numbers::Timestamp;
 use crate::options::{Options, Retention};
 use crate::seams::lock::{Mutex, MutexGuard, OnceLock};
 use crate::seams::{Environment, Lock, Scratch};
@@ -174,21 +175,31 @@ impl Core {
         self.pins.horizon(|| self.view())
     }
 
+    /// The same with an earlier reading of the clock.
+    pub(crate) fn horizon_at(&self, time: Timestamp) -> View {
+        self.pins.horizon(|| {
+            let (sequence, tail) = self.published.both();
+            View { sequence, tail, time }
+        })
+    }
+
     /// Removes expired entries from the count of live ones. If there were any, the time must be recorded, so
     /// that nobody sees them return.
     pub(crate) fn note_expiries(&self) {
-        if self.index.reap(self.time.now()) > 0 {
+        self.note_expiries_at(self.time.now());
+    }
+
+    /// The same with an earlier reading of the clock.
+    pub(crate) fn note_expiries_at(&self, now: Timestamp) {
+        if self.index.reap(now) > 0 {
             self.expiry_seen.store(true, Ordering::Release);
             self.wakeups.ring();
         }
     }
 
     /// The number of live entries at `now`. Handles expired ones like [`Core::note_expiries`].
-    pub(crate) fn len_at(&self, now: crate::numbers::Timestamp) -> u64 {
-        if self.index.reap(now) > 0 {
-            self.expiry_seen.store(true, Ordering::Release);
-            self.wakeups.ring();
-        }
+    pub(crate) fn len_at(&self, now: Timestamp) -> u64 {
+        self.note_expiries_at(now);
         self.index.len(now)
     }
 

@@ -13,7 +13,7 @@ use crate::log::frame_of::{sequence_around, sequence_at};
 use crate::log::frame_writer::{DraftSubject, DraftValue, PayloadBytes};
 use crate::log::segment::Segment;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
-use crate::payload::PayloadRef;
+use crate::payload::{Form, PayloadRef};
 use crate::seams::StoreMap;
 use crate::seams::lock::OnceLock;
 
@@ -70,8 +70,13 @@ impl Core {
 
     /// The value of a version whose segment is known to exist.
     pub(crate) fn payload_at(&self, version: &Version, subject: &DraftSubject) -> Result<PayloadRef> {
+        self.stored_at(version, subject)?.expanded()
+    }
+
+    /// The same without expanding it.
+    pub(crate) fn stored_at(&self, version: &Version, subject: &DraftSubject) -> Result<PayloadRef> {
         let segment = self.segment_of(version).ok_or_else(|| self.segment_is_gone(version, subject))?;
-        self.payload_in(&segment, version.address.offset(), subject)
+        self.stored_in(&segment, version.address.offset(), subject)
     }
 
     /// The value of the entry at `offset` of `segment`.
@@ -81,10 +86,15 @@ impl Core {
         offset: u64,
         subject: &DraftSubject,
     ) -> Result<PayloadRef> {
+        self.stored_in(segment, offset, subject)?.expanded()
+    }
+
+    fn stored_in(&self, segment: &Arc<Segment>, offset: u64, subject: &DraftSubject) -> Result<PayloadRef> {
         let map = segment.map().map_err(|e| e.reading(&name_of(subject)))?;
         let (head, layout) = self.head_in(segment, &map, offset, subject)?;
         match head.place {
-            Place::Inline { length, checksum } => Ok(PayloadRef {
+            Place::Inline { length, checksum } | Place::Compressed { length, checksum } => Ok(PayloadRef {
+                form: if matches!(head.place, Place::Inline { .. }) { Form::Plain } else { Form::Compressed },
                 start: layout.payload,
                 length,
                 checksum,
@@ -136,6 +146,7 @@ impl Core {
         }
         let map = segment.map().map_err(|e| e.reading(&name_of(subject)))?;
         Ok(Some(PayloadRef {
+            form: Form::Plain,
             start: segment_header::LENGTH,
             length,
             checksum,
@@ -226,8 +237,8 @@ impl Core {
             versions,
             key_hash,
             log_offset,
-            checksum: payload.checksum.to_le_bytes(),
-            length: payload.length,
+            checksum: payload.value_checksum().to_le_bytes(),
+            length: payload.length(),
             deadline: version.deadline(),
         })
     }

@@ -14,7 +14,6 @@ use crate::hash::key_hash;
 use crate::index::{Begun, Entry, Hidden, Look, Newest, Space, VersionKind, View};
 use crate::keyspace::Keyspace;
 use crate::numbers::Timestamp;
-use crate::options::VerifyReads;
 use crate::payload::InPlace;
 use crate::value::Value;
 
@@ -110,12 +109,7 @@ impl Core {
             }
             begun.iter_mut().take(keys.len()).for_each(|begun| self.index.go_on(begun, &mut look));
             for (key, begun) in keys.iter().map(AsRef::as_ref).zip(&begun) {
-                let newest = if self.value_proves_entry(&hidden) {
-                    self.index.finish_unproven(begun, key, &look)
-                } else {
-                    self.index.finish(begun, key, &look)
-                };
-                match newest {
+                match self.index.finish(begun, key, &look) {
                     Newest::Plain(_, entry)
                         if let Sight::Value(place, bytes) =
                             self.sight(&entry, &hidden, view, || view.time) =>
@@ -193,12 +187,7 @@ impl Core {
         self.check_open()?;
         let hash = key_hash(key);
         let hidden = self.index.hidden();
-        let newest = if self.value_proves_entry(&hidden) {
-            self.index.newest_unproven(key, hash, look)
-        } else {
-            self.index.newest_plain(key, hash, look)
-        };
-        match newest {
+        match self.index.newest_plain(key, hash, look) {
             Newest::Absent => return Ok(None),
             Newest::Plain(_, entry) => {
                 // The published state is read only after the entry was found. If it includes the entry, the
@@ -240,13 +229,6 @@ impl Core {
                 Ok(value.and_then(|value| once(Read::Elsewhere(value))))
             }
         }
-    }
-
-    /// Whether a read can do without verifying the frame of its entry. Only the frame proves the commit, which
-    /// matters for range tombstones and for views from before the checkpoint.
-    #[inline(always)]
-    fn value_proves_entry(&self, hidden: &Hidden) -> bool {
-        hidden.is_empty() && !self.options.whole_history && self.options.verify_reads != VerifyReads::Never
     }
 
     /// Judges the newest entry of a key in a view. `hidden` must have been taken before the lookup of the

@@ -7,7 +7,7 @@ use arc_swap::Guard;
 
 use crate::address::Address;
 use crate::format::entry::{EntryHead, Layout, Lineage, Place, Plain};
-use crate::index::{Born, Entries, Entry, Look, Name, Rank, Space, Spelled, VersionKind};
+use crate::index::{Born, Entries, Entry, Look, Name, Rank, Space, Spelled, VersionKind, View};
 use crate::log::frame_of::{FrameOf, frame_of, lineage_of_silent};
 use crate::log::segment::Segment;
 use crate::log::segment_table::{Held, SegmentTable, Table};
@@ -88,11 +88,6 @@ impl Look for LogLook<'_> {
         plain_in(self.held.table(), address, self.alignment)
     }
 
-    #[inline(always)]
-    fn unproven(&self, address: Address) -> Option<Entry<'_>> {
-        unproven_entry(self.held.table().in_slot(address.slot())?, address.offset(), self.alignment)
-    }
-
     #[inline]
     fn reach(&self, address: Address) {
         reach_in(self.held.table(), address);
@@ -139,11 +134,6 @@ impl Look for LogGlance<'_> {
         plain_in(self.table(), address, self.alignment)
     }
 
-    #[inline(always)]
-    fn unproven(&self, address: Address) -> Option<Entry<'_>> {
-        unproven_entry(self.table().in_slot(address.slot())?, address.offset(), self.alignment)
-    }
-
     #[inline]
     fn reach(&self, address: Address) {
         reach_in(self.table(), address);
@@ -188,7 +178,7 @@ fn reach_in(table: &Table, address: Address) {
 }
 
 #[inline(always)]
-fn fetch_in(table: &Table, address: Address) {
+pub(super) fn fetch_in(table: &Table, address: Address) {
     let Some(segment) = table.in_slot(address.slot()) else { return };
     let Some(map) = segment.kept_map() else { return };
     map.read_ahead(address.offset(), address.slot());
@@ -207,36 +197,46 @@ fn show_in<R>(segment: &Segment, address: Address, alignment: u64, read: impl Fn
     answer.expect("an entry is shown, if only as damaged")
 }
 
+/// The layout, birth, key and value of an entry without unusual flags.
+#[inline(always)]
+fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, Born, &[u8], InPlace<'_>)> {
+    let map = segment.kept_map()?;
+    let plain = Plain::decode(map.slice(offset, Plain::BYTES)?, offset, alignment)?;
+    if !segment.head_holds(offset..plain.key + plain.key_length, alignment) {
+        return None;
+    }
+    let born = if plain.is_moved() {
+        let behind = || Some(u64::from_le_bytes(*map.slice(offset + Plain::BYTES, 8)?.first_chunk()?));
+        Born::In(plain.sequence(behind)?)
+    } else {
+        Born::At(segment.log_offset(offset))
+    };
+    let Plain { payload: start, payload_length: length, checksum, .. } = plain;
+    let value = InPlace { segment, map, start, length, checksum, mark: offset };
+    Some((plain, born, map.slice(plain.key, plain.key_length)?, value))
+}
+
+/// The key and value of an entry, if it has no unusual flags and the view includes it.
+#[inline(always)]
+pub(super) fn plain_row<'t>(
+    table: &'t Table,
+    address: Address,
+    alignment: u64,
+    view: &View,
+) -> Option<(&'t [u8], InPlace<'t>)> {
+    let (_, born, key, value) = plain_parts(table.in_slot(address.slot())?, address.offset(), alignment)?;
+    view.includes(born).then_some((key, value))
+}
+
 /// The entry, if it has no unusual flags.
 #[inline(always)]
 fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
-    if segment.holds(offset, alignment) { unproven_entry(segment, offset, alignment) } else { None }
-}
-
-/// The same without verifying its frame.
-#[inline(always)]
-fn unproven_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
-    let map = segment.kept_map()?;
-    let plain = Plain::decode(map.slice(offset, Plain::BYTES)?, offset, alignment)?;
-    if !segment.may_span(offset..plain.end()) {
-        return None;
-    }
-    let (born, implied) = if plain.is_moved() {
-        let behind = || Some(u64::from_le_bytes(*map.slice(offset + Plain::BYTES, 8)?.first_chunk()?));
-        let sequence = plain.sequence(behind)?;
-        (Born::In(sequence), Some(Lineage::first(sequence)))
-    } else {
-        (Born::At(segment.log_offset(offset)), None)
+    let (plain, born, key, value) = plain_parts(segment, offset, alignment)?;
+    let lineage = match (plain.lineage, born) {
+        (None, Born::At(_)) => None,
+        (None, Born::In(sequence)) => Some(Lineage::first(sequence)),
+        (Some(at), _) => Some(Lineage::decode(value.map.slice(at, Lineage::BYTES)?.first_chunk()?)?),
     };
-    let lineage = match plain.lineage {
-        None => implied,
-        Some(at) => Some(Lineage::decode(map.slice(at, Lineage::BYTES)?.first_chunk()?)?),
-    };
-    // One bounds check for both: the value follows the key.
-    let key = map
-        .slice(plain.key, plain.payload_end() - plain.key)?
-        .get(..usize::try_from(plain.key_length).ok()?)?;
-    let Plain { payload: start, payload_length: length, checksum, .. } = plain;
     Some(Entry {
         space: Space::Keys,
         key,
@@ -244,13 +244,17 @@ fn unproven_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entr
         bytes: plain.end() - offset,
         born,
         lineage,
-        value: Some(InPlace { segment, map, start, length, checksum, mark: offset }),
+        value: Some(value),
         is_damaged: false,
     })
 }
 
 /// The head of an entry of any kind.
-fn any_head(segment: &Segment, address: Address, alignment: u64) -> Option<(EntryHead<'_>, Layout)> {
+pub(super) fn any_head(
+    segment: &Segment,
+    address: Address,
+    alignment: u64,
+) -> Option<(EntryHead<'_>, Layout)> {
     let offset = address.offset();
     let map = segment.kept_map().filter(|_| segment.holds(offset, alignment))?;
     segment.head_at(map, offset, alignment)
@@ -259,8 +263,7 @@ fn any_head(segment: &Segment, address: Address, alignment: u64) -> Option<(Entr
 #[cold]
 fn show_any(segment: &Segment, address: Address, alignment: u64, read: &mut dyn FnMut(&Entry<'_>)) {
     let plain = VersionKind::Value { deadline: None };
-    let found = any_head(segment, address, alignment).zip(segment.kept_map());
-    let Some(((head, layout), map)) = found else {
+    let Some((head, layout)) = any_head(segment, address, alignment) else {
         let (space, key, born) = (Space::Keys, &b""[..], Born::In(Sequence(0)));
         let lineage = None;
         return read(&Entry {
@@ -274,21 +277,30 @@ fn show_any(segment: &Segment, address: Address, alignment: u64, read: &mut dyn 
             is_damaged: true,
         });
     };
+    let mut spelled = Spelled::default();
+    read(&entry_of(segment, Name::spell(head.subject, &mut spelled), &head, &layout));
+}
+
+/// The entry with this name and head.
+pub(super) fn entry_of<'a>(
+    segment: &'a Segment,
+    (space, key): (Space, &'a [u8]),
+    head: &EntryHead<'_>,
+    layout: &Layout,
+) -> Entry<'a> {
     let born =
         head.moved.map_or(Born::At(segment.log_offset(layout.start)), |moved| Born::In(moved.sequence));
-    let value = match head.place {
-        Place::Inline { length, checksum } if layout.table.is_none() => {
+    let value = match (head.place, segment.kept_map()) {
+        (Place::Inline { length, checksum }, Some(map)) if layout.table.is_none() => {
             Some(InPlace { segment, map, start: layout.payload, length, checksum, mark: layout.start })
         }
         _ => None,
     };
-    let kind = match head.deadline {
-        _ if head.is_tombstone() => VersionKind::Tombstone,
-        None => plain,
-        deadline => VersionKind::Value { deadline },
+    let kind = if head.is_tombstone() {
+        VersionKind::Tombstone
+    } else {
+        VersionKind::Value { deadline: head.deadline }
     };
-    let mut spelled = Spelled::default();
-    let (space, key) = Name::spell(head.subject, &mut spelled);
     let (bytes, lineage) = (layout.end - layout.start, head.lineage);
-    read(&Entry { space, key, kind, bytes, born, lineage, value, is_damaged: false });
+    Entry { space, key, kind, bytes, born, lineage, value, is_damaged: false }
 }

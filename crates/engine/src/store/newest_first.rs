@@ -116,7 +116,7 @@ fn rank(core: &Core, segment: &Segment, places: &mut [(Rank, Address)]) -> Resul
         };
         let frame_end = offset + header.frame_length();
         if wanted < frame_end {
-            if !segment.holds(wanted, alignment) {
+            if !segment.frame_holds(wanted, alignment) {
                 return Err(Error::damaged(&segment.path, wanted, "an entry cannot be read any more"));
             }
             let mut ordinal = 0;

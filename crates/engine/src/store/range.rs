@@ -1,21 +1,30 @@
 //! Ranges: the rows of one consistent view in key order, from both ends.
+//!
+//! A range takes the fast path (`quick_scan.rs`) as far as that goes, then a page of rows the long way, and so on.
+//!
+//! Invariant: an idle range holds no memory map, so it does not keep the files that compaction removes.
 
+use std::collections::VecDeque;
 use std::ops::{Bound, ControlFlow, RangeBounds};
+use std::sync::{Arc, Weak};
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 
-use super::fetched::{Fetched, Row};
 use super::handle::Store;
+use super::quick_scan::{Stop, next_row};
 use super::read::{Hit, Target};
 use super::snapshot::{PinnedView, Snapshot};
 use crate::error::Result;
 use crate::hash::key_hash;
-use crate::index::Direction;
+use crate::index::{Direction, NewestVersions, Version};
+use crate::log::segment_table::Table;
 use crate::value::{Value, ValueReader};
 
 /// Rows to fetch from the index at a time: few at first, because most ranges are short, then more and more.
 const PAGE_FIRST: usize = 16;
 const PAGE_MAX: usize = 256;
+/// Neighbouring keys share an allocation of this size. A caller that keeps one key keeps no more than this.
+const SHARED_BYTES: usize = 512;
 
 /// The bounds of a range, owned.
 type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
@@ -49,30 +58,58 @@ pub(crate) fn prefix_bounds(prefix: &[u8]) -> Bounds {
 #[derive(Debug)]
 pub struct Range {
     pinned: PinnedView,
-    /// Bounds of full keys.
+    /// The full keys that were neither returned nor fetched yet.
     lower: Bound<Vec<u8>>,
     upper: Bound<Vec<u8>>,
-    front: Fetched,
-    back: Fetched,
+    /// The rows that each end has fetched the long way, in that order.
+    front: VecDeque<Row>,
+    back: VecDeque<Row>,
+    quick: Option<Quick>,
+    /// Room for the next keys.
+    keys: BytesMut,
     page: usize,
     /// Whether the index has no rows left between those fetched from both ends.
     exhausted: bool,
-    /// Whether the caller will read the values.
-    has_values: bool,
+}
+
+/// A row whose value has not been read.
+#[derive(Debug)]
+struct Row {
+    /// With the number of its namespace.
+    key: Bytes,
+    version: Version,
+}
+
+/// The fast path at one end, which has no fetched rows. It is valid until the other end moves.
+#[derive(Debug)]
+struct Quick {
+    direction: Direction,
+    versions: NewestVersions,
+    table: Weak<Table>,
+}
+
+/// Copies a key into `room`.
+#[inline(always)]
+fn shared_key(room: &mut BytesMut, key: &[u8]) -> Bytes {
+    if room.capacity() < key.len() {
+        *room = BytesMut::with_capacity(SHARED_BYTES.max(key.len()));
+    }
+    room.extend_from_slice(key);
+    room.split_to(key.len()).freeze()
 }
 
 impl Range {
     pub(crate) fn new(pinned: PinnedView, bounds: Bounds) -> Self {
-        let (front, back) = (Fetched::default(), Fetched::default());
+        let (front, back, keys) = Default::default();
         let (lower, upper) = pinned.keyspace.bounds(bounds);
         let exhausted = !pinned.core.namespaces.shows(pinned.keyspace, pinned.view);
-        Self { pinned, lower, upper, front, back, page: PAGE_FIRST, exhausted, has_values: true }
+        Self { pinned, lower, upper, front, back, quick: None, keys, page: PAGE_FIRST, exhausted }
     }
 
     /// Only the keys. Values are not read, so damaged values cause no errors; damaged keys do.
     pub fn keys(self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
         Rows {
-            range: Self { has_values: false, ..self },
+            range: self,
             read: |range: &Range, row: Row| {
                 if row.version.is_readable() {
                     range.checked(range.own_key(row.key))
@@ -86,7 +123,7 @@ impl Range {
     /// Keys with readers for their values. The readers verify piece by piece, for values of any length.
     pub fn readers(self) -> impl DoubleEndedIterator<Item = Result<(Bytes, ValueReader)>> {
         Rows {
-            range: Self { has_values: false, ..self },
+            range: self,
             read: |range: &Range, row: Row| {
                 range.read(row, |hit| Ok(ValueReader::new(range.pinned.core.payload_of(hit)?)))
             },
@@ -140,8 +177,11 @@ impl Range {
             Direction::Forward => (&mut self.front, &mut self.back),
             Direction::Backward => (&mut self.back, &mut self.front),
         };
-        let (first, last) = (std::mem::take(first).rows, std::mem::take(last).rows);
+        let (first, last) = (std::mem::take(first), std::mem::take(last));
         if let Some(end) = self.visit_fetched(first, &mut visit)? {
+            return Ok(Some(end));
+        }
+        if let Some(end) = self.visit_quickly(direction, &mut visit)? {
             return Ok(Some(end));
         }
         if !self.exhausted
@@ -166,6 +206,30 @@ impl Range {
         Ok(None)
     }
 
+    fn visit_quickly<B>(
+        &mut self,
+        direction: Direction,
+        visit: &mut impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
+    ) -> Result<Option<B>> {
+        let Some(mut versions) = self.newest_versions(direction) else { return Ok(None) };
+        self.pinned.core.check_open()?;
+        let (table, mut last) = (self.pinned.core.segments.now(), None);
+        self.exhausted = loop {
+            let (key, _, value) = match next_row(&mut versions, &self.pinned, &table) {
+                Ok(row) => row,
+                Err(stop) => break stop == Stop::End,
+            };
+            if let ControlFlow::Break(end) = visit(self.pinned.keyspace.strip(key), value) {
+                return Ok(Some(end));
+            }
+            last = Some(key);
+        };
+        if let Some(key) = last {
+            self.pass(key, direction);
+        }
+        Ok(None)
+    }
+
     fn visit_unfetched<B>(
         &self,
         direction: Direction,
@@ -181,9 +245,9 @@ impl Range {
             let in_place = entry.value.and_then(|value| value.verified(core.options.verify_reads));
             let visited = match in_place {
                 Some(value) => Ok(visit(key, value)),
-                None if entry.is_damaged => {
-                    self.row(Row::of(address, entry)).map(|(key, value)| visit(&key, &value))
-                }
+                None if entry.is_damaged => self
+                    .row(Row { key: Bytes::copy_from_slice(entry.key), version: Version::of(address, entry) })
+                    .map(|(key, value)| visit(&key, &value)),
                 None => self.value_of(key).map(|value| visit(key, &value)),
             };
             match visited {
@@ -206,57 +270,107 @@ impl Range {
         }
     }
 
-    /// Fetches the next page for an end that has no rows left.
-    fn fetch(&mut self, direction: Direction) {
+    fn newest_versions(&self, direction: Direction) -> Option<NewestVersions> {
         if self.exhausted {
+            return None;
+        }
+        let bounds = (self.lower.as_ref().map(Vec::as_slice), self.upper.as_ref().map(Vec::as_slice));
+        self.pinned.core.index.newest_versions(
+            self.pinned.keyspace.keys(),
+            bounds,
+            self.pinned.view,
+            direction,
+        )
+    }
+
+    /// Moves the bound of one end behind a key.
+    #[inline(always)]
+    fn pass(&mut self, key: &[u8], direction: Direction) {
+        match if direction == Direction::Forward { &mut self.lower } else { &mut self.upper } {
+            Bound::Excluded(passed) => {
+                passed.clear();
+                passed.extend_from_slice(key);
+            }
+            bound => *bound = Bound::Excluded(key.to_vec()),
+        }
+    }
+
+    #[inline(always)]
+    fn next_from(&mut self, direction: Direction) -> Option<Result<(Bytes, Value)>> {
+        if self.quick.is_none() {
+            self.begin_quickly(direction);
+        }
+        if let Some(quick) = &mut self.quick
+            && quick.direction == direction
+            && self.pinned.core.check_open().is_ok()
+            && let Some(table) = quick.table.upgrade()
+        {
+            match next_row(&mut quick.versions, &self.pinned, &table) {
+                Ok((key, place, _)) => {
+                    self.pass(key, direction);
+                    let key = shared_key(&mut self.keys, self.pinned.keyspace.strip(key));
+                    return Some(Ok((key, Value::new(place.map.clone(), place.start, place.length))));
+                }
+                Err(stop) => self.exhausted = stop == Stop::End,
+            }
+        }
+        self.take_row(direction).map(|row| self.row(row))
+    }
+
+    /// Takes up the fast path, unless fetched rows are waiting.
+    fn begin_quickly(&mut self, direction: Direction) {
+        if self.front.is_empty()
+            && self.back.is_empty()
+            && let Some(versions) = self.newest_versions(direction)
+        {
+            let table = Arc::downgrade(&self.pinned.core.segments.now());
+            self.quick = Some(Quick { direction, versions, table });
+        }
+    }
+
+    /// The next row of one end, the long way.
+    fn take_row(&mut self, direction: Direction) -> Option<Row> {
+        self.quick = None;
+        self.fetch(direction);
+        // If this end has no rows left, the last row that the other end fetched is next.
+        match direction {
+            Direction::Forward => self.front.pop_front().or_else(|| self.back.pop_back()),
+            Direction::Backward => self.back.pop_front().or_else(|| self.front.pop_back()),
+        }
+    }
+
+    /// Fetches the next page, if this end has no rows left.
+    fn fetch(&mut self, direction: Direction) {
+        let rows = if direction == Direction::Forward { &mut self.front } else { &mut self.back };
+        if self.exhausted || !rows.is_empty() {
             return;
         }
-        let fetched = if direction == Direction::Forward { &mut self.front } else { &mut self.back };
-        let policy = self.has_values.then_some(self.pinned.core.options.verify_reads);
-        fetched.rows.reserve(self.page);
+        rows.reserve(self.page);
         self.pinned.core.index.page_in(
             self.pinned.keyspace.keys(),
             (self.lower.as_ref().map(Vec::as_slice), self.upper.as_ref().map(Vec::as_slice)),
             self.pinned.view,
             self.page,
             direction,
-            |address, entry| fetched.push(address, entry, policy),
+            |address, entry| {
+                rows.push_back(Row {
+                    key: shared_key(&mut self.keys, entry.key),
+                    version: Version::of(address, entry),
+                })
+            },
         );
-        let last = fetched.rows.back();
-        self.exhausted =
-            last.is_none_or(|last| !last.version.is_readable()) || fetched.rows.len() < self.page;
+        self.exhausted = rows.back().is_none_or(|last| !last.version.is_readable()) || rows.len() < self.page;
         self.page = (self.page * 2).min(PAGE_MAX);
-        if let Some(last) = last {
-            let bound = Bound::Excluded(last.key.to_vec());
-            match direction {
-                Direction::Forward => self.lower = bound,
-                Direction::Backward => self.upper = bound,
-            }
+        if let Some(last) = rows.back().map(|last| last.key.clone()) {
+            self.pass(&last, direction);
         }
-    }
-
-    #[inline(always)]
-    fn take_front(&mut self) -> Option<Row> {
-        if self.front.rows.is_empty() {
-            self.fetch(Direction::Forward);
-        }
-        // If this end has no rows left, the last row that the other end fetched is next.
-        self.front.rows.pop_front().or_else(|| self.back.rows.pop_back())
-    }
-
-    #[inline(always)]
-    fn take_back(&mut self) -> Option<Row> {
-        if self.back.rows.is_empty() {
-            self.fetch(Direction::Backward);
-        }
-        self.back.rows.pop_front().or_else(|| self.front.rows.pop_back())
     }
 
     fn checked<T>(&self, item: T) -> Result<T> {
         self.pinned.core.check_open().map(|()| item)
     }
 
-    fn read<T>(&self, Row { key, version, .. }: Row, read: impl Fn(&Hit) -> Result<T>) -> Result<(Bytes, T)> {
+    fn read<T>(&self, Row { key, version }: Row, read: impl Fn(&Hit) -> Result<T>) -> Result<(Bytes, T)> {
         let core = &self.pinned.core;
         core.check_open()?;
         let keyspace = self.pinned.keyspace;
@@ -281,17 +395,9 @@ impl Range {
         full
     }
 
-    #[inline(always)]
     fn row(&self, row: Row) -> Result<(Bytes, Value)> {
-        self.pinned.core.check_open()?;
-        match row.verified_value(&self.pinned.core) {
-            Some(value) => Ok((self.own_key(row.key), value)),
-            None => self.unverified_row(row),
-        }
-    }
-
-    fn unverified_row(&self, row: Row) -> Result<(Bytes, Value)> {
         let core = &self.pinned.core;
+        core.check_open()?;
         let in_place = core.index.show(row.version.address, |entry| {
             let place = entry.value.filter(|_| *entry.key == *row.key)?;
             place.verified(core.options.verify_reads)?;
@@ -355,16 +461,14 @@ impl Iterator for Range {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        let row = self.take_front()?;
-        Some(self.row(row))
+        self.next_from(Direction::Forward)
     }
 }
 
 impl DoubleEndedIterator for Range {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        let row = self.take_back()?;
-        Some(self.row(row))
+        self.next_from(Direction::Backward)
     }
 }
 
@@ -378,14 +482,14 @@ impl<T, F: Fn(&Range, Row) -> Result<T>> Iterator for Rows<F> {
     type Item = Result<T>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let row = self.range.take_front()?;
+        let row = self.range.take_row(Direction::Forward)?;
         Some((self.read)(&self.range, row))
     }
 }
 
 impl<T, F: Fn(&Range, Row) -> Result<T>> DoubleEndedIterator for Rows<F> {
     fn next_back(&mut self) -> Option<Self::Item> {
-        let row = self.range.take_back()?;
+        let row = self.range.take_row(Direction::Backward)?;
         Some((self.read)(&self.range, row))
     }
 }

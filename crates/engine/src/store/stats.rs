@@ -110,7 +110,9 @@ impl Store {
         let (mut segments, mut streams, mut touched_bytes, mut hiding_bytes) = (0, 0, 0, 0);
         let (mut log_bytes, mut compacted_bytes, mut stream_bytes) = (0, 0, 0);
         for segment in core.segments.all() {
-            touched_bytes += segment.touched().memory_bytes() + segment.frame_starts().memory_bytes();
+            touched_bytes += segment.touched().memory_bytes()
+                + segment.frame_starts().memory_bytes()
+                + segment.page_sums().memory_bytes();
             hiding_bytes += segment.hiding_bytes();
             let (count, bytes) = match segment.kind {
                 SegmentKind::Stream => (&mut streams, &mut stream_bytes),

@@ -10,6 +10,7 @@
     reason = "the images are ordinary files of the source tree, not a store's"
 )]
 
+mod compressed;
 mod histories;
 mod ranges;
 mod record_log;

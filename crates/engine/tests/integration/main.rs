@@ -7,6 +7,7 @@
 mod arrival;
 mod backup;
 mod cancellation;
+mod compression;
 mod concurrency;
 mod crash;
 mod everyday;
@@ -22,6 +23,7 @@ mod older;
 mod over_time;
 mod planted;
 mod range_tombstones;
+mod ranges;
 mod record_log;
 mod regressions;
 mod scrub;

@@ -33,8 +33,8 @@ const CURRENT: &str = "current";
 #[derive(Debug)]
 pub(crate) struct GroupDirectory {
     path: PathBuf,
-    /// The retention of the batch log in its stores.
-    retention: Retention,
+    /// The options of its stores.
+    options: Options,
     next_store: AtomicU64,
     room: DiskRoom,
     ballast: Ballast,
@@ -44,6 +44,15 @@ impl GroupDirectory {
     /// Opens the directory at `path`, or creates it durably, together with its two parent directories.
     /// Without `retention`, the size of the disk determines how much the stores retain.
     pub(crate) fn open(path: PathBuf, retention: impl Into<Option<Retention>>) -> Result<Arc<Self>> {
+        Self::open_with(path, retention.into(), Options::new())
+    }
+
+    /// The same with further options for the stores.
+    pub(crate) fn open_with(
+        path: PathBuf,
+        retention: Option<Retention>,
+        options: Options,
+    ) -> Result<Arc<Self>> {
         let ballast = Ballast::at(path.join("ballast"));
         ballast.give_up();
         for dir in [path.clone(), path.join("snapshots"), path.join("incoming")] {
@@ -58,8 +67,9 @@ impl GroupDirectory {
             last = last.max(store_number(&name).unwrap_or(0));
         }
         let room = DiskRoom::of(&path)?;
-        let retention = retention.into().unwrap_or(Retention::Bytes(room.retained_bytes()));
-        Ok(Arc::new(Self { path, retention, next_store: AtomicU64::new(last + 1), room, ballast }))
+        let retention = retention.unwrap_or(Retention::Bytes(room.retained_bytes()));
+        let options = options.retention(retention).segment_bytes(room.segment_bytes());
+        Ok(Arc::new(Self { path, options, next_store: AtomicU64::new(last + 1), room, ballast }))
     }
 
     /// The room on the disk of this directory.
@@ -121,7 +131,7 @@ impl GroupDirectory {
 
     /// Opens a store of this group.
     pub(super) fn open_store(&self, path: &Path, create: bool) -> Result<Store> {
-        open_store(path, create, self.retention, self.room.segment_bytes())
+        open_store(path, create, self.options.clone())
     }
 
     /// Makes the store at `path` the current one. It must be durable.
@@ -155,16 +165,10 @@ impl GroupDirectory {
 
 /// Opens a store for a state machine. Only entries advance its time. It need not sync its commits, because
 /// the Raft log can replay everything that a power cut removes.
-pub(super) fn open_store(
-    path: &Path,
-    create: bool,
-    retention: Retention,
-    segment_bytes: u64,
-) -> Result<Store> {
+pub(super) fn open_store(path: &Path, create: bool, options: Options) -> Result<Store> {
     let machine = seams::environment();
     let environment = Environment { clock: Arc::new(StoppedClock::over(machine.clock)), ..machine };
-    let options = Options::new().durability(Durability::Os).create(create).retention(retention);
-    Ok(options.segment_bytes(segment_bytes).environment(environment).open(path)?)
+    Ok(options.durability(Durability::Os).create(create).environment(environment).open(path)?)
 }
 
 /// Replaces a small file atomically. The change is durable when this returns.

@@ -149,7 +149,7 @@ fn copy(from: &Path, to: &Path) {
 /// Loads the state machine at `path`, with a table of requests that is so small that it is almost always
 /// full.
 fn loaded(path: &Path, create: bool) -> Machine {
-    let mut machine = Machine::load(open_store(path, create, RETENTION, 64 << 20).unwrap()).unwrap();
+    let mut machine = Machine::load(open_store(path, create, Default::default()).unwrap()).unwrap();
     machine.requests = machine.requests.limited(Limits { rows: 2, bytes: 1 << 20, floors: 2 });
     machine
 }
@@ -188,7 +188,7 @@ fn f18_f19_f20_a_replica_that_stops_after_any_entry_replays_to_the_same() {
 fn what_is_written_to_namespaces_is_there_and_what_names_none_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine =
-        Machine::load(open_store(&dir.path().join("store"), true, RETENTION, 64 << 20).unwrap()).unwrap();
+        Machine::load(open_store(&dir.path().join("store"), true, Default::default()).unwrap()).unwrap();
     let results: Vec<_> = (0..)
         .zip(about_namespaces())
         .map(|(index, kind)| match machine.apply(&command(index, None, kind)).unwrap().0.result.unwrap() {
@@ -260,7 +260,7 @@ fn f18_f20_entries_that_are_applied_together_come_to_what_they_come_to_alone() {
     ] {
         let begin = |what: &str| {
             let path = dir.path().join(format!("{name}-{what}"));
-            let mut machine = Machine::load(open_store(&path, true, RETENTION, 64 << 20).unwrap()).unwrap();
+            let mut machine = Machine::load(open_store(&path, true, Default::default()).unwrap()).unwrap();
             machine.requests = machine.requests.limited(limits);
             machine
         };

@@ -174,6 +174,9 @@ impl<'g> Evaluation<'g> {
             EntryPlace::Group(ItemValue::Given(bytes), _) => read(bytes),
             EntryPlace::Group(ItemValue::Made(bytes), _) => read(bytes),
             EntryPlace::Group(ItemValue::Tombstone, _) => read(&[]),
+            EntryPlace::Group(ItemValue::Compressed(_), _) => {
+                unreachable!("the overlay has the original values")
+            }
             EntryPlace::Group(ItemValue::External { segment, length, checksum }, _) => {
                 read(&self.external(*segment, *length, *checksum, key)?)
             }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use super::assembly::{Assembly, Separator};
 use super::cell::{Cell, Mark};
 use super::keys::Keys;
-use super::run::{BLOCK, Run};
+use super::run::{BLOCK, Block, Run};
 use super::stem::shared;
 use super::window::Window;
 use crate::address::Address;
@@ -93,6 +93,9 @@ impl Run {
 pub(super) fn build(sorted: &(impl Sorted + ?Sized), scratch: &Scratch) -> Option<Run> {
     let count = sorted.len();
     let Some(last) = count.checked_sub(1) else { return Some(Run::default()) };
+    if count == 1 {
+        return sorted.key(0, |key| single(key, sorted.cell(0)));
+    }
     let prefix = sorted.key(0, |first| sorted.key(last, |last| first[..shared(first, last)].into()))??;
     let mut assembly = Assembly::new(prefix, count, scratch);
     // The last key before the block, and the first and last within it.
@@ -126,6 +129,20 @@ pub(super) fn build(sorted: &(impl Sorted + ?Sized), scratch: &Scratch) -> Optio
         std::mem::swap(&mut before, &mut end);
     }
     Some(assembly.finish())
+}
+
+/// The run of a single put. Its whole key is the prefix.
+fn single(key: &[u8], cell: Cell) -> Run {
+    let window = Window::of(b"");
+    Run {
+        prefix: key.into(),
+        pieces: vec![window.piece].into(),
+        cells: vec![cell.placed(window, false).bits().into()].into(),
+        blocks: [Block::new(0, 0, 0, false)].into(),
+        fences: [window.piece].into(),
+        samples: [window.piece].into(),
+        ..Run::default()
+    }
 }
 
 fn copy(key: &[u8], into: &mut Vec<u8>) {

@@ -12,8 +12,9 @@ use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::keys::{Keys, Missing};
+use super::keys::{BURST, Keys, Missing};
 use super::run::{BLOCK, Run};
+use super::seek::partition;
 use super::window::{Lens, Window};
 
 /// From which end keys are taken.
@@ -365,6 +366,9 @@ impl Contest {
     ) -> Result<Ordering, Lost> {
         self.ties += 1;
         let (ours, theirs) = (&self.lanes[left], &self.lanes[right]);
+        if [ours, theirs].iter().all(|lane| lane.key_of == Some(lane.head(self.direction))) {
+            return Ok(ours.key.cmp(&theirs.key));
+        }
         let (our_run, their_run) = (runs[ours.run].borrow(), runs[theirs.run].borrow());
         if let Some(order) =
             known_order((our_run, ours.head(self.direction)), (their_run, theirs.head(self.direction)))
@@ -428,16 +432,19 @@ impl Lane {
     fn take_before(&mut self, rival: Option<Window>, run: &Run, direction: Direction) -> Range<usize> {
         let (Range { start, end }, block) = (self.left.clone(), run.records(self.block));
         let block = block.start.max(start)..block.end.min(end);
-        let is_before = |record: &usize| {
-            let window = self.lens.apply(run.window(*record));
+        let is_before = |record: usize| {
+            let window = self.lens.apply(run.window(record));
             rival.is_none_or(
                 |rival| if direction == Direction::Forward { window < rival } else { window > rival },
             )
         };
+        if block.is_empty() || !is_before(self.head(direction)) {
+            return start..start;
+        }
         let splits_key = |cut: usize| start < cut && cut < end && run.cell(cut).same_as_before();
         match direction {
             Direction::Forward => {
-                let mut cut = start + block.take_while(is_before).count();
+                let mut cut = partition(block, is_before);
                 while splits_key(cut) {
                     cut -= 1;
                 }
@@ -445,7 +452,7 @@ impl Lane {
                 start..cut
             }
             Direction::Backward => {
-                let mut cut = end - block.rev().take_while(is_before).count();
+                let mut cut = partition(block, |record| !is_before(record));
                 while splits_key(cut) {
                     cut += 1;
                 }
@@ -471,6 +478,9 @@ impl Lane {
             Direction::Backward => self.left.start.max(self.left.end.saturating_sub(AHEAD))..self.left.end,
         };
         let is_near = self.touched.contains(&self.head(direction));
+        if is_near && window.start.abs_diff(self.touched.start) < BURST {
+            return;
+        }
         let touched = std::mem::replace(&mut self.touched, window.clone());
         if is_near {
             let ahead = window.filter(|record| !touched.contains(record));

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use arc_swap::Guard;
 
-use super::cell::Mark;
+use super::cell::{Cell, Mark};
 use super::contest::{Contest, Direction, Lost, Taken};
 use super::keys::{Keys, Missing};
 use super::list::{List, Runs, contains};
@@ -45,6 +45,15 @@ pub(crate) enum Again {
     Dead,
     /// This cursor cannot know; open another one at this row's key or behind the last key that was read.
     Stale,
+}
+
+/// The state of a cursor after [`Cursor::fill`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Filled {
+    More,
+    End,
+    /// The cursor is stale, or has met an unreadable key.
+    Unsure,
 }
 
 /// See the module.
@@ -159,6 +168,26 @@ impl Streak {
         Self { run, left, key: 0..0, is_first: true }
     }
 
+    /// Takes up to `count` records, and stops before the first one that is not the newest of its key.
+    #[inline]
+    fn take_newest(&mut self, list: &List, direction: Direction, count: usize, out: &mut Vec<Address>) {
+        if self.left.is_empty() || !self.key.is_empty() {
+            return;
+        }
+        let (run, before) = (&*list[self.run], out.len());
+        let newest = |record| Some(run.cell(record)).filter(|cell| !cell.same_as_before()).map(Cell::address);
+        if direction == Direction::Forward {
+            out.extend(self.left.clone().take(count).map_while(newest));
+            self.left.start += out.len() - before;
+        } else {
+            out.extend(self.left.clone().rev().take(count).map_while(newest));
+            self.left.end -= out.len() - before;
+        }
+        #[cfg(any(test, feature = "sim"))]
+        (before..out.len()).for_each(|_| crate::seams::sim::steps::count());
+        self.is_first &= out.len() == before;
+    }
+
     #[inline(always)]
     fn next(&mut self, list: &List, direction: Direction) -> Option<Row> {
         let (record, is_new) = next_of_one(list, self.run, &mut self.left, &mut self.key, direction)?;
@@ -179,6 +208,37 @@ impl Cursor {
         match self.streak.next(&self.list, self.direction) {
             Some(row) => Ok(Some(row)),
             None => self.next_of_many(runs, keys),
+        }
+    }
+
+    /// The same cursor for a long use. A guard would occupy one of the few fast slots of its thread.
+    pub(crate) fn detached(self) -> Self {
+        Self { list: Guard::from_inner(Guard::into_inner(self.list)), ..self }
+    }
+
+    /// Appends the newest version of each of the next `count` keys.
+    pub(crate) fn fill<K: Keys>(
+        &mut self,
+        runs: &Runs,
+        keys: &K,
+        count: usize,
+        out: &mut Vec<Address>,
+    ) -> Filled {
+        let end = out.len() + count;
+        loop {
+            self.streak.take_newest(&self.list, self.direction, end - out.len(), out);
+            if out.len() == end {
+                return Filled::More;
+            }
+            #[cfg(any(test, feature = "sim"))]
+            crate::seams::sim::steps::count();
+            match self.next(runs, keys) {
+                Ok(None) => return Filled::End,
+                Ok(Some(row)) if !row.is_guess => {
+                    out.extend((!row.same_key_as_before).then_some(row.address))
+                }
+                Ok(Some(_)) | Err(Stale) => return Filled::Unsure,
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::assembly::{Assembly, Separator};
 use super::cell::Cell;
 use super::deleted_pieces::DeletedPieces;
-use super::keys::{Keep, Keys, Missing};
+use super::keys::{BURST, Keep, Keys, Missing};
 use super::parting::{Goes, Merged, Parting, Scope};
 use super::run::{BLOCK, Run};
 use super::stem::shared;
@@ -217,30 +217,28 @@ impl Flat<'_> {
     fn take(&mut self, items: &[Item], keys: &impl Keys, keep: &impl Keep) -> Result<(), Halt> {
         let mut asked = std::mem::take(&mut self.asked);
         asked.clear();
-        let is_near = |at: usize, other: usize| is_tie(items[at], items[other]);
-        let is_one = |at: &usize| {
-            (*at > 0 && is_near(*at - 1, *at)) || (*at + 1 < items.len() && is_near(*at, *at + 1))
+        // Of two versions with one whole key, only the newer one is read.
+        let is_read = |at: &usize| {
+            (*at > 0 && is_tie(items[*at - 1], items[*at]))
+                || items.get(*at + 1).is_some_and(|next| next >> TAIL_SHIFT == items[*at] >> TAIL_SHIFT)
         };
-        asked.extend((0..items.len()).filter(|at| is_one(at) || self.is_looked_at(items[*at])));
-        let sources = self.sources;
-        let mut ahead = asked.iter().map(|at| sources.cell(items[*at]).address());
-        let mut touch = keys.toucher();
-        ahead.by_ref().take(AHEAD).for_each(&mut touch);
-        let mut rest = items;
-        while let [first, behind @ ..] = rest {
-            let same = behind.iter().take_while(|item| **item >> TAIL_SHIFT == *first >> TAIL_SHIFT).count();
-            let (group, behind) = rest.split_at(1 + same);
-            if group.len() == 1 || window(*first).is_whole() {
-                let looked_at = group.iter().filter(|item| self.is_looked_at(**item)).count();
-                ahead.by_ref().take(looked_at).for_each(&mut touch);
+        asked.extend((0..items.len()).filter(|at| is_read(at) || self.is_looked_at(items[*at])));
+        let (mut touch, mut touched, mut done) = (keys.toucher(), 0, 0);
+        for group in items.chunk_by(|item, next| item >> TAIL_SHIFT == next >> TAIL_SHIFT) {
+            while touched < asked.len() && (touched < AHEAD || asked[touched - AHEAD] < done) {
+                asked[touched..]
+                    .iter()
+                    .take(BURST)
+                    .for_each(|at| touch(self.sources.cell(items[*at]).address()));
+                touched += BURST;
+            }
+            if group.len() == 1 || window(group[0]).is_whole() {
                 self.key(group, keys, keep)?;
             } else {
-                ahead.by_ref().take(group.len()).for_each(&mut touch);
                 self.tied(group, keys, keep)?;
             }
-            rest = behind;
+            done += group.len();
         }
-        drop(ahead);
         self.asked = asked;
         Ok(())
     }

@@ -131,6 +131,7 @@ impl Runs {
                 Err(Rotten(number)) => writer.rotten.push(Arc::clone(&list[range.start + number])),
             }
         }
+        drop(old);
         self.list.store(Arc::new(list));
     }
 
@@ -317,9 +318,15 @@ impl Writer {
         let present = count_of_present(list);
         [0..present, present..list.len()].into_iter().find_map(|part| {
             let (first, runs) = (part.start, &list[part]);
+            if runs.len() <= RUNS_MAX
+                && shape::due(runs.iter().map(|run| run.len()).take_while(|length| *length <= INLINE_MAX))
+                    .is_none()
+            {
+                return None;
+            }
             let free = runs.iter().take_while(|run| !self.is_fixed(run)).count();
             let lengths = runs[..free].iter().map(|run| run.len()).collect::<Vec<_>>();
-            let small = shape::due(&lengths)
+            let small = shape::due(lengths.iter().copied())
                 .filter(|range| lengths[range.clone()].iter().sum::<usize>() <= INLINE_MAX);
             let range = small.or_else(|| {
                 let is_too_long = runs.len() > RUNS_MAX && (free == runs.len() || free >= RUNS_MAX / 4);
@@ -335,7 +342,7 @@ impl Writer {
         let lengths =
             |part: &Range<usize>| list[part.clone()].iter().map(|run| run.len()).collect::<Vec<_>>();
         let due = |part: Range<usize>| {
-            let range = shape::due(&lengths(&part))?;
+            let range = shape::due(lengths(&part))?;
             Some(part.start + range.start..part.start + range.end)
         };
         match effort {

@@ -53,11 +53,11 @@ pub(crate) use cell::Mark;
 pub(crate) use contest::Direction;
 #[cfg(test)]
 pub(crate) use cursor::Row;
-pub(crate) use cursor::{Again, Cursor, Stale};
+pub(crate) use cursor::{Again, Cursor, Filled, Stale};
 pub(crate) use image::RunShape;
 #[cfg(test)]
 pub(crate) use keys::KeepAll;
-pub(crate) use keys::{Keep, Keys, Missing, Sight};
+pub(crate) use keys::{BURST, Keep, Keys, Missing, Sight};
 #[cfg(test)]
 pub(crate) use list::Size;
 pub(crate) use list::{Effort, List, Present, Runs};

@@ -284,7 +284,7 @@ impl Run {
 }
 
 /// The first of `range` for which `is_below` is false; it is true for those before.
-fn partition(range: Range<usize>, mut is_below: impl FnMut(usize) -> bool) -> usize {
+pub(super) fn partition(range: Range<usize>, mut is_below: impl FnMut(usize) -> bool) -> usize {
     let Range { mut start, mut end } = range;
     while start < end {
         let middle = start + (end - start) / 2;

@@ -18,12 +18,12 @@ pub(super) const TINY_FAN_IN: usize = 8;
 const FORCED: usize = 8;
 
 /// The neighbours to merge by size, of runs given by their lengths, newest first.
-pub(super) fn due(lengths: &[usize]) -> Option<Range<usize>> {
+pub(super) fn due(lengths: impl IntoIterator<Item = usize>) -> Option<Range<usize>> {
     let mut level = 0;
     let (mut end, mut of_level) = (0, 0);
     // The levels of the list ascend but for runs that shrank in merging; those count with the younger ones.
     for length in lengths {
-        let this = level_of(*length);
+        let this = level_of(length);
         if this > level {
             if of_level >= fan_in(level) {
                 break;
@@ -91,13 +91,13 @@ mod tests {
 
     #[test]
     fn four_runs_of_a_level_are_merged_with_the_younger_ones_and_without_the_older() {
-        assert_eq!(due(&[]), None);
-        assert_eq!(due(&[1, 1, 1]), None);
-        assert_eq!(due(&[1, 7, 1, 3, 2, 1, 1, 8, 64]), None);
-        assert_eq!(due(&[1, 7, 1, 3, 2, 1, 1, 1, 8, 64]), Some(0..8));
-        assert_eq!(due(&[1, 8, 9, 31, 8, 64, 100]), Some(0..5));
-        assert_eq!(due(&[1, 8, 32, 128, 512, 2048]), None);
-        assert_eq!(due(&[1, 32, 2, 32, 64, 127, 128]), Some(0..6));
+        assert_eq!(due([]), None);
+        assert_eq!(due([1, 1, 1]), None);
+        assert_eq!(due([1, 7, 1, 3, 2, 1, 1, 8, 64]), None);
+        assert_eq!(due([1, 7, 1, 3, 2, 1, 1, 1, 8, 64]), Some(0..8));
+        assert_eq!(due([1, 8, 9, 31, 8, 64, 100]), Some(0..5));
+        assert_eq!(due([1, 8, 32, 128, 512, 2048]), None);
+        assert_eq!(due([1, 32, 2, 32, 64, 127, 128]), Some(0..6));
     }
 
     #[test]

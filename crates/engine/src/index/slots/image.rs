@@ -14,6 +14,7 @@ use super::directory::BLOCK_PAGES;
 use super::page::{LAST, LINE_SLOTS, LINES, Words as Line};
 use super::slot::Slot;
 use super::state::State;
+use crate::seams::will_read_now;
 
 /// The slots of a page.
 pub(super) type Words = [Line; LINES];
@@ -73,6 +74,7 @@ impl Origin {
     /// Shows the pages of a group by their places in it.
     pub(super) fn read(&self, group: u64, mut show: impl FnMut(usize, &Words)) {
         let mut bytes = if pages_of(group, self.pages) > 0 { self.groups.group(group) } else { &[] };
+        will_read_now(bytes);
         for place in 0..pages_of(group, self.pages) {
             let Some((words, rest)) = decode(bytes) else { return };
             show(place, &words);

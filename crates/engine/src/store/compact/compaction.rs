@@ -20,10 +20,11 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::entry::Moved;
 use crate::format::segment_header::{self, SegmentKind};
 use crate::index::{Look, Name, Space, Spelled, Version, VersionKind};
-use crate::log::frame_writer::{Draft, DraftSubject, DraftValue};
+use crate::log::frame_writer::{Draft, DraftSubject, DraftValue, PayloadBytes};
 use crate::log::segment::Segment;
 use crate::numbers::SegmentId;
 use crate::options::VerifyReads;
+use crate::payload::Form;
 use crate::planted::{Bug, planted};
 use crate::store::answer::Answer;
 use crate::store::core::Core;
@@ -406,11 +407,13 @@ impl Core {
         if version.is_tombstone() {
             return Ok(Draft::moved_tombstone(subject, moved));
         }
-        let mut payload = self.payload_at(version, &subject)?;
+        let mut payload = self.stored_at(version, &subject)?;
         let value = if payload.segment.kind != SegmentKind::Stream {
             // The copy gets a checksum of its own, so the original must hold at this moment.
             payload.policy = VerifyReads::Always;
-            DraftValue::Inline(crate::log::frame_writer::PayloadBytes::Mapped(payload.value()?))
+            let draft =
+                if let Form::Compressed = payload.form { DraftValue::Compressed } else { DraftValue::Inline };
+            draft(PayloadBytes::Mapped(payload.value()?))
         } else {
             DraftValue::External {
                 segment: payload.segment.id,

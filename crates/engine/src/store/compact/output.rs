@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::address::Address;
+use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result, is_full};
 use crate::format::UNIT;
 use crate::format::catalog::{Sealed, SegmentRecord};
@@ -13,7 +14,8 @@ use crate::format::segment_header::{self, SegmentKind};
 use crate::log::announce::News;
 use crate::log::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
 use crate::log::failure::Failure;
-use crate::log::frame_writer::{Draft, DraftValue, FrameWriter};
+use crate::log::frame_writer::{Draft, DraftValue, FrameWriter, PayloadBytes};
+use crate::log::page_sums::PageSums;
 use crate::log::reserve::Room;
 use crate::log::segment::Segment;
 use crate::log::writer::Shared;
@@ -23,8 +25,7 @@ use crate::seams::Growing;
 use crate::store::core::Core;
 use crate::store::pace::Pace;
 
-/// Entries that go into one frame, up to so many bytes. After an open, the first range or overwrite in a frame
-/// reads all of it.
+/// Entries that go into one frame, up to so many bytes.
 const FRAME_BYTES: u64 = 48 << 10;
 /// Bytes that are written before they are synced.
 const SYNC_BYTES: u64 = 8 << 20;
@@ -88,6 +89,7 @@ pub(crate) struct Output<'a> {
     relief: bool,
     /// Whether entries are packed.
     packs: bool,
+    compression: Compression,
     /// The finished segments.
     pub(crate) segments: Vec<(SegmentRecord, Arc<Segment>)>,
     /// The copied entries and their new addresses.
@@ -107,6 +109,7 @@ struct Current {
     end: u64,
     frame: FrameNumber,
     frame_starts: Vec<u64>,
+    page_sums: PageSums,
     last_sequence: Sequence,
     streams: BTreeSet<SegmentId>,
     /// Bytes of what only hides something.
@@ -119,13 +122,18 @@ impl<'a> Output<'a> {
     /// An output for about so many bytes of entries.
     pub(crate) fn new(core: &'a Core, base: LogOffset, bytes: u64) -> Result<Self> {
         let shared = core.shared.as_ref().ok_or_else(|| core.closed_error())?;
-        let packs = core.announced.has(News::PackedEntries) || (bytes > 0 && announce_packing(core)?);
+        let packs = core.announced.has(News::PackedEntries)
+            || (bytes > 0
+                && (planted(NewerBug::PackingNotAnnounced) || announce(core, News::PackedEntries)?));
+        let compresses =
+            core.options.compression != Compression::None && announce(core, News::CompressedValues)?;
         Ok(Self {
             core,
             shared,
             epoch: core.catalog.current().epoch,
             base,
             packs,
+            compression: if compresses { core.options.compression } else { Compression::None },
             relief: bytes <= shared.reserve.room_for_relief(),
             segments: Vec::new(),
             moved: Growing::new(&core.scratch),
@@ -146,6 +154,12 @@ impl<'a> Output<'a> {
     pub(super) fn add(&mut self, mut draft: Draft, from: Origin, pace: &Pace<'_>) -> Result<()> {
         if let Some(moved) = &mut draft.moved {
             moved.time = if self.packs { None } else { Some(moved.time.unwrap_or_default()) };
+        }
+        if let DraftValue::Inline(value) = &draft.value
+            && draft.is_of_a_commit()
+            && let Some(stored) = self.compression.apply(value)
+        {
+            draft.value = DraftValue::Compressed(PayloadBytes::Owned(stored.into()));
         }
         let bytes = draft.bytes_max(self.core.identity.alignment.bytes());
         self.pending_bytes += bytes;
@@ -208,6 +222,7 @@ impl<'a> Output<'a> {
         self.pending_bytes = 0;
         let mut places = Vec::with_capacity(drafts.len());
         frames.frame(header, drafts.iter().map(Draft::entry), |standing| places.push(standing));
+        frames.sum_pages(&mut current.page_sums);
         let written = frames.write_to(&*current.new.file);
         for ((draft, from), place) in drafts.iter().zip(from).zip(places) {
             if let DraftValue::External { segment, .. } = draft.value {
@@ -274,6 +289,7 @@ impl<'a> Output<'a> {
             end: segment_header::LENGTH,
             frame: FrameNumber(0),
             frame_starts: Vec::new(),
+            page_sums: PageSums::default(),
             last_sequence: Sequence(0),
             streams: BTreeSet::new(),
             hiding_bytes: 0,
@@ -297,6 +313,7 @@ impl<'a> Output<'a> {
         let segment = Segment::mapped(&self.core.dir, &record, current.new.map);
         current.streams.iter().for_each(|&stream| segment.refer(stream));
         current.frame_starts.iter().for_each(|&start| segment.frame_starts().note(start));
+        *segment.page_sums() = current.page_sums;
         segment.count_hiding(current.hiding_bytes);
         segment.read_here_and_there();
         self.base = segment.log_offset(current.end);
@@ -306,12 +323,12 @@ impl<'a> Output<'a> {
     }
 }
 
-/// Announces packed entries. Returns `false` if the disk has no room for that: compaction has to make room.
-fn announce_packing(core: &Core) -> Result<bool> {
-    if planted(NewerBug::PackingNotAnnounced) {
+/// Announces a feature. Returns `false` if the disk has no room for that: compaction has to make room.
+fn announce(core: &Core, news: News) -> Result<bool> {
+    if core.announced.has(news) {
         return Ok(true);
     }
-    let say = |_| core.announced.say(News::PackedEntries, &*core.environment.disk, &core.dir, &core.catalog);
+    let say = |_| core.announced.say(news, &*core.environment.disk, &core.dir, &core.catalog);
     core.at_log_end(|_| match core.reserve.relieve(say) {
         Ok(()) => Ok(true),
         Err(Failure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),

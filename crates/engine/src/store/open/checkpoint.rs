@@ -16,7 +16,8 @@ use crate::format::identity::Identity;
 use crate::index::{Crowded, Index, IndexParts, RangeId, Run, RunShape, SlotGroups, groups_of};
 use crate::log::catalog_file;
 use crate::log::checkpoint_file::{self, CheckpointFile, Chunks};
-use crate::log::covered::Covered;
+use crate::log::covered::{Covered, CoveredParts};
+use crate::log::page_sums::{PAGE, PageSums};
 use crate::log::policy::Policy;
 use crate::log::recovery::{Checkpointed, Recovered, recover};
 use crate::log::segment_table::SegmentTable;
@@ -126,10 +127,9 @@ pub(super) fn recover_from(
 /// The covered part of the log, if the checkpoint is valid and matches the catalog.
 fn covered_of(file: &CheckpointFile, catalog: &Catalog) -> Option<Covered> {
     let head = &file.head;
-    let starts = match file.of_kind(SectionKind::FrameStarts).next() {
-        Some(section) => file.halves(section)?,
-        None => Vec::new(),
-    };
+    let halves = |kind| file.of_kind(kind).next().map_or(Some(Vec::new()), |section| file.halves(section));
+    // Older checkpoints have no checksums of pages.
+    let (starts, mut sums) = (halves(SectionKind::FrameStarts)?, halves(SectionKind::PageSums)?.into_iter());
     let mut rest = &starts[..];
     let mut segments = BTreeMap::new();
     for covered in &file.table.segments {
@@ -140,7 +140,8 @@ fn covered_of(file: &CheckpointFile, catalog: &Catalog) -> Option<Covered> {
         if !own.is_sorted() || !ends {
             return None;
         }
-        segments.insert(covered.id, (covered.clone(), own.to_vec()));
+        let page_sums = PageSums::of(sums.by_ref().take(usize::try_from(covered.end / PAGE).ok()?).collect());
+        segments.insert(covered.id, (covered.clone(), CoveredParts { starts: own.to_vec(), page_sums }));
     }
     let covered = Covered {
         frame: head.frame,

@@ -8,6 +8,7 @@ use crate::address::Address;
 use crate::format::entry::{EntryHead, Layout, Place};
 use crate::format::frame::{FrameHeader, rank_in};
 use crate::index::{Index, KeyPiece, Met, MetEntries, Name, Spelled, View};
+use crate::log::page_sums::PAGE;
 use crate::log::recovery::Replay;
 use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
@@ -94,6 +95,12 @@ impl Replay for IndexBuilder {
         (self.number, self.sequence) = (header.number, header.sequence);
         self.entries = 0;
         segment.frame_starts().note(offset);
+        // The open has not read the pages of long values.
+        if header.body_length <= u64::from(header.entries.max(1)) * PAGE
+            && let Some(frame) = segment.kept_map().and_then(|map| map.slice(offset, header.frame_length()))
+        {
+            segment.page_sums().append(offset, frame);
+        }
     }
 
     fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {

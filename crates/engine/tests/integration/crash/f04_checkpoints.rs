@@ -93,15 +93,17 @@ fn f03_f04_a_flip_in_every_byte_of_a_store_with_a_checkpoint_is_found_and_never_
     assert!(of_checkpoint > 500 && read_failed > 300, "{of_checkpoint}, {read_failed}, {refused}");
 }
 
-/// A get does not verify the frame if its key and the checksum of its value agree.
+/// The checksum of a page proves its entries, whatever happens to the rest of their frame.
 #[test]
-fn f03_no_flipped_bit_of_a_head_changes_a_get_or_fails_a_neighbour() {
+fn f03_no_flipped_bit_of_a_head_changes_a_get_or_fails_another_page() {
     let mut world = World::new(5);
-    world.checkpoint_bytes = 0;
+    (world.checkpoint_bytes, world.segment_bytes) = (0, 32 << 10);
     world.open().unwrap();
     let put = |key: &[u8], value: &[u8], end| Change::Put { key: key.into(), value: value.into(), end };
     let changes = vec![
         put(b"neighbour", b"whole", End::Never),
+        // The next head ends a page, and its key reaches into the following one.
+        put(b"fill", &[7; 2 * 4096 - 256], End::Never),
         put(b"plain", b"value", End::Never),
         put(b"empty", b"", End::Never),
         put(b"expired", b"old", End::AfterNs(1 << 40)),
@@ -111,6 +113,7 @@ fn f03_no_flipped_bit_of_a_head_changes_a_get_or_fails_a_neighbour() {
     // The snapshot keeps the tombstone in the index.
     let _snapshot = world.store().snapshot();
     world.commit(&Request::delete(Durability::Disk, "deleted")).unwrap();
+    world.commit(&Request::put(Durability::Disk, "rest of the page", &[7; 4096])).unwrap();
     world.close().unwrap();
     world.clock.advance(2 << 40);
     let image = world.disk.image();
@@ -120,6 +123,7 @@ fn f03_no_flipped_bit_of_a_head_changes_a_get_or_fails_a_neighbour() {
         [("plain", 12, Some("value")), ("empty", 12, Some("")), ("expired", 20, None), ("deleted", 12, None)]
     {
         let start = bytes.windows(key.len()).rposition(|found| found == key.as_bytes()).unwrap();
+        assert!(key != "plain" || start == 2 * 4096 - 4, "{start}");
         for bit in 8 * (start - head_bytes)..8 * (start + key.len()) {
             let disk =
                 SimDisk::from_image(0, &edited(&image, file, |bytes| bytes[bit / 8] ^= 1 << (bit % 8)));

@@ -81,6 +81,10 @@ impl Author<'_> {
         let mut bytes = vec![0; usize::try_from(length.min(length_max)).expect("a small length")];
         // The encoding of a counter never begins with this byte.
         self.rng.fill(&mut bytes);
+        if length % 2 == 0 {
+            // These values can be compressed.
+            bytes.iter_mut().skip(50).for_each(|byte| *byte = b'.');
+        }
         if let Some(first) = bytes.first_mut() {
             *first = b'v';
         }

@@ -25,6 +25,7 @@ pub(crate) fn shape(world: &mut World) -> Mix {
     if !world.nonce.is_multiple_of(3) {
         world.checkpoint_bytes = 0;
     }
+    world.compresses = world.nonce % 4 == 1;
     world.segment_bytes = 4096 << world.rng.below(3);
     if world.rng.chance(300) {
         world.window = 1 + world.rng.below(20);
@@ -351,6 +352,7 @@ pub(crate) fn rotten_checkpoint(seed: u64) {
 /// whatever is written in their place and however often the store is cut.
 pub(crate) fn gaps(seed: u64) {
     let mut world = World::new(seed);
+    world.compresses = world.nonce % 4 == 1;
     world.segment_bytes = 4096 << world.rng.below(3);
     world.probes = keys();
     world.open().unwrap_or_else(|stop| panic!("{}: {stop}", world.context()));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use pentad_engine::seams::Environment;
 use pentad_engine::seams::sim::{Rng, SimClock, SimDisk, SimRandom, Traced};
-use pentad_engine::{Durability, Error, Options, Outcome, Retention, Sequence, Store};
+use pentad_engine::{Compression, Durability, Error, Options, Outcome, Retention, Sequence, Store};
 
 use super::check::{check_all, check_announced, check_sound, check_touched};
 use super::followers::Follower;
@@ -46,6 +46,8 @@ pub(crate) struct World {
     /// How much log may follow the last checkpoint: 0 writes one at every close and compaction, `u64::MAX`
     /// none.
     pub(crate) checkpoint_bytes: u64,
+    /// Whether two of three opens compress values.
+    pub(crate) compresses: bool,
     /// Keys to look up although they may be absent.
     pub(crate) probes: Vec<Vec<u8>>,
     /// The seed of the store's own random numbers.
@@ -79,6 +81,7 @@ impl World {
             window: u64::MAX,
             segment_bytes: 4096,
             checkpoint_bytes: u64::MAX,
+            compresses: false,
             probes: Vec::new(),
             nonce: seed,
             store: None,
@@ -154,6 +157,11 @@ impl World {
             .retention(retention)
             // Every other open keeps its index in files.
             .index_memory_bytes(if (self.seed ^ self.opens) & 1 == 0 { 0 } else { u64::MAX })
+            .compression(if self.compresses && self.opens % 3 != 2 {
+                Compression::Lz4
+            } else {
+                Compression::None
+            })
             .create(!self.created)
             .environment(self.environment_on(disk))
     }
