@@ -44,6 +44,9 @@ pub(crate) struct ClusterArguments {
     /// How often everything is run; the figures are medians
     #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
     pub(crate) passes: u32,
+    /// The program of bench/d-engine; without it d-engine is left out
+    #[arg(long, value_name = "PROGRAM")]
+    pub(crate) d_engine: Option<PathBuf>,
     /// How long each load lasts
     #[arg(long, default_value_t = 2_000, value_name = "MS", value_parser = clap::value_parser!(u32).range(100..=60_000))]
     pub(crate) milliseconds: u32,
@@ -78,7 +81,7 @@ pub(crate) struct RunArguments {
     /// Only these engines, in any order; Pentad is added, because everything is compared with it
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) engines: Vec<EngineKind>,
-    /// Only these workloads: W1 to W10, mixed, churn, queue, sessions, stream, ordinary, ycsb
+    /// Only these workloads: W1 to W10, mixed, churn, queue, sessions, stream, ordinary, ycsb, large, documents
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) workloads: Vec<String>,
     /// Only these sizes

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, Write};
 
 use crate::arguments::StageArguments;
-use crate::data::DataSet;
+use crate::data::{DataSet, Size};
 use crate::engines::{Engine, EngineKind, Fjall, Limit, Lmdb, Pentad, Place, Redb, SimdRDrive};
 use crate::error::{Error, Result};
 use crate::measure::MemoryLimit;
@@ -21,7 +21,12 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
     let place = Place {
         directory,
         data: DataSet {
-            size: arguments.size,
+            // Caches and maps are sized by the data set.
+            size: if matches!(arguments.stage, Stage::Documents | Stage::Compressed) {
+                Size::V1k
+            } else {
+                arguments.size
+            },
             shape: arguments.shape,
             quick: arguments.quick,
             memory_part: arguments.memory_part,
@@ -41,6 +46,7 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
                 | Stage::LargeRead
         ),
         plain_calls: arguments.stage == Stage::Ordinary,
+        compressed: arguments.stage == Stage::Compressed,
     };
     let outcome = match arguments.engine {
         EngineKind::Pentad => run::<Pentad>(arguments, &place),

@@ -19,7 +19,7 @@ use tonic_prost::ProstCodec;
 
 use super::load::{self, Load, Loaded, failed};
 use super::node::runtime;
-use super::program::Program;
+use super::program::{Program, Usage};
 use crate::error::{Error, Result};
 use crate::measure::Latencies;
 use crate::workloads::{RawFile, RawKind};
@@ -117,7 +117,7 @@ impl BareService {
 
     /// Unary calls without anything behind them.
     pub(super) async fn unary(&self, load: Load) -> Result<Loaded> {
-        let (channel, value) = (self.channel.clone(), load::value());
+        let (channel, value) = (self.channel.clone(), load::value(load.value_bytes));
         load::drive(load, move |key| {
             let (channel, value) = (channel.clone(), value.clone());
             async move {
@@ -139,8 +139,8 @@ impl BareService {
         })
     }
 
-    pub(super) fn processor_time(&self) -> Result<Duration> {
-        self.program.processor_time()
+    pub(super) fn usage(&self) -> Result<Usage> {
+        Usage::of([&self.program])
     }
 }
 

@@ -3,7 +3,8 @@
 
 use serde::Serialize;
 
-use super::load::{Load, Loaded, Operation};
+use super::load::{Load, Loaded, Operation, VALUE_BYTES};
+use super::program::Usage;
 
 /// The system under load, and the place of its callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
@@ -15,12 +16,17 @@ pub(super) enum Column {
     Wire,
     /// etcd, over its own gRPC.
     Etcd,
+    /// d-engine, with the callers in the process of the leader.
+    DEngineEmbedded,
+    /// d-engine, with its network client.
+    DEngineWire,
     /// Unary gRPC with a handler that does nothing.
     Unary,
 }
 
 impl Column {
-    pub(super) const ALL: [Self; 4] = [Self::Embedded, Self::Wire, Self::Etcd, Self::Unary];
+    pub(super) const ALL: [Self; 6] =
+        [Self::Embedded, Self::Wire, Self::Etcd, Self::DEngineEmbedded, Self::DEngineWire, Self::Unary];
 
     /// As it stands above the tables.
     pub(super) fn name(self) -> &'static str {
@@ -28,6 +34,8 @@ impl Column {
             Self::Embedded => "pentad, embedded",
             Self::Wire => "pentad, over the wire",
             Self::Etcd => "etcd, over the wire",
+            Self::DEngineEmbedded => "d-engine, embedded, no sync",
+            Self::DEngineWire => "d-engine, over the wire, no sync",
             Self::Unary => "bare unary gRPC",
         }
     }
@@ -35,7 +43,7 @@ impl Column {
     /// Whether it answers such a load.
     pub(super) fn takes(self, row: Row) -> bool {
         match self {
-            Self::Embedded | Self::Wire => true,
+            Self::Embedded | Self::Wire | Self::DEngineEmbedded | Self::DEngineWire => true,
             Self::Etcd => row.operation != Operation::Lease,
             // A call is a call, whatever it would be for.
             Self::Unary => row.operation == Operation::Put,
@@ -48,23 +56,27 @@ impl Column {
 pub(super) struct Row {
     pub(super) operation: Operation,
     pub(super) callers: u32,
+    value_bytes: usize,
 }
 
 impl Row {
-    pub(super) const PUT_ONE: Self = Self { operation: Operation::Put, callers: 1 };
-    pub(super) const PUT: Self = Self { operation: Operation::Put, callers: 100 };
-    pub(super) const LINEARIZABLE: Self = Self { operation: Operation::Linearizable, callers: 100 };
-    pub(super) const LEASE: Self = Self { operation: Operation::Lease, callers: 100 };
-    pub(super) const EVENTUAL: Self = Self { operation: Operation::Eventual, callers: 100 };
-    pub(super) const ALL: [Self; 5] =
-        [Self::PUT_ONE, Self::PUT, Self::LINEARIZABLE, Self::LEASE, Self::EVENTUAL];
+    pub(super) const PUT_ONE: Self = Self { operation: Operation::Put, callers: 1, value_bytes: VALUE_BYTES };
+    pub(super) const PUT: Self = Self { callers: 100, ..Self::PUT_ONE };
+    pub(super) const LINEARIZABLE: Self = Self { operation: Operation::Linearizable, ..Self::PUT };
+    pub(super) const LEASE: Self = Self { operation: Operation::Lease, ..Self::PUT };
+    pub(super) const EVENTUAL: Self = Self { operation: Operation::Eventual, ..Self::PUT };
+    pub(super) const PUT_LONG: Self = Self { value_bytes: 16 << 10, ..Self::PUT };
+    /// The long values come last, because the reads expect ordinary ones.
+    pub(super) const ALL: [Self; 6] =
+        [Self::PUT_ONE, Self::PUT, Self::LINEARIZABLE, Self::LEASE, Self::EVENTUAL, Self::PUT_LONG];
 
     pub(super) fn load(self, millis: u64) -> Load {
-        Load { operation: self.operation, callers: self.callers, millis }
+        Load { operation: self.operation, callers: self.callers, value_bytes: self.value_bytes, millis }
     }
 
     pub(super) fn name(self) -> String {
         let what = match self.operation {
+            Operation::Put if self == Self::PUT_LONG => "put of 16 KiB",
             Operation::Put => "put",
             Operation::Linearizable => "linearizable read",
             Operation::Lease => "lease read",
@@ -87,10 +99,12 @@ pub(super) struct Sample {
     pub(super) p99_us: f64,
     /// Of all processes, for each operation.
     pub(super) processor_us: f64,
+    /// Bytes that one of the three replicas sends to its disk for each operation.
+    pub(super) written_bytes: f64,
 }
 
 impl Sample {
-    pub(super) fn new(column: Column, row: Row, loaded: Loaded, processor_s: f64) -> Self {
+    pub(super) fn new(column: Column, row: Row, loaded: Loaded, usage: Usage) -> Self {
         let operations = loaded.operations.max(1) as f64;
         Self {
             column,
@@ -98,7 +112,8 @@ impl Sample {
             per_second: operations / loaded.seconds.max(1e-9),
             p50_us: loaded.p50_us,
             p99_us: loaded.p99_us,
-            processor_us: processor_s * 1e6 / operations,
+            processor_us: usage.processor.as_secs_f64() * 1e6 / operations,
+            written_bytes: usage.written as f64 / 3.0 / operations,
         }
     }
 }
@@ -158,6 +173,7 @@ mod tests {
             p50_us: 1.0,
             p99_us: 2.0,
             processor_us: 3.0,
+            written_bytes: 4.0,
         };
         let samples = [5.0, 1.0, 3.0].map(|speed| sample(Column::Wire, Row::PUT, speed)).to_vec();
         let mut collected = Collected { samples, ..Collected::default() };

@@ -1,6 +1,5 @@
 //! Three nodes of etcd in three processes, where the program is found; with the few messages of its protocol that it takes.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use tonic::transport::Channel;
 
 use super::bare::{channel, unary};
 use super::load::{self, Load, Loaded, Operation, check, failed};
-use super::program::Program;
+use super::program::{Program, Usage, free_ports};
 use crate::error::Result;
 
 const START_MAX: Duration = Duration::from_secs(30);
@@ -116,16 +115,17 @@ impl Etcd {
         let addresses: Vec<String> = (0..3).map(client).collect();
         let clients = Arc::new(clients(&addresses).await?);
         let etcd = Self { nodes, clients };
-        load::fill(etcd.asking(Operation::Put)).await?;
+        load::fill(etcd.asking(Operation::Put, load::VALUE_BYTES)).await?;
         Ok(etcd)
     }
 
     fn asking(
         &self,
         operation: Operation,
+        value_bytes: usize,
     ) -> impl Fn([u8; 8]) -> std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>> + Clone + Send + 'static
     {
-        let (clients, value) = (Arc::clone(&self.clients), load::value());
+        let (clients, value) = (Arc::clone(&self.clients), load::value(value_bytes));
         move |key| {
             let (clients, value) = (Arc::clone(&clients), value.clone());
             Box::pin(async move { clients.ask(operation, Bytes::copy_from_slice(&key), value).await })
@@ -133,11 +133,11 @@ impl Etcd {
     }
 
     pub(super) async fn over_the_wire(&self, load: Load) -> Result<Loaded> {
-        load::drive(load, self.asking(load.operation)).await
+        load::drive(load, self.asking(load.operation, load.value_bytes)).await
     }
 
-    pub(super) fn processor_time(&self) -> Result<Duration> {
-        self.nodes.iter().map(Program::processor_time).sum()
+    pub(super) fn usage(&self) -> Result<Usage> {
+        Usage::of(&self.nodes)
     }
 }
 
@@ -186,12 +186,4 @@ async fn look(addresses: &[String]) -> Result<Option<Clients>> {
         all.push(channel);
     }
     Ok(leader.map(|leader| Clients { leader, all, next: AtomicUsize::new(0) }))
-}
-
-/// Ports that nobody listens on in this moment.
-fn free_ports(count: usize) -> Result<Vec<u16>> {
-    let bound: std::io::Result<Vec<TcpListener>> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
-    let bound = bound.map_err(failed("find a port"))?;
-    bound.iter().map(|socket| Ok(socket.local_addr().map_err(failed("find a port"))?.port())).collect()
 }

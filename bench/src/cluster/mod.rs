@@ -10,12 +10,13 @@
 //! | `program` | another process of this program or of another one, that ends with its handle |
 //! | `node` | the process of one node, which also drives the callers that are embedded in it |
 //! | `trio` | three of those |
-//! | `etcd` | three nodes of etcd |
+//! | `etcd`, `d_engine` | three nodes of etcd, and of d-engine |
 //! | `bare` | a gRPC service that does nothing, and an echo over TCP |
 //! | `collected`, `table`, `targets`, `page` | what is made of it |
 
 mod bare;
 mod collected;
+mod d_engine;
 mod etcd;
 mod load;
 mod node;

@@ -36,7 +36,7 @@ pub(crate) fn perform(arguments: &NodeArguments) -> Result<()> {
 
 /// Loads the node from within its process. It has to lead from beginning to end: elsewhere these would be other figures.
 async fn embedded(node: &Node, load: Load) -> Result<Loaded> {
-    let (asked, value) = (Arc::new(node.clone()), load::value());
+    let (asked, value) = (Arc::new(node.clone()), load::value(load.value_bytes));
     let ask = move |key| {
         let (node, value) = (Arc::clone(&asked), value.clone());
         async move { load::ask(&*node, load.operation, key, &value).await }

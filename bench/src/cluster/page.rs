@@ -15,6 +15,8 @@ use crate::report::{machine_lines, replace_between};
 
 const BEGIN: &str = "<!-- cluster figures: begin, written by `cargo xtask bench --cluster --publish` -->";
 const END: &str = "<!-- cluster figures: end -->";
+const D_ENGINE: &str = "0.2.4 on RocksDB, three nodes in three processes, defaults with longer timeouts and no snapshots; it answers a put \
+    before any sync, and a linearizable read from its lease";
 /// The figures for programs.
 const FILE: &str = "cluster.json";
 
@@ -76,6 +78,7 @@ fn text(
         ("load", "10,000 keys of 8 bytes, values of 256 bytes, in a closed loop"),
         ("pentad", settings),
         ("etcd", &etcd),
+        ("d-engine", if arguments.d_engine.is_some() { D_ENGINE } else { "not in this run" }),
     ] {
         writeln!(text, "| {name} | {value} |").expect("text");
     }

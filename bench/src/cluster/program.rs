@@ -2,12 +2,14 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::unistd::{SysconfVar, sysconf};
 
+use super::load::failed;
 use crate::error::{Error, Result};
 
 /// How long a process may take to end by itself.
@@ -67,11 +69,6 @@ impl Program {
             reason: format!("{} ended before it should; what it said stands above", self.path.display()),
         }
     }
-
-    /// Its processor time so far, user and system.
-    pub(super) fn processor_time(&self) -> Result<Duration> {
-        processor_time(&self.child.id().to_string())
-    }
 }
 
 impl Drop for Program {
@@ -93,8 +90,49 @@ impl Drop for Program {
     }
 }
 
+/// Ports that nobody listens on in this moment.
+pub(super) fn free_ports(count: usize) -> Result<Vec<u16>> {
+    let bound: std::io::Result<Vec<TcpListener>> =
+        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
+    let bound = bound.map_err(failed("find a port"))?;
+    bound.iter().map(|socket| Ok(socket.local_addr().map_err(failed("find a port"))?.port())).collect()
+}
+
+/// The resources that some processes and this one have used so far.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Usage {
+    pub(super) processor: Duration,
+    /// Bytes that they have sent to the disk, in whole pages.
+    pub(super) written: u64,
+}
+
+impl Usage {
+    pub(super) fn of<'p>(programs: impl IntoIterator<Item = &'p Program>) -> Result<Self> {
+        let mut usage = Self { processor: processor_time("self")?, written: 0 };
+        for id in programs.into_iter().map(|program| program.child.id().to_string()) {
+            usage.processor += processor_time(&id)?;
+            usage.written += written_bytes(&id)?;
+        }
+        Ok(usage)
+    }
+
+    pub(super) fn since(self, before: Self) -> Self {
+        Self { processor: self.processor - before.processor, written: self.written - before.written }
+    }
+}
+
+fn written_bytes(id: &str) -> Result<u64> {
+    let path = PathBuf::from(format!("/proc/{id}/io"));
+    let text = fs::read_to_string(&path).map_err(Error::file(&path))?;
+    let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
+    bytes.ok_or_else(|| Error::System {
+        what: "written bytes",
+        reason: format!("{} says {text:?}", path.display()),
+    })
+}
+
 /// The processor time of the process `id`, which may be `self`.
-pub(super) fn processor_time(id: &str) -> Result<Duration> {
+fn processor_time(id: &str) -> Result<Duration> {
     let path = PathBuf::from(format!("/proc/{id}/stat"));
     let stat = fs::read_to_string(&path).map_err(Error::file(&path))?;
     let ticks = ticks(&stat).ok_or_else(|| Error::System {
@@ -120,7 +158,7 @@ mod tests {
         let mut program = Program::start(Path::new("/bin/cat"), &[]).unwrap();
         program.tell("a line").unwrap();
         assert_eq!(program.hear().unwrap(), "a line");
-        assert!(program.processor_time().is_ok());
+        assert!(Usage::of([&program]).is_ok());
         program.stdin = None;
         assert!(program.hear().is_err() && program.tell("more").is_err());
     }

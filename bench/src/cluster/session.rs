@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use super::bare::{BareService, sync_file, syncs};
 use super::collected::{Collected, Column, Limits, Row, Sample};
+use super::d_engine::DEngine;
 use super::etcd::{self, Etcd};
 use super::load::Loaded;
 use super::node::runtime;
 use super::page;
-use super::program::processor_time;
+use super::program::Usage;
 use super::trio::Trio;
 use crate::arguments::ClusterArguments;
 use crate::error::{Error, Result};
@@ -31,6 +32,7 @@ pub(crate) fn perform(arguments: &ClusterArguments) -> Result<()> {
     for pass in 0..arguments.passes {
         let mut steps: Vec<Step> = vec![Step::Machine, Step::Pentad];
         steps.extend(etcd.is_some().then_some(Step::Etcd));
+        steps.extend(arguments.d_engine.is_some().then_some(Step::DEngine));
         // The first step of one pass runs last in the next.
         if pass % 2 == 1 {
             steps.reverse();
@@ -46,7 +48,10 @@ pub(crate) fn perform(arguments: &ClusterArguments) -> Result<()> {
                     (Step::Machine, _) => part.machine().await,
                     (Step::Pentad, _) => part.pentad(&directory).await,
                     (Step::Etcd, Some((program, _))) => part.etcd(program, &directory).await,
-                    (Step::Etcd, None) => Ok(()),
+                    (Step::DEngine, _) if let Some(program) = &arguments.d_engine => {
+                        part.d_engine(program, &directory)
+                    }
+                    (Step::Etcd | Step::DEngine, _) => Ok(()),
                 }
             })?;
             fs::remove_dir_all(&directory).map_err(Error::file(&directory))?;
@@ -62,6 +67,7 @@ enum Step {
     Machine,
     Pentad,
     Etcd,
+    DEngine,
 }
 
 /// The baselines of the disk and the loopback interface, without other load.
@@ -105,9 +111,9 @@ impl Part<'_> {
     async fn machine(&mut self) -> Result<()> {
         let bare = BareService::start().await?;
         for row in Row::ALL.into_iter().filter(|row| Column::Unary.takes(*row)) {
-            let before = bare.processor_time()? + processor_time("self")?;
+            let before = bare.usage()?;
             let loaded = bare.unary(row.load(self.millis)).await?;
-            self.add(Column::Unary, row, loaded, bare.processor_time()? + processor_time("self")? - before);
+            self.add(Column::Unary, row, loaded, bare.usage()?.since(before));
         }
         Ok(())
     }
@@ -115,8 +121,8 @@ impl Part<'_> {
     async fn pentad(&mut self, directory: &Path) -> Result<()> {
         let mut trio = Trio::start(directory).await?;
         let mut machine = Limit::new(directory, Duration::from_millis(self.millis / 4)).await?;
-        for column in [Column::Embedded, Column::Wire] {
-            for row in Row::ALL {
+        for row in Row::ALL {
+            for column in [Column::Embedded, Column::Wire] {
                 // The baselines vary with other work on the machine, so the run measures them before and
                 // after the load that it compares with them.
                 let around = (column, row) == (Column::Embedded, Row::PUT_ONE);
@@ -124,12 +130,12 @@ impl Part<'_> {
                     machine.look()?;
                 }
                 let load = row.load(self.millis);
-                let before = trio.processor_time()? + processor_time("self")?;
+                let before = trio.usage()?;
                 let loaded = match column {
                     Column::Embedded => trio.embedded(load)?,
                     _ => trio.over_the_wire(load).await?,
                 };
-                self.add(column, row, loaded, trio.processor_time()? + processor_time("self")? - before);
+                self.add(column, row, loaded, trio.usage()?.since(before));
                 if around {
                     machine.look()?;
                 }
@@ -142,23 +148,36 @@ impl Part<'_> {
     async fn etcd(&mut self, program: &Path, directory: &Path) -> Result<()> {
         let etcd = Etcd::start(program, directory).await?;
         for row in Row::ALL.into_iter().filter(|row| Column::Etcd.takes(*row)) {
-            let before = etcd.processor_time()? + processor_time("self")?;
+            let before = etcd.usage()?;
             let loaded = etcd.over_the_wire(row.load(self.millis)).await?;
-            self.add(Column::Etcd, row, loaded, etcd.processor_time()? + processor_time("self")? - before);
+            self.add(Column::Etcd, row, loaded, etcd.usage()?.since(before));
         }
         Ok(())
     }
 
-    fn add(&mut self, column: Column, row: Row, loaded: Loaded, processor: Duration) {
-        let sample = Sample::new(column, row, loaded, processor.as_secs_f64());
+    fn d_engine(&mut self, program: &Path, directory: &Path) -> Result<()> {
+        let mut cluster = DEngine::start(program, directory)?;
+        for row in Row::ALL {
+            for column in [Column::DEngineEmbedded, Column::DEngineWire] {
+                let before = cluster.usage()?;
+                let loaded = cluster.run(row.load(self.millis), column == Column::DEngineEmbedded)?;
+                self.add(column, row, loaded, cluster.usage()?.since(before));
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, column: Column, row: Row, loaded: Loaded, usage: Usage) {
+        let sample = Sample::new(column, row, loaded, usage);
         eprintln!(
-            "  {}, {}: {:.0}/s, p50 {:.0} µs, p99 {:.0} µs, processor {:.1} µs",
+            "  {}, {}: {:.0}/s, p50 {:.0} µs, p99 {:.0} µs, processor {:.1} µs, written {:.0} B",
             column.name(),
             row.name(),
             sample.per_second,
             sample.p50_us,
             sample.p99_us,
-            sample.processor_us
+            sample.processor_us,
+            sample.written_bytes
         );
         self.collected.samples.push(sample);
     }

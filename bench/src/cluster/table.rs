@@ -4,12 +4,13 @@
 use std::fmt::Write;
 
 use super::collected::{Collected, Column, Row, Sample, median};
+use super::load::Operation;
 use crate::outcome::Unit;
 use crate::report::{digits, show};
 
 const HOW_TO_READ: &str = "Each cell has the median of the passes and, in brackets, the best of them. Processor time is that of all processes, the three nodes and \
 the callers, for each operation: on a busy machine it is the steadier figure, but it does not count waiting for the disk. Every put is on the disks \
-of a majority when it is answered, in etcd too. `-`: there is no such thing, or it is the same as in the rows of put.";
+of a majority when it is answered, in etcd too. d-engine answers before any sync. `-`: there is no such thing, or it is the same as in the rows of put.";
 
 /// All of them.
 pub(super) fn all(collected: &Collected) -> String {
@@ -35,6 +36,9 @@ pub(super) fn all(collected: &Collected) -> String {
         line("p50", &|sample| sample.p50_us, Unit::Microseconds);
         line("p99", &|sample| sample.p99_us, Unit::Microseconds);
         line("processor time", &|sample| sample.processor_us, Unit::Microseconds);
+        if row.operation == Operation::Put {
+            line("written by a replica", &|sample| sample.written_bytes, Unit::BytesPerKey);
+        }
     }
     text.push('\n');
     text
@@ -84,6 +88,7 @@ mod tests {
             p50_us: 10.0,
             p99_us: 20.0,
             processor_us: 30.0,
+            written_bytes: 40.0,
         };
         let limits =
             Limits { sync_p50_us: 70.0, sync_p99_us: 90.0, round_trip_p50_us: 9.0, round_trip_p99_us: 20.0 };

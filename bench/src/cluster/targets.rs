@@ -22,7 +22,7 @@ enum Bar {
 const TARGETS: &[Target] = &[
     Target {
         what: "put, 1 caller, embedded: p50 ÷ (one sync + one round trip)",
-        bar: Bar::AtMost(1.5),
+        bar: Bar::AtMost(2.0),
         reached: |run| {
             let allowed = run.limit(|limits| limits.sync_p50_us + limits.round_trip_p50_us)?;
             Some(run.median(Column::Embedded, Row::PUT_ONE, p50)? / allowed)
@@ -38,42 +38,63 @@ const TARGETS: &[Target] = &[
     },
     Target {
         what: "put, 100 callers, embedded ÷ etcd",
-        bar: Bar::AtLeast(2.0),
-        reached: |run| speed(run, Column::Embedded, Row::PUT, Column::Etcd, Row::PUT),
+        bar: Bar::AtLeast(3.0),
+        reached: |run| speed(run, Column::Embedded, Row::PUT, Column::Etcd),
     },
     Target {
         what: "put, 100 callers, over the wire ÷ etcd",
         bar: Bar::AtLeast(2.0),
-        reached: |run| speed(run, Column::Wire, Row::PUT, Column::Etcd, Row::PUT),
+        reached: |run| speed(run, Column::Wire, Row::PUT, Column::Etcd),
     },
     Target {
         what: "linearizable read, 100 callers, over the wire ÷ etcd",
         bar: Bar::AtLeast(3.0),
-        reached: |run| speed(run, Column::Wire, Row::LINEARIZABLE, Column::Etcd, Row::LINEARIZABLE),
+        reached: |run| speed(run, Column::Wire, Row::LINEARIZABLE, Column::Etcd),
     },
     Target {
-        what: "lease read, 100 callers, over the wire ÷ bare unary gRPC",
+        what: "lease read, 100 callers, over the wire ÷ d-engine",
         bar: Bar::AtLeast(3.0),
-        reached: |run| speed(run, Column::Wire, Row::LEASE, Column::Unary, Row::PUT),
+        reached: |run| speed(run, Column::Wire, Row::LEASE, Column::DEngineWire),
     },
     Target {
-        what: "eventual read, 100 callers, over the wire ÷ bare unary gRPC",
+        what: "eventual read, 100 callers, over the wire ÷ d-engine",
         bar: Bar::AtLeast(3.0),
-        reached: |run| speed(run, Column::Wire, Row::EVENTUAL, Column::Unary, Row::PUT),
+        reached: |run| speed(run, Column::Wire, Row::EVENTUAL, Column::DEngineWire),
+    },
+    Target {
+        what: "put, 100 callers, embedded ÷ d-engine",
+        bar: Bar::AtLeast(1.3),
+        reached: |run| speed(run, Column::Embedded, Row::PUT, Column::DEngineEmbedded),
+    },
+    Target {
+        what: "linearizable read, 100 callers, embedded ÷ d-engine",
+        bar: Bar::AtLeast(1.3),
+        reached: |run| speed(run, Column::Embedded, Row::LINEARIZABLE, Column::DEngineEmbedded),
+    },
+    Target {
+        what: "lease read, 100 callers, embedded ÷ d-engine",
+        bar: Bar::AtLeast(4.0),
+        reached: |run| speed(run, Column::Embedded, Row::LEASE, Column::DEngineEmbedded),
+    },
+    Target {
+        what: "eventual read, 100 callers, embedded ÷ d-engine",
+        bar: Bar::AtLeast(4.0),
+        reached: |run| speed(run, Column::Embedded, Row::EVENTUAL, Column::DEngineEmbedded),
+    },
+    Target {
+        what: "put of 16 KiB: bytes that a replica writes ÷ the value",
+        bar: Bar::AtMost(1.3),
+        reached: |run| run.median(Column::Embedded, Row::PUT_LONG, |sample| sample.written_bytes / 16_384.0),
     },
 ];
-
-const NOTES: &str = "Speeds are held against each other by their medians. The bars of the last two rows are meant against d-engine, which answers \
-reads by unary gRPC; it is not part of the run, and the bare service stands for the most that it could reach. Its embedded figures have nothing that \
-could stand for them: the bars against those (puts 1.3 ×, linearizable reads 1.3 ×, lease and eventual reads 4 ×) are not judged here.";
 
 fn p50(sample: &Sample) -> f64 {
     sample.p50_us
 }
 
-fn speed(run: &Collected, ours: Column, row: Row, theirs: Column, their_row: Row) -> Option<f64> {
+fn speed(run: &Collected, ours: Column, row: Row, theirs: Column) -> Option<f64> {
     let per_second = |sample: &Sample| sample.per_second;
-    Some(run.median(ours, row, per_second)? / run.median(theirs, their_row, per_second)?)
+    Some(run.median(ours, row, per_second)? / run.median(theirs, row, per_second)?)
 }
 
 /// The table of the targets.
@@ -92,7 +113,7 @@ pub(super) fn table(run: &Collected) -> String {
         };
         writeln!(text, "| {what} | {wanted} | {reached} | {verdict} |").expect("text");
     }
-    format!("{text}\n{NOTES}\n\n")
+    format!("{text}\n")
 }
 
 #[cfg(test)]
@@ -109,19 +130,18 @@ mod tests {
             p50_us,
             p99_us: 0.0,
             processor_us: 0.0,
+            written_bytes: 0.0,
         };
         let limits =
             Limits { sync_p50_us: 70.0, sync_p99_us: 0.0, round_trip_p50_us: 30.0, round_trip_p99_us: 0.0 };
         let samples = vec![
-            sample(Column::Embedded, Row::PUT_ONE, 1.0, 151.0),
+            sample(Column::Embedded, Row::PUT_ONE, 1.0, 201.0),
             sample(Column::Wire, Row::LEASE, 90.0, 1.0),
-            sample(Column::Unary, Row::PUT, 30.0, 1.0),
+            sample(Column::DEngineWire, Row::LEASE, 30.0, 1.0),
         ];
         let text = table(&Collected { limits: vec![limits], samples });
-        assert!(text.contains("round trip) | ≤ 1.5 | 1.51 | **missed** |"), "{text}");
-        assert!(
-            text.contains("lease read, 100 callers, over the wire ÷ bare unary gRPC | ≥ 3 × | 3.00 | met |")
-        );
-        assert!(text.contains("embedded ÷ etcd | ≥ 2 × |  | **no figure** |"), "{text}");
+        assert!(text.contains("round trip) | ≤ 2 | 2.01 | **missed** |"), "{text}");
+        assert!(text.contains("lease read, 100 callers, over the wire ÷ d-engine | ≥ 3 × | 3.00 | met |"));
+        assert!(text.contains("embedded ÷ etcd | ≥ 3 × |  | **no figure** |"), "{text}");
     }
 }

@@ -8,7 +8,7 @@ use pentad_client::{Client, ClientApi, NodeRole};
 
 use super::load::{self, Load, Loaded, Operation, failed};
 use super::node::json;
-use super::program::Program;
+use super::program::{Program, Usage};
 use crate::error::{Error, Result};
 
 /// How long all three may take until they vote.
@@ -48,16 +48,17 @@ impl Trio {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let trio = Self { nodes, client };
-        load::fill(trio.asking(Operation::Put)).await?;
+        load::fill(trio.asking(Operation::Put, load::VALUE_BYTES)).await?;
         Ok(trio)
     }
 
     fn asking(
         &self,
         operation: Operation,
+        value_bytes: usize,
     ) -> impl Fn([u8; 8]) -> std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>> + Clone + Send + 'static
     {
-        let (client, value) = (Arc::new(self.client.clone()), load::value());
+        let (client, value) = (Arc::new(self.client.clone()), load::value(value_bytes));
         move |key| {
             let (client, value) = (Arc::clone(&client), value.clone());
             Box::pin(async move { load::ask(&*client, operation, key, &value).await })
@@ -66,7 +67,7 @@ impl Trio {
 
     /// The load over the network, from this process.
     pub(super) async fn over_the_wire(&self, load: Load) -> Result<Loaded> {
-        load::drive(load, self.asking(load.operation)).await
+        load::drive(load, self.asking(load.operation, load.value_bytes)).await
     }
 
     /// The load in the process of the leader.
@@ -77,9 +78,8 @@ impl Trio {
         serde_json::from_str(&line).map_err(json(&line))
     }
 
-    /// The processor time of the three.
-    pub(super) fn processor_time(&self) -> Result<Duration> {
-        self.nodes.iter().map(Program::processor_time).sum()
+    pub(super) fn usage(&self) -> Result<Usage> {
+        Usage::of(&self.nodes)
     }
 
     /// Fails when the cluster is not what it was in the beginning.

@@ -22,6 +22,8 @@ pub(crate) struct Place {
     pub(crate) retention_off: bool,
     /// Whether to use the calls of a store's tutorial, where it also has faster ones.
     pub(crate) plain_calls: bool,
+    /// Whether to compress everything with LZ4.
+    pub(crate) compressed: bool,
 }
 
 /// A capability that some stores lack.
@@ -46,6 +48,8 @@ pub(crate) enum Direction {
 pub(crate) trait Engine: Sized + Send + Sync {
     /// The settings, in one sentence or two, for the report.
     const SETTINGS: &'static str;
+    /// Whether it follows [`Place::compressed`].
+    const COMPRESSES: bool = false;
 
     /// The read handle of one thread.
     type Reader<'a>: Reader

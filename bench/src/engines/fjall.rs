@@ -40,6 +40,7 @@ impl Engine for Fjall {
     const SETTINGS: &'static str = "block cache of twice the data, 64 MiB at least; key-value separation for values from \
                                     4 KiB on; else defaults; a commit is persisted with SyncData where it has to be durable, \
                                     else one persist at the end";
+    const COMPRESSES: bool = true;
 
     type Reader<'a> = FjallReader<'a>;
 
@@ -50,6 +51,12 @@ impl Engine for Fjall {
         let large = place.data.value_bytes() >= LARGE_BYTES;
         let mut options =
             KeyspaceCreateOptions::default().with_kv_separation(large.then(KvSeparationOptions::default));
+        if place.compressed {
+            // By default the first levels are not compressed.
+            options = options.data_block_compression_policy(fjall::config::CompressionPolicy::all(
+                fjall::CompressionType::Lz4,
+            ));
+        }
         if let Some(bytes) = place.data.buffer_bytes() {
             options = options.max_memtable_size(bytes);
         }

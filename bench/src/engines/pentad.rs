@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
 
-use pentad_engine::{Batch, Durability, Expiry, Options, Retention, Store};
+use pentad_engine::{Batch, Compression, Durability, Expiry, Options, Retention, Store};
 
 use super::{Direction, Engine, Place, Reader};
 use crate::data::Sum;
@@ -38,12 +38,16 @@ impl Engine for Pentad {
     const SETTINGS: &'static str = "defaults; durability Os with one sync at the end where nothing has to be durable \
                                     before, else Disk; retention off in `large` and where rows are overwritten, \
                                     deleted or expire, except in `ordinary`";
+    const COMPRESSES: bool = true;
 
     type Reader<'a> = PentadReader<'a>;
 
     fn open(place: &Place) -> Result<Self> {
         let durability = if place.durable { Durability::Disk } else { Durability::Os };
         let mut options = Options::new().durability(durability);
+        if place.compressed {
+            options = options.compression(Compression::Lz4);
+        }
         if place.retention_off {
             options = options.retention(Retention::Commits(0));
         }

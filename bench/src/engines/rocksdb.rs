@@ -38,6 +38,7 @@ impl Engine for RocksDb {
     const SETTINGS: &'static str = "block cache of twice the data, 64 MiB at least; Bloom filters of 10 bits; no compression; \
                                     blob files for values from 4 KiB on; two background jobs a processor; synced writes where \
                                     they have to be durable, else one sync of its log at the end";
+    const COMPRESSES: bool = true;
 
     type Reader<'a> = RocksDbReader<'a>;
 
@@ -52,7 +53,11 @@ impl Engine for RocksDb {
         let processors = std::thread::available_parallelism().map_or(2, usize::from);
         options.increase_parallelism(i32::try_from(processors).unwrap_or(2));
         options.set_level_compaction_dynamic_level_bytes(true);
-        options.set_compression_type(DBCompressionType::None);
+        options.set_compression_type(if place.compressed {
+            DBCompressionType::Lz4
+        } else {
+            DBCompressionType::None
+        });
         options.set_block_based_table_factory(&blocks);
         if place.data.value_bytes() >= LARGE_BYTES {
             options.set_enable_blob_files(true);

@@ -32,6 +32,7 @@ fn check_calls<E: Engine>(plain_calls: bool) {
         data,
         durable: true,
         retention_off: true,
+        compressed: false,
         plain_calls,
     };
     let engine = E::open(&place).unwrap();

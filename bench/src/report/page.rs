@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::collected::{Collected, Set};
-use super::{chart, tables, targets};
+use super::{chart, standings, tables, targets};
 use crate::arguments::RunArguments;
 use crate::data::DataSet;
 use crate::engines::EngineKind;
@@ -124,7 +124,7 @@ fn head(machine: &Machine) -> String {
 
 /// Targets and tables.
 fn body(collected: &Collected, engines: &[EngineKind]) -> String {
-    let mut text = String::new();
+    let mut text = standings::section(collected);
     let targets = targets::table(collected);
     if !targets.is_empty() {
         let meant_for = "The bars are meant for the full sizes: in a tenth of the entries, one segment outweighs all of them.";

@@ -4,6 +4,7 @@
 mod bare_group_commit;
 mod batches;
 mod churn;
+mod documents;
 mod large;
 mod mixed;
 mod ordinary;

@@ -7,8 +7,8 @@ use std::fmt;
 use clap::ValueEnum;
 
 use super::{
-    churn, large, mixed, ordinary, queue, sessions, stream, w01_load, w02_durable_puts, w03_get, w04_absent,
-    w05_ranges, w06_overwrite, w07_get_many, w08_open, ycsb,
+    churn, documents, large, mixed, ordinary, queue, sessions, stream, w01_load, w02_durable_puts, w03_get,
+    w04_absent, w05_ranges, w06_overwrite, w07_get_many, w08_open, ycsb,
 };
 use crate::data::{DataSet, Size};
 use crate::engines::{Engine, Place};
@@ -16,9 +16,26 @@ use crate::error::Result;
 use crate::outcome::Outcome;
 
 /// The names that `--workloads` takes.
-pub(crate) const WORKLOADS: [&str; 18] = [
-    "W1", "W2", "W3", "W4", "W5", "W6", "W7", "W8", "W9", "W10", "mixed", "churn", "queue", "sessions",
-    "stream", "ordinary", "ycsb", "large",
+pub(crate) const WORKLOADS: [&str; 19] = [
+    "W1",
+    "W2",
+    "W3",
+    "W4",
+    "W5",
+    "W6",
+    "W7",
+    "W8",
+    "W9",
+    "W10",
+    "mixed",
+    "churn",
+    "queue",
+    "sessions",
+    "stream",
+    "ordinary",
+    "ycsb",
+    "large",
+    "documents",
 ];
 
 /// The work of one process.
@@ -63,11 +80,15 @@ pub(crate) enum Stage {
     LargeFill,
     /// Opens and reads it.
     LargeRead,
+    /// Loads and reads values that would compress.
+    Documents,
+    /// The same with compression.
+    Compressed,
 }
 
 impl Stage {
     /// In the order in which they run.
-    pub(crate) const ALL: [Self; 19] = [
+    pub(crate) const ALL: [Self; 21] = [
         Self::Load,
         Self::Open,
         Self::Read,
@@ -87,6 +108,8 @@ impl Stage {
         Self::LargeLoad,
         Self::LargeFill,
         Self::LargeRead,
+        Self::Documents,
+        Self::Compressed,
     ];
 
     /// The workloads that it has figures of.
@@ -106,6 +129,7 @@ impl Stage {
             Self::Ordinary => &["ordinary"],
             Self::YcsbLoad | Self::Ycsb => &["ycsb"],
             Self::LargeLoad | Self::LargeFill | Self::LargeRead => &["large"],
+            Self::Documents | Self::Compressed => &["documents"],
         }
     }
 
@@ -119,6 +143,8 @@ impl Stage {
             Self::Ordinary => "ordinary",
             Self::YcsbLoad | Self::Ycsb => "ycsb",
             Self::LargeLoad | Self::LargeFill | Self::LargeRead => "large",
+            Self::Documents => "documents",
+            Self::Compressed => "compressed",
             _ => "rows",
         }
     }
@@ -130,6 +156,8 @@ impl Stage {
             |stage: Self| stage.workloads().iter().any(|name| workloads.iter().any(|w| w == name));
         let fits = |stage: Self| match stage {
             Self::Durable
+            | Self::Documents
+            | Self::Compressed
             | Self::Churn
             | Self::Queue
             | Self::Sessions
@@ -177,6 +205,7 @@ impl Stage {
             Self::YcsbLoad => ycsb::load::<E>(place)?,
             Self::Ycsb => ycsb::run::<E>(place, &mut outcome)?,
             Self::LargeLoad => large::load::<E>(place, &mut outcome)?,
+            Self::Documents | Self::Compressed => documents::run::<E>(place, &mut outcome)?,
             Self::LargeFill => large::fill::<E>(place)?,
             Self::LargeRead => large::read::<E>(place, &mut outcome)?,
         }

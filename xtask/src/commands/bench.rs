@@ -28,7 +28,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     engines: Vec<String>,
     /// Only these workloads, separated by commas: W1 to W10, mixed, churn, queue, sessions, stream,
-    /// ordinary, ycsb
+    /// ordinary, ycsb, large, documents
     #[arg(long, value_name = "NAMES")]
     workloads: Option<String>,
     /// Only these value sizes, separated by commas: v100, v8, v1k, v4k, v100-10m
@@ -49,6 +49,9 @@ pub(crate) struct Arguments {
     /// Run three nodes instead of the stores of one machine, beside etcd if it is installed: minutes
     #[arg(long, conflicts_with_all = ["quick", "engines", "workloads", "sizes", "shapes"])]
     cluster: bool,
+    /// With --cluster: also run d-engine, which builds RocksDB
+    #[arg(long, requires = "cluster")]
+    d_engine: bool,
     /// Passed to the program unchanged
     #[arg(last = true, value_name = "ARGUMENTS")]
     others: Vec<String>,
@@ -57,7 +60,7 @@ pub(crate) struct Arguments {
 /// Builds and runs the benchmarks.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     let with_rocksdb = arguments.engines.iter().any(|name| name.eq_ignore_ascii_case(ROCKSDB));
-    let missing = missing(with_rocksdb, &|name| is_on_path(name), &has_libclang);
+    let missing = missing(with_rocksdb || arguments.d_engine, &|name| is_on_path(name), &has_libclang);
     if !missing.is_empty() {
         let mend = "nothing is installed by itself".to_owned();
         return Err(Error::Missing { what: missing.join("; "), mend });
@@ -75,6 +78,14 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()
     }
     line.push("--".to_owned());
     line.extend(program_arguments(workspace, arguments)?);
+    if arguments.d_engine {
+        let home = text(&workspace.root().join("bench/d-engine"))?;
+        let (manifest, target) = (format!("{home}/Cargo.toml"), format!("{home}/target"));
+        workspace
+            .cargo(&["build", "--release", "--manifest-path", &manifest, "--target-dir", &target])
+            .run()?;
+        line.extend(["--d-engine".to_owned(), format!("{target}/release/pentad-bench-d-engine")]);
+    }
     workspace.cargo(&line.iter().map(String::as_str).collect::<Vec<_>>()).run()
 }
 

@@ -1,0 +1,185 @@
+//! The callers: so many at once, each of which asks again when it was answered, for a fixed time.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// How many keys there are.
+const KEYS: u64 = 10_000;
+/// Bytes of an ordinary value.
+pub const VALUE_BYTES: usize = 256;
+
+/// The operation that a caller requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Operation {
+    /// One key is written.
+    Put,
+    /// One key is read, linearizable.
+    Linearizable,
+    /// One key is read, by the leader's lease.
+    Lease,
+    /// One key is read where it is asked for.
+    Eventual,
+}
+
+/// An operation, and the way in which callers request it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Load {
+    pub operation: Operation,
+    /// Callers at once.
+    pub callers: u32,
+    pub value_bytes: usize,
+    pub millis: u64,
+}
+
+/// How it went.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Loaded {
+    pub operations: u64,
+    pub seconds: f64,
+    pub p50_us: f64,
+    pub p99_us: f64,
+}
+
+/// The keys that one caller takes, in an order that is the same in every run.
+#[derive(Clone, Debug)]
+struct Keys(u64);
+
+impl Keys {
+    fn of(caller: u32) -> Self {
+        Self(u64::from(caller).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
+    }
+
+    fn next(&mut self) -> [u8; 8] {
+        self.0 ^= self.0 << 13;
+        self.0 ^= self.0 >> 7;
+        self.0 ^= self.0 << 17;
+        key(self.0 % KEYS)
+    }
+}
+
+/// The key with this number.
+fn key(number: u64) -> [u8; 8] {
+    number.to_be_bytes()
+}
+
+/// A value that nothing can make smaller.
+pub fn value(bytes: usize) -> Bytes {
+    let mut state = 0x2545_f491_4f6c_dd1d_u64;
+    let words = (0..bytes / 8).flat_map(|_| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        state.to_le_bytes()
+    });
+    words.collect::<Vec<u8>>().into()
+}
+
+/// Runs `ask`, which is told the key and answers when it was answered, for as long as the load says.
+pub async fn drive<A, F, E: Send + 'static>(load: Load, ask: A) -> Result<Loaded, E>
+where
+    A: Fn([u8; 8]) -> F + Clone + Send + 'static,
+    F: Future<Output = Result<(), E>> + Send,
+{
+    let begun = Instant::now();
+    let until = begun + Duration::from_millis(load.millis);
+    let callers: Vec<_> = (0..load.callers)
+        .map(|caller| {
+            let ask = ask.clone();
+            tokio::spawn(async move {
+                let (mut keys, mut times) = (Keys::of(caller), Vec::with_capacity(4_096));
+                let mut before = Instant::now();
+                while before < until {
+                    ask(keys.next()).await?;
+                    let now = Instant::now();
+                    times.push(now - before);
+                    before = now;
+                }
+                Ok::<_, E>(times)
+            })
+        })
+        .collect();
+    let mut times = Vec::new();
+    for caller in callers {
+        times.extend(caller.await.expect("a caller does not panic")?);
+    }
+    let seconds = begun.elapsed().as_secs_f64();
+    times.sort_unstable();
+    let quantile_us =
+        |percent: usize| times.get(times.len() * percent / 100).map_or(0.0, Duration::as_secs_f64) * 1e6;
+    Ok(Loaded { operations: times.len() as u64, seconds, p50_us: quantile_us(50), p99_us: quantile_us(99) })
+}
+
+/// Writes every key once, with a hundred callers.
+pub async fn fill<A, F, E: Send + 'static>(ask: A) -> Result<(), E>
+where
+    A: Fn([u8; 8]) -> F + Clone + Send + 'static,
+    F: Future<Output = Result<(), E>> + Send,
+{
+    const CALLERS: u64 = 100;
+    let callers: Vec<_> = (0..CALLERS)
+        .map(|caller| {
+            let ask = ask.clone();
+            tokio::spawn(async move {
+                for number in (caller..KEYS).step_by(CALLERS as usize) {
+                    ask(key(number)).await?;
+                }
+                Ok::<_, E>(())
+            })
+        })
+        .collect();
+    for caller in callers {
+        caller.await.expect("a caller does not panic")?;
+    }
+    Ok(())
+}
+
+/// Fails if a read has not returned a value of [`fill`].
+pub fn check(value: Option<&[u8]>) -> Result<(), String> {
+    match value {
+        Some(value) if value.len() == VALUE_BYTES => Ok(()),
+        Some(value) => Err(format!("a value of {} bytes", value.len())),
+        None => Err("a key that was written is not there".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn every_answer_is_counted_and_a_failure_ends_the_run() {
+        let runtime = tokio::runtime::Builder::new_multi_thread().enable_time().build().unwrap();
+        let asked = Arc::new(AtomicU64::new(0));
+        let load = Load { operation: Operation::Put, callers: 3, value_bytes: VALUE_BYTES, millis: 50 };
+        let counted = Arc::clone(&asked);
+        let loaded = runtime.block_on(drive(load, move |_| {
+            let asked = Arc::clone(&counted);
+            async move {
+                asked.fetch_add(1, Ordering::Relaxed);
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                Ok::<_, ()>(())
+            }
+        }));
+        let loaded = loaded.unwrap();
+        assert_eq!(loaded.operations, asked.load(Ordering::Relaxed));
+        assert!(loaded.p50_us >= 1_000.0 && loaded.seconds >= 0.05, "{loaded:?}");
+        let refused = |_| async { Err(()) };
+        assert!(runtime.block_on(drive(load, refused)).is_err());
+    }
+
+    #[test]
+    fn keys_are_those_that_were_filled_in() {
+        let mut keys = Keys::of(7);
+        assert!((0..1_000).all(|_| u64::from_be_bytes(keys.next()) < KEYS));
+        assert_eq!(value(VALUE_BYTES).len(), VALUE_BYTES);
+        assert!(
+            check(Some(&value(VALUE_BYTES))).is_ok()
+                && check(None).is_err()
+                && check(Some(b"short")).is_err()
+        );
+    }
+}
