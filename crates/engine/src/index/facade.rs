@@ -475,6 +475,11 @@ impl<E: Entries> Index<E> {
         self.entries.show(address, |entry| Version::of(address, entry))
     }
 
+    /// Records the last commit before an open, so that a watch reports later expiries after it.
+    pub(crate) fn resume_after(&self, commit: Sequence) {
+        self.settle(commit, Ledgers::default());
+    }
+
     pub(super) fn settle(&self, commit: Sequence, ledgers: Ledgers) {
         // Settle the named accounts first, because no reader looks at them in between. Expiries are reported
         // after the commits that are settled here.

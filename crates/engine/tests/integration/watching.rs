@@ -166,6 +166,22 @@ fn f12_a_watch_that_nobody_reads_holds_no_more_than_its_window_of_the_log() {
 }
 
 #[test]
+fn an_expiry_after_an_open_from_a_checkpoint_follows_the_replayed_commits() {
+    let (options, clock) = simulated();
+    let options = options.checkpoint_bytes(0);
+    let store = options.clone().open("/store").unwrap();
+    let mut batch = Batch::new();
+    batch.put_expiring("s:1", "x", Expiry::After(Duration::from_secs(1)));
+    store.commit(batch).unwrap();
+    store.close().unwrap();
+    let store = options.open("/store").unwrap();
+    let mut watch = store.watch(WatchFilter::prefix("s:"), Sequence(1)).unwrap();
+    clock.advance(1_000_000_000);
+    store.maintain().unwrap();
+    assert_eq!(told(&mut watch), ["1: s:1=x", "1: !s:1"]);
+}
+
+#[test]
 fn expiries_are_told_once_behind_the_commits_before_them() {
     let (options, clock) = simulated();
     let store = options.open("/store").unwrap();

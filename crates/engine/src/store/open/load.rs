@@ -180,6 +180,7 @@ pub(super) fn load(
         ranges.restore(index, &segments)?;
     }
     let index = builder.finish(held, (oldest, now), &segments, identity.alignment.bytes());
+    index.resume_after(state.last_sequence);
     let standing_ranges = ranges.recall(&dir, &index, &segments, state.last_sequence)?;
     let announced = Announced::by(&identity, &catalog);
     let counters = Counters::default();

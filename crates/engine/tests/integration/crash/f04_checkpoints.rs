@@ -137,6 +137,13 @@ fn f03_no_flipped_bit_of_a_head_changes_a_get_or_fails_another_page() {
                 }
             }
             assert_eq!(store.get("neighbour").unwrap().unwrap(), "whole", "{key}, bit {bit}");
+            let live = ["neighbour", "fill", "plain", "empty", "rest of the page"].map(str::as_bytes);
+            for row in store.iter() {
+                match row {
+                    Ok((found, _)) => assert!(live.contains(&&found[..]), "{key}, bit {bit}: {found:?}"),
+                    Err(error) => assert_eq!(error.kind(), ErrorKind::Damaged, "{key}, bit {bit}"),
+                }
+            }
         }
     }
 }
