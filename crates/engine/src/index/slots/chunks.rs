@@ -5,35 +5,47 @@
 //! Invariant: no two blocks overlap: a chunk gives every part of it away once.
 
 use super::directory::BLOCK_PAGES;
+use super::filter::Filter;
 use super::page::Page;
 use crate::seams::Slab;
 
-/// Its bytes.
-const BLOCK_BYTES: usize = BLOCK_PAGES * size_of::<Page>();
+/// Pages with their filters. Of zeros it is empty.
+#[derive(Debug)]
+#[cfg_attr(not(loom), derive(bytemuck::Zeroable))]
+pub(super) struct Block {
+    pub(super) pages: [Page; BLOCK_PAGES],
+    pub(super) filters: [Filter; BLOCK_PAGES],
+}
 
 /// An empty block on the heap.
-fn on_heap() -> (Slab<Page>, usize) {
-    let pages: Vec<Page> = (0..BLOCK_PAGES).map(|_| Page::new()).collect();
-    (pages.into(), BLOCK_BYTES)
+fn on_heap() -> (Slab<Block>, usize) {
+    #[cfg(not(loom))]
+    let block = bytemuck::zeroed_vec(1);
+    #[cfg(loom)]
+    let block = vec![Block {
+        pages: std::array::from_fn(|_| Page::new()),
+        filters: std::array::from_fn(|_| Filter::new()),
+    }];
+    (block.into(), size_of::<Block>())
 }
 
 #[cfg(not(loom))]
 mod beside_the_heap {
     use super::super::directory::{BLOCK_PAGES, LEAF_BLOCKS};
-    use super::{BLOCK_BYTES, Page, on_heap};
+    use super::{Block, on_heap};
     use crate::seams::lock::OnceLock;
     use crate::seams::{Slab, Zeros};
 
     /// 2 MiB, a huge page of the common processors.
-    const CHUNK_BLOCKS: usize = 32;
-    const CHUNK_BYTES: usize = CHUNK_BLOCKS * BLOCK_BYTES;
+    const CHUNK_BYTES: usize = 2 << 20;
+    const CHUNK_BLOCKS: usize = CHUNK_BYTES / size_of::<Block>();
     /// So many blocks are on the heap before the first chunk, 4 MiB, so that what a chunk holds ready is a small part of the
     /// table.
     const HEAP_BLOCKS: usize = 2 * CHUNK_BLOCKS;
 
     /// The chunks of a leaf of the directory. One that the system did not give is `None`: its blocks are on the heap.
     #[derive(Debug)]
-    pub(in super::super) struct Chunks([OnceLock<Option<Zeros>>; LEAF_BLOCKS / CHUNK_BLOCKS]);
+    pub(in super::super) struct Chunks([OnceLock<Option<Zeros>>; LEAF_BLOCKS.div_ceil(CHUNK_BLOCKS)]);
 
     impl Default for Chunks {
         fn default() -> Self {
@@ -43,7 +55,7 @@ mod beside_the_heap {
 
     impl Chunks {
         /// An empty block, for the page with this number and those beside it; and how many bytes of memory were taken for it.
-        pub(in super::super) fn block(&self, number: u64) -> (Slab<Page>, usize) {
+        pub(in super::super) fn block(&self, number: u64) -> (Slab<Block>, usize) {
             let block = usize::try_from(number).expect("a page number fits the address space") / BLOCK_PAGES;
             if block < HEAP_BLOCKS {
                 return on_heap();
@@ -53,7 +65,7 @@ mod beside_the_heap {
                 taken = CHUNK_BYTES;
                 Zeros::new(CHUNK_BYTES).ok()
             });
-            let next = memory.as_ref().and_then(|memory| memory.take(BLOCK_PAGES));
+            let next = memory.as_ref().and_then(|memory| memory.take(1));
             next.map_or_else(on_heap, |block| (block, taken))
         }
     }
@@ -68,7 +80,7 @@ pub(super) struct Chunks;
 
 #[cfg(loom)]
 impl Chunks {
-    pub(super) fn block(&self, _number: u64) -> (Slab<Page>, usize) {
+    pub(super) fn block(&self, _number: u64) -> (Slab<Block>, usize) {
         on_heap()
     }
 }

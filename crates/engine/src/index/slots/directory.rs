@@ -4,7 +4,8 @@
 //! copied and is read without a lock. A block has a few pages because the directory is read by every lookup: at ten
 //! million keys it takes 30 KB and is in the processor's cache.
 
-use super::chunks::Chunks;
+use super::chunks::{Block, Chunks};
+use super::filter::Filter;
 use super::image::{Origin, pages_of};
 use super::page::Page;
 use crate::format::bytes::length_u64;
@@ -31,12 +32,10 @@ pub(super) use size::{BLOCK_PAGES, LEAF_BLOCKS};
 /// How many pages there can be: at the default size more than 8 * 10^9 slots, 64 GiB.
 pub(super) const PAGES_MAX: u64 = (BLOCK_PAGES * LEAF_BLOCKS * LEAVES) as u64;
 
-type Block = Slab<Page>;
-
 /// The blocks of so many pages in a row.
 #[derive(Debug)]
 struct Leaf {
-    blocks: [OnceLock<Block>; LEAF_BLOCKS],
+    blocks: [OnceLock<Slab<Block>>; LEAF_BLOCKS],
     chunks: Chunks,
 }
 
@@ -68,24 +67,30 @@ impl Directory {
     /// If it was not.
     #[inline]
     pub(super) fn page(&self, number: u64) -> &Page {
+        self.filtered(number).0
+    }
+
+    /// The same with its filter.
+    #[inline(always)]
+    pub(super) fn filtered(&self, number: u64) -> (&Page, &Filter) {
         let (leaf, block, page) = split_number(number);
         let found = self.leaves[leaf].get().and_then(|leaf| leaf.blocks[block].get());
         match found {
-            Some(block) => &block[page],
+            Some(block) => (&block[0].pages[page], &block[0].filters[page]),
             None => self.fetch(number),
         }
     }
 
     /// A page that nobody has looked at since the store was opened.
     #[cold]
-    fn fetch(&self, number: u64) -> &Page {
+    fn fetch(&self, number: u64) -> (&Page, &Filter) {
         let is_held = self.origin.as_ref().is_some_and(|origin| number < origin.pages());
         assert!(is_held, "a page is made before the state sends anyone there");
         self.make(number)
     }
 
     /// A page, empty if it is made by this.
-    pub(super) fn make(&self, number: u64) -> &Page {
+    pub(super) fn make(&self, number: u64) -> (&Page, &Filter) {
         let (leaf, block, page) = split_number(number);
         let leaf = self.leaves[leaf].get_or_init(|| {
             let leaf = Leaf { blocks: std::array::from_fn(|_| OnceLock::new()), chunks: Chunks::default() };
@@ -93,15 +98,18 @@ impl Directory {
             Box::new(leaf)
         });
         let block = leaf.blocks[block].get_or_init(|| self.block_of(number, &leaf.chunks));
-        &block[page]
+        (&block[0].pages[page], &block[0].filters[page])
     }
 
     /// The block of a page as a checkpoint held it, or empty.
-    fn block_of(&self, number: u64, chunks: &Chunks) -> Block {
+    fn block_of(&self, number: u64, chunks: &Chunks) -> Slab<Block> {
         let (block, taken) = chunks.block(number);
         self.account(taken);
         if let Some(origin) = &self.origin {
-            origin.read(number / BLOCK_PAGES as u64, |page, words| block[page].fill(words));
+            origin.read(number / BLOCK_PAGES as u64, |page, words| {
+                block[0].pages[page].fill(words);
+                block[0].filters[page].fill(words);
+            });
         }
         block
     }

@@ -9,7 +9,8 @@
 //! 4 KiB, by linear hashing (Litwin 1980): how many bits, is in the [`state`]. The next 12 stand in the [`slot`], so
 //! that one lookup in seventy or so has to look at an entry that is another's. The lowest six choose the home line of
 //! 64 bytes in the page; an entry stands there, or where all lines on the way are closed in one of the next, around the
-//! end of the page ([`page`]). Pages come in blocks that never move ([`directory`]).
+//! end of the page ([`page`]). Pages come in blocks that never move ([`directory`]). A small [`filter`] beside each page
+//! answers most lookups of absent keys.
 //!
 //! **Growth.** One page at a time is split in two ([`split`]), in the order of the pages, so that the work is a few
 //! microseconds every sixty insertions or so and no insertion does more. A split asks for no hash that is in the slot:
@@ -56,6 +57,7 @@
 
 mod chunks;
 mod directory;
+mod filter;
 mod freeze;
 mod image;
 mod page;

@@ -81,7 +81,15 @@ pub(super) fn is_closed(words: &Words) -> bool {
     words[LAST] != Slot::EMPTY
 }
 
+/// The first slot without an entry. Found without a branch for each slot, which would be mispredicted.
+#[inline]
+pub(super) fn first_free(words: &Words) -> Option<usize> {
+    let taken = words.iter().rev().fold(0_u32, |bits, slot| bits << 1 | u32::from(slot.is_entry()));
+    Some(taken.trailing_ones() as usize).filter(|slot| *slot < LINE_SLOTS)
+}
+
 impl Page {
+    #[cfg(loom)]
     pub(super) fn new() -> Self {
         Self(std::array::from_fn(|_| Line(std::array::from_fn(|_| AtomicU64::new(Slot::EMPTY.0)))))
     }
@@ -100,10 +108,10 @@ impl Page {
         std::array::from_fn(|line| self.line(line))
     }
 
-    /// Stores all slots, before anyone else looks.
+    /// Stores all slots, in each line the last slot last.
     pub(super) fn fill(&self, words: &[Words; LINES]) {
         for (line, words) in words.iter().enumerate() {
-            for (slot, word) in words.iter().enumerate().filter(|(_, word)| !word.is_empty()) {
+            for (slot, word) in words.iter().enumerate() {
                 self.store(Spot { line, slot }, *word);
             }
         }
@@ -126,6 +134,15 @@ impl Page {
             let words = self.line(behind(home, distance));
             goes_on = is_closed(&words);
             Some((distance, words))
+        })
+    }
+
+    /// The first slot without an entry, from a home on, and its distance.
+    #[inline]
+    pub(super) fn free_spot(&self, home: usize) -> Option<(Spot, usize)> {
+        (0..LINES).find_map(|distance| {
+            let line = behind(home, distance);
+            Some((Spot { line, slot: first_free(&self.line(line))? }, distance))
         })
     }
 
@@ -167,6 +184,7 @@ impl Page {
         None
     }
 
+    #[inline]
     pub(super) fn store(&self, spot: Spot, slot: Slot) {
         self.0[spot.line].0[spot.slot].store(slot.0, Ordering::Release);
     }

@@ -22,6 +22,9 @@ const FIELD_MASK: u64 = ((1 << FIELD_BITS) - 1) << FIELD_SHIFT;
 const DISTANCE_MASK: u64 = 7 << Address::BITS;
 const ADDRESS_MASK: u64 = (1 << Address::BITS) - 1;
 
+/// How many hash bits choose a bit in a word of the filter.
+const FILTER_BITS: u32 = 6;
+
 /// How many hash bits a new entry knows.
 pub(super) const KNOWN_MAX: u32 = FIELD_BITS - 1;
 /// An entry that knows fewer than this gets its field anew at the next split. Entries that go through so many splits
@@ -45,6 +48,12 @@ impl Field {
     #[inline]
     pub(super) fn new(mixed: Mixed, consumed: u32) -> Self {
         Self(((mixed.0 << consumed) >> FIELD_SHIFT) | 1)
+    }
+
+    /// Its bit in a word of the filter.
+    #[inline]
+    pub(super) fn filter_bit(self) -> u64 {
+        1 << (self.0 >> (FIELD_BITS - FILTER_BITS))
     }
 
     /// Whether a slot holds an entry whose known bits are those of this field.
@@ -137,6 +146,16 @@ impl Slot {
         KNOWN_MAX - (self.0 >> FIELD_SHIFT).trailing_zeros()
     }
 
+    /// The bits in a word of the filter of all fields that match it; none if it is no entry.
+    #[inline]
+    pub(super) fn filter_bits(self) -> u64 {
+        let field = self.0 >> FIELD_SHIFT;
+        // An entry that knows fewer bits than the filter uses stands for several neighbouring bits.
+        let first = (field & field.wrapping_sub(1)) >> (FIELD_BITS - FILTER_BITS);
+        let count = (2 * (field & field.wrapping_neg())).div_ceil(1 << (FIELD_BITS - FILTER_BITS));
+        u32::try_from(count).map_or(u64::MAX, |count| !u64::MAX.unbounded_shl(count)) << first
+    }
+
     /// The first known bit of an entry: whether the next split of its page moves it.
     pub(super) fn moves(self) -> bool {
         self.0 >> 63 == 1
@@ -165,6 +184,18 @@ mod tests {
     use super::super::tests::dice::{Dice, spread};
     use super::{Field, KNOWN_MAX, Slot};
     use crate::address::Address;
+
+    #[test]
+    fn a_slot_has_the_filter_bits_of_exactly_the_fields_that_match_it() {
+        for slot in (0..1 << 13).map(|field| Slot(field << 51 | 1)) {
+            let matching = (1..1 << 13).step_by(2).map(Field).filter(|field| field.matches(slot));
+            assert_eq!(
+                slot.filter_bits(),
+                matching.fold(0, |bits, field| bits | field.filter_bit()),
+                "{slot:x?}"
+            );
+        }
+    }
 
     #[test]
     fn slots_looked_at_together_are_those_that_match_one_by_one() {

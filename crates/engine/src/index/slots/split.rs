@@ -5,7 +5,10 @@
 //! passed them. The new page is filled as if its entries had been set one after the other, so it has no deleted slot.
 //! The order of the stores between pages and state is the table's affair.
 
-use super::page::{LAST, LINE_SLOTS, LINES, Page, Spot, Words, before, behind, home, is_closed};
+use std::hint::select_unpredictable;
+
+use super::filter::Filter;
+use super::page::{LAST, LINE_SLOTS, LINES, Page, Words, before, behind, first_free, home, is_closed};
 use super::secret::Mixed;
 use super::slot::{FAR, Field, KNOWN_MIN, Slot};
 use crate::address::Address;
@@ -30,26 +33,31 @@ impl Split {
         let empty = [[Slot::EMPTY; LINE_SLOTS]; LINES];
         let mut split = Self { stays: empty, moves: empty };
         let mut passed = [false; LINES];
+        let mut filled = [0; LINES];
         for line in 0..LINES {
             let words = page.line(line);
+            // Half of the entries move, so a branch on that would be mispredicted half of the time.
+            let (mut moving, mut count, mut farthest) = ([(Slot::EMPTY, 0); LINE_SLOTS], 0, 0);
             for (at, slot) in words.into_iter().enumerate().filter(|(_, slot)| slot.is_entry()) {
-                let needs_hash = slot.known() < KNOWN_MIN || (slot.moves() && slot.distance() == FAR);
-                let hash = if needs_hash { Some(hash_of(slot.address())?) } else { None };
-                let moves = hash.map_or(slot.moves(), |mixed| mixed.bit(consumed));
-                let next = match hash {
-                    Some(mixed) => slot.with_field(Field::new(mixed, consumed + 1)),
-                    None => slot.shifted(),
-                };
-                if moves {
-                    put(&mut split.moves, next, hash.map_or_else(|| before(line, slot.distance()), home));
-                } else {
-                    split.stays[line][at] = next;
-                    mark_passed(&mut passed, page, line, slot.distance());
-                }
+                let (moves, next, home) =
+                    if slot.known() < KNOWN_MIN || (slot.distance() == FAR && slot.moves()) {
+                        let mixed = hash_of(slot.address())?;
+                        (mixed.bit(consumed), slot.with_field(Field::new(mixed, consumed + 1)), home(mixed))
+                    } else {
+                        (slot.moves(), slot.shifted(), before(line, slot.distance()))
+                    };
+                moving[count] = (next, home);
+                count += usize::from(moves);
+                split.stays[line][at] = select_unpredictable(moves, Slot::EMPTY, next);
+                farthest = farthest.max(split.stays[line][at].distance());
             }
+            moving[..count]
+                .iter()
+                .for_each(|(entry, home)| put(&mut split.moves, &mut filled, *entry, *home));
+            mark_passed(&mut passed, page, line, farthest);
         }
         for (words, is_passed) in split.stays.iter_mut().zip(passed) {
-            if let Some(free) = words.iter().position(|slot| slot.is_empty()) {
+            if let Some(free) = first_free(words) {
                 // Nothing changes if it is the last that is free.
                 words.swap(free, LAST);
                 if is_passed {
@@ -61,22 +69,15 @@ impl Split {
     }
 
     /// Stores the entries that move, in their new page.
-    pub(super) fn fill(&self, page: &Page) {
-        for (line, words) in self.moves.iter().enumerate() {
-            for (slot, word) in words.iter().enumerate().filter(|(_, word)| !word.is_empty()) {
-                page.store(Spot { line, slot }, *word);
-            }
-        }
+    pub(super) fn fill(&self, (page, filter): (&Page, &Filter)) {
+        page.fill(&self.moves);
+        filter.fill(&self.moves);
     }
 
-    /// Stores what is left in the old page, in each line the last slot last: see the page.
-    pub(super) fn rewrite(&self, page: &Page) {
-        for (line, words) in self.stays.iter().enumerate() {
-            let stored = page.line(line);
-            for (slot, word) in words.iter().enumerate().filter(|(slot, word)| stored[*slot] != **word) {
-                page.store(Spot { line, slot }, *word);
-            }
-        }
+    /// Stores what is left in the old page.
+    pub(super) fn rewrite(&self, (page, filter): (&Page, &Filter)) {
+        page.fill(&self.stays);
+        filter.fill(&self.stays);
     }
 }
 
@@ -92,11 +93,10 @@ fn mark_passed(passed: &mut [bool; LINES], page: &Page, line: usize, distance: u
 }
 
 /// Puts an entry into the first free slot from its home on. A page that is made from one always has room.
-fn put(page: &mut Plan, entry: Slot, home: usize) {
-    let free = (0..LINES).find_map(|distance| {
-        let line = behind(home, distance);
-        page[line].iter().position(|slot| slot.is_empty()).map(|slot| (distance, line, slot))
-    });
-    let (distance, line, slot) = free.expect("no more entries move than a page has slots");
-    page[line][slot] = entry.at_distance(distance);
+fn put(page: &mut Plan, filled: &mut [usize; LINES], entry: Slot, home: usize) {
+    let distance = (0..LINES).find(|distance| filled[behind(home, *distance)] < LINE_SLOTS);
+    let distance = distance.expect("no more entries move than a page has slots");
+    let line = behind(home, distance);
+    page[line][filled[line]] = entry.at_distance(distance);
+    filled[line] += 1;
 }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::directory::{BLOCK_PAGES, Directory, PAGES_MAX};
+use super::filter::Filter;
 use super::freeze::Freeze;
 use super::image::{self, Groups, Origin, SlotImage};
 use super::page::{LINE_SLOTS, PAGE_SLOTS, Page, Spot, behind, home};
@@ -68,6 +69,7 @@ pub(in super::super) struct Started<'t> {
     state: State,
     place: Place,
     page: &'t Page,
+    filter: &'t Filter,
 }
 
 /// How many entries there are, apart from what readers load.
@@ -182,9 +184,14 @@ impl SlotTable {
         let mut forced_splits_left = FORCED_SPLITS_MAX;
         loop {
             let place = state.place(mixed);
-            let page = self.directory.page(place.page);
+            let (page, filter) = self.directory.filtered(place.page);
             let field = Field::new(mixed, place.consumed);
-            let (refused, free) = match search(page, home(mixed), field, &mut is_it) {
+            let found = if filter.may_have(home(mixed), field) {
+                search(page, home(mixed), field, &mut is_it)
+            } else {
+                Search::IsNot { refused: 0, free: page.free_spot(home(mixed)) }
+            };
+            let (refused, free) = match found {
                 Search::Is { spot, distance, address: old } => {
                     self.store((place.page, page), spot, Slot::new(field, distance, address));
                     return Set::Replaced(old);
@@ -195,6 +202,7 @@ impl SlotTable {
                 return Set::Crowded;
             }
             if let Some((spot, distance)) = free {
+                filter.insert(home(mixed), field);
                 self.store((place.page, page), spot, Slot::new(field, distance, address));
                 self.count(self.len() + 1);
                 return Set::Inserted;
@@ -228,6 +236,7 @@ impl SlotTable {
         let Search::Is { spot, .. } = search else { return false };
         self.freeze.before_change(number, page);
         page.erase(spot);
+        self.directory.filtered(number).1.renew(home(mixed), page);
         self.count(self.len() - 1);
         true
     }
@@ -265,7 +274,7 @@ impl SlotTable {
         hash: u64,
         mut hash_of_another: impl FnMut(Address) -> Option<u64>,
     ) -> First {
-        let Started { mixed, state, place, page } = self.start(hash);
+        let Started { mixed, state, place, page, .. } = self.start(hash);
         if place.is_rewritten {
             return First::Unsure;
         }
@@ -289,15 +298,18 @@ impl SlotTable {
         self.first_from(&self.start(hash))
     }
 
-    /// Fetches what a lookup of a hash looks at first.
+    /// Fetches the home line of a hash, and the next one, into which a full line overflows.
+    #[inline]
     pub(in super::super) fn fetch(&self, hash: u64) {
-        self.start_ahead(hash);
+        let started = self.start_ahead(hash);
+        started.page.prefetch(behind(home(started.mixed), 1));
     }
 
     /// Starts [`Self::first`], and fetches what it looks at.
     #[inline(always)]
     pub(in super::super) fn start_ahead(&self, hash: u64) -> Started<'_> {
         let started = self.start(hash);
+        started.filter.prefetch(home(started.mixed));
         started.page.prefetch(home(started.mixed));
         started
     }
@@ -307,17 +319,19 @@ impl SlotTable {
         let mixed = self.secret.mix(hash);
         let state = self.state();
         let place = state.place(mixed);
-        Started { mixed, state, place, page: self.directory.page(place.page) }
+        let (page, filter) = self.directory.filtered(place.page);
+        Started { mixed, state, place, page, filter }
     }
 
     /// [`Self::first`] of what was started.
     #[inline(always)]
     pub(in super::super) fn first_from(&self, started: &Started<'_>) -> First {
-        let Started { mixed, state, place, page } = *started;
+        let Started { mixed, state, place, page, filter } = *started;
         if place.is_rewritten {
             return First::Unsure;
         }
-        match page.first(home(mixed), Field::new(mixed, place.consumed)) {
+        let (home, field) = (home(mixed), Field::new(mixed, place.consumed));
+        match if filter.may_have(home, field) { page.first(home, field) } else { None } {
             Some(address) => First::At(address),
             // Only then was the hash looked for where it had to be all the time.
             None if self.state() == state => First::Nowhere,
@@ -330,7 +344,7 @@ impl SlotTable {
         self.len.0.load(Ordering::Relaxed)
     }
 
-    /// The bytes held in memory: 8 to 20 for an entry from some ten thousand entries on.
+    /// The bytes held in memory: 9 to 23 for an entry from some ten thousand entries on.
     pub(in super::super) fn memory_bytes(&self) -> u64 {
         self.directory.memory_bytes()
     }
@@ -368,6 +382,7 @@ impl SlotTable {
     }
 
     /// For the writer, who sees no split under way.
+    #[inline]
     fn page_to_write(&self, mixed: Mixed) -> (u64, &Page, Field) {
         let place = self.state().place(mixed);
         let page = self.directory.page(place.page);
@@ -398,9 +413,9 @@ impl SlotTable {
             return None;
         }
         self.freeze.before_change(old, self.directory.page(old));
-        let (old, new) = (self.directory.page(old), self.directory.make(new));
+        let (old, new) = (self.directory.filtered(old), self.directory.make(new));
         let hash_of = |address| hash_of(address).into().map(|hash| self.secret.mix(hash));
-        let split = Split::plan(old, consumed, hash_of)?;
+        let split = Split::plan(old.0, consumed, hash_of)?;
         split.fill(new);
         self.state.store(state.splitting().0, Ordering::Release);
         split.rewrite(old);
@@ -449,6 +464,12 @@ impl SlotTable {
         (0..self.state().pages()).map(|number| (number, self.directory.page(number)))
     }
 
+    /// Whether a lookup of this hash gets past the filter.
+    pub(super) fn passes_filter(&self, hash: u64) -> bool {
+        let Started { mixed, place, filter, .. } = self.start(hash);
+        filter.may_have(home(mixed), Field::new(mixed, place.consumed))
+    }
+
     pub(super) fn mixed(&self, hash: u64) -> Mixed {
         self.secret.mix(hash)
     }
@@ -471,7 +492,6 @@ enum Search {
 
 fn search(page: &Page, home: usize, field: Field, is_it: &mut impl FnMut(Address) -> bool) -> Search {
     let mut refused = 0;
-    let mut free = None;
     for (distance, words) in page.probe(home) {
         let line = behind(home, distance);
         for slot in field.among(&words) {
@@ -481,10 +501,6 @@ fn search(page: &Page, home: usize, field: Field, is_it: &mut impl FnMut(Address
             }
             refused += 1;
         }
-        free = free.or_else(|| {
-            let slot = words.iter().position(|slot| !slot.is_entry())?;
-            Some((Spot { line, slot }, distance))
-        });
     }
-    Search::IsNot { refused, free }
+    Search::IsNot { refused, free: page.free_spot(home) }
 }

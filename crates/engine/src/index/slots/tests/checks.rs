@@ -34,6 +34,7 @@ pub(super) fn check(table: &SlotTable, hashes: &HashMap<u64, u64>) {
             assert!(!is_deleted || passed || is_far, "line {line} of page {number} is closed for nobody");
         }
     }
+    assert!(hashes.values().all(|hash| table.passes_filter(*hash)), "the filter hides an entry");
     assert_eq!(entries, hashes.len());
     assert_eq!(table.len(), u64::try_from(entries).unwrap());
 }
