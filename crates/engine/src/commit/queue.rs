@@ -20,13 +20,18 @@ use std::task::{Context, Poll, Waker};
 
 use super::bell::Bell;
 use super::panics::results_of;
-use crate::seams::sync::{Arc, Mutex, MutexGuard, give_way};
+use crate::seams::sync::{Arc, Mutex, MutexGuard, give_way, spin};
 
 /// A group takes waiting jobs up to this many bytes, but at least one job.
 const GROUP_BYTES_MAX: u64 = 8 << 20;
 
 /// How often a leader waits for further callers although nobody came the last time.
 const IN_VAIN_MAX: usize = 2;
+
+/// A caller that needs no sync looks at the queue this often before it sleeps, with a pause of a few microseconds.
+/// A short commit takes less time than a wakeup.
+const LOOKS_MAX: usize = if cfg!(loom) { 2 } else { 12 };
+const SPINS_PER_LOOK: usize = if cfg!(loom) { 0 } else { 96 };
 
 /// Executes groups of jobs `J` and returns a result `R` for each job.
 pub(crate) trait Leader<J, R> {
@@ -183,11 +188,24 @@ impl<J, R> Queue<J, R> {
         ticket: &Ticket<J, R>,
         leader: &dyn Leader<J, R>,
     ) -> (MutexGuard<'a, State<J, R>>, R) {
+        let mut looks = if ticket.waits_for_disk { 0 } else { LOOKS_MAX };
+        let mut is_led = false;
         loop {
             if let Some(result) = lock(&ticket.slot).result.take() {
                 return (state, result);
             }
-            state = self.lead_or(&ticket.turn, state, leader);
+            // After a leader has stepped down, it gets one more pause. If it comes back, both jobs share a group,
+            // and the state of the writer stays in the cache of one processor. Only the first in line spins.
+            let was_led = std::mem::replace(&mut is_led, !state.may_lead());
+            if looks > 0 && (is_led || was_led) && state.waiting.len() <= 1 {
+                looks -= 1;
+                drop(state);
+                std::iter::repeat_n((), SPINS_PER_LOOK).for_each(|()| spin());
+                state = lock(&self.state);
+            } else {
+                looks = 0;
+                state = self.lead_or(&ticket.turn, state, leader);
+            }
         }
     }
 
