@@ -6,12 +6,14 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
+use super::store_file;
+use super::writeback::Writeback;
 use super::{Access, Disk, File, Lock, LockMode, Map, PathKind, PrivateMap, ScratchMap};
-use super::{store_file, writeback};
 
 /// Uses `pread`, `pwrite`, `fallocate`, `fdatasync` and `mmap` for files, and `flock` for locks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,7 +49,7 @@ impl Disk for RealDisk {
             Access::Write => options.read(true).write(true),
             Access::CreateNew => options.read(true).write(true).create_new(true).mode(0o600),
         };
-        Ok(Box::new(RealFile { file: options.open(path)? }))
+        Ok(Box::new(RealFile { file: Arc::new(options.open(path)?), writeback: Writeback::default() }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -119,7 +121,8 @@ impl Lock for RealLock {}
 
 #[derive(Debug)]
 struct RealFile {
-    file: fs::File,
+    file: Arc<fs::File>,
+    writeback: Writeback,
 }
 
 impl File for RealFile {
@@ -129,7 +132,7 @@ impl File for RealFile {
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
         let count = self.file.write_at(buffer, offset)?;
-        writeback::after_write(&self.file, offset..offset + count as u64)?;
+        self.writeback.after_write(&self.file, offset..offset + count as u64)?;
         Ok(count)
     }
 
@@ -156,7 +159,7 @@ impl File for RealFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
+        self.writeback.sync(|| self.file.sync_data())
     }
 
     fn map(&self, length: u64) -> io::Result<Map> {
