@@ -14,8 +14,8 @@ use crate::log::scan::chunk_holds;
 use crate::log::segment::Segment;
 use crate::numbers::Sequence;
 use crate::options::VerifyReads;
-use crate::seams::StoreMap;
 use crate::seams::lock::OnceLock;
+use crate::seams::{StoreMap, will_read_now};
 use crate::value::Value;
 
 /// The position of a value, and the checksums that it must match.
@@ -77,14 +77,27 @@ impl<'a> InPlace<'a> {
             VerifyReads::Always => false,
             VerifyReads::Never => true,
         };
-        if !holds {
-            if checksum::plain(bytes) != self.checksum {
-                return None;
-            }
-            self.segment.touched().insert(self.mark);
-        }
-        Some(bytes)
+        (holds || verify(self.segment, bytes, self.checksum, self.mark)).then_some(bytes)
     }
+}
+
+/// Verifies a value, and remembers that under `mark`.
+#[inline(never)]
+fn verify(segment: &Segment, bytes: &[u8], checksum: u32, mark: u64) -> bool {
+    let holds = checksum::plain(requested(bytes)) == checksum;
+    if holds {
+        segment.touched().insert(mark);
+    }
+    holds
+}
+
+/// Requests all pages of a long value from the disk at once. Page faults would read them one by one.
+fn requested(bytes: &[u8]) -> &[u8] {
+    const LONG_BYTES: usize = 16 << 10;
+    if bytes.len() >= LONG_BYTES {
+        will_read_now(bytes);
+    }
+    bytes
 }
 
 impl PayloadRef {
@@ -157,6 +170,8 @@ impl PayloadRef {
         if self.must_verify(mark) {
             let table = self.table_bytes()?;
             let index = usize::try_from(chunk).unwrap_or(usize::MAX);
+            // The system reads ahead in streams by itself.
+            let bytes = if self.segment.kept_map().is_some() { requested(bytes) } else { bytes };
             if !chunk_holds(bytes, table, index) {
                 return Err(self.rotten(mark));
             }
@@ -168,7 +183,7 @@ impl PayloadRef {
 
     fn verify_whole(&self) -> Result<()> {
         if self.must_verify(self.mark) {
-            if checksum::plain(self.bytes(self.start, self.length)?) != self.checksum {
+            if checksum::plain(requested(self.bytes(self.start, self.length)?)) != self.checksum {
                 return Err(self.rotten(self.start));
             }
             // Marks take memory, and compaction reads each value once.

@@ -18,12 +18,14 @@ use crate::format::segment_header::{self, SegmentHeader, SegmentKind, stream_fil
 use crate::format::{CHUNK_BYTES, CHUNK_SIZE, UNIT, align_up};
 use crate::log::catalog_file::CatalogFile;
 use crate::log::create::{discard, new_nonce};
+use crate::log::step_writer::StepWriter;
 use crate::log::writer::Shared;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId};
 use crate::planted::{Bug, planted};
 use crate::seams::{Access, Disk, File, uninterrupted};
 
-/// Writes a value of any length. Holds 64 KiB of it in memory, and 4 bytes for each 64 KiB written.
+/// Writes a value of any length. Holds 64 KiB of it in memory, 2 MiB more if it is longer than 4 MiB, and
+/// 4 bytes for each 64 KiB written.
 ///
 /// Other writers do not wait for it. The value becomes visible when a batch puts the result of
 /// [`StreamWriter::finish`]. Dropping the writer before that removes the file.
@@ -38,6 +40,7 @@ pub struct StreamWriter {
     /// The piece that is not written yet.
     chunk: Vec<u8>,
     written: u64,
+    steps: StepWriter,
     table: Vec<u8>,
     whole: crc32fast::Hasher,
     /// Set by a failed write, after which the file lacks some of the input.
@@ -96,6 +99,7 @@ impl StreamWriter {
             catalog: Arc::clone(&shared.catalog),
             chunk: Vec::with_capacity(CHUNK_SIZE),
             written: 0,
+            steps: StepWriter::new(segment_header::LENGTH),
             table: Vec::new(),
             whole: crc32fast::Hasher::new(),
             failed: false,
@@ -130,6 +134,7 @@ impl StreamWriter {
             self.write_chunk().map_err(io(&self.guard.path))?;
         }
         let end = segment_header::LENGTH + length;
+        self.steps.flush(&*self.file).map_err(io(&self.guard.path))?;
         let table_at = align_up(end, UNIT);
         let mut rest = vec![0; usize::try_from(table_at - end).expect("padding is short")];
         rest.extend_from_slice(&self.table);
@@ -163,7 +168,7 @@ impl StreamWriter {
 
     fn write_chunk(&mut self) -> io::Result<()> {
         self.failed = true;
-        self.file.write_all_at(&self.chunk, segment_header::LENGTH + self.written)?;
+        self.steps.append(&*self.file, &self.chunk)?;
         self.failed = false;
         let sum = checksum::plain(&self.chunk);
         self.table.extend_from_slice(&sum.to_le_bytes());
@@ -188,7 +193,7 @@ impl io::Write for StreamWriter {
         Ok(taken)
     }
 
-    /// Does nothing: full pieces are written at once, and [`StreamWriter::finish`] makes them durable.
+    /// Does nothing: [`StreamWriter::finish`] writes the rest and makes the value durable.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::payload::{Payload, PayloadSource};
 use super::{Expect, Expiry, Outcome};
 use crate::keyspace::Keyspace;
-use crate::seams::prefetch_bytes;
+use crate::seams::{BURST, prefetch_bytes};
 use crate::stream::StagedStream;
 use crate::value::Value;
 
@@ -171,6 +171,8 @@ pub(crate) struct Summary {
     pub(crate) longest_value: u64,
     /// How many operations only switch the keyspace.
     pub(crate) turns: usize,
+    /// How many operations put a copied value without an expiry.
+    plain_puts: usize,
     /// How many operations are deletes.
     pub(crate) deletes: usize,
     /// Whether a system entry has a reserved key.
@@ -196,9 +198,42 @@ impl Contents {
         &self.buffer[span.start..span.start + span.length]
     }
 
+    #[inline]
     pub(super) fn put(&mut self, key: &[u8], value: Payload<'_>, expiry: Expiry) {
+        match (&value.0, expiry) {
+            (PayloadSource::Borrowed(bytes), Expiry::Never) if bytes.len() <= COPIED_BORROWED_MAX => {
+                self.put_plain(key, bytes);
+            }
+            (PayloadSource::Bytes(bytes), Expiry::Never) if bytes.len() <= COPIED_OWNED_MAX => {
+                self.put_plain(key, bytes);
+            }
+            _ => self.put_any(key, value, expiry),
+        }
+    }
+
+    fn put_plain(&mut self, key: &[u8], value: &[u8]) {
+        self.count_value(value.len());
+        self.summary.plain_puts += 1;
+        let (key, value) = (self.key(key), self.copy(value));
+        // `push` would build the operation on the stack, and stall when it copies it.
+        let put = || Operation::Put { key, value: Content::Copied(value), expiry: Expiry::Never };
+        self.operations.extend(std::iter::once_with(put));
+    }
+
+    fn put_any(&mut self, key: &[u8], value: Payload<'_>, expiry: Expiry) {
         let (key, value) = (self.key(key), self.value(value));
         self.operations.push(Operation::Put { key, value, expiry });
+    }
+
+    /// The keys and values, if every operation is a plain put.
+    pub(crate) fn plain_puts(&self) -> Option<impl Iterator<Item = (&[u8], &[u8])>> {
+        let rows = self.operations.iter().map(|operation| match operation {
+            Operation::Put { key, value: Content::Copied(value), .. } => {
+                (self.bytes(*key), self.bytes(*value))
+            }
+            _ => unreachable!("the summary counts the plain puts"),
+        });
+        (self.summary.plain_puts == self.operations.len()).then_some(rows)
     }
 
     pub(super) fn put_all<K: AsRef<[u8]>, V: AsRef<[u8]>>(&mut self, rows: &[(K, V)]) {
@@ -207,8 +242,9 @@ impl Contents {
             .reserve(rows.iter().map(|(key, value)| key.as_ref().len() + copied(value).unwrap_or(0)).sum());
         self.operations.reserve(rows.len());
         for (at, (key, value)) in rows.iter().enumerate() {
-            if let Some((_, ahead)) = rows.get(at + ROWS_AHEAD) {
-                prefetch_bytes::<LINES_AHEAD>(ahead.as_ref());
+            if at.is_multiple_of(BURST) {
+                let ahead = rows.iter().skip(at + ROWS_AHEAD).take(BURST);
+                ahead.for_each(|(_, value)| prefetch_bytes::<LINES_AHEAD>(value.as_ref()));
             }
             self.put(key.as_ref(), value.as_ref().into(), Expiry::Never);
         }
@@ -323,6 +359,7 @@ impl Contents {
         self.copy(bound)
     }
 
+    #[inline]
     fn key(&mut self, key: &[u8]) -> Span {
         self.summary.bytes += key.len() as u64;
         self.summary.longest_key = self.summary.longest_key.max(key.len());
@@ -347,11 +384,16 @@ impl Contents {
                 (0, Content::Held(Box::new(Held::Stream(stream))))
             }
         };
-        self.summary.bytes += length as u64;
-        self.summary.longest_value = self.summary.longest_value.max(length as u64);
+        self.count_value(length);
         content
     }
 
+    fn count_value(&mut self, length: usize) {
+        self.summary.bytes += length as u64;
+        self.summary.longest_value = self.summary.longest_value.max(length as u64);
+    }
+
+    #[inline]
     fn copy(&mut self, bytes: &[u8]) -> Span {
         let start = self.buffer.len();
         if self.buffer.capacity() == 0 {

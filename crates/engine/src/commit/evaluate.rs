@@ -21,7 +21,7 @@ use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::hash::key_hash;
 use crate::index::{KeySpan, Name, View};
 use crate::keyspace::Keyspace;
-use crate::log::frame_writer::{FrameValue, PayloadBytes};
+use crate::log::frame_writer::{FrameEntry, FrameValue, PayloadBytes};
 use crate::numbers::{Sequence, Timestamp};
 use crate::options::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use crate::store::core::Core;
@@ -90,6 +90,18 @@ impl<'g> Plan<'g> {
         self.bytes += entry.content_bytes();
         self.bytes_max += entry.bytes_max(alignment);
         self.items.push(item);
+    }
+
+    /// The fast path for plain puts into the store's own keyspace. They write no more than the batch holds, so
+    /// the limits were checked before it was queued.
+    fn take_plain(&mut self, rows: impl Iterator<Item = (&'g [u8], &'g [u8])>, alignment: u64) {
+        self.items.extend(rows.map(|(key, value)| {
+            let entry = FrameEntry::plain(key, value);
+            self.bytes += entry.content_bytes();
+            self.bytes_max += entry.bytes_max(alignment);
+            let hash = key_hash(key);
+            Item { key: ItemKey::Key(key), hash, value: ItemValue::Given(value), deadline: None }
+        }));
     }
 
     /// Compresses the values. The limits count their original lengths, so all replicas refuse the same commits.
@@ -207,24 +219,11 @@ impl<'g> Evaluation<'g> {
         }
         let before = self.added_to(batch.keyspace);
         let mut plan = Plan { applied: true, time: self.view.time, ..Plan::default() };
-        plan.items.reserve_exact(contents.operations.len());
-        for operation in &contents.operations {
-            if let Operation::Enter(place) = operation {
-                self.enter(batch, Some(*place), &plan.dropped)?;
-                continue;
+        match contents.plain_puts() {
+            Some(rows) if !self.looks && !batch.previous && self.keyspace.is_own() => {
+                plan.take_plain(rows, self.core.identity.alignment.bytes());
             }
-            // The batch may have entered the namespace before it dropped it, or the namespace may be the
-            // keyspace of the handle. A drop names its namespace, so it is valid in any keyspace.
-            if !matches!(operation, Operation::DropNamespace { .. }) {
-                self.check_undropped(&plan.dropped)?;
-            }
-            if batch.previous
-                && let Operation::Put { key, .. } | Operation::Delete { key } = operation
-            {
-                plan.previous.push(self.previous(contents.bytes(*key))?);
-            }
-            self.operate(contents, operation, &mut plan)?;
-            check_entries(&plan, batch)?;
+            _ => self.operate_all(batch, &mut plan)?,
         }
         if let Some(limit) = batch.keys_max
             && self.added_to(batch.keyspace) > before
@@ -246,6 +245,34 @@ impl<'g> Evaluation<'g> {
         plan.compress(self.core.options.compression);
         self.plan_system(batch, &mut plan)?;
         Ok(plan)
+    }
+
+    fn operate_all(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
+        let contents = &batch.contents;
+        plan.items.reserve_exact(contents.operations.len());
+        self.overlay.reserve(self.keyspace, contents.summary.deletes);
+        for (at, operation) in contents.operations.iter().enumerate() {
+            if contents.summary.deletes > 1 && at.is_multiple_of(look::AHEAD) {
+                self.fetch_deleted(contents, &contents.operations[at..]);
+            }
+            if let Operation::Enter(place) = operation {
+                self.enter(batch, Some(*place), &plan.dropped)?;
+                continue;
+            }
+            // The batch may have entered the namespace before it dropped it, or the namespace may be the
+            // keyspace of the handle. A drop names its namespace, so it is valid in any keyspace.
+            if !matches!(operation, Operation::DropNamespace { .. }) {
+                self.check_undropped(&plan.dropped)?;
+            }
+            if batch.previous
+                && let Operation::Put { key, .. } | Operation::Delete { key } = operation
+            {
+                plan.previous.push(self.previous(contents.bytes(*key))?);
+            }
+            self.operate(contents, operation, plan)?;
+            check_entries(plan, batch)?;
+        }
+        Ok(())
     }
 
     fn operate(

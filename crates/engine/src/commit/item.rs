@@ -54,7 +54,7 @@ pub(crate) enum ItemValue<'g> {
 
 impl Item<'_> {
     /// The entry in the form for the log.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn entry(&self) -> FrameEntry<'_> {
         let subject = match &self.key {
             ItemKey::Key(key) => Subject::Key(key),
@@ -77,7 +77,7 @@ impl Item<'_> {
     }
 
     /// The same with its lineage.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn entry_with(&self, lineage: Option<Lineage>) -> FrameEntry<'_> {
         FrameEntry { lineage, ..self.entry() }
     }

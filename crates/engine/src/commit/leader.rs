@@ -390,11 +390,11 @@ impl Core {
 
     /// Finds the newest version of every key in the group.
     fn resolve(&self, steps: &[Step<'_>], entries: &mut Entries) {
-        let items = || steps.iter().flat_map(|step| step.items());
         let count = steps.iter().map(|step| step.items().len()).sum();
-        entries.before.reserve_exact(count);
+        let mut names = Vec::with_capacity(count);
+        steps.iter().for_each(|step| names.extend(step.items().iter().map(Item::name)));
         entries.standing.reserve_exact(count);
-        self.index.resolve(items().map(Item::name), |before| entries.before.push(before));
+        entries.before = self.index.resolve(&names);
         let ranges = || steps.iter().filter_map(Step::plan).flat_map(|plan| &plan.ranges);
         let hidden = self.index.hidden();
         if hidden.is_empty() && ranges().next().is_none() {
@@ -402,8 +402,7 @@ impl Core {
         }
         // A key that was deleted with its range counts as new, also for the commit that deletes the range. If
         // that commit had put the key itself before, the key has a tombstone of its own.
-        for (before, item) in entries.before.iter_mut().zip(items()) {
-            let Name { space, key, .. } = item.name();
+        for (before, Name { space, key, .. }) in entries.before.iter_mut().zip(names) {
             let is_deleted = before.as_ref().is_some_and(|before| {
                 hidden.hides_from_any(space, key, &before.version)
                     || ranges().any(|range| range.key.span.holds(space, key))

@@ -40,13 +40,14 @@ impl<'p> Ancestry<'p> {
 /// `before` has the version of each key in the index before the group.
 pub(super) fn lineages<'p, E: Entries>(
     index: &Index<E>,
-    group: impl Iterator<Item = Ancestry<'p>>,
+    entries: impl Iterator<Item = Ancestry<'p>>,
     before: &[Option<Before>],
 ) -> Vec<Option<Lineage>> {
-    let group: Vec<Ancestry<'p>> = group.collect();
+    let mut group = Vec::with_capacity(before.len());
+    entries.for_each(|entry| group.push(entry));
     let mut lineages: Vec<Option<Lineage>> = Vec::with_capacity(group.len());
     let mut seen = Seen::of(group.len());
-    let look = index.look();
+    let look = index.glance();
     for (number, entry) in group.iter().enumerate() {
         let name = entry.item.name();
         let Name { space, key, hash } = name;
@@ -71,7 +72,7 @@ pub(super) fn lineages<'p, E: Entries>(
     lineages
 }
 
-/// The last entry of each key in the group, in a hash table with open addressing that is at most half full.
+/// The last entry of each key in the group, in a hash table with open addressing that is at most a quarter full.
 struct Seen {
     /// The number of each entry and the upper bits of its hash; [`Self::NONE`] in a free slot.
     places: Vec<(u32, u32)>,
@@ -82,7 +83,7 @@ impl Seen {
 
     /// A table for a group of `count` entries. A single entry needs no table.
     fn of(count: usize) -> Self {
-        let places = if count < 2 { 0 } else { (2 * count).next_power_of_two() };
+        let places = if count < 2 { 0 } else { (4 * count).next_power_of_two() };
         Self { places: vec![(Self::NONE, 0); places] }
     }
 

@@ -27,8 +27,10 @@ pub(crate) struct Overlay<'g> {
     keys: HashMap<Cow<'g, [u8]>, Pending<'g>>,
     named: HashMap<Cow<'g, [u8]>, Pending<'g>>,
     hashes: HashMap<(Keyspace, u64), Pending<'g>>,
-    /// The subjects in these maps, including former ones, by the hashes that the index uses.
+    /// The subjects in these maps, including former ones, with the hashes that the index uses. Few groups delete
+    /// by hash, so the subjects wait in `unsorted` until one does.
     by_hash: HashMap<u64, Vec<Owner<'g>>>,
+    unsorted: Vec<(u64, Owner<'g>)>,
     undo: Vec<(Owner<'g>, Option<Pending<'g>>)>,
 }
 
@@ -53,7 +55,8 @@ impl<'g> Overlay<'g> {
 
     /// The subjects with this hash in a keyspace that the group has written. `hash` is the hash that the
     /// index uses.
-    pub(crate) fn with_hash(&self, keyspace: Keyspace, hash: u64) -> impl Iterator<Item = &Owner<'g>> {
+    pub(crate) fn with_hash(&mut self, keyspace: Keyspace, hash: u64) -> impl Iterator<Item = &Owner<'g>> {
+        self.unsorted.drain(..).for_each(|(hash, owner)| self.by_hash.entry(hash).or_default().push(owner));
         let held = self.by_hash.get(&hash).map_or(&[][..], Vec::as_slice);
         held.iter().filter(move |owner| match owner {
             Owner::Key(space, key) => space.keyspace(key) == keyspace,
@@ -70,6 +73,11 @@ impl<'g> Overlay<'g> {
     ) -> impl Iterator<Item = &'o [u8]> {
         let keys = if space == Space::Named { &self.named } else { &self.keys };
         keys.keys().map(|key| &**key).filter(move |key| is_between(key, lower, upper))
+    }
+
+    /// Makes room for so many more keys of a keyspace.
+    pub(crate) fn reserve(&mut self, keyspace: Keyspace, count: usize) {
+        if keyspace.is_own() { &mut self.keys } else { &mut self.named }.reserve(count);
     }
 
     /// Records the effect of `item` in the commit `sequence`.
@@ -90,7 +98,7 @@ impl<'g> Overlay<'g> {
         };
         let before = self.set(owner.clone(), pending);
         if before.is_none() {
-            self.by_hash.entry(item.hash).or_default().push(owner.clone());
+            self.unsorted.push((item.hash, owner.clone()));
         }
         self.undo.push((owner, before));
     }

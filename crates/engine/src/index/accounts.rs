@@ -52,6 +52,7 @@ pub(super) struct Ledgers {
 
 impl Ledgers {
     /// Notes that the newest version of a key with this hash changed. System entries are in no account.
+    #[inline]
     pub(super) fn replace(
         &mut self,
         space: Space,
@@ -85,9 +86,10 @@ impl Ledgers {
 
 impl Ledger {
     /// Notes that the newest version of a key with this hash changed.
+    #[inline]
     pub(super) fn replace(&mut self, hash: u64, before: Option<Version>, after: Option<Version>) {
-        for (version, step, direction) in [(before, -1, Move::Goes), (after, 1, Move::Comes)] {
-            let Some(version) = version else { continue };
+        let mut note = |version: Option<Version>, step, direction| {
+            let Some(version) = version else { return };
             match version.kind {
                 VersionKind::Value { deadline: Some(at) } => {
                     self.expiring.push((Deadline { at, hash }, direction));
@@ -95,7 +97,9 @@ impl Ledger {
                 VersionKind::Value { deadline: None } => self.plain += step,
                 VersionKind::Tombstone => {}
             }
-        }
+        };
+        note(before, -1, Move::Goes);
+        note(after, 1, Move::Comes);
     }
 }
 

@@ -86,6 +86,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// Makes a change's version the newest of its key; returns the one before, unless that is a tombstone.
+    #[inline]
     fn place(&self, change: &Change<'_>) -> Option<Version> {
         let Change { space, key, hash, version, before, .. } = *change;
         // If the slot table still holds the resolved address, that slot belongs to this key, and the hash is
@@ -159,7 +160,15 @@ struct InOrder {
 impl InOrder {
     fn of(changes: &[Change<'_>]) -> Self {
         let mut hidden = Vec::new();
-        let orders = Space::ALL.map(|space| in_key_order(changes, space, &mut hidden));
+        let spaces = changes.iter().fold(0_u8, |spaces, change| spaces | 1 << change.space as u8);
+        let orders = std::array::from_fn(|at| {
+            let space = Space::ALL[at];
+            if spaces & 1 << space as u8 == 0 {
+                Vec::new()
+            } else {
+                in_key_order(changes, space, &mut hidden)
+            }
+        });
         hidden.sort_unstable();
         Self { orders, hidden }
     }
@@ -169,12 +178,14 @@ fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -
     let of_space = || changes.iter().enumerate().filter(|(_, change)| change.space == space);
     let Some((_, first)) = of_space().next() else { return Vec::new() };
     // The common prefix does not distinguish the keys.
-    let shared = of_space().fold(first.key.len(), |shared, (_, change)| {
+    let shared = of_space().try_fold(first.key.len(), |shared, (_, change)| {
         let ours = &first.key[..shared];
-        if change.key.starts_with(ours) { shared } else { common(ours, change.key) }
+        Some(if change.key.starts_with(ours) { shared } else { common(ours, change.key) })
+            .filter(|left| *left > 0)
     });
-    let mut order: Vec<(u64, usize)> =
-        of_space().map(|(at, change)| (piece(&change.key[shared..]), at)).collect();
+    let shared = shared.unwrap_or(0);
+    let mut order = Vec::with_capacity(changes.len());
+    order.extend(of_space().map(|(at, change)| (piece(&change.key[shared..]), at)));
     // Numbers alone, which is fast; where they tie, mostly nowhere, the whole keys decide.
     scatter::sort(&mut order);
     for ties in order.chunk_by_mut(|(piece, _), (next, _)| piece == next).filter(|ties| ties.len() > 1) {
@@ -183,16 +194,13 @@ fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -
             by_key.then(other.cmp(at))
         });
     }
-    let mut last: Option<&Change<'_>> = None;
-    order.retain(|(_, at)| {
-        let change = &changes[*at];
-        let is_hidden = last.is_some_and(|newer| newer.rank.0 == change.rank.0 && newer.key == change.key);
+    order.dedup_by(|(piece, at), (newer_piece, newer)| {
+        let name = |at: usize| (changes[at].rank.0, changes[at].key);
+        let is_hidden = piece == newer_piece && name(*at) == name(*newer);
         if is_hidden {
             hidden.push(*at);
-        } else {
-            last = Some(change);
         }
-        !is_hidden
+        is_hidden
     });
     order
 }

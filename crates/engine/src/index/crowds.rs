@@ -57,6 +57,7 @@ impl Crowds {
     }
 
     /// Calls `change` with the crowd of a hash, if it is a crowded one.
+    #[inline]
     pub(super) fn change<R>(&self, hash: u64, change: impl FnOnce(&mut Crowd) -> R) -> Option<R> {
         if !self.are_there() {
             return None;

@@ -9,9 +9,10 @@ use super::entries::Entries;
 use super::facade::Index;
 use super::key::Space;
 use super::ordered::Direction;
-use super::runs::{BURST, Cursor, Filled};
+use super::runs::{Cursor, Filled};
 use super::version::View;
 use crate::address::Address;
+use crate::seams::BURST;
 
 /// Addresses that are taken from the runs at a time. Most ranges are short, so it begins with few.
 const FILL_FIRST: usize = 8;

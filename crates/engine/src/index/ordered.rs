@@ -16,13 +16,12 @@ use super::drops::Drops;
 use super::entries::{Entries, SpaceKeys};
 use super::gaps::Gaps;
 pub(crate) use super::runs::Direction;
-use super::runs::{
-    Again, BURST, Cursor, Effort, Entry, Filled, Keep, Keys, List, Mark, Present, Run, Runs, Stale,
-};
+use super::runs::{Again, Cursor, Effort, Entry, Filled, Keep, Keys, List, Mark, Present, Run, Runs, Stale};
 use super::version::{VersionKind, View};
 use crate::address::Address;
 use crate::format::UNIT;
 use crate::planted::{Bug, planted};
+use crate::seams::BURST;
 
 /// So many dead keys side by side are noted, so that the next range jumps over them.
 const NOTED: usize = 4;

@@ -74,7 +74,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// The third.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn finish<'l>(&self, begun: &Begun<'_>, key: &[u8], look: &'l impl Look) -> Newest<'l> {
         self.plain_at(begun.first, key, begun.hash, look)
     }

@@ -39,44 +39,34 @@ impl Before {
 const TOGETHER: usize = 64;
 
 impl<E: Entries> Index<E> {
-    /// Calls `found` with the newest version of each key, regardless of views and including tombstones.
-    pub(crate) fn resolve<'a>(
-        &self,
-        mut names: impl Iterator<Item = Name<'a>>,
-        mut found: impl FnMut(Option<Before>),
-    ) {
-        let mut some = Vec::with_capacity(names.size_hint().0.clamp(1, TOGETHER));
+    /// The newest version of each key, regardless of views and including tombstones.
+    pub(crate) fn resolve(&self, names: &[Name<'_>]) -> Vec<Option<Before>> {
+        if let [name] = names {
+            return vec![self.standing(name, &self.glance())];
+        }
+        let mut found: Vec<_> = names.iter().map(|_| None).collect();
         let mut begun = Vec::new();
         let mut look = self.entries.look();
-        loop {
-            some.extend(names.by_ref().take(TOGETHER));
-            match &*some {
-                [] => return,
-                [name] => found(self.standing(name, &look)),
-                some => {
-                    if !look.is_current() {
-                        look.renew();
-                    }
-                    begun.clear();
-                    begun.extend(some.iter().map(|name| self.begin(name.hash)));
-                    begun.iter_mut().for_each(|begun| self.go_on(begun, &mut look));
-                    for (name, begun) in some.iter().zip(&begun) {
-                        let newest = match name.space {
-                            Space::Keys => self.finish(begun, name.key, &look),
-                            Space::Hashes | Space::System | Space::Named | Space::NamedHashes => {
-                                Newest::Unsure
-                            }
-                        };
-                        found(match newest {
-                            Newest::Plain(address, entry) => Some(Before::of(address, &entry)),
-                            Newest::Absent => None,
-                            Newest::Unsure => self.standing_at_length(name),
-                        });
-                    }
+        for (names, found) in names.chunks(TOGETHER).zip(found.chunks_mut(TOGETHER)) {
+            if !look.is_current() {
+                look.renew();
+            }
+            begun.clear();
+            begun.extend(names.iter().map(|name| self.begin(name.hash)));
+            begun.iter_mut().for_each(|begun| self.go_on(begun, &mut look));
+            for ((name, begun), found) in names.iter().zip(&begun).zip(found) {
+                if name.space != Space::Keys {
+                    *found = self.standing_at_length(name);
+                    continue;
+                }
+                match self.finish(begun, name.key, &look) {
+                    Newest::Absent => {}
+                    Newest::Plain(address, entry) => *found = Some(Before::of(address, &entry)),
+                    Newest::Unsure => *found = self.standing_at_length(name),
                 }
             }
-            some.clear();
         }
+        found
     }
 
     /// The lineage of the previous version; unknown if that version is no longer readable. If compaction has

@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::step_writer::StepWriter;
 use crate::error::{Error, Result};
 use crate::format::bytes::length_u64;
 use crate::format::checkpoint::{ALIGN, Chunk, HEAD_BYTES, Head, Section, SectionKind, Table};
@@ -13,7 +14,7 @@ use crate::format::{CHUNK_SIZE, align_up, checksum, names};
 use crate::planted::{Bug, planted};
 use crate::seams::{Access, Disk, File, uninterrupted};
 
-/// How many bytes to write at once.
+/// How many bytes to pass on at once.
 const WRITE_BYTES: usize = 256 << 10;
 
 /// A checkpoint that is being written.
@@ -22,7 +23,8 @@ pub(crate) struct CheckpointWriter {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     file: Box<dyn File>,
-    /// Bytes that are not written yet, and their offset in the file.
+    steps: StepWriter,
+    /// Bytes that are not passed on yet, and their offset in the file.
     buffer: Vec<u8>,
     buffer_at: u64,
     /// The end of the last complete chunk.
@@ -43,6 +45,7 @@ impl CheckpointWriter {
         };
         Ok(Self {
             file: create().map_err(|e| Error::io("create", &path, &e))?,
+            steps: StepWriter::new(length_u64(HEAD_BYTES)),
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
             buffer: Vec::with_capacity(WRITE_BYTES + CHUNK_SIZE),
@@ -103,7 +106,7 @@ impl CheckpointWriter {
     }
 
     fn flush(&mut self) -> Result<()> {
-        let written = self.file.write_all_at(&self.buffer, self.buffer_at);
+        let written = self.steps.append(&*self.file, &self.buffer);
         written.map_err(|e| Error::io("write to", &self.path(), &e))?;
         self.buffer_at += length_u64(self.buffer.len());
         self.buffer.clear();
@@ -115,7 +118,8 @@ impl CheckpointWriter {
     pub(crate) fn finish(&mut self, head: Head) -> Result<u64> {
         self.flush()?;
         let (head, table) = Head { table_at: self.buffer_at, ..head }.seal(&self.table);
-        let write = || {
+        let mut write = || {
+            self.steps.flush(&*self.file)?;
             self.file.write_all_at(&table, head.table_at)?;
             self.file.write_all_at(&head.encode(), 0)?;
             self.file.sync_whole()

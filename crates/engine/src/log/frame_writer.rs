@@ -1,6 +1,6 @@
 //! Assembles the frames of a group, so that they can be written in a few large pieces.
 
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 
 use bytes::Bytes;
 
@@ -139,6 +139,13 @@ pub(crate) enum FrameValue<'a> {
 }
 
 impl<'a> FrameEntry<'a> {
+    /// The first version of a key, without a deadline.
+    #[inline]
+    pub(crate) fn plain(key: &'a [u8], value: &'a [u8]) -> Self {
+        let (subject, value) = (Subject::Key(key), FrameValue::Inline(value));
+        Self { subject, value, deadline: None, moved: None, lineage: None }
+    }
+
     fn head(&self) -> EntryHead<'a> {
         let place = match self.value {
             FrameValue::Tombstone => Place::None,
@@ -157,6 +164,7 @@ impl<'a> FrameEntry<'a> {
     }
 
     /// Bytes of the key, and of the value if it is in the frame.
+    #[inline]
     pub(crate) fn content_bytes(&self) -> u64 {
         let key = match self.subject {
             Subject::Key(key) => key.len() as u64,
@@ -176,6 +184,7 @@ impl<'a> FrameEntry<'a> {
     }
 
     /// The most bytes that the entry can take, at any position.
+    #[inline]
     pub(crate) fn bytes_max(&self, alignment: u64) -> u64 {
         let payload = self.inline_bytes();
         let table =
@@ -196,6 +205,7 @@ pub(crate) struct Standing {
 #[derive(Debug, Default)]
 pub(crate) struct Buffers {
     bytes: Vec<u8>,
+    covered: Vec<Range<usize>>,
     summed: Vec<u8>,
 }
 
@@ -206,7 +216,7 @@ impl Buffers {
 
     fn trim(&mut self) {
         if self.bytes.capacity() > Self::KEPT_BYTES_MAX {
-            self.bytes = Vec::new();
+            *self = Self::default();
         }
     }
 }
@@ -222,14 +232,15 @@ pub(crate) struct FrameWriter<'a> {
     /// The long values, each with the position in the buffer before which it belongs.
     payloads: Vec<(usize, &'a [u8])>,
     payload_bytes: u64,
-    /// The bytes that the checksum of the current frame covers, without long values, collected so that many
-    /// heads are hashed at once; and the position in the buffer from which on bytes are not collected yet.
-    summed: Vec<u8>,
+    /// The parts of the buffer that the checksum of the current frame has yet to take, and the start of the next.
+    covered: Vec<Range<usize>>,
     sum_from: usize,
+    /// Room to join these parts, because a checksum call has a high fixed cost.
+    summed: Vec<u8>,
 }
 
-/// How many bytes to hash at a time.
-const SUMMED_BYTES: usize = 16 << 10;
+/// How many parts of the buffer to hash at a time.
+const SUMMED_PARTS: usize = 64;
 
 impl<'a> FrameWriter<'a> {
     /// Begins without frames, at `start` of a segment.
@@ -239,16 +250,15 @@ impl<'a> FrameWriter<'a> {
 
     /// The same with reused buffers.
     pub(crate) fn within(buffers: Buffers, nonce: Nonce, alignment: u64, start: u64) -> Self {
-        let Buffers { bytes: mut buffer, mut summed } = buffers;
+        let Buffers { bytes: mut buffer, covered, summed } = buffers;
         buffer.clear();
-        summed.clear();
         let (payloads, payload_bytes, sum_from) = (Vec::new(), 0, 0);
-        Self { nonce, alignment, start, buffer, payloads, payload_bytes, summed, sum_from }
+        Self { nonce, alignment, start, buffer, payloads, payload_bytes, covered, summed, sum_from }
     }
 
     /// Returns the buffers for reuse.
     pub(crate) fn into_buffers(self) -> Buffers {
-        let mut buffers = Buffers { bytes: self.buffer, summed: self.summed };
+        let mut buffers = Buffers { bytes: self.buffer, covered: self.covered, summed: self.summed };
         buffers.trim();
         buffers
     }
@@ -258,10 +268,18 @@ impl<'a> FrameWriter<'a> {
         self.start + self.buffer.len() as u64 + self.payload_bytes
     }
 
+    #[inline(always)]
     fn pad_to(&mut self, position: u64) {
         const ZEROS: [u8; 64] = [0; 64];
         let padding = usize::try_from(position - self.position()).expect("padding is short");
-        self.buffer.extend_from_slice(&ZEROS[..padding]);
+        let end = self.buffer.len() + padding;
+        // A copy of a fixed length needs no call.
+        if padding <= 8 {
+            self.buffer.extend_from_slice(&ZEROS[..8]);
+        } else {
+            self.buffer.extend_from_slice(&ZEROS);
+        }
+        self.buffer.truncate(end);
     }
 
     /// Appends a frame with `entries`. Fills in the lengths and the number of entries in `header`. Calls
@@ -299,21 +317,29 @@ impl<'a> FrameWriter<'a> {
     }
 
     fn finish(&mut self, header: FrameHeader, offset: u64, at: usize, mut hasher: crc32fast::Hasher) {
-        self.sum(&mut hasher, 0);
+        self.cover(&mut hasher);
+        self.sum(&mut hasher);
         let header = FrameHeader { body_length: self.position() - offset - frame::LENGTH, ..header };
         header.encode(&mut self.buffer[at..], finish_salted(hasher), self.nonce, offset);
     }
 
-    /// Collects new bytes for the checksum, and hashes them once there are more than `kept`.
-    fn sum(&mut self, hasher: &mut crc32fast::Hasher, kept: usize) {
-        self.summed.extend_from_slice(&self.buffer[self.sum_from..]);
+    /// Notes the new bytes for the checksum. Reading them right after they were written would stall.
+    #[inline(always)]
+    fn cover(&mut self, hasher: &mut crc32fast::Hasher) {
+        self.covered.push(self.sum_from..self.buffer.len());
         self.sum_from = self.buffer.len();
-        if self.summed.len() > kept {
-            hasher.update(&self.summed);
-            self.summed.clear();
+        if self.covered.len() == SUMMED_PARTS {
+            self.sum(hasher);
         }
     }
 
+    fn sum(&mut self, hasher: &mut crc32fast::Hasher) {
+        self.summed.clear();
+        self.covered.drain(..).for_each(|part| self.summed.extend_from_slice(&self.buffer[part]));
+        hasher.update(&self.summed);
+    }
+
+    #[inline(always)]
     fn entry(&mut self, entry: &FrameEntry<'a>, hasher: &mut crc32fast::Hasher) -> Standing {
         if let FrameEntry { subject: Subject::Key(key), deadline: None, moved: None, .. } = *entry
             && let FrameValue::Inline(bytes) = entry.value
@@ -321,13 +347,17 @@ impl<'a> FrameWriter<'a> {
         {
             return self.plain_entry(key, bytes, entry.lineage, hasher);
         }
+        self.any_entry(entry, hasher)
+    }
+
+    fn any_entry(&mut self, entry: &FrameEntry<'a>, hasher: &mut crc32fast::Hasher) -> Standing {
         let head = entry.head();
         let Layout { start, payload, payload_length, table, end } =
             head.layout(self.position(), self.alignment);
         head.encode(&mut self.buffer);
         self.pad_to(payload);
         if let FrameValue::Inline(bytes) | FrameValue::Compressed(bytes) = entry.value {
-            self.sum(hasher, SUMMED_BYTES);
+            self.cover(hasher);
             self.payload(bytes);
             self.pad_to(align_up(payload + payload_length, UNIT));
             if table.is_some() {
@@ -355,7 +385,7 @@ impl<'a> FrameWriter<'a> {
         let plain = Plain::encode((start, self.alignment), lineage, facts, &mut self.buffer);
         self.buffer.extend_from_slice(key);
         self.pad_to(plain.payload);
-        self.sum(hasher, SUMMED_BYTES);
+        self.cover(hasher);
         self.buffer.extend_from_slice(bytes);
         self.sum_from = self.buffer.len();
         self.pad_to(plain.end());

@@ -108,6 +108,7 @@ impl Segment {
         let holds = bytes.map(checksum::plain) == Some(sum);
         if holds {
             proof.heads.insert(page);
+            self.note_first_read(start);
         }
         holds
     }

@@ -9,6 +9,7 @@ use std::sync::{Arc, PoisonError, Weak};
 use super::covered::CoveredParts;
 use super::frame_starts::FrameStarts;
 use super::page_sums::PageSums;
+use super::preload::{EXTENT_BYTES, Preload};
 use super::proof::Proof;
 use super::touched::Touched;
 use crate::address::Address;
@@ -54,6 +55,7 @@ pub(crate) struct Segment {
     page_sums: Mutex<PageSums>,
     /// Tracks which frames are verified. `None` if all frames were read at open or written since.
     proof: Option<Proof>,
+    preload: OnceLock<Preload>,
     touched: Touched,
     map: Mapping,
 }
@@ -101,6 +103,7 @@ impl Segment {
             frame_starts: FrameStarts::default(),
             page_sums: Mutex::default(),
             proof: None,
+            preload: OnceLock::new(),
             touched,
             map,
         }
@@ -142,6 +145,7 @@ impl Segment {
             frame_starts: self.frame_starts.copy(),
             page_sums: Mutex::new(self.page_sums().clone()),
             proof: self.proof.clone(),
+            preload: OnceLock::new(),
             touched: Touched::new(map.length(), UNIT),
             map: Mapping::Kept(map),
         }
@@ -189,6 +193,22 @@ impl Segment {
     pub(crate) fn read_here_and_there(&self) {
         if let Some(map) = self.kept_map() {
             map.read_here_and_there();
+        }
+    }
+
+    /// Lets first reads load whole extents; see [`Preload`].
+    pub(crate) fn allow_preload(&self) {
+        if self.proof.is_some() && self.kept_map().is_some() {
+            self.preload.get_or_init(|| Preload::new(self.end()));
+        }
+    }
+
+    /// Notes the first read of the page at `offset` since the open.
+    pub(super) fn note_first_read(&self, offset: u64) {
+        if let Some((map, start)) =
+            self.kept_map().zip(self.preload.get().and_then(|preload| preload.note(offset)))
+        {
+            map.fetch(start, EXTENT_BYTES);
         }
     }
 

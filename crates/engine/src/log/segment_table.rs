@@ -14,6 +14,7 @@ use crate::address::SLOTS;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::SegmentId;
 use crate::seams::lock::Mutex;
+use crate::seams::memory_limit;
 
 /// The segments at one moment.
 #[derive(Clone, Debug, Default)]
@@ -41,6 +42,12 @@ impl Table {
     /// The segments of the log, oldest first.
     pub(crate) fn logs(&self) -> &[Arc<Segment>] {
         &self.logs
+    }
+
+    /// Whether the segments, without streams, take at most half of the memory that the process may use.
+    pub(crate) fn fits_in_memory(&self) -> bool {
+        let mut mapped = self.all().filter(|segment| segment.kind != SegmentKind::Stream);
+        mapped.try_fold(memory_limit() / 2, |left, segment| left.checked_sub(segment.end())).is_some()
     }
 
     fn insert(&mut self, segment: Arc<Segment>) {

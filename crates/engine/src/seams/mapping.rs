@@ -123,8 +123,8 @@ impl Map {
             (&self.mapped.source, usize::try_from(start), usize::try_from(length))
             && length > 0
         {
-            // The advice only affects speed, so errors are ignored.
-            drop(map.advise_range(Advice::WillNeed, start, length));
+            let start = map.as_ptr().addr() + start;
+            super::page_cache::request(start..start + length);
         }
     }
 
@@ -257,6 +257,10 @@ impl StoreMap {
     }
 }
 
+/// Items that are prefetched together. A prefetch waits for its page table entry, and only neighbouring
+/// instructions wait at the same time. In much longer bursts the processor drops prefetches.
+pub(crate) const BURST: usize = 4;
+
 /// The size of a cache line in bytes.
 const LINE_BYTES: usize = 64;
 
@@ -264,6 +268,12 @@ const LINE_BYTES: usize = 64;
 #[inline]
 pub(crate) fn prefetch<T>(item: &T) {
     prefetch_at(std::ptr::from_ref(item).cast());
+}
+
+/// Prefetches a few words.
+#[inline]
+pub(crate) fn prefetch_all<T>(words: &[T]) {
+    words.iter().step_by(LINE_BYTES / size_of::<T>()).for_each(prefetch);
 }
 
 /// Prefetches at most `LINES` cache lines at the beginning of `bytes`.

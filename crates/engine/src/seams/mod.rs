@@ -15,6 +15,7 @@ mod growing;
 pub(crate) mod lock;
 mod mapping;
 mod memory_disk;
+mod memory_limit;
 mod page_cache;
 mod private_map;
 mod random;
@@ -41,9 +42,12 @@ pub use environment::Environment;
 #[cfg(not(loom))]
 pub(crate) use fields::agreeing;
 pub(crate) use growing::Growing;
+pub(crate) use mapping::{
+    BURST, StoreMap, WeakStoreMap, prefetch, prefetch_all, prefetch_bytes, zeroed_words,
+};
 pub use mapping::{Map, WeakMap};
-pub(crate) use mapping::{StoreMap, WeakStoreMap, prefetch, prefetch_bytes, zeroed_words};
 pub(crate) use memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
+pub(crate) use memory_limit::memory_limit;
 pub use private_map::PrivateMap;
 pub(crate) use private_map::Slab;
 #[cfg(not(loom))]

@@ -4,16 +4,26 @@
 use std::ops::Range;
 use std::{fs, io};
 
+/// Linux cuts a longer request to a limit of the device, which is seldom below this.
+const REQUEST_BYTES: usize = 256 << 10;
+
 /// Starts to read the mapped pages at these addresses. Does not wait.
 pub(super) fn request(addresses: Range<usize>) {
     // SAFETY: a C function must be called within its contract. `sysconf` takes no pointer.
     let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(1);
-    let start = addresses.start / page * page;
-    // The advice only affects speed, so errors are ignored.
-    // SAFETY: `MADV_WILLNEED` changes no contents and no mapping, so it is sound for any addresses.
-    unsafe {
-        libc::madvise(std::ptr::without_provenance_mut(start), addresses.end - start, libc::MADV_WILLNEED)
-    };
+    for start in (addresses.start / page * page..addresses.end).step_by(REQUEST_BYTES) {
+        let length = REQUEST_BYTES.min(addresses.end - start);
+        // The advice only affects speed, so errors are ignored.
+        // SAFETY: `MADV_WILLNEED` changes no contents and no mapping, so it is sound for any addresses.
+        unsafe { libc::madvise(std::ptr::without_provenance_mut(start), length, libc::MADV_WILLNEED) };
+    }
+}
+
+/// The memory of the machine; 0 if the system does not tell.
+pub(super) fn physical_bytes() -> u64 {
+    // SAFETY: a C function must be called within its contract. `sysconf` takes no pointer.
+    let setting = |name| u64::try_from(unsafe { libc::sysconf(name) }).unwrap_or(0);
+    setting(libc::_SC_PHYS_PAGES).saturating_mul(setting(libc::_SC_PAGESIZE))
 }
 
 /// The blocks that this thread has read from disks; outside Linux, an estimate for the whole process.

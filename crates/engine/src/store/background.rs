@@ -158,6 +158,9 @@ fn mark_until(core: &Core, stop: &Stop) {
 /// once when a range asks for it.
 fn index_until(core: &Core, stop: &Stop) {
     const BUSY: Duration = Duration::from_millis(5);
+    /// Beyond memory a merge reads the keys of replaced versions from the disk, and displaces hot pages. So a
+    /// pause of the writers must be this many times longer to start one.
+    const DISK_FACTOR: u32 = 32;
     let mut seen = core.published.tail();
     let mut idle = Duration::ZERO;
     let mut pause = TICK;
@@ -166,7 +169,9 @@ fn index_until(core: &Core, stop: &Stop) {
         let now = core.published.tail();
         idle = if now == seen { idle + pause } else { Duration::ZERO };
         seen = now;
-        let merged = core.maintain_index(idle);
+        let counted =
+            if idle.is_zero() || core.segments.now().fits_in_memory() { idle } else { idle / DISK_FACTOR };
+        let merged = core.maintain_index(counted);
         pause = if merged || idle.is_zero() { BUSY } else { TICK };
     }
 }

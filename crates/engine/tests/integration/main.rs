@@ -21,6 +21,7 @@ mod listing;
 mod namespaces;
 mod older;
 mod over_time;
+mod page_cache;
 mod planted;
 mod range_tombstones;
 mod ranges;

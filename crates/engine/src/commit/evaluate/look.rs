@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use super::Evaluation;
-use crate::batch::Expect;
+use crate::batch::{Contents, Expect, Operation};
 use crate::commit::item::ItemValue;
 use crate::commit::overlay::Pending;
 use crate::error::{Error, ErrorKind, Result, escape_key};
@@ -14,6 +14,9 @@ use crate::index::{Name, Spelled, Version};
 use crate::log::frame_writer::DraftSubject;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 use crate::value::Value;
+
+/// How many operations have their entries prefetched together.
+pub(super) const AHEAD: usize = 32;
 
 /// A live entry.
 #[derive(Debug)]
@@ -51,6 +54,19 @@ impl<'g> Evaluation<'g> {
             (Expect::Unmodified(sequence), Some(found)) => self.sequence_of(key, &found)? == *sequence,
             (Expect::Value(expected), Some(found)) => self.value_is(key, &found, expected)?,
         })
+    }
+
+    /// Prefetches the entries that the next operations delete, so that their cache misses overlap.
+    pub(super) fn fetch_deleted(&self, contents: &Contents, next: &[Operation]) {
+        let index = &self.core.index;
+        let begun = next.iter().take(AHEAD).filter_map(|operation| match operation {
+            Operation::Delete { key } | Operation::DeleteAny { key } => {
+                Some(index.begin(self.keyspace.hash(contents.bytes(*key))))
+            }
+            _ => None,
+        });
+        let mut look = index.look();
+        Vec::from_iter(begun).iter_mut().for_each(|begun| index.go_on(begun, &mut look));
     }
 
     /// The live entry of a key in the current keyspace.

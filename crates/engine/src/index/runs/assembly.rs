@@ -111,6 +111,12 @@ impl Assembly {
         self.cells.push(cell.bits());
     }
 
+    /// Appends records: the pieces of their windows, and the bits of their cells.
+    pub(super) fn extend(&mut self, pieces: &[u64], cells: &[u64]) {
+        self.pieces.extend_from_slice(pieces);
+        self.cells.extend_from_slice(cells);
+    }
+
     pub(super) fn finish(self) -> Run {
         Run {
             prefix: self.prefix,

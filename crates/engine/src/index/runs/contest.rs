@@ -12,10 +12,11 @@ use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::keys::{BURST, Keys, Missing};
+use super::keys::{Keys, Missing};
 use super::run::{BLOCK, Run};
 use super::seek::partition;
 use super::window::{Lens, Window};
+use crate::seams::BURST;
 
 /// From which end keys are taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

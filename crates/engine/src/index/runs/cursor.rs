@@ -18,6 +18,10 @@ use super::list::{List, Runs, contains};
 use super::seek::{Certainty, Reading};
 use crate::address::Address;
 use crate::index::version::View;
+use crate::seams::prefetch_all;
+
+/// The cells that are prefetched for the next call of [`Cursor::fill`].
+const CELLS_AHEAD: usize = 40;
 
 /// The list has changed and what is needed has moved: open a new cursor behind the last key that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,9 +183,13 @@ impl Streak {
         if direction == Direction::Forward {
             out.extend(self.left.clone().take(count).map_while(newest));
             self.left.start += out.len() - before;
+            prefetch_all(&run.cells[self.left.start..self.left.end.min(self.left.start + CELLS_AHEAD)]);
         } else {
             out.extend(self.left.clone().rev().take(count).map_while(newest));
             self.left.end -= out.len() - before;
+            prefetch_all(
+                &run.cells[self.left.start.max(self.left.end.saturating_sub(CELLS_AHEAD))..self.left.end],
+            );
         }
         #[cfg(any(test, feature = "sim"))]
         (before..out.len()).for_each(|_| crate::seams::sim::steps::count());

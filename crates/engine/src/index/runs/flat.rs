@@ -14,13 +14,13 @@ use std::sync::Arc;
 use super::assembly::{Assembly, Separator};
 use super::cell::Cell;
 use super::deleted_pieces::DeletedPieces;
-use super::keys::{BURST, Keep, Keys, Missing};
+use super::keys::{Keep, Keys, Missing};
 use super::parting::{Goes, Merged, Parting, Scope};
 use super::run::{BLOCK, Run};
 use super::stem::shared;
 use super::weave::Rotten;
 use super::window::{Lens, Window};
-use crate::seams::Scratch;
+use crate::seams::{BURST, Scratch};
 
 /// A slice has more records only if most of their windows are equal. It would take memory without a bound.
 /// In multiples of the tuned length.
@@ -160,6 +160,7 @@ impl<'a> Sources<'a> {
         }
     }
 
+    #[inline]
     fn cell(&self, item: Item) -> Cell {
         let (run, record) = source(item);
         self.runs[run].cell(record)
@@ -222,7 +223,11 @@ impl Flat<'_> {
             (*at > 0 && is_tie(items[*at - 1], items[*at]))
                 || items.get(*at + 1).is_some_and(|next| next >> TAIL_SHIFT == items[*at] >> TAIL_SHIFT)
         };
-        asked.extend((0..items.len()).filter(|at| is_read(at) || self.is_looked_at(items[*at])));
+        for (at, item) in items.iter().enumerate() {
+            if is_read(&at) || self.is_looked_at(*item) {
+                asked.push(at);
+            }
+        }
         let (mut touch, mut touched, mut done) = (keys.toucher(), 0, 0);
         for group in items.chunk_by(|item, next| item >> TAIL_SHIFT == next >> TAIL_SHIFT) {
             while touched < asked.len() && (touched < AHEAD || asked[touched - AHEAD] < done) {
@@ -232,7 +237,14 @@ impl Flat<'_> {
                     .for_each(|at| touch(self.sources.cell(items[*at]).address()));
                 touched += BURST;
             }
-            if group.len() == 1 || window(group[0]).is_whole() {
+            if let [item] = *group
+                && !self.gaps.may_hold(window(item).piece)
+                && let (run, record) = source(item)
+                && let Some(fate) = self.parting.at_once(run, record)
+            {
+                let strand = if fate.goes == Goes::Past { &mut self.past } else { &mut self.present };
+                strand.push(Placed { item, same: false, lasts: fate.lasts }, keys)?;
+            } else if group.len() == 1 || window(group[0]).is_whole() {
                 self.key(group, keys, keep)?;
             } else {
                 self.tied(group, keys, keep)?;
@@ -294,13 +306,6 @@ impl Flat<'_> {
             }
         }
         let Self { parting, present, past, .. } = self;
-        if let [only] = versions {
-            let (run, record) = source(*only);
-            if let Some(fate) = parting.at_once(run, record) {
-                let strand = if fate.goes == Goes::Past { past } else { present };
-                return strand.push(Placed { item: *only, same: false, lasts: fate.lasts }, keys);
-            }
-        }
         let (mut in_present, mut in_past) = (false, false);
         let fates = parting.judge(versions.iter().map(|item| source(*item)), keep);
         for (item, fate) in versions.iter().zip(fates) {
@@ -332,7 +337,7 @@ impl<'a> Strand<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn push(&mut self, placed: Placed, keys: &impl Keys) -> Result<(), Halt> {
         self.block.push(placed);
         if self.block.len() == BLOCK { self.flush(keys) } else { Ok(()) }
@@ -362,11 +367,13 @@ impl<'a> Strand<'a> {
             }
         }
         self.open(first, first_same, keys);
-        for Placed { item, same, lasts } in &self.block {
+        let (mut pieces, mut cells) = ([0; BLOCK], [0; BLOCK]);
+        for (at, Placed { item, same, lasts }) in self.block.iter().enumerate() {
             let window = window(*item);
             let cell = self.sources.cell(*item).placed(window, *same);
-            self.assembly.push(window, if *lasts { cell.lasting() } else { cell });
+            (pieces[at], cells[at]) = (window.piece, if *lasts { cell.lasting() } else { cell }.bits());
         }
+        self.assembly.extend(&pieces[..self.block.len()], &cells[..self.block.len()]);
         self.before = Some(last);
         self.block.clear();
         Ok(())

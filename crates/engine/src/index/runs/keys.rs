@@ -16,10 +16,6 @@ pub(crate) enum Missing {
     Damaged,
 }
 
-/// Entries that are prefetched together. A prefetch waits for its page table entry, and only neighbouring
-/// instructions wait at the same time.
-pub(crate) const BURST: usize = 4;
-
 /// The keys behind addresses.
 pub(crate) trait Keys {
     /// The sizes for merges of these keys.

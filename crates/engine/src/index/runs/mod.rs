@@ -57,7 +57,7 @@ pub(crate) use cursor::{Again, Cursor, Filled, Stale};
 pub(crate) use image::RunShape;
 #[cfg(test)]
 pub(crate) use keys::KeepAll;
-pub(crate) use keys::{BURST, Keep, Keys, Missing, Sight};
+pub(crate) use keys::{Keep, Keys, Missing, Sight};
 #[cfg(test)]
 pub(crate) use list::Size;
 pub(crate) use list::{Effort, List, Present, Runs};

@@ -101,6 +101,7 @@ impl Run {
     }
 
     /// The kind of version that a record holds.
+    #[inline]
     pub(super) fn mark(&self, record: usize) -> Mark {
         match self.cell(record).mark() {
             Mark::Ending if self.lasts => Mark::Value,

@@ -12,7 +12,7 @@ use std::ops::{Bound, Range};
 use super::keys::{Keys, Missing};
 use super::run::{BLOCK, Run};
 use super::window::Window;
-use crate::seams::will_read;
+use crate::seams::{prefetch_all, will_read};
 
 /// The log as one reader reads it.
 pub(super) struct Reading<'k, K> {
@@ -148,6 +148,9 @@ impl Run {
     /// How many blocks lie wholly or in part below the key; all of them but the last do so wholly.
     fn blocks_below<K: Keys>(&self, key: &[u8], rest: &[u8], reading: &Reading<'_, K>) -> usize {
         let below = self.fences_below(rest);
+        let records = self.records(below.saturating_sub(1));
+        prefetch_all(&self.pieces[records.clone()]);
+        prefetch_all(&self.cells[records]);
         if below > 0 && self.blocks[below - 1].is_cut() {
             return partition(0..below, |block| self.is_below(block, below, key, rest, reading));
         }
@@ -160,7 +163,7 @@ impl Run {
         let sampled = self.samples.partition_point(|sample| *sample < piece);
         let from = sampled.saturating_sub(1) * BLOCK;
         let to = (sampled * BLOCK).min(self.fences.len());
-        let start = from + self.fences[from..to].partition_point(|fence| *fence < piece);
+        let start = from + count_below(&self.fences[from..to], piece);
         if self.fences.get(start) != Some(&piece) {
             return start;
         }
@@ -203,9 +206,7 @@ impl Run {
             return (Place { record, is_found: false }, record < end);
         };
         let window = Window::of(rest);
-        // Counting loads all lines of the block at once, where halving would wait for one after the other.
-        let below = |piece: &u64| usize::from(*piece < window.piece);
-        let first = start + self.pieces[start..end].iter().map(below).sum::<usize>();
+        let first = start + count_below(&self.pieces[start..end], window.piece);
         let ties = self.pieces[first..end].iter().take_while(|piece| **piece == window.piece).count();
         let ties = first..first + ties;
         let from = partition(ties.clone(), |record| self.window(record) < window);
@@ -281,6 +282,12 @@ impl Run {
             order => Some(order),
         }
     }
+}
+
+/// Searches a few sorted pieces. All their lines are requested at once; halving would wait for one after the other.
+fn count_below(pieces: &[u64], piece: u64) -> usize {
+    prefetch_all(pieces);
+    pieces.partition_point(|other| *other < piece)
 }
 
 /// The first of `range` for which `is_below` is false; it is true for those before.

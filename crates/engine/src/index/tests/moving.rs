@@ -21,9 +21,7 @@ fn f11_the_lineage_of_what_is_moved_between_lookup_and_question_is_still_known()
     let keys: Vec<_> = (0..9).map(key).collect();
     store.write(&keys.iter().map(|key| keyed(key, PLAIN)).collect::<Vec<_>>());
     let name = Name { space: Space::Keys, key: &keys[0], hash: hash_of(Space::Keys, &keys[0]) };
-    let mut before = None;
-    store.index.resolve([name].into_iter(), |found| before = found);
-    let before = before.expect("it was written");
+    let before = store.index.resolve(&[name])[0].expect("it was written");
     let (look, first) = (store.index.look(), Lineage::first(Sequence(1)));
     assert_eq!(store.index.lineage(&name, &before, &look), first);
 

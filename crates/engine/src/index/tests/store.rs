@@ -89,9 +89,8 @@ impl Store {
             self.tails.push(self.log.tail());
         }
         let writes = || commits.iter().flat_map(|writes| writes.iter());
-        let mut before = Vec::new();
         let named = writes().map(|&(space, key, _)| Name { space, key, hash: hash_of(space, key) });
-        self.index.resolve(named, |version| before.push(version));
+        let before = self.index.resolve(&Vec::from_iter(named));
         let changes: Vec<Change<'_>> = writes()
             .zip(versions.iter().zip(&before))
             .map(|(&(space, key, _), (&version, before))| {

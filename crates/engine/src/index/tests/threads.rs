@@ -43,9 +43,8 @@ impl World {
             (hash_of(Space::Keys, &key), key, version)
         };
         let written: Vec<_> = changes.iter().map(append).collect();
-        let mut before = Vec::new();
         let names = written.iter().map(|(hash, key, _)| Name { space: Space::Keys, key, hash: *hash });
-        self.index.resolve(names, |version| before.push(version));
+        let before = self.index.resolve(&Vec::from_iter(names));
         let changes: Vec<_> = written
             .iter()
             .zip(&before)

@@ -76,13 +76,12 @@ impl World {
         let sequence = self.current.sequence.next();
         let changes: Vec<(Name, Version)> =
             writes.iter().map(|write| self.append(*write, sequence.0)).collect();
-        let mut before = Vec::new();
         let name = |(space, key): &'_ Name| (*space, hash_of(*space, key));
         let names = changes.iter().map(|(of, _)| {
             let (space, hash) = name(of);
             index::Name { space, key: &of.1, hash }
         });
-        self.index.resolve(names, |version| before.push(version));
+        let before = self.index.resolve(&Vec::from_iter(names));
         let commit: Vec<Change<'_>> = changes
             .iter()
             .zip(&before)

@@ -14,7 +14,6 @@ use super::choice::{Choice, Limit};
 use super::output::{Origin, Output};
 use super::scan::Scan;
 use super::source::{Birth, Nobody, Source, Sources, frames_of, header_at, note_damage};
-use super::swap::TOGETHER;
 use crate::address::Address;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::entry::Moved;
@@ -26,6 +25,7 @@ use crate::numbers::SegmentId;
 use crate::options::VerifyReads;
 use crate::payload::Form;
 use crate::planted::{Bug, planted};
+use crate::seams::BURST;
 use crate::store::answer::Answer;
 use crate::store::core::Core;
 use crate::store::handle::Store;
@@ -272,11 +272,10 @@ impl Core {
         pace: &Pace<'_>,
     ) -> Result<()> {
         output.expect_entries(scan.len());
-        let mut ahead = scan.kept();
+        let (mut ahead, look) = (scan.kept().skip(BURST), self.index.look());
         for (at, kept) in scan.kept().enumerate() {
-            if at.is_multiple_of(TOGETHER) {
-                let (next, look) = (Vec::from_iter(ahead.by_ref().take(TOGETHER)), self.index.look());
-                next.iter().for_each(|kept| look.reach(kept.address));
+            if at.is_multiple_of(BURST) {
+                ahead.by_ref().take(BURST).for_each(|kept| look.reach(kept.address));
             }
             let shown = self.index.show(kept.address, |entry| {
                 let subject = entry.space.draft_subject(entry.key);

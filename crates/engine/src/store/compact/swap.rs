@@ -23,7 +23,7 @@ use crate::store::pace::Pace;
 /// The pacing cost of updating one address in the index. Reading this many bytes takes about as long.
 const ENTRY_BYTES: u64 = 128;
 /// Entries that are fetched into the cache at a time.
-pub(super) const TOGETHER: usize = 32;
+const TOGETHER: usize = 32;
 
 impl Core {
     /// Puts the output in place of the inputs.

@@ -222,6 +222,9 @@ pub(super) fn load(
         checkpoints: Checkpoints::new(checkpoint.as_deref(), unread, &segments),
     };
     core.segments.now().all().for_each(|segment| segment.read_here_and_there());
+    if core.segments.now().fits_in_memory() {
+        core.segments.now().all().for_each(|segment| segment.allow_preload());
+    }
     if !read_only {
         core.remove_checkpoints(checkpoint.as_ref().map(|file| &file.path))?;
     }
