@@ -127,8 +127,9 @@ fn commit() -> String {
             Command::new("git").args(arguments).current_dir(env!("CARGO_MANIFEST_DIR")).output().ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
-    match (git(&["rev-parse", "--short=12", "HEAD"]), git(&["status", "--porcelain", "--untracked-files=no"]))
-    {
+    // `--publish` changes the docs, and the next run must still count as one of the same commit.
+    let changes = git(&["status", "--porcelain", "--untracked-files=no", "--", ":/", ":(top,exclude)docs"]);
+    match (git(&["rev-parse", "--short=12", "HEAD"]), changes) {
         (Some(commit), Some(changes)) => commit + if changes.is_empty() { "" } else { "+" },
         _ => "unknown".to_owned(),
     }

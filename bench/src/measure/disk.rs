@@ -73,15 +73,28 @@ pub(crate) fn flush(path: &Path) -> Result<()> {
     syncfs(directory).map_err(|error| Error::file(path)(error.into()))
 }
 
+/// Reads the files under `path` into the page cache. Some machines evict idle pages although memory is free.
+pub(crate) fn warm(path: &Path) -> Result<()> {
+    each_file(path, &|file| {
+        io::copy(&mut io::BufReader::with_capacity(1 << 20, file), &mut io::sink()).map(drop)
+    })
+}
+
 /// Drops the files under `path` from the page cache. They must be flushed already.
 pub(crate) fn evict(path: &Path) -> Result<()> {
+    each_file(path, &|file| Ok(posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?))
+}
+
+/// Skips files that the store removes meanwhile.
+fn each_file(path: &Path, work: &dyn Fn(File) -> io::Result<()>) -> Result<()> {
     if path.is_dir() {
         let mut entries = fs::read_dir(path).map_err(Error::file(path))?;
-        return entries.try_for_each(|entry| evict(&entry.map_err(Error::file(path))?.path()));
+        return entries.try_for_each(|entry| each_file(&entry.map_err(Error::file(path))?.path(), work));
     }
-    let file = File::open(path).map_err(Error::file(path))?;
-    posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)
-        .map_err(|error| Error::file(path)(error.into()))
+    match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        opened => opened.and_then(work).map_err(Error::file(path)),
+    }
 }
 
 #[cfg(test)]

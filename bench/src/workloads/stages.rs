@@ -13,6 +13,7 @@ use super::{
 use crate::data::{DataSet, Size};
 use crate::engines::{Engine, Place};
 use crate::error::Result;
+use crate::measure::warm;
 use crate::outcome::Outcome;
 
 /// The names that `--workloads` takes.
@@ -48,6 +49,8 @@ pub(crate) enum Stage {
     Open,
     /// Everything that only reads.
     Read,
+    /// Opens and reads it with an empty page cache.
+    ColdRead,
     /// Overwrites some rows and ends without closing.
     Kill,
     /// Opens it after that.
@@ -88,10 +91,11 @@ pub(crate) enum Stage {
 
 impl Stage {
     /// In the order in which they run.
-    pub(crate) const ALL: [Self; 21] = [
+    pub(crate) const ALL: [Self; 22] = [
         Self::Load,
         Self::Open,
         Self::Read,
+        Self::ColdRead,
         Self::Kill,
         Self::OpenKilled,
         Self::Overwrite,
@@ -118,6 +122,7 @@ impl Stage {
             Self::Load => &["W1", "W5", "W9", "W10"],
             Self::Open | Self::OpenKilled => &["W8", "W10"],
             Self::Read => &["W3", "W4", "W5", "W7"],
+            Self::ColdRead => &["W3"],
             Self::Kill => &["W8"],
             Self::Overwrite => &["W6", "W9"],
             Self::Mixed => &["mixed"],
@@ -180,7 +185,11 @@ impl Stage {
     /// Does it. Only [`Stage::Kill`] leaves the store open.
     pub(crate) fn perform<E: Engine>(self, place: &Place, session_seconds: u64) -> Result<Outcome> {
         let mut outcome = Outcome::default();
+        if place.data.memory_part.is_none() && self != Self::ColdRead {
+            warm(&place.directory)?;
+        }
         match self {
+            Self::ColdRead => w03_get::cold::<E>(place, &mut outcome)?,
             Self::Load => w01_load::run::<E>(place, &mut outcome)?,
             Self::Open => w08_open::run::<E>(place, w08_open::After::Close, &mut outcome)?,
             Self::OpenKilled => w08_open::run::<E>(place, w08_open::After::Kill, &mut outcome)?,
@@ -241,7 +250,7 @@ mod tests {
     #[test]
     fn a_workload_brings_the_load_that_it_reads_and_nothing_else() {
         let needed = |name: &str, first| Stage::needed(&[name.to_owned()], SMALL, first);
-        assert_eq!(needed("W3", true), [Stage::Load, Stage::Read]);
+        assert_eq!(needed("W3", true), [Stage::Load, Stage::Read, Stage::ColdRead]);
         assert_eq!(needed("W2", true), [Stage::Durable]);
         assert_eq!(needed("W2", false), []);
         assert_eq!(needed("W8", false), [Stage::Load, Stage::Open, Stage::Kill, Stage::OpenKilled]);

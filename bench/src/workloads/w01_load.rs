@@ -5,7 +5,7 @@
 use super::{batches, w05_ranges, w09_disk, w10_memory};
 use crate::engines::{Engine, Place};
 use crate::error::Result;
-use crate::measure::{Memory, Meter, settled_bytes};
+use crate::measure::{Memory, Meter, settled_bytes, warm};
 use crate::outcome::Outcome;
 
 pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
@@ -22,6 +22,9 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
 
     settled_bytes(&place.directory)?;
     w10_memory::loaded(memory, data.entries(), outcome)?;
+    if data.memory_part.is_none() {
+        warm(&place.directory)?;
+    }
     w05_ranges::after_load(&engine, data, outcome)?;
     engine.close()?;
     let logical = keys.total_bytes() + data.entries() * data.value_bytes() as u64;

@@ -7,9 +7,9 @@ use std::sync::Barrier;
 use std::thread;
 
 use crate::data::{DataSet, Keys, Random, Sum};
-use crate::engines::{Engine, Reader};
+use crate::engines::{Engine, Place, Reader};
 use crate::error::{Error, Result};
-use crate::measure::Meter;
+use crate::measure::{Meter, evict};
 use crate::outcome::{Outcome, Unit};
 
 /// More gets than this show nothing new.
@@ -58,6 +58,18 @@ pub(super) fn run<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -
     let share = alone.wall.as_secs_f64() / spent.wall.as_secs_f64();
     outcome.figure("W3", "two threads: each against one alone", Unit::ShareMoreIsBetter, share);
     Ok(())
+}
+
+/// The first seconds after a reboot. The open counts, because some stores read all their data in it.
+pub(super) fn cold<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
+    let gets = place.data.entries().min(GETS_MAX) / 4;
+    let keys = place.data.keys(Random::new(3).draws(gets, place.data.entries()));
+    evict(&place.directory)?;
+    let meter = Meter::start()?;
+    let engine = E::open(place)?;
+    let sum = get_all(&engine, &keys)?.number();
+    outcome.rate("W3", "open and random gets, with an empty page cache", gets, meter.stop()?, Some(sum));
+    engine.close()
 }
 
 /// Gets every key, all of which exist.

@@ -11,8 +11,8 @@ use super::{batches, w03_get};
 use crate::data::{DataSet, Sum, Values};
 use crate::engines::{Ability, Direction, Engine, Place, Reader};
 use crate::error::{Error, Result};
-use crate::measure::{Meter, Spent, evict, settled_bytes};
-use crate::outcome::Outcome;
+use crate::measure::{Meter, Spent, Traffic, evict, settled_bytes};
+use crate::outcome::{Outcome, Unit};
 
 const WORKLOAD: &str = "ycsb";
 const DURATION: Duration = Duration::from_secs(2);
@@ -42,8 +42,18 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
         match E::lacks(Ability::Order) {
             Some(reason) if workload == Workload::E => outcome.skip(WORKLOAD, &row, reason),
             _ => {
+                let before = Traffic::so_far()?;
                 let (operations, spent) = client.run(workload)?;
                 outcome.rate(WORKLOAD, &row, operations, spent, None);
+                if place.data.memory_part.is_some() {
+                    let bytes = (Traffic::so_far()?.read - before.read) as f64 / operations as f64;
+                    outcome.figure(
+                        WORKLOAD,
+                        &format!("{row}: read from the disk for each"),
+                        Unit::BytesPerKey,
+                        bytes,
+                    );
+                }
             }
         }
     }
