@@ -18,7 +18,7 @@ use crate::{faults, layers, tidy};
 
 /// Printed before the first check. Measured on two idle processors.
 const DURATION: &str =
-    "about 11 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
+    "11 to 16 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
 
 /// The options of `ci`.
 #[derive(Debug, Args)]
