@@ -254,7 +254,7 @@ impl Options {
     /// compactions. The rest lives in unnamed, mapped files beside the store, of which the system keeps the
     /// pages in use. Default 512 MiB; no limit for a store that is open for reading only.
     ///
-    /// The limit does not cover the slot table (12 to 22 bytes per key), which lets a `get` go straight to its
+    /// The limit does not cover the slot table (12 to 23 bytes per key), which lets a `get` go straight to its
     /// entry. Nor does it cover deadlines, the history, arrays below 1 MiB, and one bit per 8 bytes of the
     /// segments that were read.
     ///

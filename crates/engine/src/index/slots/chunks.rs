@@ -39,9 +39,9 @@ mod beside_the_heap {
     /// 2 MiB, a huge page of the common processors.
     const CHUNK_BYTES: usize = 2 << 20;
     const CHUNK_BLOCKS: usize = CHUNK_BYTES / size_of::<Block>();
-    /// So many blocks are on the heap before the first chunk, 4 MiB, so that what a chunk holds ready is a small part of the
-    /// table.
-    const HEAP_BLOCKS: usize = 2 * CHUNK_BLOCKS;
+    /// So many blocks are on the heap, 5 MiB, so that the unused rest of a chunk is a small part of the table.
+    /// Whole chunks fill the remainder of the first leaf.
+    const HEAP_BLOCKS: usize = LEAF_BLOCKS % CHUNK_BLOCKS + 2 * CHUNK_BLOCKS;
 
     /// The chunks of a leaf of the directory. One that the system did not give is `None`: its blocks are on the heap.
     #[derive(Debug)]
@@ -61,7 +61,8 @@ mod beside_the_heap {
                 return on_heap();
             }
             let mut taken = 0;
-            let memory = self.0[block % LEAF_BLOCKS / CHUNK_BLOCKS].get_or_init(|| {
+            let from_end = LEAF_BLOCKS - 1 - block % LEAF_BLOCKS;
+            let memory = self.0[from_end / CHUNK_BLOCKS].get_or_init(|| {
                 taken = CHUNK_BYTES;
                 Zeros::new(CHUNK_BYTES).ok()
             });
