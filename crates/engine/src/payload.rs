@@ -3,6 +3,7 @@
 //! Invariant: no byte is returned before it has been verified since the store was opened, unless
 //! [`VerifyReads`] says otherwise.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::compression;
@@ -17,6 +18,9 @@ use crate::options::VerifyReads;
 use crate::seams::lock::OnceLock;
 use crate::seams::{StoreMap, will_read_now};
 use crate::value::Value;
+
+/// The pages of a value of this length are requested from the disk together.
+pub(crate) const LONG_BYTES: usize = 16 << 10;
 
 /// The position of a value, and the checksums that it must match.
 #[derive(Clone, Debug)]
@@ -73,27 +77,27 @@ impl<'a> InPlace<'a> {
     pub(crate) fn verified(&self, policy: VerifyReads) -> Option<&'a [u8]> {
         let bytes = self.map.slice(self.start, self.length)?;
         let holds = match policy {
-            VerifyReads::FirstTouch => self.segment.touched().contains(self.mark),
+            VerifyReads::FirstTouch => self.segment.touched().contains(self.mark..self.start + self.length),
             VerifyReads::Always => false,
             VerifyReads::Never => true,
         };
-        (holds || verify(self.segment, bytes, self.checksum, self.mark)).then_some(bytes)
+        (holds || verify(self.segment, bytes, self.checksum, self.mark..self.start + self.length))
+            .then_some(bytes)
     }
 }
 
-/// Verifies a value, and remembers that under `mark`.
+/// Verifies a value, and remembers that for `part` of the segment.
 #[inline(never)]
-fn verify(segment: &Segment, bytes: &[u8], checksum: u32, mark: u64) -> bool {
+fn verify(segment: &Segment, bytes: &[u8], checksum: u32, part: Range<u64>) -> bool {
     let holds = checksum::plain(requested(bytes)) == checksum;
     if holds {
-        segment.touched().insert(mark);
+        segment.touched().insert(part);
     }
     holds
 }
 
 /// Requests all pages of a long value from the disk at once. Page faults would read them one by one.
 fn requested(bytes: &[u8]) -> &[u8] {
-    const LONG_BYTES: usize = 16 << 10;
     if bytes.len() >= LONG_BYTES {
         will_read_now(bytes);
     }
@@ -167,7 +171,7 @@ impl PayloadRef {
         let chunk_length = CHUNK_BYTES.min(self.length - chunk_start);
         let bytes = self.bytes(self.start + chunk_start, chunk_length)?;
         let mark = self.start + chunk_start;
-        if self.must_verify(mark) {
+        if self.must_verify(mark..mark + chunk_length) {
             let table = self.table_bytes()?;
             let index = usize::try_from(chunk).unwrap_or(usize::MAX);
             // The system reads ahead in streams by itself.
@@ -175,20 +179,21 @@ impl PayloadRef {
             if !chunk_holds(bytes, table, index) {
                 return Err(self.rotten(mark));
             }
-            self.segment.touched().insert(mark);
+            self.segment.touched().insert(mark..mark + chunk_length);
         }
         let skipped = usize::try_from(position - chunk_start).expect("a chunk is short");
         Ok(&bytes[skipped..])
     }
 
     fn verify_whole(&self) -> Result<()> {
-        if self.must_verify(self.mark) {
+        let part = self.mark..self.start + self.length;
+        if self.must_verify(part.clone()) {
             if checksum::plain(requested(self.bytes(self.start, self.length)?)) != self.checksum {
                 return Err(self.rotten(self.start));
             }
             // Marks take memory, and compaction reads each value once.
             if self.policy == VerifyReads::FirstTouch {
-                self.segment.touched().insert(self.mark);
+                self.segment.touched().insert(part);
             }
         }
         Ok(())
@@ -214,9 +219,9 @@ impl PayloadRef {
         Ok(table)
     }
 
-    fn must_verify(&self, mark: u64) -> bool {
+    fn must_verify(&self, part: Range<u64>) -> bool {
         match self.policy {
-            VerifyReads::FirstTouch => !self.segment.touched().contains(mark),
+            VerifyReads::FirstTouch => !self.segment.touched().contains(part),
             VerifyReads::Always => true,
             VerifyReads::Never => false,
         }

@@ -90,11 +90,11 @@ fn lineage_on_the_way(segment: &Segment, mut start: u64, offset: u64) -> Option<
     let map = segment.kept_map().filter(|_| offset < segment.end())?;
     while start <= offset {
         let bytes = map.slice(start, frame::LENGTH)?;
-        let header = if segment.touched().contains(start) {
+        let header = if segment.touched().headers.contains(start) {
             FrameHeader::decode_verified(bytes)?
         } else {
             let (header, _) = FrameHeader::decode(bytes, segment.nonce, start)?;
-            segment.touched().insert(start);
+            segment.touched().headers.insert(start);
             header
         };
         let end = start + header.frame_length();

@@ -11,7 +11,7 @@ use super::frame_starts::FrameStarts;
 use super::page_sums::PageSums;
 use super::preload::{EXTENT_BYTES, Preload};
 use super::proof::Proof;
-use super::touched::Touched;
+use super::touched::{SHORT_BYTES, Touched};
 use crate::address::Address;
 use crate::error::{Error, Result};
 use crate::format::catalog::SegmentRecord;
@@ -72,7 +72,7 @@ impl Segment {
     /// A log or compacted segment with its map.
     pub(crate) fn mapped(dir: &Path, record: &SegmentRecord, map: StoreMap) -> Self {
         let end = record.sealed.map_or(segment_header::LENGTH, |sealed| sealed.length);
-        let touched = Touched::new(map.length(), UNIT);
+        let touched = Touched::new(map.length(), SHORT_BYTES);
         Self::new(dir, record, end, touched, Mapping::Kept(map))
     }
 
@@ -146,7 +146,7 @@ impl Segment {
             page_sums: Mutex::new(self.page_sums().clone()),
             proof: self.proof.clone(),
             preload: OnceLock::new(),
-            touched: Touched::new(map.length(), UNIT),
+            touched: Touched::new(map.length(), SHORT_BYTES),
             map: Mapping::Kept(map),
         }
     }
