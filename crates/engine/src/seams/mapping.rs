@@ -229,6 +229,13 @@ impl StoreMap {
         self.map.fetch(start, length);
     }
 
+    /// Tells the system that these pages are the first to evict when it needs memory.
+    pub(crate) fn evict_first(&self) {
+        if let Source::StoreFile(map) | Source::File(map) = &self.map.mapped.source {
+            super::page_cache::deactivate(map.as_ptr().addr()..map.as_ptr().addr() + map.len());
+        }
+    }
+
     /// See [`Map::length`].
     pub(crate) fn length(&self) -> u64 {
         self.map.length()
@@ -236,7 +243,7 @@ impl StoreMap {
 
     /// The bytes `[start, start + length)`, in place if the map permits it; `None` if they are not all
     /// mapped.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn slice(&self, start: u64, length: u64) -> Option<&[u8]> {
         let end = start.checked_add(length)?;
         if end > self.map.lent as u64 {

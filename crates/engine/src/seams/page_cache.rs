@@ -19,6 +19,18 @@ pub(super) fn request(addresses: Range<usize>) {
     }
 }
 
+/// Makes the mapped pages at these addresses, which begin on a page, the first to evict.
+pub(super) fn deactivate(addresses: Range<usize>) {
+    // The advice only affects speed, so errors are ignored.
+    #[cfg(target_os = "linux")]
+    // SAFETY: `MADV_COLD` changes no contents and no mapping, so it is sound for any addresses.
+    unsafe {
+        libc::madvise(std::ptr::without_provenance_mut(addresses.start), addresses.len(), libc::MADV_COLD)
+    };
+    #[cfg(not(target_os = "linux"))]
+    let _ = addresses;
+}
+
 /// The memory of the machine; 0 if the system does not tell.
 pub(super) fn physical_bytes() -> u64 {
     // SAFETY: a C function must be called within its contract. `sysconf` takes no pointer.

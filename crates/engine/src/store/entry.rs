@@ -70,13 +70,8 @@ impl Core {
 
     /// The value of a version whose segment is known to exist.
     pub(crate) fn payload_at(&self, version: &Version, subject: &DraftSubject) -> Result<PayloadRef> {
-        self.stored_at(version, subject)?.expanded()
-    }
-
-    /// The same without expanding it.
-    pub(crate) fn stored_at(&self, version: &Version, subject: &DraftSubject) -> Result<PayloadRef> {
         let segment = self.segment_of(version).ok_or_else(|| self.segment_is_gone(version, subject))?;
-        self.stored_in(&segment, version.address.offset(), subject)
+        self.payload_in(&segment, version.address.offset(), subject)
     }
 
     /// The value of the entry at `offset` of `segment`.
@@ -89,7 +84,13 @@ impl Core {
         self.stored_in(segment, offset, subject)?.expanded()
     }
 
-    fn stored_in(&self, segment: &Arc<Segment>, offset: u64, subject: &DraftSubject) -> Result<PayloadRef> {
+    /// The same without expanding it.
+    pub(crate) fn stored_in(
+        &self,
+        segment: &Arc<Segment>,
+        offset: u64,
+        subject: &DraftSubject,
+    ) -> Result<PayloadRef> {
         let map = segment.map().map_err(|e| e.reading(&name_of(subject)))?;
         let (head, layout) = self.head_in(segment, &map, offset, subject)?;
         match head.place {

@@ -11,19 +11,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
 
 use super::choice::{Choice, Limit};
+use super::copy::prefetch_birth;
 use super::output::{Origin, Output};
-use super::scan::Scan;
-use super::source::{Birth, Nobody, Source, Sources, frames_of, header_at, note_damage};
+use super::scan::{Kept, Scan};
+use super::source::{Nobody, Source, Sources, frames_of, header_at, note_damage};
 use crate::address::Address;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::entry::Moved;
-use crate::format::segment_header::{self, SegmentKind};
-use crate::index::{Look, Name, Space, Spelled, Version, VersionKind};
-use crate::log::frame_writer::{Draft, DraftSubject, DraftValue, PayloadBytes};
+use crate::format::segment_header;
+use crate::index::{Look, Name, Space, Spelled, Version};
+use crate::log::frame_writer::Draft;
 use crate::log::segment::Segment;
 use crate::numbers::SegmentId;
-use crate::options::VerifyReads;
-use crate::payload::Form;
 use crate::planted::{Bug, planted};
 use crate::seams::BURST;
 use crate::store::answer::Answer;
@@ -75,11 +74,6 @@ fn note_damage_at(error: &Error, address: Address, inputs: &Sources, damaged: &m
     if let Some(source) = inputs.get(&address.slot()) {
         note_damage(error, source.segment.id, damaged);
     }
-}
-
-fn unreadable(address: Address, inputs: &Sources) -> Error {
-    let path = inputs.get(&address.slot()).map(|source| source.segment.path.clone()).unwrap_or_default();
-    Error::damaged(&path, address.offset(), "the frame of an entry cannot be read any more")
 }
 
 impl Store {
@@ -272,24 +266,17 @@ impl Core {
         pace: &Pace<'_>,
     ) -> Result<()> {
         output.expect_entries(scan.len());
-        let (mut ahead, look) = (scan.kept().skip(BURST), self.index.look());
+        let (mut ahead, look) = (scan.kept().skip(2 * BURST), self.index.look());
         for (at, kept) in scan.kept().enumerate() {
             if at.is_multiple_of(BURST) {
-                ahead.by_ref().take(BURST).for_each(|kept| look.reach(kept.address));
-            }
-            let shown = self.index.show(kept.address, |entry| {
-                let subject = entry.space.draft_subject(entry.key);
-                (!entry.is_damaged).then(|| (subject, Version::of(kept.address, entry)))
-            });
-            let draft = match shown.flatten() {
-                Some((subject, version)) => {
-                    let kind = if kept.hides { VersionKind::Tombstone } else { version.kind };
-                    self.moved_draft(subject, &Version { kind, ..version }, &scan.sources)
+                for Kept { address, .. } in ahead.by_ref().take(BURST) {
+                    look.reach(address);
+                    prefetch_birth(address, &scan.sources);
                 }
-                None => Err(unreadable(kept.address, &scan.sources)),
-            };
-            let draft =
-                draft.inspect_err(|error| note_damage_at(error, kept.address, &scan.sources, damaged))?;
+            }
+            let draft = self
+                .moved_draft(kept.address, kept.hides, None, &scan.sources)
+                .inspect_err(|error| note_damage_at(error, kept.address, &scan.sources, damaged))?;
             output.add(draft, kept.origin(), pace)?;
         }
         Ok(())
@@ -352,6 +339,8 @@ impl Core {
                 let Some((last, versions)) = page.last() else { break };
                 let is_last = !versions.iter().any(Version::is_readable);
                 after = Some(Arc::clone(last));
+                let versions = page.iter().flat_map(|(_, versions)| versions);
+                versions.for_each(|version| prefetch_birth(version.address, inputs));
                 for (key, versions) in page {
                     self.write_tombstones_before(Some((space, &key)), tombstones, output, pace)?;
                     if self.namespaces.is_gone(space.keyspace(&key), horizon.sequence) {
@@ -364,7 +353,7 @@ impl Core {
                             continue;
                         }
                         let draft = self
-                            .moved_draft(space.draft_subject(&key), version, inputs)
+                            .moved_draft(version.address, false, Some(space.subject(&key)), inputs)
                             .inspect_err(|error| note_damage_at(error, version.address, inputs, damaged))?;
                         output.add(draft, Origin::Held(version.address), pace)?;
                     }
@@ -397,31 +386,6 @@ impl Core {
             output.add(draft, Origin::Nowhere, pace)?;
         }
         Ok(())
-    }
-
-    fn moved_draft(&self, subject: DraftSubject, version: &Version, inputs: &Sources) -> Result<Draft> {
-        let at = version.address;
-        let birth = inputs.get(&at.slot()).and_then(|source| source.birth_of(at.offset()));
-        let Birth { moved, lineage } = birth.ok_or_else(|| unreadable(at, inputs))?;
-        if version.is_tombstone() {
-            return Ok(Draft::moved_tombstone(subject, moved));
-        }
-        let mut payload = self.stored_at(version, &subject)?;
-        let value = if payload.segment.kind != SegmentKind::Stream {
-            // The copy gets a checksum of its own, so the original must hold at this moment.
-            payload.policy = VerifyReads::Always;
-            let draft =
-                if let Form::Compressed = payload.form { DraftValue::Compressed } else { DraftValue::Inline };
-            draft(PayloadBytes::Mapped(payload.value()?))
-        } else {
-            DraftValue::External {
-                segment: payload.segment.id,
-                length: payload.length,
-                checksum: payload.checksum,
-            }
-        };
-        let (deadline, moved, lineage) = (version.deadline(), Some(moved), Some(lineage));
-        Ok(Draft { subject, value, deadline, moved, lineage })
     }
 
     /// Entries of the inputs that the index does not hold because they are deleted or expired, and that may hide older ones in

@@ -14,7 +14,7 @@ use crate::format::segment_header::{self, SegmentKind};
 use crate::log::announce::News;
 use crate::log::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
 use crate::log::failure::Failure;
-use crate::log::frame_writer::{Draft, DraftValue, FrameWriter, PayloadBytes};
+use crate::log::frame_writer::{Buffers, Draft, DraftValue, FrameWriter, PayloadBytes};
 use crate::log::page_sums::PageSums;
 use crate::log::reserve::Room;
 use crate::log::segment::Segment;
@@ -100,6 +100,7 @@ pub(crate) struct Output<'a> {
     /// The entries of the next frame.
     pending: Vec<(Draft, Origin)>,
     pending_bytes: u64,
+    buffers: Buffers,
 }
 
 /// The segment being written.
@@ -141,6 +142,7 @@ impl<'a> Output<'a> {
             current: None,
             pending: Vec::new(),
             pending_bytes: 0,
+            buffers: Buffers::default(),
         })
     }
 
@@ -175,6 +177,8 @@ impl<'a> Output<'a> {
         if !self.pending.is_empty() {
             self.write_frame()?;
         }
+        // A sort keeps many finished outputs.
+        (self.pending, self.buffers) = Default::default();
         self.seal()
     }
 
@@ -203,7 +207,8 @@ impl<'a> Output<'a> {
             None => self.begin(needed)?,
         };
         let alignment = self.core.identity.alignment.bytes();
-        let mut frames = FrameWriter::new(current.new.record.nonce, alignment, current.end);
+        let buffers = std::mem::take(&mut self.buffers);
+        let mut frames = FrameWriter::within(buffers, current.new.record.nonce, alignment, current.end);
         current.frame = current.frame.next();
         current.frame_starts.push(current.end);
         let header = FrameHeader {
@@ -217,14 +222,14 @@ impl<'a> Output<'a> {
             epoch: self.epoch,
             keeps_lineages: false,
         };
-        let (drafts, from): (Vec<Draft>, Vec<Origin>) = std::mem::take(&mut self.pending).into_iter().unzip();
         let number = u32::try_from(self.segments.len()).map_err(|_| self.core.closed_error())?;
         self.pending_bytes = 0;
-        let mut places = Vec::with_capacity(drafts.len());
-        frames.frame(header, drafts.iter().map(Draft::entry), |standing| places.push(standing));
+        let mut places = Vec::with_capacity(self.pending.len());
+        let entries = self.pending.iter().map(|(draft, _)| draft.entry());
+        frames.frame(header, entries, |standing| places.push(standing));
         frames.sum_pages(&mut current.page_sums);
         let written = frames.write_to(&*current.new.file);
-        for ((draft, from), place) in drafts.iter().zip(from).zip(places) {
+        for ((draft, from), place) in self.pending.iter().zip(places) {
             if let DraftValue::External { segment, .. } = draft.value {
                 current.streams.insert(segment);
             }
@@ -235,13 +240,15 @@ impl<'a> Output<'a> {
             if mark != 0 {
                 current.hiding_bytes += place.end - place.start;
             }
-            if let Origin::Held(from) | Origin::Hiding(from) = from {
+            if let Origin::Held(from) | Origin::Hiding(from) = *from {
                 let start = u32::try_from(place.start / UNIT).expect("an address has 28 bits for it");
                 self.moved.push(MovedEntry { from: from.get(), segment: number, start: start | mark });
             }
         }
         self.core.counters.compaction_wrote(frames.position() - current.end);
         current.end = frames.position();
+        self.buffers = frames.into_buffers();
+        self.pending.clear();
         let path = self.path(&current.new.record);
         // A little at a time, so that the syncs of others do not wait for all of it at once.
         let synced = if current.end - current.synced >= SYNC_BYTES {

@@ -20,6 +20,9 @@ use crate::planted::{Bug, planted};
 use crate::store::core::Core;
 use crate::store::pace::Pace;
 
+/// Entries that are looked up together, so that they share a lock and their cache misses overlap.
+const TOGETHER: usize = 32;
+
 /// An entry to be kept.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Kept {
@@ -49,7 +52,7 @@ struct Reading<'a> {
     hides: bool,
     horizon: View,
     segment: Arc<Segment>,
-    /// Entries of the frame that are not known to be the newest of their keys.
+    /// Entries that are not known to be the newest of their keys.
     others: Vec<(Space, Kept)>,
     /// Where those stand, with the hashes of their keys.
     places: Vec<(u64, Address)>,
@@ -60,6 +63,19 @@ impl Reading<'_> {
     fn keep(&mut self, space: Space, kept: Kept) {
         self.kept.entry(space).or_default().push(kept);
     }
+
+    /// Keeps those of the others that some view may still see, or that hide older entries.
+    fn judge_others(&mut self) {
+        let mut others = self.others.drain(..);
+        self.core.index.tell_wanted(&self.places, |is_wanted| {
+            if let Some((space, kept)) = others.next()
+                && (is_wanted || kept.hides)
+            {
+                self.kept.entry(space).or_default().push(Kept { hides: !is_wanted, ..kept });
+            }
+        });
+        self.places.clear();
+    }
 }
 
 impl Visit for Reading<'_> {
@@ -69,7 +85,7 @@ impl Visit for Reading<'_> {
         let kept =
             Kept { piece: KeyPiece::of(key), address: self.segment.address(layout.start), hides: false };
         let index = &self.core.index;
-        // Values without a deadline hide nothing, so they are looked up together at the end of the frame.
+        // Values without a deadline hide nothing, so they are looked up together later.
         let may_hide = head.is_tombstone() || head.deadline.is_some();
         if may_hide && index.is_newest(space, key, hash, kept.address) {
             return self.keep(space, kept);
@@ -91,20 +107,9 @@ impl Visit for Reading<'_> {
         let hides = is_void && (is_recent || (self.hides && is_bare())) && !planted(Bug::PartLosesTombstones);
         self.others.push((space, Kept { hides, ..kept }));
         self.places.push((hash, kept.address));
-    }
-
-    /// Finds out which of the others some view may still see.
-    fn end_frame(&mut self) {
-        let (others, places) = (std::mem::take(&mut self.others), std::mem::take(&mut self.places));
-        let mut kept = others.into_iter();
-        let core = self.core;
-        core.index.tell_wanted(&places, |is_wanted| {
-            if let Some((space, kept)) = kept.next()
-                && (is_wanted || kept.hides)
-            {
-                self.keep(space, Kept { hides: !is_wanted, ..kept });
-            }
-        });
+        if self.others.len() == TOGETHER {
+            self.judge_others();
+        }
     }
 }
 
@@ -125,7 +130,6 @@ impl Scan {
             core,
             hides,
             horizon,
-
             segment: Arc::clone(first),
             others: Vec::new(),
             places: Vec::new(),
@@ -138,6 +142,7 @@ impl Scan {
                 .inspect_err(|error| failed(error, segment))?;
             sources.insert(usize::try_from(segment.slot()).expect("20 bits"), source);
         }
+        reading.judge_others();
         let mut kept = reading.kept;
         for (space, kept) in &mut kept {
             core.index.sort_by_key(*space, kept, |kept| kept.address, |kept| &mut kept.piece);
@@ -162,7 +167,8 @@ impl Scan {
     }
 
     fn rank(&self, address: Address) -> Option<(Sequence, u32)> {
-        let birth = self.sources.get(&address.slot())?.birth_of(address.offset())?;
+        let source = self.sources.get(&address.slot())?;
+        let birth = source.birth_of(address.offset(), &source.head_at(address)?.0)?;
         Some((birth.moved.sequence, birth.moved.ordinal))
     }
 }

@@ -1,5 +1,5 @@
-//! Puts cold segments into key order with an external merge sort: a few segments at a time are compacted
-//! into a sorted run, and all runs are merged into the output. Both steps read the disk sequentially.
+//! Puts cold segments into key order with an external merge sort: each segment is compacted into a sorted
+//! run, and all runs are merged into the output. Both steps read the disk sequentially.
 //!
 //! Invariants: the runs never enter the catalog, so the next open removes those that a crash leaves. The
 //! output replaces the inputs like the output of any compaction. Every attempt is paid in advance from a
@@ -24,8 +24,8 @@ use crate::store::pace::{Pace, Wait};
 
 /// Sorting writes at most so many bytes for each byte of the store.
 const BUDGET: u64 = 4;
-/// Segments in one run. Their entries are read in random order, so they should fit into the page cache.
-const RUN_SEGMENTS: usize = 2;
+/// So many segments are sorted in one step, without runs.
+const DIRECT_SEGMENTS: usize = 2;
 
 /// The sorts of an open store so far.
 #[derive(Debug, Default)]
@@ -78,7 +78,7 @@ impl Core {
         let appended = self.counters.appended(self.published.tail());
         let inherited = *sorts.inherited_bytes.get_or_insert(self.live_bytes().saturating_sub(appended));
         let inputs = self.scattered(cold);
-        let copies = if inputs.len() > RUN_SEGMENTS { 2 } else { 1 };
+        let copies = if inputs.len() > DIRECT_SEGMENTS { 2 } else { 1 };
         let price =
             copies * inputs.iter().map(|input| input.live_bytes() + input.hiding_bytes()).sum::<u64>();
         // Order is not worth a full disk.
@@ -96,7 +96,7 @@ impl Core {
         damaged: &mut BTreeSet<SegmentId>,
         pace: &Pace<'_>,
     ) -> Result<CompactReport> {
-        if inputs.len() <= RUN_SEGMENTS {
+        if inputs.len() <= DIRECT_SEGMENTS {
             return self.compact_part(inputs, damaged, pace);
         }
         let (bytes, live) = self.sizes(inputs);
@@ -119,13 +119,21 @@ impl Core {
         damaged: &mut BTreeSet<SegmentId>,
         pace: &Pace<'_>,
     ) -> Result<()> {
-        for part in inputs.chunks(RUN_SEGMENTS) {
+        // The entries of an input are read in random order, so it has to fit into the page cache that the
+        // index leaves. Otherwise each entry costs a read of the disk.
+        let is_tight = !self.segments.now().fits_in_memory();
+        for input in inputs {
+            let part = std::slice::from_ref(input);
             // Tombstones stay, because another run may hold an older entry of their keys.
             let scan = Scan::read(self, part, true, pace, |error: &Error, segment: &Segment| {
                 note_damage(error, segment.id, damaged)
             })?;
-            let mut run = Output::new(self, part[0].base, self.sizes(part).1)?;
+            let map = input.kept_map().filter(|_| is_tight);
+            // The scan may have displaced its own first pages.
+            map.inspect(|map| map.fetch(0, input.end()));
+            let mut run = Output::new(self, input.base, self.sizes(part).1)?;
             let written = self.write_kept(&scan, &mut run, damaged, pace).and_then(|()| run.finish());
+            map.inspect(|map| map.evict_first());
             runs.push(run);
             written?;
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::seams::Environment;
-use crate::{Batch, Durability, Options, Retention, Store};
+use crate::{Alignment, Batch, Durability, Options, Retention, Store};
 
 fn options() -> Options {
     Options::new()
@@ -57,6 +57,36 @@ fn a_load_in_random_order_is_sorted_once() {
     let files = store.core().environment.disk.list(&store.core().dir).unwrap();
     let segments = files.iter().filter_map(|name| crate::format::names::parse_segment(name.to_str()?));
     assert_eq!(segments.count() as u64, stats.segments, "the runs are gone");
+}
+
+/// Frames of one entry, of many and of one long value lie unevenly in a segment, and a merge copies only the
+/// short frames of its runs.
+#[test]
+fn a_sort_keeps_values_and_commits_of_very_different_lengths() {
+    for alignment in [Alignment::default(), Alignment::CacheLine] {
+        let store = options().segment_bytes(256 << 10).alignment(alignment).open_in_memory().unwrap();
+        let (mut keys, mut batch) = (Vec::new(), Batch::new());
+        for number in 0..12_000_u64 {
+            let length = if number % 4000 == 1234 { 140_000 } else { mixed(!number) % 120 };
+            keys.push(mixed(number).to_be_bytes());
+            batch.put(
+                mixed(number).to_be_bytes(),
+                Vec::from_iter((0..length).map(|at| (number ^ at).to_le_bytes()[0])),
+            );
+            if number % 1000 < 50 || number % 250 == 249 {
+                store.commit(std::mem::take(&mut batch)).unwrap();
+            }
+        }
+        let facts = |key| {
+            let info = store.entry_info(key).unwrap().unwrap();
+            (store.get(key).unwrap().unwrap().to_vec(), info.sequence, info.created)
+        };
+        let before: Vec<_> = keys.iter().map(facts).collect();
+        store.maintain().unwrap();
+        let stats = store.stats();
+        assert!(stats.compaction_written_bytes > stats.written_bytes, "no runs were merged: {stats:?}");
+        assert!(keys.iter().map(facts).eq(before));
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::address::Address;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::UNIT;
 use crate::format::entry::{EntryHead, Layout, Lineage, Moved, Subject};
@@ -15,13 +16,15 @@ use crate::log::scan::{Depth, Frames, Verdict};
 use crate::log::segment::Segment;
 use crate::log::source::MapSource;
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
-use crate::seams::StoreMap;
+use crate::seams::{StoreMap, prefetch};
 use crate::store::core::Core;
+use crate::store::log_entries::any_head;
 use crate::store::pace::Pace;
 
 /// Bytes of an input that the system is asked for at a time.
 const FETCH_BYTES: u64 = 1 << 20;
-const SAMPLED: usize = 32;
+/// About so many entries share a [`Stretch`]. Their starts fill a cache line.
+const STRETCH_ENTRIES: u64 = 16;
 
 /// Notes that a segment has to be left alone, if that is what an error says.
 pub(super) fn note_damage(error: &Error, segment: SegmentId, damaged: &mut BTreeSet<SegmentId>) {
@@ -52,8 +55,6 @@ pub(super) fn frames_of<'a>(core: &Core, segment: &Segment, map: &'a StoreMap) -
 /// An observer that sees the entries of an input while compaction reads it.
 pub(super) trait Visit {
     fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout);
-    /// The entries of a frame have been shown.
-    fn end_frame(&mut self);
 }
 
 /// Nobody else looks.
@@ -61,7 +62,6 @@ pub(super) struct Nobody;
 
 impl Visit for Nobody {
     fn entry(&mut self, _head: &EntryHead<'_>, _layout: &Layout) {}
-    fn end_frame(&mut self) {}
 }
 
 /// The inputs of a compaction, by their slots in the segment table, which addresses of entries name.
@@ -75,10 +75,20 @@ pub(super) struct Source {
     alignment: u64,
     /// Starts of entries in units of [`UNIT`], ascending.
     starts: Vec<u32>,
-    /// Every [`SAMPLED`]th start. A search among all of them would miss the cache at most steps.
-    samples: Vec<u32>,
     /// The frames that those lie in.
     commits: Vec<Commit>,
+    /// The segment in equal parts, and one more behind its end. Entries are copied in key order, so a search
+    /// among all starts would miss the cache at most steps.
+    stretches: Vec<Stretch>,
+    /// The base-2 logarithm of the length of a part, in units of [`UNIT`].
+    stretch_log2: u32,
+}
+
+/// How many entries and commits begin before a part of the segment.
+#[derive(Clone, Copy, Debug)]
+struct Stretch {
+    starts: usize,
+    commits: usize,
 }
 
 #[derive(Debug)]
@@ -132,28 +142,54 @@ impl Source {
                 let FrameHeader { number, sequence, time, keeps_lineages, .. } = header;
                 commits.push(Commit { first, number, sequence, time, keeps_lineages });
             }
-            visit.end_frame();
             pace.step(header.frame_length())?;
             offset += header.frame_length();
         }
         let alignment = core.identity.alignment.bytes();
-        let samples = starts.iter().copied().step_by(SAMPLED).collect();
-        Ok(Self { segment: Arc::clone(segment), alignment, starts, samples, commits })
+        let units = segment.end() / UNIT;
+        let stretch_log2 = (STRETCH_ENTRIES * units / (starts.len() as u64 + 1)).max(1).ilog2();
+        let mut before = Stretch { starts: 0, commits: 0 };
+        let stretch = |number: u64| {
+            let is_before = |start: &u32| u64::from(*start) < number << stretch_log2;
+            before.starts += starts[before.starts..].iter().take_while(|start| is_before(start)).count();
+            let has_begun = |commit: &&Commit| (commit.first as usize) < before.starts;
+            before.commits += commits[before.commits..].iter().take_while(has_begun).count();
+            before
+        };
+        let stretches = (0..(units >> stretch_log2) + 2).map(stretch).collect();
+        Ok(Self { segment: Arc::clone(segment), alignment, starts, commits, stretches, stretch_log2 })
+    }
+
+    /// The part around `offset`, and the next one.
+    fn stretch_at(&self, offset: u64) -> Option<&[Stretch; 2]> {
+        self.stretches.get(usize::try_from((offset / UNIT) >> self.stretch_log2).ok()?..)?.first_chunk()
+    }
+
+    /// Prefetches the memory that [`Self::birth_of`] searches.
+    pub(super) fn prefetch(&self, offset: u64) {
+        let Some([from, to]) = self.stretch_at(offset) else { return };
+        let starts = &self.starts[from.starts..to.starts];
+        starts.first().into_iter().chain(starts.last()).for_each(prefetch);
+    }
+
+    /// The head of the entry at `address`; `None` if it is damaged.
+    pub(super) fn head_at(&self, address: Address) -> Option<(EntryHead<'_>, Layout)> {
+        any_head(&self.segment, address, self.alignment)
+            .filter(|(_, layout)| layout.end <= self.segment.end())
     }
 
     /// The commit of the entry at `offset`.
-    pub(super) fn birth_of(&self, offset: u64) -> Option<Birth> {
-        let map = self.segment.kept_map()?;
-        let (head, _) = self.segment.head_at(map, offset, self.alignment)?;
+    pub(super) fn birth_of(&self, offset: u64, head: &EntryHead<'_>) -> Option<Birth> {
         let said = |or: Lineage| head.lineage.unwrap_or(or);
         if let Some(moved) = head.moved {
             return Some(Birth { moved, lineage: said(Lineage::UNKNOWN) });
         }
         let start = u32::try_from(offset / UNIT).ok()?;
-        let near = self.samples.partition_point(|sample| *sample <= start).checked_sub(1)? * SAMPLED;
-        let at = near + self.starts[near..].iter().take(SAMPLED).position(|other| *other == start)?;
+        let [from, to] = self.stretch_at(offset)?;
+        let at = from.starts + self.starts[from.starts..to.starts].binary_search(&start).ok()?;
         let at = u32::try_from(at).ok()?;
-        let behind = self.commits.partition_point(|commit| commit.first <= at);
+        let near = &self.commits[from.commits..to.commits];
+        let behind = from.commits + near.partition_point(|commit| commit.first <= at);
         let commit = self.commits.get(behind.checked_sub(1)?)?;
         let sequence = rank_in(commit.number, commit.sequence, head.subject);
         let moved = Moved { sequence, time: Some(commit.time), ordinal: at - commit.first };
