@@ -62,6 +62,11 @@ impl Traffic {
     }
 }
 
+/// The page faults of this process so far, with and without a read of the disk.
+pub(crate) fn page_faults() -> Result<i64> {
+    usage().map(|usage| usage.minor_page_faults() + usage.major_page_faults())
+}
+
 /// Waits until the other threads have rested for four seconds. Returns how long they worked.
 pub(crate) fn wait_until_idle() -> Result<Duration> {
     const LOOK: Duration = Duration::from_millis(500);

@@ -10,4 +10,4 @@ pub(crate) use disk::{allocated_bytes, evict, flush, free_bytes, settled_bytes, 
 pub(crate) use latency::Latencies;
 pub(crate) use memory::{Memory, anonymous_bytes};
 pub(crate) use memory_limit::MemoryLimit;
-pub(crate) use meter::{Meter, Spent, Traffic, wait_until_idle};
+pub(crate) use meter::{Meter, Spent, Traffic, page_faults, wait_until_idle};

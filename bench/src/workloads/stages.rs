@@ -3,6 +3,7 @@
 //! Invariant: all engines go through the same stages in the same order, so at each of them they hold the same rows.
 
 use std::fmt;
+use std::time::Instant;
 
 use clap::ValueEnum;
 
@@ -195,8 +196,9 @@ impl Stage {
             Self::OpenKilled => w08_open::run::<E>(place, w08_open::After::Kill, &mut outcome)?,
             Self::Kill => w08_open::overwrite_and_leave::<E>(place)?,
             Self::Read => {
+                let begun = Instant::now();
                 let engine = E::open(place)?;
-                w03_get::run(&engine, place.data, &mut outcome)?;
+                w03_get::run(&engine, place.data, begun.elapsed(), &mut outcome)?;
                 w04_absent::run(&engine, place.data, &mut outcome)?;
                 w07_get_many::run(&engine, place.data, &mut outcome)?;
                 w05_ranges::run(&engine, place.data, &mut outcome)?;

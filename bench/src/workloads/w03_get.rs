@@ -5,6 +5,7 @@
 
 use std::sync::Barrier;
 use std::thread;
+use std::time::Duration;
 
 use crate::data::{DataSet, Keys, Random, Sum};
 use crate::engines::{Engine, Place, Reader};
@@ -15,18 +16,23 @@ use crate::outcome::{Outcome, Unit};
 /// More gets than this show nothing new.
 const GETS_MAX: u64 = 1_000_000;
 
-pub(super) fn run<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -> Result<()> {
+/// `opening` is the time that the open of `engine` took.
+pub(super) fn run<E: Engine>(
+    engine: &E,
+    data: DataSet,
+    opening: Duration,
+    outcome: &mut Outcome,
+) -> Result<()> {
     let gets = data.entries().min(GETS_MAX);
     let all = data.keys(data.load_order());
     let meter = Meter::start()?;
     let sum = get_all(engine, &all)?;
-    outcome.rate(
-        "W3",
-        "first get of every key after opening, in the order of the load",
-        data.entries(),
-        meter.stop()?,
-        Some(sum.number()),
-    );
+    let spent = meter.stop()?;
+    let row = "first get of every key after opening, in the order of the load";
+    outcome.rate("W3", row, data.entries(), spent, Some(sum.number()));
+    // Some stores read their data in the open, others at the first get.
+    let together = (opening + spent.wall).as_secs_f64() * 1e3;
+    outcome.figure("W3", "the open and these gets together", Unit::Milliseconds, together);
     drop(all);
 
     let draws = |seed| data.keys(Random::new(seed).draws(gets, data.entries()));

@@ -6,8 +6,8 @@
 use crate::data::{DataSet, Keys, Random, Sum};
 use crate::engines::{Ability, Direction, Engine, Reader};
 use crate::error::{Error, Result};
-use crate::measure::Meter;
-use crate::outcome::Outcome;
+use crate::measure::{Meter, page_faults};
+use crate::outcome::{Outcome, Unit};
 
 const RANGE_ROWS: usize = 100;
 /// More ranges than this show nothing new.
@@ -51,7 +51,12 @@ pub(super) fn after_load<E: Engine>(engine: &E, data: DataSet, outcome: &mut Out
         return Ok(());
     }
     let keys = data.keys(Random::new(55).draws(RANGES_AFTER_LOAD, data.entries()));
-    read_ranges(&mut engine.reader()?, &keys, Direction::Forward, AFTER_LOAD, outcome)
+    let before = page_faults()?;
+    read_ranges(&mut engine.reader()?, &keys, Direction::Forward, AFTER_LOAD, outcome)?;
+    // A store that wrote its pages without reading them has to map them now.
+    let faults = (page_faults()? - before) as f64 / RANGES_AFTER_LOAD as f64;
+    outcome.figure("W5", "page faults for each of these ranges", Unit::ShareLessIsBetter, faults);
+    Ok(())
 }
 
 fn read_ranges<R: Reader>(
