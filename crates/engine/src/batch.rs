@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 pub(crate) use self::operation::{Content, Contents, Held, Operation, Span, StoreKeyspace, SystemValue};
 pub use self::payload::Payload;
+pub(crate) use self::payload::PayloadSource;
 pub(crate) use self::reads::{Bounds, Reads, is_between};
 use crate::keyspace::Keyspace;
 use crate::numbers::{LogOffset, Sequence, Timestamp};

@@ -47,6 +47,7 @@ pub mod planted;
 mod planted;
 mod record_log;
 pub mod seams;
+mod shared_record;
 mod store;
 mod stream;
 #[cfg(feature = "tables")]
@@ -68,6 +69,7 @@ pub use record_log::{
     SMALL_KEY_BYTES_MAX,
 };
 pub use seams::{give_back_freed_memory, report_bus_errors};
+pub use shared_record::SharedRecord;
 pub use store::{
     Answer, CommitFuture, CommitRecord, Commits, CompactReport, Damage, Entries, Entry, EntryInfo, Estimate,
     Order, Page, PageToken, Progress, Range, RepairReport, Rows, ScrubStats, Skipped, Snapshot, Stats, Store,

@@ -4,15 +4,16 @@
 //! [`VerifyReads`] says otherwise.
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::compression;
 use crate::error::{Error, Result, escape_key};
-use crate::format::CHUNK_BYTES;
-use crate::format::checksum;
+use crate::format::{CHUNK_BYTES, CHUNKED_ABOVE, checksum};
 use crate::log::frame_of::sequence_at;
 use crate::log::scan::chunk_holds;
 use crate::log::segment::Segment;
+use crate::log::touched::SHORT_BYTES;
 use crate::numbers::Sequence;
 use crate::options::VerifyReads;
 use crate::seams::lock::OnceLock;
@@ -25,9 +26,12 @@ pub(crate) const LONG_BYTES: usize = 16 << 10;
 /// The position of a value, and the checksums that it must match.
 #[derive(Clone, Debug)]
 pub(crate) struct PayloadRef {
+    /// The segment of the entry, or the stream.
     pub(crate) segment: Arc<Segment>,
+    /// The segment of the payload, if the entry only refers to it.
+    pub(crate) linked: Option<Arc<Segment>>,
     pub(crate) map: StoreMap,
-    /// Offset of the payload in the segment.
+    /// Offset of the payload in the map.
     pub(crate) start: u64,
     pub(crate) length: u64,
     pub(crate) checksum: u32,
@@ -43,7 +47,7 @@ pub(crate) struct PayloadRef {
     pub(crate) sequence: Option<Sequence>,
     /// The key or the hash of the entry, for messages.
     pub(crate) name: Vec<u8>,
-    /// Set when the table has matched the checksum of the whole value.
+    /// Set when the table, or a long value without one, has matched the checksum of the whole value.
     pub(crate) table_holds: OnceLock<()>,
     pub(crate) form: Form,
 }
@@ -110,11 +114,16 @@ impl PayloadRef {
         if let Form::Compressed = self.form {
             let value = compression::expand(self.piece(0)?, self.alignment).ok_or_else(|| {
                 let text = format!("the value of {} cannot be expanded", escape_key(&self.name));
-                Error::damaged(&self.segment.path, self.start, text)
+                Error::damaged(self.path(), self.start, text)
             })?;
             self.form = Form::Expanded(value);
         }
         Ok(self)
+    }
+
+    /// The file that has the payload.
+    pub(crate) fn path(&self) -> &Path {
+        &self.linked.as_ref().unwrap_or(&self.segment).path
     }
 
     pub(crate) fn length(&self) -> u64 {
@@ -130,7 +139,7 @@ impl PayloadRef {
         self.map.slice(start, length).ok_or_else(|| {
             let text =
                 format!("{length} bytes of the value of {} are not in the file", escape_key(&self.name));
-            Error::damaged(&self.segment.path, start, text)
+            Error::damaged(self.path(), start, text)
         })
     }
 
@@ -186,14 +195,19 @@ impl PayloadRef {
     }
 
     fn verify_whole(&self) -> Result<()> {
-        let part = self.mark..self.start + self.length;
-        if self.must_verify(part.clone()) {
+        let end = if self.linked.is_some() { self.mark + SHORT_BYTES } else { self.start + self.length };
+        let part = self.mark..end;
+        if self.must_verify(part.clone()) && self.table_holds.get().is_none() {
             if checksum::plain(requested(self.bytes(self.start, self.length)?)) != self.checksum {
                 return Err(self.rotten(self.start));
             }
             // Marks take memory, and compaction reads each value once.
             if self.policy == VerifyReads::FirstTouch {
                 self.segment.touched().insert(part);
+            }
+            // Otherwise a reader would verify all of a long value for each piece.
+            if self.length > CHUNKED_ABOVE {
+                self.table_holds.get_or_init(|| ());
             }
         }
         Ok(())
@@ -232,6 +246,6 @@ impl PayloadRef {
         let known = self.sequence.or_else(|| sequence_at(&self.segment, self.alignment, self.mark));
         let sequence = known.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());
         let what = format!("the value of {name} (sequence {sequence}) fails its checksum");
-        Error::damaged(&self.segment.path, offset, what)
+        Error::damaged(self.path(), offset, what)
     }
 }

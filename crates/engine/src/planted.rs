@@ -141,6 +141,8 @@ bugs! {
     SpillLosesItems,
     /// Drops tombstones in the merge of a sort while other segments still have older entries of their keys.
     SortLosesTombstones,
+    /// Cuts synced frames off a segment of a record log, although a store has values in them.
+    LinkedSegmentCut,
 }
 
 #[cfg(feature = "sim")]

@@ -94,6 +94,9 @@ pub(crate) struct ServeArgs {
     /// Keep this many log entries that a snapshot covers, for nodes that lag a little
     #[arg(long, value_name = "ENTRIES", default_value_t = 10_000)]
     pub(crate) log_entries_kept: u64,
+    /// Write long values to the log and again to the store, so that older nodes can read this one's snapshots
+    #[arg(long)]
+    pub(crate) two_copies: bool,
     /// The address by which clients and other nodes reach this one, where it listens on another, as on 0.0.0.0
     #[arg(long, value_name = "ADDR")]
     pub(crate) advertise: Option<String>,

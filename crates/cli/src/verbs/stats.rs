@@ -54,6 +54,9 @@ fn rows(stats: &Stats) -> Vec<(&'static str, String)> {
         ("index in memory", human::bytes(stats.index_bytes)),
         ("checkpoint", checkpoint_row(stats)),
     ];
+    if stats.linked_bytes > 0 {
+        rows.push(("from the Raft log", human::bytes(stats.linked_bytes)));
+    }
     if stats.recovered_tail_bytes > 0 {
         let bytes = human::bytes(stats.recovered_tail_bytes);
         rows.push(("unfinished tail", format!("{bytes}, never acknowledged; the next writer drops them")));
@@ -116,6 +119,7 @@ pub(crate) fn object(stats: &Stats) -> Value {
         "log_bytes": stats.log_bytes,
         "compacted_bytes": stats.compacted_bytes,
         "stream_bytes": stats.stream_bytes,
+        "linked_bytes": stats.linked_bytes,
         "segments": stats.segments,
         "stream_segments": stats.stream_segments,
         "index_bytes": stats.index_bytes,

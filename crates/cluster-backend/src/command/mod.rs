@@ -4,10 +4,12 @@
 
 mod fixed;
 mod large;
+mod long_values;
 mod result;
 mod write;
 
 pub(crate) use fixed::fix_times;
 pub(crate) use large::may_delete_many;
+pub(crate) use long_values::{long_put, long_puts};
 pub(crate) use result::write_result;
 pub(crate) use write::{batch_of, check_kinds};

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use pentad_client::wire::{self, condition, expiry::When, operation::Kind};
-use pentad_engine::{Batch, Expect, Expiry, Sequence, Store, Timestamp};
+use pentad_engine::{Batch, Expect, Expiry, Sequence, SharedRecord, Store, Timestamp};
 
+use super::long_put;
 use crate::error::{Error, ErrorKind, Result};
 use crate::requests::engine_bounds;
 
@@ -12,7 +13,8 @@ use crate::requests::engine_bounds;
 type Find<'f> = &'f dyn Fn(&str) -> Result<Option<Store>>;
 
 /// Converts `write` to a batch, which depends only on the write and on the namespaces that `find` returns.
-/// Namespaces that the write creates must already exist.
+/// Namespaces that the write creates must already exist. If the write was decoded from `record`, the store may
+/// refer to its long values there.
 ///
 /// # Errors
 ///
@@ -20,7 +22,7 @@ type Find<'f> = &'f dyn Fn(&str) -> Result<Option<Store>>;
 /// - [`ErrorKind::Unsupported`] if a required field is missing. Kinds of operations or conditions from a
 ///   newer version look like this, so the write itself may be valid;
 /// - [`ErrorKind::InvalidInput`] for contradictory bounds.
-pub(crate) fn batch_of(write: &wire::Write, find: Find<'_>) -> Result<Batch> {
+pub(crate) fn batch_of(write: &wire::Write, record: Option<&SharedRecord>, find: Find<'_>) -> Result<Batch> {
     let mut batch = Batch::with_capacity(write.operations.len(), 0);
     for condition in &write.conditions {
         match condition.expect.as_ref().ok_or_else(|| unknown("condition"))? {
@@ -35,7 +37,7 @@ pub(crate) fn batch_of(write: &wire::Write, find: Find<'_>) -> Result<Batch> {
         select_namespace(&mut batch, &wire::Namespace::default(), find)?;
     }
     for operation in &write.operations {
-        add(&mut batch, operation, find)?;
+        add(&mut batch, operation, record, find)?;
     }
     if write.previous {
         batch.with_previous();
@@ -86,9 +88,18 @@ fn expect_of(expect: &condition::Expect) -> Result<Expect> {
     })
 }
 
-fn add(batch: &mut Batch, operation: &wire::Operation, find: Find<'_>) -> Result<()> {
+fn add(
+    batch: &mut Batch,
+    operation: &wire::Operation,
+    record: Option<&SharedRecord>,
+    find: Find<'_>,
+) -> Result<()> {
     match operation.kind.as_ref().ok_or_else(|| unknown("operation"))? {
-        Kind::Put(put) => batch.put_expiring(&put.key, put.value.clone(), expiry_of(put.expiry.as_ref())?),
+        Kind::Put(put) => {
+            let shared = record.zip(long_put(operation)).map(|(record, put)| record.part(&put.value));
+            let value = shared.unwrap_or_else(|| (&put.value).into());
+            batch.put_expiring(&put.key, value, expiry_of(put.expiry.as_ref())?)
+        }
         Kind::Delete(delete) => batch.delete(&delete.key),
         Kind::DeleteRange(range) => batch.delete_range(engine_bounds(range.bounds.as_ref())?),
         Kind::Increment(increment) => batch.increment(&increment.key, increment.delta),

@@ -22,7 +22,7 @@ use super::survivor::check_recovered;
 use crate::error::{Error, ErrorKind, Result};
 use crate::http;
 use crate::peers;
-use crate::raft::{GroupDirectory, Timing};
+use crate::raft::{GroupDirectory, LogSettings, Timing};
 use crate::seams;
 use crate::server::{self, ServiceLimits};
 
@@ -73,7 +73,7 @@ impl NodeBuilder {
             timing: Timing::default(),
             limits: Limits {
                 snapshot_bytes: 256 << 20,
-                log_kept: 10_000,
+                log: LogSettings { kept: 10_000, one_copy: true },
                 services: ServiceLimits::default(),
             },
             retention: None,
@@ -189,7 +189,14 @@ impl NodeBuilder {
     /// The number of log entries that are kept although a snapshot covers them, for nodes that lag a little
     /// behind. Default: 10,000.
     pub fn log_entries_kept(mut self, entries: u64) -> Self {
-        self.limits.log_kept = entries;
+        self.limits.log.kept = entries;
+        self
+    }
+
+    /// Whether values of 8 KiB or more may be written only once: to the Raft log, where the store refers to
+    /// them. Default: yes. This raises the format of the node, so say no while its cluster has older nodes.
+    pub fn one_copy(mut self, one_copy: bool) -> Self {
+        self.limits.log.one_copy = one_copy;
         self
     }
 
@@ -314,7 +321,10 @@ impl NodeBuilder {
             me.encrypts_with(credentials);
         }
         let runtime = self.runtime()?;
-        let shared = Shared::new(me, group, self.timing, self.limits)?;
+        let mut limits = self.limits;
+        // A store that compresses writes other bytes than the log has.
+        limits.log.one_copy &= self.compression == Compression::None;
+        let shared = Shared::new(me, group, self.timing, limits)?;
         let interface = self.interface;
         let bound = listener.as_ref().and_then(|listener| listener.local_addr().ok());
         if let Some(bound) = bound {

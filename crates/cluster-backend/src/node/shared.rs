@@ -12,7 +12,7 @@ use super::identity::{Me, Stage};
 use super::outgoing::Outgoing;
 use super::read_index::ReadIndexes;
 use crate::error::{Error, ErrorKind, Result};
-use crate::raft::{Group, GroupDirectory, Timing};
+use crate::raft::{Group, GroupDirectory, LogSettings, Timing};
 use crate::seams::Channel;
 use crate::server::ServiceLimits;
 use crate::telemetry::Telemetry;
@@ -25,8 +25,7 @@ pub(super) type Failed = watch::Sender<Option<Error>>;
 pub(super) struct Limits {
     /// The bytes of commands between two snapshots.
     pub(super) snapshot_bytes: u64,
-    /// Log entries that are kept although a snapshot covers them, for nodes that lag a little behind.
-    pub(super) log_kept: u64,
+    pub(super) log: LogSettings,
     pub(super) services: ServiceLimits,
 }
 
@@ -146,8 +145,7 @@ impl Shared {
         let must_have_log = self.me.now().stage == Stage::Member;
         let (directory, me) = (Arc::clone(&self.directory), Arc::clone(&self.me));
         let appends = Arc::clone(&self.telemetry.appends);
-        let group =
-            Group::start(directory, me, self.timing, self.limits.log_kept, must_have_log, appends).await;
+        let group = Group::start(directory, me, self.timing, self.limits.log, must_have_log, appends).await;
         let group = group.map_err(|error| {
             if error.kind() != ErrorKind::Damaged || !must_have_log {
                 return error;

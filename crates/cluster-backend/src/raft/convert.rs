@@ -5,7 +5,6 @@
 //! have produced is an error, never a guess.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use openraft::EntryPayload;
 use pentad_client::wire::latest as wire;
@@ -116,7 +115,7 @@ impl Wire for Entry {
         use wire::raft_entry::Payload;
         let payload = match &self.payload {
             EntryPayload::Blank => Payload::Blank(wire::Nothing {}),
-            EntryPayload::Normal(Command(command)) => Payload::Command(command.as_ref().clone()),
+            EntryPayload::Normal(Command(command, _)) => Payload::Command(command.as_ref().clone()),
             EntryPayload::Membership(membership) => Payload::Membership(membership.to_wire()),
         };
         wire::RaftEntry { id: Some(self.log_id.to_wire()), payload: Some(payload) }
@@ -130,7 +129,7 @@ impl Wire for Entry {
             .ok_or(Malformed("an entry has no payload, or one of a newer version"))?
         {
             Payload::Blank(_) => EntryPayload::Blank,
-            Payload::Command(command) => EntryPayload::Normal(Command(Arc::new(command))),
+            Payload::Command(command) => EntryPayload::Normal(command.into()),
             Payload::Membership(membership) => EntryPayload::Membership(Membership::from_wire(membership)?),
         };
         Ok(Self { log_id, payload })

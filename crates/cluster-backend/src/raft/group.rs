@@ -54,6 +54,15 @@ pub(crate) enum Certainty {
     Lease,
 }
 
+/// How a group uses its log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogSettings {
+    /// How many entries stay in the log although a snapshot covers them, for nodes that lag a little behind.
+    pub(crate) kept: u64,
+    /// Whether the store may refer to long values in the log.
+    pub(crate) one_copy: bool,
+}
+
 /// A running group. Clones share it and are cheap, because every call makes one.
 ///
 /// The trait object and the boxed futures hide the types of openraft. Otherwise the compiler proves them `Send`
@@ -111,7 +120,7 @@ impl Group {
         directory: Arc<GroupDirectory>,
         me: Arc<Me>,
         timing: Timing,
-        log_kept: u64,
+        LogSettings { kept: log_kept, one_copy }: LogSettings,
         must_have_log: bool,
         appends: Arc<Durations>,
     ) -> BoxFuture<'static, Result<Self>> {
@@ -128,7 +137,7 @@ impl Group {
                 log.close()?;
                 return Err(Error::new(ErrorKind::Damaged, "the Raft log is empty"));
             }
-            let applier = Applier::start(Arc::clone(&directory))?;
+            let applier = Applier::start(Arc::clone(&directory))?.sharing(one_copy.then(|| log.clone()));
             let (view, saver) = (Arc::clone(applier.view()), Arc::clone(applier.saver()));
             follow_store(&log, &view).map_err(|error| {
                 Error::new(kind_of(&error), format!("cannot continue the Raft log after the store: {error}"))

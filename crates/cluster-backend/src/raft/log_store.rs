@@ -33,6 +33,7 @@ use crate::telemetry::Durations;
 #[cfg(test)]
 mod durable;
 mod reader;
+mod sharing;
 mod stopped;
 mod stored_entry;
 #[cfg(test)]

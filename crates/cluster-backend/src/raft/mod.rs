@@ -45,7 +45,7 @@ mod timing;
 pub(crate) mod types;
 
 pub(crate) use alone::StoppedGroup;
-pub(crate) use group::{Certainty, Group};
+pub(crate) use group::{Certainty, Group, LogSettings};
 pub(crate) use group_state::{MemberState, State};
 pub(crate) use inbound::Inbound;
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pentad_client::wire::latest as wire;
+use pentad_engine::SharedRecord;
 
 use super::cause::Cause;
 
@@ -45,13 +46,19 @@ pub(crate) struct Member {
 }
 
 /// The command of an entry. Shared, because the log, replication and the state machine hold it at the same
-/// time.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Command(pub(crate) Arc<wire::Command>);
+/// time. The second field is the record of the log in which its values lie, if the store may refer to them there.
+#[derive(Debug, Clone)]
+pub(crate) struct Command(pub(crate) Arc<wire::Command>, pub(crate) Option<SharedRecord>);
+
+impl PartialEq for Command {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
 
 impl From<wire::Command> for Command {
     fn from(command: wire::Command) -> Self {
-        Self(Arc::new(command))
+        Self(Arc::new(command), None)
     }
 }
 

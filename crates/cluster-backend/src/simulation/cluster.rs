@@ -113,6 +113,8 @@ impl Cluster {
         let plan = &self.plan;
         let process =
             Process::new(machine, clock, Storage::new(disk, plan.segment_bytes, plan.disk_latency_ns));
+        process.storage.disk.set_linking(plan.shares_every_value);
+        process.storage.shares_every_value.set(plan.shares_every_value);
         let mut builder = Node::builder(DIRECTORY)
             .wait()
             .snapshot_bytes(plan.snapshot_bytes)

@@ -29,6 +29,8 @@ pub(super) struct Plan {
     pub(super) segment_bytes: u64,
     pub(super) snapshot_bytes: u64,
     pub(super) log_kept: u64,
+    /// Whether the stores refer to the values in the logs, although these are short.
+    pub(super) shares_every_value: bool,
 }
 
 impl Plan {
@@ -53,6 +55,7 @@ impl Plan {
             segment_bytes: one_of([4 << 10, 16 << 10, 64 << 10]),
             snapshot_bytes: one_of([1 << 10, 4 << 10, 1 << 20]),
             log_kept: one_of([0, 3, 30]),
+            shares_every_value: one_of([0, 0, 1]) == 1,
         }
     }
 }

@@ -21,6 +21,8 @@ pub(super) const TOTAL_BYTES: u64 = 64 << 20;
 pub(crate) struct Storage {
     pub(super) disk: SimDisk,
     pub(crate) segment_bytes: u64,
+    /// Whether the store refers to every value in the log, however short.
+    pub(super) shares_every_value: Cell<bool>,
     /// The longest time for a group of writes to the log.
     pub(super) log_latency_ns: Cell<u64>,
     /// The longest time for a job of the store.
@@ -42,6 +44,7 @@ impl Storage {
         Self {
             disk,
             segment_bytes,
+            shares_every_value: Cell::new(false),
             log_latency_ns: Cell::new(latency_ns),
             store_latency_ns: Cell::new(latency_ns),
             is_faulty: Cell::new(false),
@@ -74,6 +77,11 @@ impl Storage {
     pub(super) fn is_off(&self) -> bool {
         self.off_at.get().is_some_and(|at| self.disk.operations() >= at)
     }
+}
+
+/// Whether the running node treats all values as long ones, and shares them whatever else its log holds.
+pub(crate) fn shares_every_value() -> bool {
+    process().is_some_and(|process| process.storage.shares_every_value.get())
 }
 
 /// Stands in for the thread of the log: the next calls are written together, later, and once there is room.

@@ -10,6 +10,7 @@ mod http;
 mod limits;
 mod links;
 mod memory;
+mod one_copy;
 mod partition;
 mod snapshots;
 mod support;

@@ -55,6 +55,7 @@ impl Core {
             if let Some(record) = catalog.record_mut(active.segment.id) {
                 record.sealed = Some(sealed);
             }
+            self.measure_linked(&mut catalog);
             Ok(Moment { catalog, active: Some(active.segment.id) })
         })
     }
@@ -83,7 +84,20 @@ impl Core {
         catalog.floor = catalog.floor.max(self.batches.oldest_or_next());
         catalog.last_sequence = self.published.sequence();
         catalog.time = catalog.time.max(self.time.now());
+        self.measure_linked(&mut catalog);
         Ok(Moment { catalog, active })
+    }
+
+    /// Ends each linked segment after its last value. The record log has synced these bytes, and never changes
+    /// them.
+    fn measure_linked(&self, catalog: &mut Catalog) {
+        let table = self.segments.held();
+        for log in table.logs().iter().filter(|log| log.linked_end() > 0) {
+            let record = table.linked_by(log).and_then(|linked| catalog.record_mut(linked.id));
+            if let Some(sealed) = record.and_then(|record| record.sealed.as_mut()) {
+                sealed.length = sealed.length.max(log.linked_end());
+            }
+        }
     }
 
     /// The number of the last frame in a segment; `before` if there is none.

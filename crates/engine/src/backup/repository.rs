@@ -14,6 +14,7 @@ use crate::format::backup::{
 };
 use crate::format::catalog::SegmentRecord;
 use crate::format::identity::Identity;
+use crate::format::segment_header::SegmentKind;
 use crate::format::{NUMBERS_END, names};
 use crate::log::catalog_file::{read_file, write_file};
 use crate::log::directory::{Directory, canonical, inspect};
@@ -238,6 +239,10 @@ impl Backups {
     /// The longest beginning of a segment in an earlier backup, and its length. `None` if there is none, or
     /// if a backup has more than this beginning, because that may be the same file.
     pub(super) fn beginning_of(&self, record: &SegmentRecord) -> Result<Option<(PathBuf, u64)>> {
+        if record.kind == SegmentKind::Linked {
+            // The earlier file may be the one that a record log writes to.
+            return Ok(None);
+        }
         let dir = self.segments();
         let listed = self.disk().list(&dir).map_err(|e| Error::io("list", &dir, &e))?;
         let names = listed.into_iter().filter_map(|name| name.into_string().ok());

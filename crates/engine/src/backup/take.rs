@@ -9,11 +9,12 @@ use std::sync::PoisonError;
 use super::moment::Moment;
 use super::report::BackupReport;
 use super::repository::{Backups, info};
-use super::transfer::{Sharing, Transfer};
+use super::transfer::{Linkable, Sharing, Transfer};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Owner, length_of};
 use crate::format::catalog::SegmentRecord;
 use crate::format::names;
+use crate::format::segment_header::SegmentKind;
 use crate::log::catalog_file::write_file;
 use crate::planted::{Bug, planted};
 use crate::seams::LockMode;
@@ -111,10 +112,14 @@ fn take(
     let mut report = BackupReport { backup: info(&record), copied: 0, copied_bytes: 0, linked: 0, reused: 0 };
     for segment in &record.catalog.segments {
         let from = core.dir.join(names::segment(segment.id, segment.kind));
-        // The active segment is still written to, so the backup must not share its blocks.
-        let may_link = Some(segment.id) != active;
+        let linkable = match segment.kind {
+            // The active segment is still written to, so the backup must not share its blocks.
+            _ if Some(segment.id) == active => Linkable::Never,
+            SegmentKind::Linked => Linkable::IfLongEnough,
+            SegmentKind::Log | SegmentKind::Stream | SegmentKind::Compacted => Linkable::IfAsLong,
+        };
         let (to, length) = (backups.segment(segment), length_of(segment));
-        match transfer.share(&from, &to, length, may_link)? {
+        match transfer.share(&from, &to, length, linkable)? {
             Some(Sharing::Reused) => report.reused += 1,
             Some(Sharing::Linked) => report.linked += 1,
             None => {

@@ -24,6 +24,16 @@ pub(super) enum Sharing {
     Linked,
 }
 
+/// When a file may be linked, if its first bytes are wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Linkable {
+    Never,
+    /// If it has no further bytes.
+    IfAsLong,
+    /// Even if it has further bytes, or still grows.
+    IfLongEnough,
+}
+
 /// A series of file transfers.
 pub(super) struct Transfer<'a> {
     pub(super) disk: &'a dyn Disk,
@@ -36,17 +46,24 @@ pub(super) struct Transfer<'a> {
 
 impl Transfer<'_> {
     /// Provides the first `length` bytes of `from`, which no longer change, at `to` without copying. Returns
-    /// `None` if that is impossible. A longer file is not linked.
+    /// `None` if that is impossible.
     pub(super) fn share(
         &mut self,
         from: &Path,
         to: &Path,
         length: u64,
-        may_link: bool,
+        linkable: Linkable,
     ) -> Result<Option<Sharing>> {
+        let may_link = |disk| {
+            Ok::<_, Error>(match linkable {
+                Linkable::Never => false,
+                Linkable::IfAsLong => length_at(disk, from)? == Some(length),
+                Linkable::IfLongEnough => length_at(disk, from)? >= Some(length),
+            })
+        };
         let sharing = if length_at(self.disk, to)?.is_some_and(|there| there >= length) {
             Sharing::Reused
-        } else if may_link && length_at(self.disk, from)? == Some(length) && self.link(from, to)? {
+        } else if may_link(self.disk)? && self.link(from, to)? {
             Sharing::Linked
         } else {
             return Ok(None);

@@ -13,6 +13,7 @@ use super::payload::{Payload, PayloadSource};
 use super::{Expect, Expiry, Outcome};
 use crate::keyspace::Keyspace;
 use crate::seams::{BURST, prefetch_bytes};
+use crate::shared_record::SharedValue;
 use crate::stream::StagedStream;
 use crate::value::Value;
 
@@ -48,6 +49,7 @@ pub(crate) enum Held {
     Bytes(Bytes),
     Value(Value),
     Stream(StagedStream),
+    Shared(SharedValue),
 }
 
 /// A condition on a key.
@@ -179,6 +181,8 @@ pub(crate) struct Summary {
     pub(crate) is_reserved: bool,
     /// Whether a value is a stream.
     pub(crate) has_stream: bool,
+    /// Whether a value is part of a shared record.
+    pub(crate) has_shared: bool,
     /// Whether an operation or condition reads the current state.
     pub(crate) looks: bool,
 }
@@ -379,6 +383,10 @@ impl Contents {
             }
             PayloadSource::Bytes(bytes) => (bytes.len(), Content::Held(Box::new(Held::Bytes(bytes)))),
             PayloadSource::Value(value) => (value.len(), Content::Held(Box::new(Held::Value(value)))),
+            PayloadSource::Shared(value) => {
+                self.summary.has_shared = true;
+                (value.bytes.len(), Content::Held(Box::new(Held::Shared(*value))))
+            }
             PayloadSource::Stream(stream) => {
                 self.summary.has_stream = true;
                 (0, Content::Held(Box::new(Held::Stream(stream))))

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::shared_record::SharedValue;
 use crate::stream::StagedStream;
 use crate::value::Value;
 
@@ -16,6 +17,7 @@ pub(crate) enum PayloadSource<'a> {
     Bytes(Bytes),
     Value(Value),
     Stream(StagedStream),
+    Shared(Box<SharedValue>),
 }
 
 impl Payload<'_> {
@@ -26,6 +28,7 @@ impl Payload<'_> {
             PayloadSource::Bytes(bytes) => PayloadSource::Bytes(bytes),
             PayloadSource::Value(value) => PayloadSource::Value(value),
             PayloadSource::Stream(stream) => PayloadSource::Stream(stream),
+            PayloadSource::Shared(value) => PayloadSource::Shared(value),
         })
     }
 
@@ -35,6 +38,7 @@ impl Payload<'_> {
             PayloadSource::Borrowed(bytes) => Some(Bytes::copy_from_slice(bytes)),
             PayloadSource::Bytes(bytes) => Some(bytes.clone()),
             PayloadSource::Value(value) => Some(value.clone().into()),
+            PayloadSource::Shared(value) => Some(value.bytes.clone()),
             PayloadSource::Stream(_) => None,
         }
     }

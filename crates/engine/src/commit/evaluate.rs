@@ -70,6 +70,8 @@ pub(crate) struct Plan<'g> {
     pub(crate) bytes_max: u64,
     /// Whether a value is compressed.
     pub(crate) is_compressed: bool,
+    /// Whether a value may be part of a shared record.
+    pub(crate) has_shared: bool,
     pub(crate) deleted: u64,
     pub(crate) counter: Option<i64>,
     /// The namespaces that the batch drops, with the keys of the system entries that registered them.
@@ -242,6 +244,7 @@ impl<'g> Evaluation<'g> {
         if !plan.items.is_empty() || !plan.dropped.is_empty() || !plan.ranges.is_empty() || batch.always {
             plan.sequence = Some(self.last_sequence.next());
         }
+        plan.has_shared = contents.summary.has_shared;
         plan.compress(self.core.options.compression);
         self.plan_system(batch, &mut plan)?;
         Ok(plan)
@@ -427,6 +430,7 @@ impl<'g> Evaluation<'g> {
         match &**held {
             Held::Bytes(bytes) => Ok(ItemValue::Given(bytes)),
             Held::Value(value) => Ok(ItemValue::Given(value)),
+            Held::Shared(value) => Ok(ItemValue::Shared(value)),
             Held::Stream(stream) => {
                 if !stream.belongs_to(&self.core.catalog) {
                     return Err(Error::new(

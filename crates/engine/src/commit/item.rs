@@ -11,6 +11,7 @@ use crate::index::{Name, Space, Spelled, VersionKind};
 use crate::keyspace::Keyspace;
 use crate::log::frame_writer::{DraftValue, FrameEntry, FrameValue, PayloadBytes};
 use crate::numbers::{SegmentId, Timestamp};
+use crate::shared_record::SharedValue;
 
 /// An entry that a commit will write.
 #[derive(Clone, Debug)]
@@ -43,6 +44,8 @@ pub(crate) enum ItemValue<'g> {
     Tombstone,
     Given(&'g [u8]),
     Made(PayloadBytes),
+    /// Evaluated like a given value. The leader decides whether to copy it.
+    Shared(&'g SharedValue),
     /// The stored form of a value. Only a finished plan has it.
     Compressed(PayloadBytes),
     External {
@@ -68,6 +71,7 @@ impl Item<'_> {
             ItemValue::Tombstone => FrameValue::Tombstone,
             ItemValue::Given(bytes) => FrameValue::Inline(bytes),
             ItemValue::Made(bytes) => FrameValue::Inline(bytes),
+            ItemValue::Shared(value) => FrameValue::Inline(&value.bytes),
             ItemValue::Compressed(bytes) => FrameValue::Compressed(bytes),
             ItemValue::External { segment, length, checksum } => {
                 FrameValue::External { segment: *segment, length: *length, checksum: *checksum }
@@ -135,6 +139,7 @@ impl From<DraftValue> for ItemValue<'_> {
             DraftValue::Tombstone => Self::Tombstone,
             DraftValue::Inline(bytes) => Self::Made(bytes),
             DraftValue::Compressed(bytes) => Self::Compressed(bytes),
+            DraftValue::Linked(_) => unreachable!("only recovery writes a linked value again"),
             DraftValue::External { segment, length, checksum } => {
                 Self::External { segment, length, checksum }
             }

@@ -236,7 +236,9 @@ impl Core {
             self.announce(News::RangeTombstones, steps, |plan| !plan.ranges.is_empty())?;
             self.announce(News::CompressedValues, steps, |plan| plan.is_compressed)?;
             let keeps_lineages = self.announce_lineages(steps)?;
-            writer.reserve(bytes, purpose)?;
+            let offers = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
+            let linking =
+                self.reserve_and_link(writer, offers.flat_map(|plan| &plan.items), bytes, purpose)?;
             self.resolve(steps, &mut entries);
             if keeps_lineages {
                 let group = steps.iter().filter_map(Step::plan).flat_map(Ancestry::of);
@@ -267,7 +269,15 @@ impl Core {
                         let (these, others) = lineages.split_at(items.len());
                         lineages = others;
                         let along = items[..apart].iter().zip(these);
-                        frames.frame(header, along.map(|(item, of)| item.entry_with(*of)), &mut placed);
+                        if let Some(linking) = linking.as_ref().filter(|_| plan.has_shared) {
+                            frames.frame(
+                                header,
+                                along.map(|(item, of)| linking.entry(item, *of)),
+                                &mut placed,
+                            );
+                        } else {
+                            frames.frame(header, along.map(|(item, of)| item.entry_with(*of)), &mut placed);
+                        }
                         if apart < items.len() {
                             let header = writer.next_header(FrameKind::Metadata, Sequence(0), *time);
                             frames.frame(header, items[apart..].iter().map(Item::entry), placed);
@@ -432,7 +442,7 @@ impl Core {
                 if let ItemValue::External { segment: stream, .. } = item.value {
                     segment.refer(stream);
                 }
-                let bytes = standing.end - standing.start;
+                let bytes = standing.end - standing.start + u64::from(standing.linked_bytes);
                 live += bytes;
                 let born = Born::At(segment.log_offset(standing.start));
                 let address = segment.address(standing.start);

@@ -12,6 +12,7 @@ mod item;
 pub(crate) mod job;
 pub(crate) mod leader;
 mod lineage;
+mod linking;
 pub(crate) mod overlay;
 pub(crate) mod panics;
 pub(crate) mod queue;

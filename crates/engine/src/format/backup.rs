@@ -3,6 +3,7 @@
 
 use super::bytes::{array_at, is_zero, length_u64, put_at, u32_at, u64_at};
 use super::catalog::{Catalog, SegmentRecord};
+use super::segment_header::SegmentKind;
 use super::{NUMBERS_END, VERSION, checksum, magic};
 
 const REPOSITORY_MAGIC: [u8; 16] = magic(b"REPO");
@@ -35,6 +36,9 @@ pub(crate) enum Owner {
 
 /// The version of the mark for backups of a cluster. Programs that know only the first version refuse them.
 const OF_CLUSTER: u32 = 2;
+
+/// The version of a record with linked segments.
+const WITH_LINKED: u32 = 2;
 
 /// Encodes the mark of a repository.
 pub(crate) fn encode_repository(owner: Owner) -> [u8; REPOSITORY_LENGTH] {
@@ -93,7 +97,8 @@ impl BackupRecord {
         let catalog = self.catalog.encode();
         let mut bytes = vec![0; HEAD + catalog.len() + FOOT];
         put_at(&mut bytes, 0, &BACKUP_MAGIC);
-        put_at(&mut bytes, 16, &VERSION.to_le_bytes());
+        let has_linked = self.catalog.of_kind(SegmentKind::Linked).next().is_some();
+        put_at(&mut bytes, 16, &if has_linked { WITH_LINKED } else { VERSION }.to_le_bytes());
         put_at(&mut bytes, 24, &self.number.to_le_bytes());
         put_at(&mut bytes, 32, &self.taken_ns.to_le_bytes());
         put_at(&mut bytes, 40, &length_u64(catalog.len()).to_le_bytes());
@@ -105,7 +110,10 @@ impl BackupRecord {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BackupFault> {
-        begins_with(bytes, BACKUP_MAGIC)?;
+        match begins_with(bytes, BACKUP_MAGIC) {
+            Err(BackupFault::Version(WITH_LINKED)) => {}
+            begins => begins?,
+        }
         let claimed = Self::claimed_length(bytes);
         if claimed != Some(length_u64(bytes.len())) || !foot_holds(bytes) {
             return Err(BackupFault::Damaged);

@@ -3,7 +3,7 @@
 use super::bytes::{array_at, is_zero, length_u64, put_at, u32_at, u64_at};
 use super::checksum::{self, Nonce};
 use super::identity;
-use super::segment_header::{self, SegmentKind, stream_file_length};
+use super::segment_header::{self, SegmentHeader, SegmentKind, stream_file_length};
 use super::{NUMBERS_END, VERSION, magic};
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 
@@ -183,6 +183,26 @@ impl Catalog {
 }
 
 impl SegmentRecord {
+    /// The record of a linked segment to which no entry refers yet.
+    pub(crate) fn linked(id: SegmentId, nonce: Nonce) -> Self {
+        Self {
+            id,
+            kind: SegmentKind::Linked,
+            nonce,
+            base: LogOffset(0),
+            first_frame: FrameNumber(0),
+            sealed: Some(Sealed { length: segment_header::LENGTH, ..Sealed::default() }),
+            payload_checksum: 0,
+            payload_length: 0,
+        }
+    }
+
+    /// Whether `header` is that of this segment in the store with this id.
+    pub(crate) fn has_header(&self, header: &SegmentHeader, store_id: [u8; 16]) -> bool {
+        let is_own = (header.id, header.store_id) == (self.id, store_id);
+        header.nonce == self.nonce && (is_own || self.kind == SegmentKind::Linked)
+    }
+
     /// Whether the numbers do not contradict each other and are small enough to calculate with.
     fn is_sound(&self) -> bool {
         let small = [self.base.0, self.first_frame.0, self.payload_length].iter().all(|&n| n < NUMBERS_END);
@@ -193,6 +213,7 @@ impl SegmentRecord {
             && sealed.last_sequence.0 < NUMBERS_END
             && match self.kind {
                 SegmentKind::Stream => sealed.length == stream_file_length(self.payload_length),
+                SegmentKind::Linked => sealed.length >= segment_header::LENGTH,
                 SegmentKind::Log | SegmentKind::Compacted => {
                     self.first_frame.0 > 0
                         && sealed.length >= segment_header::LENGTH

@@ -78,8 +78,10 @@ pub(crate) struct CoveredSegment {
     pub(crate) last_sequence: u64,
     /// How many of the frame starts belong to this segment.
     pub(crate) starts: u32,
-    /// The stream segments to which entries in this segment refer.
+    /// The stream and linked segments to which entries in this segment refer.
     pub(crate) streams: Vec<SegmentId>,
+    /// The end of its last value in a linked segment; 0 if it has none.
+    pub(crate) linked_end: u32,
 }
 
 /// The contents of a section.
@@ -291,7 +293,7 @@ impl Table {
             bytes.extend_from_slice(&segment.slot.to_le_bytes());
             bytes.extend_from_slice(&segment.starts.to_le_bytes());
             bytes.extend_from_slice(&count(segment.streams.len()));
-            bytes.extend_from_slice(&[0; 4]);
+            bytes.extend_from_slice(&segment.linked_end.to_le_bytes());
         }
         for section in &self.sections {
             bytes.extend_from_slice(&section.kind.code().to_le_bytes());
@@ -345,10 +347,8 @@ impl Table {
                 slot: u32_at(record, 56),
                 starts: u32_at(record, 60),
                 streams: streams.chunks_exact(8).map(|stream| SegmentId(u64_at(stream, 0))).collect(),
+                linked_end: u32_at(record, 68),
             });
-            if !is_zero(&record[68..]) {
-                return None;
-            }
         }
         rest.is_empty().then_some(table)
     }

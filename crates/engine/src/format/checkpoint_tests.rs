@@ -5,6 +5,7 @@ use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 
 fn table() -> Table {
     let segment = |id, slot, streams: &[u64]| CoveredSegment {
+        linked_end: slot * 1000,
         id: SegmentId(id),
         nonce: [7; 16],
         slot,

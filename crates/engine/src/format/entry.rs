@@ -20,6 +20,7 @@ const EXTERNAL: u16 = 1 << 5;
 const CHUNKED: u16 = 1 << 6;
 const CODEC: u16 = 1 << 7;
 const LINEAGE: u16 = 1 << 11;
+const LINKED: u16 = 1 << 12;
 /// The only codec id.
 const LZ4: u16 = 1;
 /// A tombstone has no payload, so in a packed entry with one that flag announces a codec.
@@ -29,7 +30,7 @@ const PACKED_LINEAGE: u16 = MOVED;
 /// The length of the fields of a moved entry that is not packed. The lineage is at their end.
 const MOVED_BYTES: u64 = 32;
 const KNOWN: u16 =
-    TOMBSTONE | DEADLINE | MOVED | NAMESPACE | HASH_ONLY | EXTERNAL | CHUNKED | CODEC | LINEAGE;
+    TOMBSTONE | DEADLINE | MOVED | NAMESPACE | HASH_ONLY | EXTERNAL | CHUNKED | CODEC | LINEAGE | LINKED;
 
 /// The most bytes of an entry before the padding of its value: fixed part, optional fields and key.
 pub(crate) const HEAD_BYTES_MAX: u64 = 12 + 8 + 32 + 8 + 16 + 4 + 65_535;
@@ -74,6 +75,28 @@ pub(crate) enum Place {
     Compressed { length: u64, checksum: u32 },
     /// In a stream segment.
     External { segment: SegmentId, length: u64, checksum: u32 },
+    /// In a linked segment.
+    Linked(LinkedPlace),
+}
+
+/// The position of a value in a linked segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LinkedPlace {
+    pub(crate) segment: SegmentId,
+    pub(crate) start: u32,
+    pub(crate) length: u32,
+    pub(crate) checksum: u32,
+}
+
+impl LinkedPlace {
+    /// The offset after the value.
+    pub(crate) fn end(&self) -> u64 {
+        u64::from(self.start) + u64::from(self.length)
+    }
+
+    fn is_sound(&self) -> bool {
+        self.segment.0 < NUMBERS_END && self.length > 0 && u32::try_from(self.end()).is_ok()
+    }
 }
 
 /// The facts about its original commit that a moved entry carries.
@@ -222,7 +245,7 @@ impl Fixed {
             + has(MOVED, MOVED_BYTES)
             + has(LINEAGE, Lineage::BYTES)
             + has(HASH_ONLY, 8)
-            + has(EXTERNAL, 16)
+            + has(EXTERNAL | LINKED, 16)
             + has(CODEC, 2)
             + has(NAMESPACE, NAMESPACE_BYTES)
             + u64::from(self.key_length)
@@ -263,7 +286,9 @@ impl<'a> EntryHead<'a> {
             {
                 length
             }
-            Place::Inline { .. } | Place::Compressed { .. } | Place::External { .. } => return None,
+            Place::Inline { .. } | Place::Compressed { .. } | Place::External { .. } | Place::Linked(_) => {
+                return None;
+            }
         };
         let lineage = Some(self.lineage.unwrap_or(Lineage::UNKNOWN))
             .filter(|lineage| self.counts_versions() && *lineage != Lineage::first(moved.sequence));
@@ -295,6 +320,7 @@ impl<'a> EntryHead<'a> {
         set(has_namespace, NAMESPACE);
         set(has_hash, HASH_ONLY);
         set(matches!(self.place, Place::External { .. }), EXTERNAL);
+        set(matches!(self.place, Place::Linked(_)), LINKED);
         set(chunked, CHUNKED);
         set(matches!(self.place, Place::Compressed { .. }), CODEC);
         set(self.lineage.is_some() && self.moved.is_none(), LINEAGE);
@@ -320,7 +346,7 @@ impl<'a> EntryHead<'a> {
                 (None, None) => 0,
             }
             + match self.place {
-                Place::External { .. } => 16,
+                Place::External { .. } | Place::Linked(_) => 16,
                 Place::Compressed { .. } => 2,
                 Place::None | Place::Inline { .. } => 0,
             }
@@ -331,7 +357,7 @@ impl<'a> EntryHead<'a> {
     pub(crate) fn layout(&self, start: u64, alignment: u64) -> Layout {
         let inline = match self.place {
             Place::Inline { length, .. } | Place::Compressed { length, .. } => length,
-            Place::None | Place::External { .. } => 0,
+            Place::None | Place::External { .. } | Place::Linked(_) => 0,
         };
         Layout::new(start, start + self.head_length(), inline, inline > super::CHUNKED_ABOVE, alignment)
     }
@@ -341,7 +367,7 @@ impl<'a> EntryHead<'a> {
         let (inline, checksum) = match self.place {
             Place::None => (0, 0),
             Place::Inline { length, checksum } | Place::Compressed { length, checksum } => (length, checksum),
-            Place::External { checksum, .. } => (0, checksum),
+            Place::External { checksum, .. } | Place::Linked(LinkedPlace { checksum, .. }) => (0, checksum),
         };
         let key = self.bare_key();
         let mut fixed = [0; FIXED];
@@ -376,6 +402,10 @@ impl<'a> EntryHead<'a> {
         if let Place::External { segment, length, .. } = self.place {
             buffer.extend_from_slice(&segment.0.to_le_bytes());
             buffer.extend_from_slice(&length.to_le_bytes());
+        }
+        if let Place::Linked(LinkedPlace { segment, start, length, .. }) = self.place {
+            buffer.extend_from_slice(&segment.0.to_le_bytes());
+            buffer.extend([start, length].into_iter().flat_map(u32::to_le_bytes));
         }
         if let Place::Compressed { .. } = self.place {
             buffer.extend_from_slice(&LZ4.to_le_bytes());
@@ -424,7 +454,7 @@ impl<'a> EntryHead<'a> {
         let moved = moved.or(rank.map(|(sequence, ordinal)| Moved { sequence, time: None, ordinal }));
         let lineage = (has(MOVED) || has(LINEAGE)).then(|| Lineage::decode(&array_at(bytes, field(12))));
         let hash = has(HASH_ONLY).then(|| u64_at(bytes, field(8)));
-        let external = has(EXTERNAL).then(|| {
+        let external = has(EXTERNAL | LINKED).then(|| {
             let here = field(16);
             (SegmentId(u64_at(bytes, here)), u64_at(bytes, here + 8))
         });
@@ -446,12 +476,20 @@ impl<'a> EntryHead<'a> {
             || (has(LINEAGE) && (has(MOVED) || has(TOMBSTONE)))
             || lineage == Some(None)
             || moved.is_some_and(|moved| moved.sequence.0 >= NUMBERS_END)
-            || external.is_some_and(|(segment, length)| segment.0 >= NUMBERS_END || length >= NUMBERS_END);
+            || (has(LINKED) && has(EXTERNAL | MOVED))
+            || (has(EXTERNAL)
+                && external.is_some_and(|(segment, length)| segment.0.max(length) >= NUMBERS_END));
         if contradicts {
             return Err(EntryFault::Malformed);
         }
         let place = match external {
             _ if has(TOMBSTONE) => Place::None,
+            Some((segment, word)) if has(LINKED) => {
+                let word = word.to_le_bytes();
+                let place =
+                    LinkedPlace { segment, start: u32_at(&word, 0), length: u32_at(&word, 4), checksum };
+                Place::Linked(Some(place).filter(LinkedPlace::is_sound).ok_or(EntryFault::Malformed)?)
+            }
             Some((segment, length)) => Place::External { segment, length, checksum },
             None if has(CODEC) => Place::Compressed { length: inline, checksum },
             None => Place::Inline { length: inline, checksum },
@@ -474,6 +512,12 @@ impl<'a> EntryHead<'a> {
             }
         }
         Ok((head, layout))
+    }
+
+    /// The bytes that the entry keeps on disk, with a value in a linked segment.
+    pub(crate) fn disk_bytes(&self, layout: &Layout) -> u64 {
+        let linked = if let Place::Linked(place) = self.place { place.length } else { 0 };
+        layout.end - layout.start + u64::from(linked)
     }
 
     /// Whether the entry is a tombstone.

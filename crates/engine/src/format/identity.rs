@@ -93,9 +93,15 @@ impl Features {
     pub(crate) const PACKED_ENTRIES: u64 = 1 << 2;
     /// Incompatible: values may be compressed.
     pub(crate) const COMPRESSED_VALUES: u64 = 1 << 3;
+    /// Incompatible: a store may have values in linked segments. The segments of a record log may be such
+    /// segments, so their synced bytes must never be cut off.
+    pub(crate) const LINKED_SEGMENTS: u64 = 1 << 4;
     /// The incompatible features that this version knows.
-    const KNOWN: u64 =
-        Self::NAMED_ENTRIES | Self::RECORD_LOG | Self::PACKED_ENTRIES | Self::COMPRESSED_VALUES;
+    const KNOWN: u64 = Self::NAMED_ENTRIES
+        | Self::RECORD_LOG
+        | Self::PACKED_ENTRIES
+        | Self::COMPRESSED_VALUES
+        | Self::LINKED_SEGMENTS;
 
     /// The features of a new directory.
     pub(crate) fn of(kind: LogKind) -> Self {
@@ -104,6 +110,11 @@ impl Features {
             LogKind::Records => Self::RECORD_LOG,
         };
         Self { incompatible, ..Self::default() }
+    }
+
+    /// Whether a store and a record log may have segments in common.
+    pub(crate) fn has_linked_segments(self) -> bool {
+        self.incompatible & Self::LINKED_SEGMENTS != 0
     }
 
     /// Whether entries may belong to a namespace.

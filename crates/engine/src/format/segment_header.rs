@@ -20,16 +20,25 @@ pub(crate) enum SegmentKind {
     Stream,
     /// Entries in key order, which compaction has moved from log segments.
     Compacted,
+    /// A hard link to a segment of a record log, in which values of the store lie. Only the catalog and the
+    /// name have this kind: the header is the record log's.
+    Linked,
 }
 
 impl SegmentKind {
-    pub(crate) const ALL: [Self; 3] = [Self::Log, Self::Stream, Self::Compacted];
+    pub(crate) const ALL: [Self; 4] = [Self::Log, Self::Stream, Self::Compacted, Self::Linked];
+
+    /// Whether the segment holds frames of the store. The other kinds hold only values.
+    pub(crate) fn has_frames(self) -> bool {
+        matches!(self, Self::Log | Self::Compacted)
+    }
 
     pub(crate) fn extension(self) -> &'static str {
         match self {
             Self::Log => "log",
             Self::Stream => "stream",
             Self::Compacted => "compacted",
+            Self::Linked => "linked",
         }
     }
 
@@ -38,6 +47,7 @@ impl SegmentKind {
             Self::Log => 1,
             Self::Stream => 2,
             Self::Compacted => 3,
+            Self::Linked => 4,
         }
     }
 

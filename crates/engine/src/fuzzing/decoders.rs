@@ -115,7 +115,7 @@ fn entry(source: &mut Source<'_>) {
         (Place::Inline { length, .. } | Place::Compressed { length, .. }, None) => {
             assert!(length <= CHUNKED_ABOVE, "{head:?}")
         }
-        (Place::None | Place::External { .. }, table) => {
+        (Place::None | Place::External { .. } | Place::Linked(_), table) => {
             assert_eq!((table, layout.payload_length), (None, 0))
         }
     }

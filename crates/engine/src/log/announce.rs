@@ -28,6 +28,8 @@ pub(crate) enum News {
     PackedEntries,
     /// Values can be compressed.
     CompressedValues,
+    /// A store and a record log can have segments in common.
+    LinkedSegments,
 }
 
 impl News {
@@ -36,6 +38,7 @@ impl News {
             Self::NamedEntries => identity.features.has_named_entries(),
             Self::PackedEntries => identity.features.incompatible & Features::PACKED_ENTRIES != 0,
             Self::CompressedValues => identity.features.incompatible & Features::COMPRESSED_VALUES != 0,
+            Self::LinkedSegments => identity.features.has_linked_segments(),
             Self::Lineages => identity.version >= FormatVersion::LINEAGES,
             Self::RangeTombstones => identity.version >= FormatVersion::RANGE_TOMBSTONES,
         }
@@ -46,6 +49,7 @@ impl News {
             Self::NamedEntries => identity.features.incompatible |= Features::NAMED_ENTRIES,
             Self::PackedEntries => identity.features.incompatible |= Features::PACKED_ENTRIES,
             Self::CompressedValues => identity.features.incompatible |= Features::COMPRESSED_VALUES,
+            Self::LinkedSegments => identity.features.incompatible |= Features::LINKED_SEGMENTS,
             Self::Lineages => identity.version = identity.version.max(FormatVersion::LINEAGES),
             Self::RangeTombstones => identity.version = identity.version.max(FormatVersion::RANGE_TOMBSTONES),
         }
@@ -62,6 +66,7 @@ pub(crate) struct Announced {
     range_tombstones: AtomicBool,
     packed_entries: AtomicBool,
     compressed_values: AtomicBool,
+    linked_segments: AtomicBool,
 }
 
 impl Announced {
@@ -77,6 +82,7 @@ impl Announced {
             range_tombstones: both_say(News::RangeTombstones),
             packed_entries: both_say(News::PackedEntries),
             compressed_values: both_say(News::CompressedValues),
+            linked_segments: both_say(News::LinkedSegments),
         }
     }
 
@@ -87,6 +93,7 @@ impl Announced {
             News::RangeTombstones => &self.range_tombstones,
             News::PackedEntries => &self.packed_entries,
             News::CompressedValues => &self.compressed_values,
+            News::LinkedSegments => &self.linked_segments,
         }
     }
 

@@ -42,7 +42,7 @@ impl Covered {
         if planted(Bug::StaleCheckpointBelieved) {
             return true;
         }
-        let framed = || catalog.segments.iter().filter(|record| record.kind != SegmentKind::Stream);
+        let framed = || catalog.segments.iter().filter(|record| record.kind.has_frames());
         let known = framed().filter(|record| self.segments.contains_key(&record.id)).count();
         known == self.segments.len() && framed().all(|record| self.fits_segment(record))
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::page_sums::PageSums;
 use crate::format::checksum::{self, Nonce, finish_salted};
-use crate::format::entry::{EntryHead, Layout, Lineage, Moved, Place, Plain, Subject};
+use crate::format::entry::{EntryHead, Layout, Lineage, LinkedPlace, Moved, Place, Plain, Subject};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::{CHUNK_BYTES, CHUNK_SIZE, UNIT, align_up};
 use crate::keyspace::Keyspace;
@@ -76,6 +76,7 @@ pub(crate) enum DraftValue {
     Inline(PayloadBytes),
     Compressed(PayloadBytes),
     External { segment: SegmentId, length: u64, checksum: u32 },
+    Linked(LinkedPlace),
 }
 
 /// An owned entry to be written.
@@ -103,6 +104,7 @@ impl Draft {
             DraftValue::External { segment, length, checksum } => {
                 FrameValue::External { segment: *segment, length: *length, checksum: *checksum }
             }
+            DraftValue::Linked(place) => FrameValue::Linked(*place),
         };
         let Self { deadline, moved, lineage, .. } = *self;
         FrameEntry { subject: self.subject.as_subject(), value, deadline, moved, lineage }
@@ -136,6 +138,7 @@ pub(crate) enum FrameValue<'a> {
     Inline(&'a [u8]),
     Compressed(&'a [u8]),
     External { segment: SegmentId, length: u64, checksum: u32 },
+    Linked(LinkedPlace),
 }
 
 impl<'a> FrameEntry<'a> {
@@ -158,6 +161,7 @@ impl<'a> FrameEntry<'a> {
             FrameValue::External { segment, length, checksum } => {
                 Place::External { segment, length, checksum }
             }
+            FrameValue::Linked(place) => Place::Linked(place),
         };
         let Self { subject, deadline, moved, lineage, .. } = *self;
         EntryHead { subject, place, deadline, moved, lineage }
@@ -179,7 +183,7 @@ impl<'a> FrameEntry<'a> {
     fn inline_bytes(&self) -> u64 {
         match self.value {
             FrameValue::Inline(bytes) | FrameValue::Compressed(bytes) => bytes.len() as u64,
-            FrameValue::External { .. } | FrameValue::Tombstone => 0,
+            FrameValue::External { .. } | FrameValue::Linked(_) | FrameValue::Tombstone => 0,
         }
     }
 
@@ -199,6 +203,8 @@ impl<'a> FrameEntry<'a> {
 pub(crate) struct Standing {
     pub(crate) start: u64,
     pub(crate) end: u64,
+    /// The length of its value, if that is in a linked segment.
+    pub(crate) linked_bytes: u32,
 }
 
 /// The buffers of a frame writer. They are reused for the next group, which saves page faults.
@@ -366,7 +372,8 @@ impl<'a> FrameWriter<'a> {
             }
             self.pad_to(end);
         }
-        Standing { start, end }
+        let linked_bytes = if let FrameValue::Linked(place) = entry.value { place.length } else { 0 };
+        Standing { start, end, linked_bytes }
     }
 
     /// The same for a plain entry: a value in one piece under a key, without a deadline. Nearly all entries
@@ -389,7 +396,7 @@ impl<'a> FrameWriter<'a> {
         self.buffer.extend_from_slice(bytes);
         self.sum_from = self.buffer.len();
         self.pad_to(plain.end());
-        Standing { start, end: plain.end() }
+        Standing { start, end: plain.end(), linked_bytes: 0 }
     }
 
     /// Appends a value. The checksum of the body continues after it.

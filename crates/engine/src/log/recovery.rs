@@ -103,6 +103,9 @@ pub(crate) fn recover(
         }
         segments.push(Arc::new(Segment::stream(dir, record, Arc::clone(disk), Weak::new())));
     }
+    for record in catalog.of_kind(SegmentKind::Linked) {
+        segments.extend(open_segment(disk, dir, identity, record, None, policy)?.map(|(segment, _)| segment));
+    }
     for record in catalog.of_kind(SegmentKind::Compacted) {
         let Some((segment, _)) = open_segment(disk, dir, identity, record, covered, policy)? else {
             continue;
@@ -276,7 +279,7 @@ fn frames_of<'a>(
     Frames::up_to(segment, map, identity.alignment.bytes(), end)
 }
 
-/// Opens and maps a log or compacted segment. Returns it with the length of its file, or `None` if it is
+/// Opens and maps a segment that is not a stream. Returns it with the length of its file, or `None` if it is
 /// skipped.
 fn open_segment(
     disk: &Arc<dyn Disk>,
@@ -319,12 +322,17 @@ fn open_segment(
     // The catalog replaces a damaged header. A valid header of another segment means that the files were
     // exchanged.
     if let Some(header) = SegmentHeader::decode(&header[..read])
-        && (header.id, header.nonce, header.store_id) != (record.id, record.nonce, identity.store_id)
+        && !record.has_header(&header, identity.store_id)
     {
         policy.found(skipped(0, "the file belongs to another store or another segment".to_owned()))?;
         return Ok(None);
     }
-    let mapped = if record.sealed.is_some() { needed.min(length) } else { length };
+    // A linked segment has grown since the catalog recorded it.
+    let mapped = if record.sealed.is_some() && record.kind != SegmentKind::Linked {
+        needed.min(length)
+    } else {
+        length
+    };
     let map = file.map_for_store(mapped).map_err(|e| Error::io("map", &path, &e))?;
     let mut record = record.clone();
     if let Some(sealed) = &mut record.sealed {

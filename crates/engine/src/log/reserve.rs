@@ -22,7 +22,6 @@ use super::segment_table::SegmentTable;
 use super::writer::PAGE_BYTES;
 use crate::error::{Error, ErrorKind, is_full};
 use crate::format::names;
-use crate::format::segment_header::SegmentKind;
 use crate::seams::lock::{Mutex, MutexGuard};
 use crate::seams::{Access, Disk, uninterrupted};
 
@@ -131,8 +130,8 @@ impl Reserve {
     /// The total size of all segments, and the size of the longest one that compaction may have to move.
     fn sizes(&self) -> (u64, u64) {
         let table = self.segments.held();
-        let moved = table.all().filter(|segment| segment.kind != SegmentKind::Stream);
-        let longest = moved.map(|segment| segment.end()).max().unwrap_or(0);
+        let moved = table.all().filter(|segment| segment.kind.has_frames());
+        let longest = moved.map(|segment| segment.disk_bytes()).max().unwrap_or(0);
         (table.all().map(|segment| segment.end()).sum(), longest)
     }
 

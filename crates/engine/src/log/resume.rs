@@ -4,6 +4,7 @@
 //! segment; sync it; write a catalog that seals the old segment and lists the new one; only then remove
 //! files.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -20,11 +21,12 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::{Catalog, Sealed};
 use crate::format::entry::{EntryHead, Layout, Place};
 use crate::format::frame::{FrameHeader, FrameKind};
+use crate::format::identity::LogKind;
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{NUMBERS_END, align_up};
 use crate::numbers::{FrameNumber, LogOffset};
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, NewerBug, planted};
 use crate::seams::{Access, StoreMap};
 use crate::value::Value;
 
@@ -59,6 +61,7 @@ pub(crate) fn resume(shared: Shared, recovered: Recovered, replay: &mut dyn Repl
                 written_mark: state.mark,
                 syncs: 0,
                 buffers: Buffers::default(),
+                link_attempts: BTreeSet::new(),
             }
         }
         Some(tail) => replace_segment(shared, &tail, epoch, replay)?,
@@ -145,7 +148,10 @@ fn replace_segment(
     let mut writer = list(shared, new, state, epoch, Some(tail))?;
     writer.active.tail = end;
     show_rewritten(&writer, replay)?;
-    if tail.durable_end > segment_header::LENGTH {
+    // A store may have values in frames that were synced after the last mark.
+    let identity = &writer.shared.identity;
+    let may_be_linked = identity.log_kind() == LogKind::Records && identity.features.has_linked_segments();
+    if tail.durable_end > segment_header::LENGTH && (!may_be_linked || planted(NewerBug::LinkedSegmentCut)) {
         let cut = || {
             let file = writer.shared.environment.disk.open(&old.path, Access::Write)?;
             file.set_length(tail.durable_end)
@@ -214,6 +220,7 @@ pub(crate) fn draft_of(head: &EntryHead<'_>, layout: &Layout, map: &StoreMap) ->
         Place::Inline { length, .. } => DraftValue::Inline(stored(length)),
         Place::Compressed { length, .. } => DraftValue::Compressed(stored(length)),
         Place::External { segment, length, checksum } => DraftValue::External { segment, length, checksum },
+        Place::Linked(place) => DraftValue::Linked(place),
     };
     Draft { subject, value, deadline: head.deadline, moved: head.moved, lineage: head.lineage }
 }
@@ -286,6 +293,7 @@ fn list(
         written_mark: state.mark,
         syncs: 0,
         buffers: Buffers::default(),
+        link_attempts: BTreeSet::new(),
     })
 }
 

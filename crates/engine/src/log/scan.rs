@@ -196,7 +196,7 @@ impl<S: Source> Frames<S> {
             };
             let checksum = match head.place {
                 Place::Inline { checksum, .. } | Place::Compressed { checksum, .. } => checksum,
-                Place::None | Place::External { .. } => 0,
+                Place::None | Place::External { .. } | Place::Linked(_) => 0,
             };
             (layout, checksum)
         };

@@ -42,8 +42,12 @@ pub(crate) struct Segment {
     hiding_bytes: AtomicU64,
     /// The highest commit sequence in the segment.
     last_sequence: AtomicU64,
-    /// The stream segments to which entries in this segment refer.
+    /// The stream and linked segments to which entries in this segment refer.
     streams: Mutex<BTreeSet<SegmentId>>,
+    /// The end of its last value in a linked segment. A segment refers to one linked segment at most.
+    linked_end: AtomicU64,
+    /// The linked segment that is removed together with this one.
+    linked: OnceLock<Arc<Segment>>,
     /// The length and checksum of the value, in a stream segment.
     pub(crate) payload_length: u64,
     pub(crate) payload_checksum: u32,
@@ -60,7 +64,7 @@ pub(crate) struct Segment {
     map: Mapping,
 }
 
-/// Log and compacted segments stay mapped. Stream segments are mapped only while they are read, so that the
+/// Log, compacted and linked segments stay mapped. Stream segments are mapped only while they are read, so that the
 /// operating system's limit on maps does not limit their number.
 #[derive(Debug)]
 enum Mapping {
@@ -69,7 +73,7 @@ enum Mapping {
 }
 
 impl Segment {
-    /// A log or compacted segment with its map.
+    /// A log, compacted or linked segment with its map.
     pub(crate) fn mapped(dir: &Path, record: &SegmentRecord, map: StoreMap) -> Self {
         let end = record.sealed.map_or(segment_header::LENGTH, |sealed| sealed.length);
         let touched = Touched::new(map.length(), SHORT_BYTES);
@@ -96,6 +100,8 @@ impl Segment {
             hiding_bytes: AtomicU64::new(0),
             last_sequence: AtomicU64::new(record.sealed.map_or(0, |sealed| sealed.last_sequence.0)),
             streams: Mutex::default(),
+            linked_end: AtomicU64::new(0),
+            linked: OnceLock::new(),
             payload_length: record.payload_length,
             payload_checksum: record.payload_checksum,
             lease: Weak::new(),
@@ -116,6 +122,7 @@ impl Segment {
         self.hiding_bytes.store(covered.hiding_bytes, Ordering::Relaxed);
         self.raise_last_sequence(covered.last_sequence);
         covered.streams.iter().for_each(|stream| self.refer(*stream));
+        self.linked_end.store(covered.linked_end.into(), Ordering::Relaxed);
         self.set_slot(covered.slot);
         Self {
             proof: Some(Proof::new(covered.end)),
@@ -138,6 +145,8 @@ impl Segment {
             hiding_bytes: AtomicU64::new(self.hiding_bytes()),
             last_sequence: AtomicU64::new(self.last_sequence()),
             streams: Mutex::new(self.streams()),
+            linked_end: AtomicU64::new(self.linked_end()),
+            linked: OnceLock::new(),
             payload_length: self.payload_length,
             payload_checksum: self.payload_checksum,
             lease: self.lease.clone(),
@@ -297,12 +306,37 @@ impl Segment {
         self.last_sequence.fetch_max(sequence, Ordering::Relaxed);
     }
 
-    /// Notes that an entry in this segment refers to a stream segment.
+    /// Notes that an entry in this segment refers to a stream or linked segment.
     pub(crate) fn refer(&self, stream: SegmentId) {
         self.streams.lock().unwrap_or_else(PoisonError::into_inner).insert(stream);
     }
 
-    /// The stream segments to which entries in this segment refer.
+    /// Notes that entries in this segment have values before `end` in their linked segment.
+    pub(crate) fn raise_linked_end(&self, end: u64) {
+        self.linked_end.fetch_max(end, Ordering::Relaxed);
+    }
+
+    /// The end of its last value in a linked segment; 0 if it has none.
+    pub(crate) fn linked_end(&self) -> u64 {
+        self.linked_end.load(Ordering::Relaxed)
+    }
+
+    /// Counts a linked segment as a part of this one, which is the last to refer to it.
+    pub(crate) fn adopt(&self, linked: &Arc<Self>) {
+        self.linked.get_or_init(|| Arc::clone(linked));
+    }
+
+    /// The linked segment that is removed together with this one.
+    pub(crate) fn linked(&self) -> Option<&Arc<Self>> {
+        self.linked.get()
+    }
+
+    /// The bytes that a compaction of this segment removes.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.end() + self.linked().map_or(0, |linked| linked.end())
+    }
+
+    /// The stream and linked segments to which entries in this segment refer.
     pub(crate) fn streams(&self) -> BTreeSet<SegmentId> {
         self.streams.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -50,6 +50,22 @@ impl Table {
         mapped.try_fold(memory_limit() / 2, |left, segment| left.checked_sub(segment.end())).is_some()
     }
 
+    /// The linked segment to which a segment refers.
+    pub(crate) fn linked_by(&self, segment: &Segment) -> Option<&Arc<Segment>> {
+        let mut referred = segment.streams().into_iter().filter_map(|id| self.by_id.get(&id));
+        referred.find(|referred| referred.kind == SegmentKind::Linked)
+    }
+
+    /// Assigns each linked segment to the last log segment that refers to it. There are several if a recovery
+    /// has written frames again.
+    pub(crate) fn assign_linked(&self) {
+        let referring = self.logs.iter().filter(|log| log.linked_end() > 0);
+        let last: BTreeMap<SegmentId, _> = referring
+            .filter_map(|log| self.linked_by(log).map(|linked| (linked.id, (log, linked))))
+            .collect();
+        last.into_values().for_each(|(log, linked)| log.adopt(linked));
+    }
+
     fn insert(&mut self, segment: Arc<Segment>) {
         let slot = match self.by_id.get(&segment.id) {
             // The same file with a longer map keeps its slot.

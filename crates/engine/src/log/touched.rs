@@ -14,7 +14,7 @@ use crate::seams::lock::OnceLock;
 use crate::seams::{prefetch, zeroed_words};
 
 /// The length of the shortest entry, with its padding.
-pub(super) const SHORT_BYTES: u64 = 16;
+pub(crate) const SHORT_BYTES: u64 = 16;
 const LONG_BYTES: u64 = 128;
 
 /// The verified parts of a segment.

@@ -5,6 +5,7 @@
 //! frame is written into it. A segment is sealed only after its sync. The durable frame never exceeds the
 //! synced ones.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,6 +20,7 @@ use super::segment::Segment;
 use super::segment_table::SegmentTable;
 use crate::error::{Error, is_full};
 use crate::format::catalog::{Catalog, Sealed};
+use crate::format::checksum::Nonce;
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::segment_header::{self, SegmentKind};
@@ -90,6 +92,8 @@ pub(crate) struct LogWriter {
     pub(crate) syncs: u64,
     /// Reused buffers for the next group.
     pub(crate) buffers: Buffers,
+    /// The nonces of the segments of record logs that a store has tried to link since its open.
+    pub(crate) link_attempts: BTreeSet<Nonce>,
 }
 
 impl LogWriter {

@@ -16,6 +16,7 @@ use super::index::Index;
 use super::op::{Op, SMALL_COUNT_MAX, What, check_purge, check_records, check_small};
 use super::queue::Queue;
 use super::scribe::{News, Scribe};
+use super::share::Sharing;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::failure::Failure;
 use crate::log::segment_table::SegmentTable;
@@ -33,6 +34,7 @@ pub(super) struct Core {
     pub(super) segments: Arc<SegmentTable>,
     pub(super) queue: Queue<Index, Op>,
     pub(super) scribe: Mutex<Option<Scribe>>,
+    pub(super) sharing: Sharing,
     pub(super) poisoned: Arc<OnceLock<Error>>,
     /// Whether the log is being closed, so that nobody waits for disk space any more.
     pub(super) closing: Arc<AtomicBool>,
@@ -180,9 +182,11 @@ impl Core {
         if let Some(cause) = self.poisoned.get() {
             return Err(cause.clone());
         }
+        self.sharing.prepare(&mut scribe.writer).map_err(Failure::into_error)?;
         scribe.write(ops, &mut |news| self.tell(news)).map_err(Failure::into_error)?;
         if ops.iter().any(|op| !op.lazy) {
             scribe.writer.sync().map_err(Failure::into_error)?;
+            self.queue.with(Index::synced);
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ use super::options::RecordLogOptions;
 use super::stats::RecordLogStats;
 use crate::error::{Error, Result};
 use crate::seams::lock::Mutex;
+use crate::shared_record::SharedRecord;
 
 /// An open record log: numbered records, and a few small records with keys.
 ///
@@ -223,6 +224,28 @@ impl RecordLog {
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when a record fails its checksum.
     pub fn read(&self, range: Range<u64>, max_bytes: u64) -> Result<Vec<(u64, Bytes)>> {
         self.core().read(&range, max_bytes)
+    }
+
+    /// Whether the log holds this record, and has synced it.
+    pub fn is_durable(&self, number: u64) -> bool {
+        self.core().queue.with(|index| index.durable_position(number).is_some())
+    }
+
+    /// Offers a record to a store, which then refers to values in it and does not write them again.
+    /// `value_bytes` is the length of the values that the caller will take from the record. Offer each record
+    /// once, in ascending order.
+    ///
+    /// The store keeps a whole segment of the log, so the log shares its records only while such values make up
+    /// seven eighths of its bytes. Otherwise the result is `None`, and the caller puts the values as usual. So
+    /// it is for a record that is not [durable](RecordLog::is_durable).
+    ///
+    /// Before it first shares a record, the log raises its format, and older versions of Pentad refuse it.
+    ///
+    /// # Errors
+    ///
+    /// As [`RecordLog::read`].
+    pub fn share(&self, number: u64, value_bytes: u64) -> Result<Option<SharedRecord>> {
+        self.core().share(number, value_bytes)
     }
 
     /// The number of the first record; `None` if the log is empty.

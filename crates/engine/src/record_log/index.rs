@@ -21,6 +21,8 @@ use crate::error::{Error, ErrorKind, Result};
 pub(super) struct Index {
     pub(super) floor: u64,
     pub(super) next: u64,
+    /// The records before this number are on disk.
+    durable_end: u64,
     positions: VecDeque<Address>,
     recent: VecDeque<Bytes>,
     recent_bytes: u64,
@@ -37,7 +39,7 @@ impl Index {
     /// A log with the written records from `floor` on.
     pub(super) fn new(floor: u64, positions: VecDeque<Address>, small: BTreeMap<Bytes, Bytes>) -> Self {
         let next = floor + positions.len() as u64;
-        Self { floor, next, positions, small, ..Self::default() }
+        Self { floor, next, durable_end: next, positions, small, ..Self::default() }
     }
 
     /// Whether nothing was ever appended or purged, so that the first record may have any number.
@@ -57,6 +59,7 @@ impl Index {
         self.forget_recent_from(first);
         self.positions.truncate(count(first - self.floor));
         self.next = first;
+        self.durable_end = self.durable_end.min(first);
         self.cuts.push_back(first);
         self.truncations += 1;
     }
@@ -95,6 +98,16 @@ impl Index {
                 self.positions.push_back(address);
             }
         }
+    }
+
+    /// Notes that all written records are on disk.
+    pub(super) fn synced(&mut self) {
+        self.durable_end = self.placed_end();
+    }
+
+    /// The address of the record with this number, if it is on disk.
+    pub(super) fn durable_position(&self, number: u64) -> Option<Address> {
+        self.position(number).filter(|_| number < self.durable_end)
     }
 
     /// Keeps at most `bytes` of recent records, and all unwritten ones.

@@ -8,7 +8,7 @@
 //! Appends, truncations, purges and small records go through one ordered queue. [`core`] applies a call and
 //! makes it visible at once ([`index`]). [`scribe`] writes the waiting calls as one group and syncs once, and
 //! then their callbacks run in order. Afterwards, [`cut`] frees the segments that a purge has made
-//! superfluous.
+//! superfluous. [`share`] lets a store refer to synced records.
 //!
 //! Lock order: the scribe before the queue. Callbacks run with neither lock held.
 
@@ -24,6 +24,7 @@ mod queue;
 mod read;
 mod replay;
 mod scribe;
+mod share;
 mod stats;
 
 pub use handle::{Group, RecordLog};

@@ -14,9 +14,11 @@ use super::options::RecordLogOptions;
 use super::queue::Queue;
 use super::replay::Image;
 use super::scribe::Scribe;
+use super::share::Sharing;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::align_up;
 use crate::format::identity::{Identity, LogKind};
+use crate::log::announce::Announced;
 use crate::log::catalog_file::CatalogFile;
 use crate::log::create::{Plan, find_or_create, sync_name};
 use crate::log::directory::{canonical, take_lock};
@@ -93,6 +95,7 @@ fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions)
     }
     image.check(&dir, floor)?;
     let (index, written) = image.finish();
+    let sharing = Sharing::new(Announced::by(&identity, &writer.shared.catalog), segment_bytes);
     let clock = Arc::clone(&environment.clock);
     let closing = Arc::new(AtomicBool::new(false));
     let waits_for_room = options.waits_for_room && environment.background;
@@ -105,6 +108,7 @@ fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions)
         segments,
         queue: Queue::new(index),
         scribe: Mutex::new(Some(Scribe { writer, clock, written, closes })),
+        sharing,
         poisoned,
         closing,
         lock: Mutex::new(None),

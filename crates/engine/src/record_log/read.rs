@@ -18,6 +18,9 @@ const PIECE: usize = 64;
 /// Records up to this length are copied. Longer ones keep their segment mapped while they are held.
 const COPIED_BYTES_MAX: u64 = 4096;
 
+/// The head of a record consists of the fixed part and the number.
+pub(super) const HEAD_BYTES: u64 = 20;
+
 /// The source of a record.
 #[derive(Debug, PartialEq, Eq)]
 enum Source {
@@ -89,16 +92,22 @@ impl Core {
     }
 
     /// The record at an address, unless it has more than `most` bytes.
-    fn record_at(&self, table: &Table, address: Address, number: u64, most: u64) -> Result<Option<Bytes>> {
+    pub(super) fn record_at(
+        &self,
+        table: &Table,
+        address: Address,
+        number: u64,
+        most: u64,
+    ) -> Result<Option<Bytes>> {
         let offset = address.offset();
         let segment = table.in_slot(address.slot()).ok_or_else(|| {
             Error::damaged(&self.dir, offset, format!("the segment of record {number} is gone"))
         })?;
         let damaged = |what: &str| Error::damaged(&segment.path, offset, format!("record {number} {what}"));
         let map = segment.map()?;
-        // The head of a record consists of the fixed part and the number.
-        let head =
-            map.slice(offset, 20).and_then(|head| EntryHead::decode(head, offset, self.alignment).ok());
+        let head = map
+            .slice(offset, HEAD_BYTES)
+            .and_then(|head| EntryHead::decode(head, offset, self.alignment).ok());
         let (head, layout) = head.ok_or_else(|| damaged("cannot be read any more"))?;
         let (Subject::Key(key), Place::Inline { length, checksum }) = (head.subject, head.place) else {
             return Err(damaged("is not a record any more"));

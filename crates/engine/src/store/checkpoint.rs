@@ -17,7 +17,6 @@ use super::handle::Store;
 use crate::commit::job::Job;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::checkpoint::{CoveredSegment, Head, SectionKind};
-use crate::format::segment_header::SegmentKind;
 use crate::index::IndexImage;
 use crate::log::checkpoint_file::{self, CheckpointFile};
 use crate::log::checkpoint_writer::{CheckpointWriter, discard_unfinished};
@@ -126,7 +125,7 @@ impl Core {
         match self.checkpoints.current() {
             Some((_, covered)) => tail.0.saturating_sub(covered.0),
             None => {
-                let framed = |segment: &Arc<Segment>| segment.kind != SegmentKind::Stream;
+                let framed = |segment: &Arc<Segment>| segment.kind.has_frames();
                 self.segments
                     .all()
                     .iter()
@@ -219,7 +218,7 @@ impl Core {
     fn freeze(&self, writer: &LogWriter) -> Frozen {
         let image = self.index.freeze();
         let mut segments = self.segments.all();
-        segments.retain(|segment| segment.kind != SegmentKind::Stream);
+        segments.retain(|segment| segment.kind.has_frames());
         let covered = |segment: Arc<Segment>| {
             let is_active = segment.id == writer.active.segment.id;
             let slot = usize::try_from(segment.slot()).expect("20 bits");
@@ -234,6 +233,7 @@ impl Core {
                 last_sequence: segment.last_sequence(),
                 starts: u32::try_from(segment.frame_starts().all().len()).expect("one in 4 KiB"),
                 streams: segment.streams().into_iter().collect(),
+                linked_end: u32::try_from(segment.linked_end()).expect("an entry has 32 bits for it"),
             };
             (covered, segment)
         };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::core::Core;
 use crate::error::{Error, Result, escape_key};
-use crate::format::entry::{EntryHead, Layout, Place, Subject};
+use crate::format::entry::{EntryHead, Layout, LinkedPlace, Place, Subject};
 use crate::format::segment_header::SegmentKind;
 use crate::format::{CHUNKED_ABOVE, segment_header};
 use crate::index::Version;
@@ -93,32 +93,46 @@ impl Core {
     ) -> Result<PayloadRef> {
         let map = segment.map().map_err(|e| e.reading(&name_of(subject)))?;
         let (head, layout) = self.head_in(segment, &map, offset, subject)?;
+        let payload = |map, length, checksum| PayloadRef {
+            form: if matches!(head.place, Place::Compressed { .. }) { Form::Compressed } else { Form::Plain },
+            start: layout.payload,
+            length,
+            checksum,
+            table: layout.table,
+            mark: layout.start,
+            policy: self.options.verify_reads,
+            alignment: self.identity.alignment.bytes(),
+            sequence: None,
+            name: name_of(subject),
+            table_holds: OnceLock::new(),
+            segment: Arc::clone(segment),
+            linked: None,
+            map,
+        };
+        let is_gone = |kind: SegmentKind, id: SegmentId| {
+            let (kind, name) = (kind.extension(), escape_key(&name_of(subject)));
+            Error::damaged(
+                &segment.path,
+                offset,
+                format!("the {kind} segment {:016x} of {name} is gone", id.0),
+            )
+        };
         match head.place {
-            Place::Inline { length, checksum } | Place::Compressed { length, checksum } => Ok(PayloadRef {
-                form: if matches!(head.place, Place::Inline { .. }) { Form::Plain } else { Form::Compressed },
-                start: layout.payload,
-                length,
-                checksum,
-                table: layout.table,
-                mark: layout.start,
-                policy: self.options.verify_reads,
-                alignment: self.identity.alignment.bytes(),
-                sequence: None,
-                name: name_of(subject),
-                table_holds: OnceLock::new(),
-                segment: Arc::clone(segment),
-                map,
-            }),
+            Place::Inline { length, checksum } | Place::Compressed { length, checksum } => {
+                Ok(payload(map.clone(), length, checksum))
+            }
+            Place::Linked(LinkedPlace { segment: id, start, length, checksum }) => {
+                // A reader may still hold a segment that compaction has taken out of the table.
+                let held = segment.linked().filter(|linked| linked.id == id).cloned();
+                let linked = held.or_else(|| self.segments.get(id));
+                let linked = linked.ok_or_else(|| is_gone(SegmentKind::Linked, id))?;
+                let payload = payload(linked.map()?, length.into(), checksum);
+                Ok(PayloadRef { start: start.into(), linked: Some(linked), ..payload })
+            }
             Place::External { segment: stream, length, checksum } => {
                 let sequence = sequence_at(segment, self.identity.alignment.bytes(), offset);
-                self.external_payload(stream, length, checksum, sequence, subject)?.ok_or_else(|| {
-                    let text = format!(
-                        "the stream segment {:016x} of {} is gone",
-                        stream.0,
-                        escape_key(&name_of(subject))
-                    );
-                    Error::damaged(&segment.path, offset, text)
-                })
+                self.external_payload(stream, length, checksum, sequence, subject)?
+                    .ok_or_else(|| is_gone(SegmentKind::Stream, stream))
             }
             Place::None => {
                 let text = format!(
@@ -159,6 +173,7 @@ impl Core {
             name: name_of(subject),
             table_holds: OnceLock::new(),
             segment,
+            linked: None,
             map,
         }))
     }
@@ -211,7 +226,7 @@ impl Core {
             });
         }
         debug_assert!(
-            payload.table.is_some() == (payload.length > CHUNKED_ABOVE),
+            payload.linked.is_some() || payload.table.is_some() == (payload.length > CHUNKED_ABOVE),
             "chunked as the format says"
         );
         Ok(DraftValue::Inline(PayloadBytes::Mapped(payload.value()?)))

@@ -301,6 +301,6 @@ pub(super) fn entry_of<'a>(
     } else {
         VersionKind::Value { deadline: head.deadline }
     };
-    let (bytes, lineage) = (layout.end - layout.start, head.lineage);
+    let (bytes, lineage) = (head.disk_bytes(layout), head.lineage);
     Entry { space, key, kind, bytes, born, lineage, value, is_damaged: false }
 }

@@ -254,7 +254,7 @@ impl<'a> Copy<'a> {
         };
         let bytes = entry.key.len() as u64 + payload.length();
         let is_stream = payload.segment.kind == SegmentKind::Stream;
-        let (file, start) = (payload.segment.path.clone(), payload.start);
+        let (file, start) = (payload.path().to_owned(), payload.start);
         let value = if is_stream { self.stream(payload) } else { self.inline(payload, bytes) };
         self.done_bytes += bytes;
         let value = value?;

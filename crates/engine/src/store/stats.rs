@@ -56,6 +56,9 @@ pub struct Stats {
     pub compacted_bytes: u64,
     /// Bytes in stream segments.
     pub stream_bytes: u64,
+    /// Bytes of the files that the store has in common with a record log; see
+    /// [`RecordLog::share`](crate::RecordLog::share).
+    pub linked_bytes: u64,
     /// Number of log and compacted segments.
     pub segments: u64,
     /// Number of stream segments.
@@ -108,7 +111,7 @@ impl Store {
     pub fn stats(&self) -> Stats {
         let core = self.core();
         let (mut segments, mut streams, mut touched_bytes, mut hiding_bytes) = (0, 0, 0, 0);
-        let (mut log_bytes, mut compacted_bytes, mut stream_bytes) = (0, 0, 0);
+        let (mut log_bytes, mut compacted_bytes, mut stream_bytes, mut linked_bytes) = (0, 0, 0, 0);
         for segment in core.segments.all() {
             touched_bytes += segment.touched().memory_bytes()
                 + segment.frame_starts().memory_bytes()
@@ -118,6 +121,7 @@ impl Store {
                 SegmentKind::Stream => (&mut streams, &mut stream_bytes),
                 SegmentKind::Log => (&mut segments, &mut log_bytes),
                 SegmentKind::Compacted => (&mut segments, &mut compacted_bytes),
+                SegmentKind::Linked => (&mut segments, &mut linked_bytes),
             };
             *count += 1;
             *bytes += segment.end();
@@ -145,11 +149,12 @@ impl Store {
             live_bytes,
             held_bytes: core.index.held_bytes(),
             snapshot_bytes: core.snapshot_bytes(),
-            dead_bytes: (log_bytes + compacted_bytes).saturating_sub(live_bytes),
+            dead_bytes: (log_bytes + compacted_bytes + linked_bytes).saturating_sub(live_bytes),
             hiding_bytes,
             log_bytes,
             compacted_bytes,
             stream_bytes,
+            linked_bytes,
             segments,
             stream_segments: streams,
             commits,

@@ -23,6 +23,8 @@ use crate::log::source::{FileSource, Gate, Source};
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
 use crate::seams::{Access, Disk, File};
 
+mod linked;
+
 /// Receives the progress, and decides whether to continue.
 pub(super) type OnProgress<'a> = dyn FnMut(Progress) -> ControlFlow<()> + 'a;
 
@@ -53,6 +55,8 @@ pub(super) struct Verification<'a> {
     /// Whether a frame that is newer than the catalog was already reported.
     is_newer: bool,
     streams: BTreeSet<SegmentId>,
+    /// The linked segment that was read last.
+    linked: Option<linked::Open>,
 }
 
 impl<'a> Verification<'a> {
@@ -68,6 +72,7 @@ impl<'a> Verification<'a> {
             last_sequence,
             is_newer: false,
             streams,
+            linked: None,
         }
     }
 
@@ -150,6 +155,8 @@ impl<'a> Verification<'a> {
         }
         match (record.kind, record.sealed) {
             (SegmentKind::Stream, _) => self.stream(record, &*file, &path),
+            // Its values are read with the entries that refer to them.
+            (SegmentKind::Linked, _) => Ok(()),
             (_, Some(sealed)) => self.sealed(record, &*file, &path, sealed.length.min(length)),
             (_, None) => self.active(record, &*file, &path, length),
         }
@@ -192,10 +199,7 @@ impl<'a> Verification<'a> {
                 None,
                 "the segment's header fails its checksum; the catalog has what it said",
             ),
-            Some(header)
-                if (header.id, header.nonce, header.store_id)
-                    != (record.id, record.nonce, self.subject.store_id) =>
-            {
+            Some(header) if !record.has_header(&header, self.subject.store_id) => {
                 self.damage(path, 0, None, None, "the file belongs to another store or another segment");
             }
             Some(_) => {}
@@ -415,7 +419,7 @@ impl<'a> Verification<'a> {
         }
         self.report.frames += 1;
         self.report.entries += u64::from(header.entries);
-        let mut missing = Vec::new();
+        let (mut missing, mut linked) = (Vec::new(), Vec::new());
         if header.kind.has_entries() {
             let streams = &self.streams;
             frames.entries(offset, header, &mut |head, layout| {
@@ -424,7 +428,13 @@ impl<'a> Verification<'a> {
                 {
                     missing.push((layout.start, key_of(head), segment));
                 }
+                if let Place::Linked(place) = head.place {
+                    linked.push((layout.start, key_of(head), place));
+                }
             })?;
+        }
+        for (start, key, place) in linked {
+            self.linked_value(place, (path, start), sequence(header), key)?;
         }
         for (start, key, segment) in missing {
             let what = format!("the value's stream segment {:016x} is not in the catalog", segment.0);

@@ -12,6 +12,7 @@
 
 mod compressed;
 mod histories;
+mod linked;
 mod ranges;
 mod record_log;
 mod tables;

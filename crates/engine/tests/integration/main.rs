@@ -17,6 +17,7 @@ mod harness;
 mod in_memory;
 mod index_files;
 mod lineage;
+mod linked;
 mod listing;
 mod namespaces;
 mod older;

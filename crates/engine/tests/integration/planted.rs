@@ -10,15 +10,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, Once};
 
 use crate::harness::{
-    backups, forged, namespace_rot, namespaces, ranges, record_log_faults, record_logs, scenarios, sorting,
-    system_entries, transactions,
+    backups, forged, linked, namespace_rot, namespaces, ranges, record_log_faults, record_logs, scenarios,
+    sorting, system_entries, transactions,
 };
 use pentad_engine::planted::{Bug, names, with, with_named};
 
 type Scenario = fn(u64);
 
 /// Every scenario, by name.
-const SCENARIOS: [(&str, Scenario); 22] = [
+const SCENARIOS: [(&str, Scenario); 23] = [
     ("power_cuts", scenarios::power_cuts),
     ("kills_and_power_cuts", scenarios::kills_and_power_cuts),
     ("failing_disk", scenarios::failing_disk),
@@ -41,6 +41,7 @@ const SCENARIOS: [(&str, Scenario); 22] = [
     ("namespace_rot", namespace_rot::namespace_rot),
     ("ranges", ranges::ranges),
     ("sorting", sorting::sorting),
+    ("linked", linked::cuts),
 ];
 
 /// How many seeds to try with each scenario before a bug counts as missed. `PENTAD_SIM_SEEDS` overrides it.
@@ -59,6 +60,7 @@ const MET_LATER: &[(&str, &str, u64)] = &[
     ("ExpiredUncoversOlder", "without_checkpoints", 6),
     ("GapOutlivesPut", "ranges", 1),
     ("IndexBeforeLog", "failing_disk", 2),
+    ("LinkedSegmentCut", "linked", 0),
     ("NamespaceNumberReused", "namespaces", 0),
     ("NamespaceSweptTooEarly", "namespaces", 0),
     ("PartLosesTombstones", "without_checkpoints", 7),

@@ -1,21 +1,33 @@
 //! The stored form of log entries: messages of the type `pentad.v1.RaftEntry`.
 //!
-//! Invariant: the bytes are those of the message, whatever types openraft uses. An entry is accepted only
-//! under the index that it was written with.
+//! Invariant: the bytes decode to the message, whatever types openraft uses. An entry is accepted only under
+//! the index that it was written with.
+//!
+//! The store can refer to a long value in the log only at a multiple of 8 bytes. Protobuf merges the parts of a
+//! message and skips unknown fields, so a write with such values is stored in parts, with padding between them.
 
 use std::io;
 
 use bytes::{Bytes, BytesMut};
 use openraft::EntryPayload;
-use pentad_client::wire::latest as wire;
+use pentad_client::wire::latest::{self as wire, command::Kind};
 use prost::Message;
 
+use crate::command::{long_put, long_puts};
 use crate::raft::convert::Wire;
 use crate::raft::types::{Entry, LogId};
 
 /// The numbers of the `RaftEntry` fields that are encoded directly, without building the message.
 const ID_FIELD: u32 = 1;
 const COMMAND_FIELD: u32 = 3;
+/// A field that `RaftEntry` reserves.
+const PADDING_FIELD: u32 = 15;
+/// The only field of `Put` that is encoded after the value.
+const EXPIRY_FIELD: u32 = 3;
+/// The alignment of values in a store.
+const ALIGNMENT: usize = 8;
+/// The most bytes that a part adds: its padding, and the numbers and lengths of two fields.
+const PART_BYTES_MAX: usize = 9 + 2 * 6;
 
 /// The id of an entry, without its payload. Also the stored form of optional ids: a bare id with all fields 0
 /// would encode to no bytes, like an absent one.
@@ -44,10 +56,47 @@ pub(super) fn encode(entry: &Entry) -> Bytes {
     let id = entry.log_id.to_wire();
     let length = prost::encoding::message::encoded_len(ID_FIELD, &id)
         + prost::encoding::message::encoded_len(COMMAND_FIELD, &*command.0);
-    let mut bytes = BytesMut::with_capacity(length);
+    let long_values = long_puts(&command.0).count();
+    let mut bytes = BytesMut::with_capacity(length + long_values * PART_BYTES_MAX);
     prost::encoding::message::encode(ID_FIELD, &id, &mut bytes);
-    prost::encoding::message::encode(COMMAND_FIELD, &*command.0, &mut bytes);
+    if long_values == 0 {
+        prost::encoding::message::encode(COMMAND_FIELD, &*command.0, &mut bytes);
+    } else {
+        encode_in_parts(&command.0, &mut bytes);
+    }
     bytes.freeze()
+}
+
+/// Appends a write without its operations, and then parts of its operations that end with a long value.
+fn encode_in_parts(command: &wire::Command, bytes: &mut BytesMut) {
+    let mut rest = command.clone();
+    let (kind, write): (fn(wire::Write) -> Kind, _) = match &mut rest.kind {
+        Some(Kind::Write(write)) => (Kind::Write, write),
+        Some(Kind::LargeWrite(write)) => (Kind::LargeWrite, write),
+        _ => unreachable!("only writes have values"),
+    };
+    let operations = std::mem::take(&mut write.operations);
+    prost::encoding::message::encode(COMMAND_FIELD, &rest, bytes);
+    for operations in operations.split_inclusive(|operation| long_put(operation).is_some()) {
+        let write = wire::Write { operations: operations.to_vec(), ..Default::default() };
+        let part = wire::Command { kind: Some(kind(write)), ..Default::default() };
+        if let Some(put) = operations.last().and_then(long_put) {
+            let expiry =
+                put.expiry.as_ref().map(|expiry| prost::encoding::message::encoded_len(EXPIRY_FIELD, expiry));
+            let end = bytes.len() + prost::encoding::message::encoded_len(COMMAND_FIELD, &part);
+            pad(end - expiry.unwrap_or(0) - put.value.len(), bytes);
+        }
+        prost::encoding::message::encode(COMMAND_FIELD, &part, bytes);
+    }
+}
+
+/// Appends the padding that aligns a value which would begin at `start` without it.
+fn pad(start: usize, bytes: &mut BytesMut) {
+    if !start.is_multiple_of(ALIGNMENT) {
+        // The number of the field and its length take a byte each.
+        let zeros = (start + 2).next_multiple_of(ALIGNMENT) - (start + 2);
+        prost::encoding::bytes::encode(PADDING_FIELD, &Bytes::from_static(&[0; ALIGNMENT][..zeros]), bytes);
+    }
 }
 
 /// Decodes the entry stored under `index`. The result shares the bytes.
@@ -89,10 +138,11 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use openraft::EntryPayload;
-    use pentad_client::wire::latest as wire;
+    use pentad_client::wire::latest::{self as wire, command::Kind};
     use prost::Message;
 
     use super::{decode, decode_id, decode_stored_id, encode, encode_id};
+    use crate::command::long_puts;
     use crate::raft::convert::Wire;
     use crate::raft::types::{Entry, LeaderId, LogId, Member, Membership, NodeId, Payload};
 
@@ -116,6 +166,38 @@ mod tests {
         let first = LogId { leader_id: LeaderId { term: 0, node_id: NodeId(0) }, index: 0 };
         for id in [None, Some(first), Some(LogId { index: 7, ..first })] {
             assert_eq!(decode_stored_id(encode_id(id).into()).unwrap(), id);
+        }
+    }
+
+    #[test]
+    fn long_values_are_aligned_and_the_message_is_the_same() {
+        let put = |key: usize, length: usize, expiry| {
+            let put = wire::Put { key: vec![b'k'; key].into(), value: vec![7; length].into(), expiry };
+            wire::Operation { kind: Some(wire::operation::Kind::Put(put)) }
+        };
+        for shift in 0..200 {
+            let at = wire::Expiry { when: Some(wire::expiry::When::AtNs(1 << (shift % 64))) };
+            // The lengths pass 16,384, where their own encoding grows by a byte.
+            let operations = vec![
+                put(shift, 16_200 + shift, None),
+                put(1, shift, None),
+                put(3, 9_000, Some(at)),
+                put(shift % 7, 8_192, None),
+                put(2, 1, Some(at)),
+            ];
+            let conditions = vec![wire::Condition { key: "key".into(), expect: None }];
+            let write =
+                wire::Write { conditions, operations, previous: true, always: true, keys_max: Some(0) };
+            let kind = if shift % 2 == 0 { Kind::Write(write) } else { Kind::LargeWrite(write) };
+            let command = wire::Command { time_ns: 7, request: Some(Default::default()), kind: Some(kind) };
+            let log_id = LogId { leader_id: LeaderId { term: 3, node_id: NodeId(2) }, index: 5 };
+            let entry = Entry { log_id, payload: EntryPayload::Normal(command.into()) };
+            let bytes = encode(&entry);
+            let decoded = decode(5, bytes.clone()).unwrap();
+            assert!(decoded == entry, "shift {shift}");
+            let EntryPayload::Normal(command) = &decoded.payload else { panic!("it is a command") };
+            let offset = |put: &wire::Put| (put.value.as_ptr().addr() - bytes.as_ptr().addr()) % 8;
+            assert_eq!(long_puts(&command.0).map(offset).collect::<Vec<_>>(), [0; 3], "shift {shift}");
         }
     }
 

@@ -24,6 +24,7 @@ use super::view::{Progress, View};
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::cause::kind_of;
+use crate::raft::log_store::LogStore;
 use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Types};
 
 /// Maximum number of entries in a job.
@@ -61,6 +62,8 @@ pub(crate) struct Applier {
     jobs: mpsc::Sender<Job>,
     view: Arc<View>,
     saver: Arc<Saver>,
+    /// The log to whose long values the store may refer.
+    log: Option<LogStore>,
 }
 
 impl Applier {
@@ -86,7 +89,12 @@ impl Applier {
             was_full: false,
         };
         worker.start(receiver).map_err(|error| Error::io("start the thread that applies entries", &error))?;
-        Ok(Self { jobs, view, saver })
+        Ok(Self { jobs, view, saver, log: None })
+    }
+
+    /// Lets the store refer to long values in `log`, so that it need not write them again.
+    pub(crate) fn sharing(self, log: Option<LogStore>) -> Self {
+        Self { log, ..self }
     }
 
     /// The view for readers.
@@ -126,7 +134,10 @@ impl RaftStateMachine<Types> for Applier {
         let mut answers = Vec::new();
         let mut chunks = entries.ready_chunks(ENTRIES_MAX);
         while let Some(chunk) = chunks.next().await {
-            let chunk = chunk.into_iter().collect::<io::Result<Vec<_>>>()?;
+            let mut chunk = chunk.into_iter().collect::<io::Result<Vec<_>>>()?;
+            if let Some(log) = &self.log {
+                log.share(chunk.iter_mut().map(|(entry, _)| entry)).await?;
+            }
             let (done, answer) = oneshot::channel();
             self.send(Job::Apply(chunk, done)).await?;
             answers.push(answer);

@@ -185,7 +185,9 @@ impl Machine {
         write: &wire::Write,
     ) -> io::Result<command_result::Result> {
         let made = spaces::make(&self.store, write);
-        let batch = made.and_then(|()| batch_of(write, &|name| spaces::find(&self.store, name)));
+        let record =
+            if let EntryPayload::Normal(command) = &entry.payload { command.1.as_ref() } else { None };
+        let batch = made.and_then(|()| batch_of(write, record, &|name| spaces::find(&self.store, name)));
         let mut batch = match batch {
             Ok(batch) => batch,
             Err(error) if spaces::is_of_the_command(&error) => {

@@ -20,7 +20,7 @@ use super::machine::{Machine, Request, add_entry, fatal, request_of, written};
 use super::requests::{Row, Seen};
 use crate::command::batch_of;
 use crate::error::{Error, ErrorKind};
-use crate::raft::types::{CommandResult, Entry, LogId};
+use crate::raft::types::{Command, CommandResult, Entry, LogId};
 
 /// Maximum bytes of commands in a run, if it has more than one.
 const RUN_BYTES_MAX: usize = 4 << 20;
@@ -88,7 +88,7 @@ impl Machine {
             let follows = entry.log_id.index == next.map_or(0, |next| next.index + 1);
             let batch = match &entry.payload {
                 EntryPayload::Normal(command) if follows && run.takes(&command.0) => {
-                    self.plan(entry, &command.0)
+                    self.plan(entry, command)
                 }
                 _ => None,
             };
@@ -129,7 +129,11 @@ impl Machine {
     }
 
     /// The commit for an entry, if it does not depend on the outcome of the entries before it.
-    fn plan(&mut self, entry: &Entry, command: &wire::Command) -> Option<(Batch, Option<RequestKey>)> {
+    fn plan(
+        &mut self,
+        entry: &Entry,
+        Command(command, record): &Command,
+    ) -> Option<(Batch, Option<RequestKey>)> {
         let Some(Kind::Write(write)) = &command.kind else { return None };
         let request = request_of(command).ok()?;
         let is_new = |(key, _): &(RequestKey, u64)| {
@@ -140,7 +144,7 @@ impl Machine {
             return None;
         }
         // The write uses only the default keyspace, so there is no namespace to find.
-        let mut batch = batch_of(write, &|_| Ok(None)).ok()?;
+        let mut batch = batch_of(write, record.as_ref(), &|_| Ok(None)).ok()?;
         let request = request.map(|(key, settled_below)| Request {
             key,
             settled_below,

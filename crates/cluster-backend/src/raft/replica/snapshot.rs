@@ -153,6 +153,8 @@ impl SnapshotFiles {
             let path = root.join(&name);
             let found = files::length(&path);
             let bytes = found.map_err(|error| Error::io(format!("look at {}", path.display()), &error))?;
+            // The Raft log may still write to a linked segment, or cut its unwritten end.
+            let bytes = linked_length(&name).map_or(bytes, |length| length.min(bytes));
             Ok(wire::SnapshotFile { name, bytes })
         });
         sized.collect()
@@ -162,6 +164,11 @@ impl SnapshotFiles {
     pub(crate) fn path(&self) -> PathBuf {
         self.dir.join(FILES)
     }
+}
+
+/// The length in the name of a linked segment of a backup (`docs/format.md` §12).
+fn linked_length(name: &str) -> Option<u64> {
+    u64::from_str_radix(name.strip_suffix(".linked")?.rsplit_once('-')?.1, 16).ok()
 }
 
 impl Drop for SnapshotFiles {

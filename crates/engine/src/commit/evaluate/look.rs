@@ -189,6 +189,7 @@ impl<'g> Evaluation<'g> {
         Ok(match &found.at {
             EntryPlace::Group(ItemValue::Given(bytes), _) => read(bytes),
             EntryPlace::Group(ItemValue::Made(bytes), _) => read(bytes),
+            EntryPlace::Group(ItemValue::Shared(value), _) => read(&value.bytes),
             EntryPlace::Group(ItemValue::Tombstone, _) => read(&[]),
             EntryPlace::Group(ItemValue::Compressed(_), _) => {
                 unreachable!("the overlay has the original values")

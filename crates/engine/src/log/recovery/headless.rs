@@ -38,6 +38,11 @@ pub(super) fn recover(
     let mut segments = Vec::new();
     let mut state = LogState::default();
 
+    for record in of_kind(&records, SegmentKind::Linked) {
+        segments
+            .extend(open_segment(disk, dir, identity, &record, None, policy)?.map(|(segment, _)| segment));
+        catalog.add(record);
+    }
     for mut record in of_kind(&records, SegmentKind::Compacted) {
         let Some((segment, length)) = open_segment(disk, dir, identity, &record, None, policy)? else {
             continue;
@@ -142,6 +147,12 @@ fn records(
         let mut bytes = [0; segment_header::BYTES];
         let read = file.read_full_at(&mut bytes, 0).map_err(|e| Error::io("read", &path, &e))?;
         let what = match SegmentHeader::decode(&bytes[..read]) {
+            // The entries have the checksums of its values, so its header does not matter.
+            header if kind == SegmentKind::Linked => {
+                records
+                    .push(SegmentRecord::linked(id, header.map(|header| header.nonce).unwrap_or_default()));
+                continue;
+            }
             Some(header) if header.store_id != identity.store_id => "the file belongs to another store",
             Some(header) if (header.id, header.kind) != (id, kind) => "the file belongs to another segment",
             Some(header) => {

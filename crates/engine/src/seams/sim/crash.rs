@@ -52,6 +52,7 @@ pub(super) fn survive(before: &State, fate: &mut dyn Fate, seed: u64) -> State {
         next: before.next,
         capacity_bytes: before.capacity_bytes,
         reserves: before.reserves,
+        links: before.links,
         recycled: before.recycled.clone(),
         ..State::new(Rng::new(seed).bits())
     };
@@ -82,7 +83,9 @@ fn names_of(state: &State) -> BTreeMap<NodeId, PathBuf> {
     while let Some(id) = open.pop() {
         let Some(Node::Dir(dir)) = state.nodes.get(&id) else { continue };
         let past = dir.pending.iter().filter_map(|pending| match &pending.change {
-            NameChange::Create { name, node } | NameChange::Remove { name, node } => Some((name, *node)),
+            NameChange::Create { name, node }
+            | NameChange::Link { name, node }
+            | NameChange::Remove { name, node } => Some((name, *node)),
             NameChange::Rename { .. } => None,
         });
         let known = dir.live.iter().chain(&dir.durable).map(|(name, &node)| (name, node));

@@ -15,6 +15,7 @@ pub(super) type Names = BTreeMap<OsString, NodeId>;
 #[derive(Clone, Debug)]
 pub(super) enum NameChange {
     Create { name: OsString, node: NodeId },
+    Link { name: OsString, node: NodeId },
     Remove { name: OsString, node: NodeId },
     Rename { to: OsString, node: NodeId },
 }
@@ -23,7 +24,10 @@ impl NameChange {
     /// The name that the change creates or removes.
     pub(super) fn name(&self) -> &OsStr {
         match self {
-            Self::Create { name, .. } | Self::Remove { name, .. } | Self::Rename { to: name, .. } => name,
+            Self::Create { name, .. }
+            | Self::Link { name, .. }
+            | Self::Remove { name, .. }
+            | Self::Rename { to: name, .. } => name,
         }
     }
 
@@ -33,6 +37,7 @@ impl NameChange {
                 names.retain(|_, held| held != node);
                 names.insert(name.clone(), *node);
             }
+            Self::Link { name, node } => drop(names.insert(name.clone(), *node)),
             // Removes only the intended entry. If an earlier rename was lost, an older file has this name.
             Self::Remove { name, node } => {
                 if names.get(name) == Some(node) {
@@ -90,6 +95,7 @@ impl DirNode {
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
         let pending = self.pending.iter().map(|pending| match pending.change {
             NameChange::Create { node, .. }
+            | NameChange::Link { node, .. }
             | NameChange::Remove { node, .. }
             | NameChange::Rename { node, .. } => node,
         });

@@ -107,6 +107,7 @@ impl SimDisk {
             rng: state.rng.clone(),
             capacity_bytes: state.capacity_bytes,
             reserves: state.reserves,
+            links: state.links,
             recycled: state.recycled.clone(),
             ..State::new(0)
         };
@@ -149,6 +150,11 @@ impl SimDisk {
     /// Sets whether the file system can reserve blocks, like ext4 and unlike ext2. Default yes.
     pub fn set_reserving(&self, reserves: bool) {
         self.state().reserves = reserves;
+    }
+
+    /// Sets whether the file system has hard links. A new disk has none. A link counts as [`Op::Create`].
+    pub fn set_linking(&self, links: bool) {
+        self.state().links = links;
     }
 
     /// The size of the used blocks in bytes, including reserved ones.
@@ -268,6 +274,13 @@ impl Disk for SimDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         // The trace records only the new name, which distinguishes two renames of the same temporary file.
         self.on_path(Op::Rename, to, |state| state.rename(from, to))
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        if !self.state().links {
+            return Err(io::Error::new(io::ErrorKind::Unsupported, "the simulated disk has no hard links"));
+        }
+        self.on_path(Op::Create, to, |state| state.link(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {

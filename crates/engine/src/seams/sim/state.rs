@@ -45,6 +45,8 @@ pub(super) struct State {
     pub(super) capacity_bytes: Option<u64>,
     /// Whether the file system can reserve blocks.
     pub(super) reserves: bool,
+    /// Whether the file system has hard links.
+    pub(super) links: bool,
     pub(super) trace: Vec<Traced>,
     /// Pages of removed files with their offsets, as possible contents of reused blocks.
     pub(super) recycled: Vec<(u64, Vec<u8>)>,
@@ -61,6 +63,7 @@ impl State {
             faults: Faults::default(),
             capacity_bytes: None,
             reserves: true,
+            links: false,
             trace: Vec::new(),
             recycled: Vec::new(),
         }
@@ -140,17 +143,28 @@ impl State {
     }
 
     pub(super) fn create(&mut self, path: &Path, new: Node) -> io::Result<NodeId> {
-        let (parent, name) = self.resolve_parent(path)?;
-        let (node, operation) = (self.next, self.operations);
+        let node = self.next;
+        self.add_name(path, |name| NameChange::Create { name, node })?;
+        self.next += 1;
+        self.nodes.insert(node, new);
+        Ok(node)
+    }
+
+    pub(super) fn link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        let node = self.resolve(from)?;
+        self.file(node, from)?;
+        self.add_name(to, |name| NameChange::Link { name, node })
+    }
+
+    fn add_name(&mut self, path: &Path, change: impl FnOnce(OsString) -> NameChange) -> io::Result<()> {
+        let ((parent, name), operation) = (self.resolve_parent(path)?, self.operations);
         let dir = self.dir(parent, path)?;
         if dir.live.contains_key(&name) {
             let text = format!("{} is there already", path.display());
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
         }
-        dir.change(operation, NameChange::Create { name, node });
-        self.next += 1;
-        self.nodes.insert(node, new);
-        Ok(node)
+        dir.change(operation, change(name));
+        Ok(())
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {

@@ -2,13 +2,14 @@
 //!
 //! Invariant: the floor never passes a commit inside the window. With a window of bytes, the floor may lag
 //! behind by 1/64 of the window, so that old pages of the log are read only now and then, and not at every
-//! commit.
+//! commit. It lags by up to a segment where the values lie in linked segments.
 
 use std::sync::PoisonError;
 
 use crate::error::Result;
+use crate::log::announce::News;
 use crate::log::commit_search::{CommitPlace, CommitSearch};
-use crate::numbers::{LogOffset, Sequence, Timestamp};
+use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
 use crate::options::Retention;
 use crate::store::core::Core;
 use crate::store::handle::Store;
@@ -70,7 +71,7 @@ impl Core {
     fn retain_within(&self, retention: Retention, tail: LogOffset) -> Result<()> {
         let is_watched = self.wakeups.are_watched();
         let watched_bytes = if is_watched { WATCHED_BYTES } else { 0 };
-        let watched = LogOffset(tail.0.saturating_sub(watched_bytes));
+        let watched = if is_watched { self.window_start(tail, watched_bytes) } else { tail };
         match retention {
             Retention::All => Ok(()),
             Retention::Commits(count) if is_watched => {
@@ -104,7 +105,7 @@ impl Core {
     /// Drops commits until only the window before `tail` is left. `window` gets the number of retained bytes.
     fn keep_bytes(&self, tail: LogOffset, window: impl Fn(u64) -> u64) -> Result<()> {
         let Some(oldest) = self.oldest_place(&mut self.batches.oldest_place())? else { return Ok(()) };
-        let kept = tail.0.saturating_sub(oldest.log_offset.0);
+        let kept = tail.0.saturating_sub(oldest.log_offset.0) + self.linked_bytes_from(oldest.segment);
         let window = window(kept);
         if kept <= window.saturating_add(window / LAG) {
             return Ok(());
@@ -114,8 +115,36 @@ impl Core {
             self.batches.prune(self.batches.next());
             return Ok(());
         }
-        let from = LogOffset(tail.0.saturating_sub(window));
+        let from = self.window_start(tail, window);
         self.keep_from(|commit| commit.log_offset < from)
+    }
+
+    /// The bytes of the linked segments of the log, from a log segment on.
+    fn linked_bytes_from(&self, first: SegmentId) -> u64 {
+        if !self.announced.has(News::LinkedSegments) {
+            return 0;
+        }
+        let table = self.segments.now();
+        let logs = table.logs().iter().rev().take_while(|log| log.id >= first);
+        logs.filter_map(|log| log.linked()).map(|linked| linked.end()).sum()
+    }
+
+    /// The beginning of the last `window` bytes of the log, whose linked segments count too. If it falls into
+    /// a log segment that has one, the window includes all of that segment.
+    fn window_start(&self, tail: LogOffset, mut window: u64) -> LogOffset {
+        if self.announced.has(News::LinkedSegments) {
+            for log in self.segments.now().logs().iter().rev().filter(|log| log.base < tail) {
+                let Some(linked) = log.linked() else { continue };
+                if tail.0.saturating_sub(log.log_offset(log.end()).0) >= window {
+                    break;
+                }
+                if tail.0 - log.base.0 + linked.end() >= window {
+                    return log.base;
+                }
+                window -= linked.end();
+            }
+        }
+        LogOffset(tail.0.saturating_sub(window))
     }
 
     /// Drops the oldest commits, for which `is_before` is true.
@@ -155,7 +184,7 @@ impl Core {
     pub(crate) fn find_commit(
         &self,
         sequence: Sequence,
-        near: Option<(crate::numbers::SegmentId, u64)>,
+        near: Option<(SegmentId, u64)>,
     ) -> Result<Option<CommitPlace>> {
         if !self.batches.retains(sequence) {
             return Ok(None);

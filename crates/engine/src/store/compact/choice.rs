@@ -214,7 +214,7 @@ impl Core {
 
     /// Bytes of segments, and how many of them are alive.
     pub(super) fn sizes(&self, segments: &[Arc<Segment>]) -> (u64, u64) {
-        let total = segments.iter().map(|segment| segment.end() - segment_header::LENGTH).sum();
+        let total = segments.iter().map(|segment| segment.disk_bytes() - segment_header::LENGTH).sum();
         (total, segments.iter().map(|segment| segment.live_bytes()).sum())
     }
 
@@ -251,8 +251,8 @@ impl Core {
             if copy > room {
                 return false;
             }
-            room = room.saturating_add(segment.end()) - copy;
-            (before, after) = (before + segment.end(), after + copy);
+            room = room.saturating_add(segment.disk_bytes()) - copy;
+            (before, after) = (before + segment.disk_bytes(), after + copy);
             if before >= after + PAGE_BYTES.max(before / WORTH_ON_A_FULL_DISK) {
                 return true;
             }
@@ -278,7 +278,7 @@ impl Core {
         let mut open_ended = true;
         let mut inputs = self.segments.all();
         inputs.retain(|segment| match segment.kind {
-            SegmentKind::Stream => false,
+            SegmentKind::Stream | SegmentKind::Linked => false,
             SegmentKind::Compacted => !damaged.contains(&segment.id),
             SegmentKind::Log => {
                 // Behind one that is left alone nothing goes, or else the log would have a hole.
@@ -309,7 +309,7 @@ impl Core {
 }
 
 fn unit(segments: Vec<Arc<Segment>>) -> Unit {
-    let bytes: u64 = segments.iter().map(|segment| segment.end() - segment_header::LENGTH).sum();
+    let bytes: u64 = segments.iter().map(|segment| segment.disk_bytes() - segment_header::LENGTH).sum();
     let wanted: u64 = segments.iter().map(|segment| segment.live_bytes() + segment.hiding_bytes()).sum();
     Unit { segments, bytes, dead: bytes.saturating_sub(wanted) }
 }

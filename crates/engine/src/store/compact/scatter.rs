@@ -65,7 +65,9 @@ impl Sample {
         let Visits { ranges, entries, jumps } = self.by_slot.get(&slot).copied().unwrap_or_default();
         let is_slow = match segment.kind {
             SegmentKind::Log => jumps * SCATTERED > entries,
-            SegmentKind::Compacted | SegmentKind::Stream => entries * THIN < ranges * RANGE_KEYS as u64,
+            SegmentKind::Compacted | SegmentKind::Stream | SegmentKind::Linked => {
+                entries * THIN < ranges * RANGE_KEYS as u64
+            }
         };
         let are_short = segment.live_bytes() / ENTRY_BYTES_MAX <= entries * self.step / RANGE_KEYS as u64;
         if is_slow && are_short { entries } else { 0 }

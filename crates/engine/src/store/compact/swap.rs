@@ -12,7 +12,6 @@ use super::output::Output;
 use crate::commit::job::Job;
 use crate::error::Result;
 use crate::format::catalog::Catalog;
-use crate::format::segment_header::SegmentKind;
 use crate::log::create::discard;
 use crate::log::failure::Failure;
 use crate::log::segment::Segment;
@@ -103,12 +102,12 @@ impl Core {
         Ok(report)
     }
 
-    /// Stream segments that no entry refers to once the inputs are gone.
+    /// Stream and linked segments that no entry refers to once the inputs are gone.
     fn unused_streams(&self, gone: &BTreeSet<SegmentId>, output: &Output<'_>) -> Vec<Arc<Segment>> {
         // First list the streams without a lease. A holder records its reference before it releases the
         // lease.
         let mut unused = self.segments.all();
-        unused.retain(|segment| segment.kind == SegmentKind::Stream && !segment.is_leased());
+        unused.retain(|segment| !segment.kind.has_frames() && !segment.is_leased());
         let mut used = output.streams.clone();
         for segment in self.segments.all().iter().filter(|segment| !gone.contains(&segment.id)) {
             used.extend(segment.streams());

@@ -26,7 +26,7 @@ use crate::log::reserve::Reserve;
 use crate::log::resume::resume;
 use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{PAGE_BYTES, Shared};
-use crate::numbers::{LogOffset, SegmentId, Sequence};
+use crate::numbers::{SegmentId, Sequence};
 use crate::options::{Options, Retention};
 use crate::seams::lock::{Mutex, OnceLock};
 use crate::seams::{Lock, LockMode, RememberingDisk, Scratch};
@@ -133,7 +133,10 @@ pub(super) fn load(
                 replay_undecided(active, &identity, &mut state, &mut policy, &mut builder)?;
                 active.segment.log_offset(active.end)
             }
-            None => LogOffset(segments.all().iter().map(|s| s.base.0 + s.end()).max().unwrap_or(0)),
+            None => {
+                let framed = segments.all().into_iter().filter(|segment| segment.kind.has_frames());
+                framed.map(|segment| segment.log_offset(segment.end())).max().unwrap_or_default()
+            }
         };
         (None, None, tail)
     } else {
@@ -162,6 +165,7 @@ pub(super) fn load(
         state.last_sequence = state.last_sequence.max(Sequence(newest));
         state.floor = state.last_sequence.next();
     }
+    segments.now().assign_linked();
     let time = StoreTime::new(Arc::clone(&environment.clock), state.time);
     let batches = batches_of(&segments, state.floor.max(Sequence(1)), state.last_sequence.next());
     if let Retention::Commits(count) = options.retention {

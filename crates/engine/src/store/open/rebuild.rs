@@ -106,8 +106,13 @@ impl Replay for IndexBuilder {
     fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {
         let mut spelled = Spelled::default();
         let Name { space, key, hash } = Name::of(head.subject, &mut spelled);
-        if let Place::External { segment: stream, .. } = head.place {
-            segment.refer(stream);
+        match head.place {
+            Place::External { segment: stream, .. } => segment.refer(stream),
+            Place::Linked(place) => {
+                segment.refer(place.segment);
+                segment.raise_linked_end(place.end());
+            }
+            Place::None | Place::Inline { .. } | Place::Compressed { .. } => {}
         }
         let rank = rank_in(self.number, self.sequence, head.subject);
         let (sequence, ordinal) =

@@ -72,7 +72,7 @@ impl Tail {
             segment: segment.id.0,
             offset: layout.start,
             born: segment.log_offset(layout.start).0,
-            bytes: layout.end - layout.start,
+            bytes: head.disk_bytes(layout),
             deadline: head.deadline.unwrap_or_default().0,
             hash,
             sequence: sequence.0,

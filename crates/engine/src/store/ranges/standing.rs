@@ -11,7 +11,6 @@ use crate::batch::Batch;
 use crate::commit::job::Job;
 use crate::error::{Error, Result};
 use crate::format::range::{RANGES, RangeKey};
-use crate::format::segment_header::SegmentKind;
 use crate::index::{Entries, Index, RangeId, View};
 use crate::numbers::{SegmentId, Sequence};
 use crate::planted::{NewerBug, planted};
@@ -116,7 +115,7 @@ impl Core {
     /// Deletes the range tombstones from the log that hide nothing any more. Call this after a compaction.
     pub(crate) fn retire_ranges(&self) -> Result<()> {
         let table = self.segments.held();
-        let framed = table.all().filter(|segment| segment.kind != SegmentKind::Stream);
+        let framed = table.all().filter(|segment| segment.kind.has_frames());
         let Some(oldest) = framed.map(|segment| segment.id).min() else { return Ok(()) };
         let is_over = |one: &Standing| {
             let is_clean = matches!(one.rest, Rest::Before(clean) if clean <= oldest);

@@ -31,6 +31,7 @@ mod f14_limits;
 mod f15_collisions;
 mod f17_clocks;
 mod f19_transactions;
+mod f20_linked;
 mod f20_record_log;
 mod f25_backup;
 mod seeds;

@@ -11,6 +11,7 @@ pub(crate) mod followers;
 pub(crate) mod forged;
 pub(crate) mod history;
 pub(crate) mod images;
+pub(crate) mod linked;
 pub(crate) mod model;
 pub(crate) mod namespace_rot;
 pub(crate) mod namespaces;

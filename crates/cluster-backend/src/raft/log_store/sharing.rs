@@ -1,0 +1,46 @@
+//! Offers the long values of decided entries to the store, which then refers to them in the log.
+//!
+//! Invariant: an entry means the same with and without its record. So each node decides alone, and copies a
+//! value whenever it cannot share it.
+
+use std::io;
+use std::time::Duration;
+
+use super::{LogStore, stored_entry};
+use crate::command::long_puts;
+use crate::raft::types::{Entry, Payload};
+use crate::seams;
+
+/// Other nodes may decide an entry before this one has synced it. With a slower disk than this, the node
+/// copies the values, so that it does not hold up the cluster.
+const SYNC_WAIT_MAX: Duration = Duration::from_millis(20);
+
+impl LogStore {
+    /// Adds its record to each entry whose long values the log shares.
+    pub(in crate::raft) async fn share(&self, entries: impl Iterator<Item = &mut Entry>) -> io::Result<()> {
+        let long: Vec<_> = entries.filter_map(|entry| Some((long_bytes(entry)?, entry))).collect();
+        let Some(last) = long.last().map(|(_, entry)| entry.log_id.index) else { return Ok(()) };
+        if !self.log.is_durable(last) {
+            seams::timeout(SYNC_WAIT_MAX, self.sync()).await.unwrap_or(Ok(()))?;
+        }
+        for (bytes, entry) in long {
+            let Some(record) = self.log.share(entry.log_id.index, bytes)? else { continue };
+            // The values have to be slices of this very record.
+            let stored = stored_entry::decode(entry.log_id.index, record.bytes().clone())?;
+            if let (true, Payload::Normal(mut command)) = (stored.log_id == entry.log_id, stored.payload) {
+                command.1 = Some(record);
+                entry.payload = Payload::Normal(command);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The bytes of the long values of an entry; `None` if it has none.
+fn long_bytes(entry: &Entry) -> Option<u64> {
+    let Payload::Normal(command) = &entry.payload else { return None };
+    let bytes = long_puts(&command.0).map(|put| put.value.len() as u64).reduce(|sum, length| sum + length);
+    #[cfg(test)]
+    let bytes = bytes.map(|bytes| if crate::simulation::shares_every_value() { u64::MAX } else { bytes });
+    bytes
+}
