@@ -153,7 +153,7 @@ impl Group {
             let id = NodeId(me.now().node_id);
             let time = Arc::new(ClusterTime::new(Arc::clone(&view)));
             let (full_disks, troubles, addresses) = (Arc::default(), Arc::default(), Arc::default());
-            let network = Network::new(&me, &time, &full_disks, &troubles, &addresses);
+            let network = Network::new(&me, &time, &full_disks, &troubles, &addresses, &log.announcements);
             let raft = Raft::new(id, config, network, log.clone(), applier).await;
             let raft = raft.map_err(|error| start_error(&error))?;
             let silent_until = if had_log { seams::now() + timing.election_min } else { seams::now() };
@@ -303,6 +303,11 @@ impl Group {
                 }),
             }
         })
+    }
+
+    /// Tells the other nodes at once that an entry is committed, because a reader waits for it there.
+    pub(crate) fn announce(&self, index: u64) {
+        self.log.announcements.hurry(index);
     }
 
     /// Asks `to` to become the leader. It stands for election when it has the whole log; [`Group::state`]

@@ -24,6 +24,7 @@ use pentad_engine::{RecordLog, RecordLogOptions};
 use prost::Message as _;
 use tokio::sync::oneshot;
 
+use super::announcements::Announcements;
 use super::convert::Wire;
 use super::types::{Entry, LogId, Payload, Types, Vote};
 use crate::planted::{Bug, planted};
@@ -60,6 +61,7 @@ pub(crate) struct LogStore {
     unwritten: Arc<AtomicU64>,
     /// The time from the request of an append until it is on stable storage.
     appends: Arc<Durations>,
+    pub(super) announcements: Announcements,
 }
 
 impl LogStore {
@@ -84,7 +86,12 @@ impl LogStore {
     }
 
     fn open_with(path: &Path, options: &RecordLogOptions) -> pentad_engine::Result<Self> {
-        let store = Self { log: options.open(path)?, unwritten: Arc::default(), appends: Arc::default() };
+        let store = Self {
+            log: options.open(path)?,
+            unwritten: Arc::default(),
+            appends: Arc::default(),
+            announcements: Announcements::default(),
+        };
         // The id is written before the purge, so a power cut can separate the two.
         if let Ok(Some(purged)) = store.id(PURGED) {
             store.log.purge(purged.index)?;
@@ -202,6 +209,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        self.announcements.committed(committed.map(|id| id.index));
         // This record only saves time after a restart, so nothing waits for it.
         Ok(self.queue().put_small_later(COMMITTED, stored_entry::encode_id(committed))?)
     }
@@ -240,11 +248,13 @@ impl RaftLogStorage<Types> for LogStore {
             unwritten.fetch_sub(bytes, Ordering::Relaxed);
             callback.io_completed(result.map_err(io::Error::from));
         };
+        let last = first.map(|first| first + records.len() as u64 - 1);
         let asked = match first {
             Some(first) if is_premature => self.queue().append(first, records, drop).map(|()| done(Ok(()))),
             Some(first) => self.queue().append(first, records, done),
             None => self.queue().flush(done),
         };
+        last.inspect(|&last| self.announcements.appended(last));
         asked.map_err(io::Error::from)
     }
 

@@ -13,6 +13,7 @@
 //! | `log_store` | the Raft log, in the engine's record log |
 //! | `replica` | the state machine, in the engine's store |
 //! | `network` | sends messages to another node |
+//! | `announcements` | lets the news of a commit travel with the next entries |
 //! | `pipeline` | keeps the answers of a stream of appends from counting for later requests |
 //! | `inbound` | handles messages from other nodes |
 //! | `snapshot_out`, `snapshot_in` | transfer of snapshots |
@@ -26,6 +27,7 @@
 
 mod addresses;
 mod alone;
+mod announcements;
 mod cause;
 mod changing;
 pub(crate) mod convert;

@@ -22,6 +22,7 @@ use pentad_client::wire::latest::{self as wire, peer_client::PeerClient};
 use tonic::Code;
 
 use super::addresses::Addresses;
+use super::announcements::{self, Announcements};
 use super::convert::{Malformed, Wire};
 use super::full_disks::FullDisks;
 use super::pipeline::Pipeline;
@@ -51,6 +52,7 @@ pub(crate) struct Network {
     full_disks: Arc<FullDisks>,
     troubles: Arc<Troubles>,
     addresses: Arc<Addresses>,
+    announcements: Announcements,
 }
 
 impl Network {
@@ -60,10 +62,18 @@ impl Network {
         full_disks: &Arc<FullDisks>,
         troubles: &Arc<Troubles>,
         addresses: &Arc<Addresses>,
+        announcements: &Announcements,
     ) -> Self {
         let (me, time) = (Arc::clone(me), Arc::clone(time));
         let (full_disks, troubles) = (Arc::clone(full_disks), Arc::clone(troubles));
-        Self { me, time, full_disks, troubles, addresses: Arc::clone(addresses) }
+        Self {
+            me,
+            time,
+            full_disks,
+            troubles,
+            addresses: Arc::clone(addresses),
+            announcements: announcements.clone(),
+        }
     }
 }
 
@@ -195,6 +205,7 @@ impl RaftNetworkV2<Types> for PeerLink {
             let mut input = input;
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
             let input = futures_util::stream::once(std::future::ready(first)).chain(input);
+            let input = Box::pin(self.network.announcements.pace(input, told_by));
             let mut client = self.client()?;
             let (pipeline, mut header) = (Pipeline::default(), Some(self.header()));
             let time = Arc::clone(&self.network.time);
@@ -342,6 +353,11 @@ fn append_answer(message: wire::AppendResponse) -> Answer {
             return Err(RPCError::Unreachable(Unreachable::from_string(failure.message)));
         }
     })
+}
+
+fn told_by(request: &AppendEntriesRequest<Types>) -> Option<announcements::Told> {
+    let last = request.entries.last()?.log_id.index;
+    Some(announcements::Told { last, committed: request.leader_commit.map(|id| id.index) })
 }
 
 fn vote_answer(message: wire::VoteResponse) -> Result<VoteResponse<Types>, Malformed> {

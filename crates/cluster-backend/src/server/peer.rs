@@ -179,7 +179,10 @@ impl Peer for PeerService {
             _ => Certainty::Confirmed,
         };
         let answer = match group.read_index(certainty).await {
-            Ok(index) => wire::ReadIndexResponse { index, failure: None },
+            Ok(index) => {
+                group.announce(index);
+                wire::ReadIndexResponse { index, failure: None }
+            }
             Err(error) => wire::ReadIndexResponse { index: 0, failure: Some(error.into()) },
         };
         Ok(Response::new(answer))
