@@ -55,7 +55,7 @@ fn rows(stats: &Stats) -> Vec<(&'static str, String)> {
         ("checkpoint", checkpoint_row(stats)),
     ];
     if stats.linked_bytes > 0 {
-        rows.push(("from the Raft log", human::bytes(stats.linked_bytes)));
+        rows.push(("linked", human::bytes(stats.linked_bytes)));
     }
     if stats.recovered_tail_bytes > 0 {
         let bytes = human::bytes(stats.recovered_tail_bytes);

@@ -3,6 +3,7 @@
 use std::env;
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
@@ -18,6 +19,20 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[test]
 fn f09_a_node_on_a_full_disk_goes_on_and_starts_again() {
     on_a_small_disk("full_node::full", "full_node::fill_a_node");
+}
+
+/// The snapshot that would have freed the log needed room for a copy of a segment, so such a node stayed full.
+#[test]
+fn f09_a_node_without_a_free_block_purges_its_log() {
+    on_a_small_disk("full_node::purge", "full_node::purge_on_a_full_disk");
+}
+
+/// Takes the last blocks of the disk. Returns the file that has them.
+fn fill_up(sandbox: &Sandbox) -> PathBuf {
+    let filler = sandbox.path("filler");
+    let mut file = File::options().create(true).append(true).open(&filler).unwrap();
+    while file.write_all(&[7; 4096]).is_ok() {}
+    filler
 }
 
 /// Starts a node on the disk. Returns its process and its address.
@@ -58,15 +73,14 @@ fn fill_a_node() {
     };
     assert!(ask(&address, &["get", "round0/000000"]).0, "reads go on");
 
-    let filler = sandbox.path("filler");
-    let mut file = File::create(&filler).unwrap();
-    while file.write_all(&[7; 4096]).is_ok() {}
-    drop(file);
-    assert_eq!(free_bytes(&sandbox.path("")), 0);
+    fill_up(&sandbox);
     thread::sleep(PAUSE);
     assert!(node.try_wait().unwrap().is_none(), "it runs on");
     node.kill().unwrap();
     node.wait().unwrap();
+    // The node may have freed some blocks meanwhile.
+    let filler = fill_up(&sandbox);
+    assert_eq!(free_bytes(&sandbox.path("")), 0);
     let (mut node, address) = start(&sandbox);
     assert!(ask(&address, &["get", "round0/000000"]).0, "it has started again");
 
@@ -78,9 +92,37 @@ fn fill_a_node() {
         !ask(&address, &["put", "after", "it"]).0
     });
     let tries = tries.count();
-    assert!(tries < TRIES, "puts are not taken again: {}", ask(&address, &["put", "after", "it"]).1);
-    assert!(node.try_wait().unwrap().is_none());
+    let (said, is_running) = (ask(&address, &["put", "after", "it"]).1, node.try_wait().unwrap().is_none());
     node.kill().unwrap();
     node.wait().unwrap();
+    assert!(tries < TRIES && is_running, "puts are not taken again: {said}");
     println!("\nfinished: a node of a full disk took puts again");
+}
+
+/// The part of [`f09_a_node_without_a_free_block_purges_its_log`] that runs on the disk.
+#[test]
+#[ignore = "started on a disk of its own"]
+fn purge_on_a_full_disk() {
+    let Some(elsewhere) = env::var_os(ELSEWHERE) else { return };
+    let sandbox = Sandbox::new();
+    let (mut node, address) = start(&sandbox);
+    // The last segment of the store becomes longer than the ballast.
+    let rows = PathBuf::from(elsewhere).join("rows.tsv");
+    fs::write(&rows, (0..1_800).map(|row| format!("{row}\t{row:01000}\n")).collect::<String>()).unwrap();
+    assert!(asking(&address, &["import", "--batch", "100"]).arg(rows).status().unwrap().success());
+    let is_purged = || {
+        let status = asking(&address, &["--json", "cluster", "status"]).output().unwrap().stdout;
+        serde_json::from_slice::<serde_json::Value>(&status).unwrap()["purged"].as_u64() > Some(10)
+    };
+    assert!(!is_purged(), "there was room so far");
+    fill_up(&sandbox);
+    let tries = (0..TRIES).take_while(|_| {
+        thread::sleep(PAUSE);
+        !is_purged()
+    });
+    let tries = tries.count();
+    node.kill().unwrap();
+    node.wait().unwrap();
+    assert!(tries < TRIES, "the log was not purged");
+    println!("\nfinished: a node purged its log on a full disk");
 }

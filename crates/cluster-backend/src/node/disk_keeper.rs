@@ -1,18 +1,19 @@
 //! Watches the disk of a node. It frees space before puts have to be refused, and reserves some blocks for
 //! the next start.
 //!
-//! Two things can be freed: the part of the Raft log that a snapshot covers, even below the usual number of
-//! kept entries, and files of the store that only the snapshot still uses. Invariant: log entries that a
-//! responding member still lacks are kept.
+//! Three things can be freed: the part of the Raft log that a snapshot covers, even below the usual number of
+//! kept entries; files of the store that only the snapshot still uses; and, when puts are refused, deleted
+//! entries that only older sequences see. Invariant: log entries that a responding member still lacks are kept.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use pentad_engine::Sequence;
 use tokio::time::Instant;
 
 use super::changes::is_there;
 use super::shared::Shared;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::raft::{Group, State};
 use crate::seams;
 
@@ -131,11 +132,19 @@ impl Keeper {
     /// Takes a snapshot if that releases space, then purges the log that it covers. Returns whether anything
     /// will be freed.
     async fn give_up(&mut self, group: &Group) -> Result<bool> {
-        let reclaimed_bytes = group.view().store().stats().compaction_reclaimed_bytes;
+        let store = group.view().store();
+        let stats = store.stats();
+        // A delete leaves the history only after further writes, which a full disk refuses. If the batch log
+        // retains every commit, compaction could free nothing.
+        let can_compact = stats.oldest_batch != Some(Sequence(1));
+        if group.room().is_low() && can_compact && stats.held_bytes > stats.snapshot_bytes {
+            store.forget_history();
+        }
+        let reclaimed_bytes = stats.compaction_reclaimed_bytes;
         let is_stale = reclaimed_bytes != self.reclaimed_bytes
             || group.view().unsaved_bytes() >= group.room().segment_bytes() / 2;
         if is_stale {
-            group.snapshot_anew().await?;
+            self.snapshot(group).await?;
             self.reclaimed_bytes = reclaimed_bytes;
         }
         let state = group.state();
@@ -152,11 +161,33 @@ impl Keeper {
         Ok(true)
     }
 
+    /// Takes a snapshot, also on a disk without a free block. Compaction may have taken the last ones, and its
+    /// inputs stay until the older snapshot goes.
+    async fn snapshot(&mut self, group: &Group) -> Result<()> {
+        match group.snapshot_anew().await {
+            Err(error) if error.kind() == ErrorKind::DiskFull => {}
+            taken => return taken,
+        }
+        // The snapshot can link all sealed segments, so the ballast is enough for the rest of it.
+        let store = group.view().store();
+        let sealed = seams::spawn_blocking(move || store.seal_segment()).await;
+        sealed.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))??;
+        self.shared.directory.give_up_ballast();
+        let taken = group.snapshot_anew().await;
+        group.room().look()?;
+        self.hold_now(group);
+        taken
+    }
+
     /// Reserves room for the next start, unless the disk is too full.
     fn hold(&mut self, group: &Group) {
         if group.room().is_low() || !is_due(self.held_at, HOLD) {
             return;
         }
+        self.hold_now(group);
+    }
+
+    fn hold_now(&mut self, group: &Group) {
         self.held_at = Some(seams::now());
         let node_bytes = group.view().store().stats().disk_bytes;
         if let Err(error) = self.shared.directory.hold_ballast(node_bytes) {

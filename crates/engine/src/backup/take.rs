@@ -14,8 +14,9 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Owner, length_of};
 use crate::format::catalog::SegmentRecord;
 use crate::format::names;
-use crate::format::segment_header::SegmentKind;
+use crate::format::segment_header::{self, SegmentKind};
 use crate::log::catalog_file::write_file;
+use crate::log::writer::Purpose;
 use crate::planted::{Bug, planted};
 use crate::seams::LockMode;
 use crate::store::core::Core;
@@ -47,6 +48,18 @@ impl Store {
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<BackupReport> {
         self.backup_noting(to, || (), progress)
+    }
+
+    /// Ends the segment that is being written, so that a backup on the same file system can link it and need
+    /// not copy it. On a full disk this uses the reserve.
+    ///
+    /// # Errors
+    ///
+    /// See [`Store::commit`].
+    pub fn seal_segment(&self) -> Result<()> {
+        self.writable()?.at_log_end(|writer| {
+            if writer.active.tail > segment_header::LENGTH { writer.roll(0, Purpose::Relief) } else { Ok(()) }
+        })
     }
 
     /// [`Store::backup`], but calls `note` at the moment of the backup, between two commits. The system

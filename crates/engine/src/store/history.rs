@@ -57,6 +57,24 @@ impl Store {
     pub fn oldest_readable(&self) -> Option<Sequence> {
         self.core().oldest_readable()
     }
+
+    /// Gives up the older sequences, so that compaction can free the entries that only they see. Later commits
+    /// are readable as usual. The batch log and open snapshots stay.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = pentad_engine::Store::open(dir.path())?;
+    /// let first = store.put("light", "on")?.sequence.expect("a put takes a sequence");
+    /// store.put("light", "off")?;
+    /// store.forget_history();
+    /// assert!(store.at(first).is_err());
+    /// assert_eq!(store.oldest_batch(), Some(first));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn forget_history(&self) {
+        let core = self.core();
+        core.pins.end_history(core.published.sequence().next());
+    }
 }
 
 impl PinnedView {

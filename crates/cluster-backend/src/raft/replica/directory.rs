@@ -82,6 +82,11 @@ impl GroupDirectory {
         self.ballast.hold(node_bytes, self.room.free_bytes(), self.room.segment_bytes())
     }
 
+    /// Releases the blocks for the next start.
+    pub(crate) fn give_up_ballast(&self) {
+        self.ballast.give_up();
+    }
+
     /// The path of the Raft log.
     pub(crate) fn log(&self) -> PathBuf {
         self.path.join("log")
