@@ -149,7 +149,7 @@ impl World {
                     }
                 }
             }
-            batch.put_system("applied", (number + 1).to_le_bytes().to_vec());
+            batch.put_system("applied", (number + 1).to_le_bytes());
             batches.push(batch);
         }
         // Nothing may follow a refused commit.
