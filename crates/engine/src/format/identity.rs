@@ -262,8 +262,8 @@ mod tests {
     #[test]
     fn unknown_incompatible_features_are_refused() {
         let mut identity = sample();
-        identity.features.incompatible = 16;
-        assert_eq!(Identity::decode(&identity.encode()), Err(IdentityFault::Features(16)));
+        identity.features.incompatible = 32;
+        assert_eq!(Identity::decode(&identity.encode()), Err(IdentityFault::Features(32)));
         identity.features = Features { compatible: 1, read_only_compatible: 2, incompatible: 0 };
         assert_eq!(Identity::decode(&identity.encode()), Ok(identity));
     }
