@@ -14,13 +14,16 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Owner, length_of};
 use crate::format::catalog::SegmentRecord;
 use crate::format::names;
-use crate::format::segment_header::{self, SegmentKind};
+use crate::format::segment_header::SegmentKind;
 use crate::log::catalog_file::write_file;
 use crate::log::writer::Purpose;
 use crate::planted::{Bug, planted};
 use crate::seams::LockMode;
 use crate::store::core::Core;
 use crate::store::{Answer, Progress, Store};
+
+/// [`Store::seal_segment`] ends only a longer segment.
+const SEALED_ABOVE_BYTES: u64 = 64 << 10;
 
 impl Store {
     /// Takes a backup into the directory `to`, which is created if it is missing. If it has earlier backups
@@ -51,14 +54,15 @@ impl Store {
     }
 
     /// Ends the segment that is being written, so that a backup on the same file system can link it and need
-    /// not copy it. On a full disk this uses the reserve.
+    /// not copy it. A segment of at most 64 KiB goes on, so that repeated calls take no space. On a full disk this
+    /// uses the reserve.
     ///
     /// # Errors
     ///
     /// See [`Store::commit`].
     pub fn seal_segment(&self) -> Result<()> {
         self.writable()?.at_log_end(|writer| {
-            if writer.active.tail > segment_header::LENGTH { writer.roll(0, Purpose::Relief) } else { Ok(()) }
+            if writer.active.tail > SEALED_ABOVE_BYTES { writer.roll(0, Purpose::Relief) } else { Ok(()) }
         })
     }
 

@@ -385,3 +385,17 @@ fn a_restored_copy_does_not_take_over_the_backups_of_the_original() {
     assert_eq!(left, [2, 5]);
     assert!(!place.restored(Some(2), "original").contains_key("look").unwrap());
 }
+
+#[test]
+fn a_backup_links_a_sealed_segment_and_short_ones_are_not_sealed() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(dir.path().join("store")).unwrap();
+    store.put("long", vec![7; 100_000]).unwrap();
+    for _ in 0..3 {
+        store.seal_segment().unwrap();
+        store.put("short", "value").unwrap();
+    }
+    let report = store.backup(dir.path().join("backups"), &mut |_| ()).unwrap();
+    assert_eq!((report.linked, report.copied), (1, 1));
+    assert!(report.copied_bytes < 4_096, "{report:?}");
+}
