@@ -32,10 +32,8 @@ impl<C: Send + 'static, R: Send + 'static> Proposals<C, R> {
             let (mut batches, mut waiting) = (FuturesUnordered::new(), Vec::new());
             loop {
                 if batches.len() >= IN_FLIGHT {
-                    // A stall leaves more batches in flight. Replacing each of them would keep them all small.
-                    let surplus = batches.len() + 1 - IN_FLIGHT;
                     // The next batch follows in both cases.
-                    drop(seams::timeout(WAIT_MAX, batches.by_ref().take(surplus).count()).await);
+                    drop(seams::timeout(WAIT_MAX, batches.next()).await);
                 }
                 while waiting.is_empty() {
                     tokio::select! {
@@ -72,7 +70,7 @@ async fn answer<R>(write: impl Future<Output = R>, mut caller: oneshot::Sender<R
 #[cfg(test)]
 mod tests {
     use futures_util::future::join_all;
-    use tokio::time::{Duration, Instant, sleep, sleep_until};
+    use tokio::time::{Duration, Instant, sleep};
 
     use super::Proposals;
 
@@ -95,20 +93,5 @@ mod tests {
     async fn proposals_gather_behind_two_batches_for_a_limited_time() {
         assert_eq!(starts(4, [1, 2, 3, 4, 20]).await, [1, 2, 5, 5, 20]);
         assert_eq!(starts(1000, [1, 2, 3, 4, 20]).await, [1, 2, 7, 7, 20]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn after_a_stall_the_batches_in_flight_fall_back_to_two() {
-        let begun = Instant::now();
-        let proposals = Proposals::start(move |end: u64| async move {
-            let start = begun.elapsed().as_millis();
-            sleep_until(begun + Duration::from_millis(end)).await;
-            start
-        });
-        let starts = join_all([(1, 9), (2, 11), (3, 30), (8, 30)].map(async |(arrival, end)| {
-            sleep(Duration::from_millis(arrival)).await;
-            proposals.propose(end).await.unwrap()
-        }));
-        assert_eq!(starts.await, [1, 2, 7, 11]);
     }
 }
