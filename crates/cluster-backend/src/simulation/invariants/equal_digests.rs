@@ -6,7 +6,7 @@ use std::hash::Hash;
 use pentad_engine::{Result, Store};
 
 use super::Ledger;
-use crate::simulation::executor::{fail, here};
+use crate::simulation::executor::{count, fail, here};
 
 pub(super) fn check(ledger: &mut Ledger, index: u64, store: &Store) {
     let digest = match digest(store) {
@@ -14,6 +14,9 @@ pub(super) fn check(ledger: &mut Ledger, index: u64, store: &Store) {
         Err(_) if here().storage.is_off() => return,
         Err(error) => return fail("equal digests", format!("a store cannot be read: {error}")),
     };
+    if here().storage.shares_every_value.get() && store.stats().linked_bytes > 0 {
+        count("digests of stores with linked segments");
+    }
     if *ledger.digests.entry(index).or_insert(digest) != digest {
         fail("equal digests", format!("the store of machine {} differs at index {index}", here().machine));
     }
