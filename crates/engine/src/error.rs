@@ -69,30 +69,41 @@ struct Inner {
     kind: ErrorKind,
     text: String,
     io: Option<io::ErrorKind>,
+    is_newer_format: bool,
 }
 
 impl Error {
     /// An error of `kind` with the message `text`.
     pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Self {
-        Self { inner: Arc::new(Inner { kind, text: text.into(), io: None }) }
+        Self::of(kind, text.into(), None)
+    }
+
+    fn of(kind: ErrorKind, text: String, io: Option<io::ErrorKind>) -> Self {
+        Self { inner: Arc::new(Inner { kind, text, io, is_newer_format: false }) }
+    }
+
+    /// The refusal of a directory that a newer version has written.
+    pub(crate) fn newer_format(what: impl fmt::Display) -> Self {
+        let text = format!("{what}; use a newer Pentad");
+        Self { inner: Arc::new(Inner { kind: ErrorKind::NotAStore, text, io: None, is_newer_format: true }) }
     }
 
     /// A failed system call: `doing` names the action on `path`, for example "open".
     pub(crate) fn io(doing: &str, path: &Path, error: &io::Error) -> Self {
         let kind = if is_full(error) { ErrorKind::DiskFull } else { ErrorKind::Io };
         let text = format!("cannot {doing} {}: {error}", path.display());
-        Self { inner: Arc::new(Inner { kind, text, io: Some(error.kind()) }) }
+        Self::of(kind, text, Some(error.kind()))
     }
 
     /// The same error with another kind, for example when an I/O error poisons the store.
     pub(crate) fn with_kind(&self, kind: ErrorKind) -> Self {
-        Self { inner: Arc::new(Inner { kind, text: self.inner.text.clone(), io: self.inner.io }) }
+        Self::of(kind, self.inner.text.clone(), self.inner.io)
     }
 
     /// The same error, with the key of the entry added to the message.
     pub(crate) fn reading(&self, key: &[u8]) -> Self {
         let text = format!("the value of {} cannot be read: {}", escape_key(key), self.inner.text);
-        Self { inner: Arc::new(Inner { kind: self.inner.kind, text, io: self.inner.io }) }
+        Self::of(self.inner.kind, text, self.inner.io)
     }
 
     /// The error for bytes of a file that fail their checksum or make no sense.
@@ -108,6 +119,12 @@ impl Error {
     /// The [`io::ErrorKind`] of the operating system's error that caused this one, if there was one.
     pub fn io_kind(&self) -> Option<io::ErrorKind> {
         self.inner.io
+    }
+
+    /// Whether an open failed because a newer version of Pentad has written the directory. The kind is then
+    /// [`ErrorKind::NotAStore`], and nothing is damaged.
+    pub fn is_newer_format(&self) -> bool {
+        self.inner.is_newer_format
     }
 }
 

@@ -14,6 +14,7 @@ pub(crate) fn failure_of(error: &Error) -> Failure {
         ErrorKind::WrongType => FailureKind::WrongType,
         ErrorKind::NotRetained => FailureKind::Pruned,
         ErrorKind::DiskFull => FailureKind::DiskFull,
+        ErrorKind::NotAStore if error.is_newer_format() => FailureKind::Unsupported,
         ErrorKind::Damaged | ErrorKind::NotAStore | ErrorKind::StoreNotFound => FailureKind::Damaged,
         ErrorKind::Closed | ErrorKind::Poisoned | ErrorKind::ReadOnly | ErrorKind::Cancelled => {
             FailureKind::Stopped

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pentad_client::wire::{self, reply};
-use pentad_cluster_backend::{Node, Retention};
+use pentad_cluster_backend::{ErrorKind, Node, Retention};
 
 use crate::support::{call, digest, get, get_at, log, put, set, until};
 
@@ -220,4 +220,23 @@ async fn f12_a_node_retains_a_bounded_part_of_its_batch_log() {
     let kept = retained(&node).await;
     assert!((5..=15).contains(&kept), "{kept} commits of 10,000 bytes in 100,000");
     node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f05_a_node_of_a_newer_version_is_not_told_to_leave_its_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = || Node::builder(dir.path()).threads(2).start();
+    start().unwrap().shutdown().await;
+    for part in ["log", "store-0001"] {
+        let path = dir.path().join("groups/0").join(part).join("identity");
+        let identity = std::fs::read(&path).unwrap();
+        let mut newer = [&identity[..], &[0; 100]].concat();
+        newer[16] = 99;
+        std::fs::write(&path, newer).unwrap();
+        let error = start().unwrap_err();
+        assert!(error.to_string().ends_with("use a newer Pentad"), "{error}");
+        assert_eq!(error.kind(), ErrorKind::Unsupported);
+        std::fs::write(&path, identity).unwrap();
+    }
+    start().unwrap().shutdown().await;
 }

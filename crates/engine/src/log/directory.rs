@@ -31,9 +31,9 @@ pub(crate) fn inspect(disk: &dyn Disk, path: &Path) -> Result<Directory> {
 /// The same for a store or a record log. The kind that is not `wanted` is an error.
 pub(crate) fn inspect_for(disk: &dyn Disk, path: &Path, wanted: LogKind) -> Result<Directory> {
     let name = wanted.name();
-    let not_a_store = |what: &str| {
-        Err(Error::new(ErrorKind::NotAStore, format!("{} is not a Pentad {name}: {what}", path.display())))
-    };
+    let text = |what: &str| format!("{} is not a Pentad {name}: {what}", path.display());
+    let not_a_store = |what: &str| Err(Error::new(ErrorKind::NotAStore, text(what)));
+    let newer = |what: &str| Err(Error::newer_format(text(what)));
     match disk.kind(path).map_err(|e| Error::io("look at", path, &e))? {
         None => return Ok(Directory::Missing),
         Some(PathKind::Directory) => {}
@@ -49,13 +49,13 @@ pub(crate) fn inspect_for(disk: &dyn Disk, path: &Path, wanted: LogKind) -> Resu
             }
             Ok(_) => not_a_store("it is a store"),
             Err(IdentityFault::Foreign) => not_a_store("its `identity` file was written by another program"),
-            Err(IdentityFault::Version(version)) => not_a_store(&format!(
-                "its format version is {version} and this program reads versions up to {}; use a newer Pentad",
+            Err(IdentityFault::Version(version)) => newer(&format!(
+                "its format version is {version} and this program reads versions up to {}",
                 FormatVersion::NEWEST.number()
             )),
-            Err(IdentityFault::Features(bits)) => not_a_store(&format!(
-                "it uses features that this program does not know (bits {bits:#x}); use a newer Pentad"
-            )),
+            Err(IdentityFault::Features(bits)) => {
+                newer(&format!("it uses features that this program does not know (bits {bits:#x})"))
+            }
             Err(IdentityFault::Damaged) => {
                 Err(Error::damaged(&identity_path, 0, "the identity fails its checksum"))
             }

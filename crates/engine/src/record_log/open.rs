@@ -43,11 +43,11 @@ impl RecordLog {
         let lock = take_lock(&**disk, &dir, LockMode::Exclusive)?;
         if identity.features.read_only_compatible != 0 {
             let text = format!(
-                "{} uses features that this program cannot write (bits {:#x}); use a newer Pentad",
+                "{} uses features that this program cannot write (bits {:#x})",
                 dir.display(),
                 identity.features.read_only_compatible
             );
-            return Err(Error::new(ErrorKind::NotAStore, text));
+            return Err(Error::newer_format(text));
         }
         sync_name(&**disk, &dir)?;
         let core = load(dir, *identity, options).map_err(with_next_step)?;
