@@ -29,6 +29,9 @@ use crate::seams::{Access, uninterrupted};
 use crate::shared_record::SharedValue;
 use crate::store::core::Core;
 
+/// The name of this work in [`Stats::upkeep_failures`](crate::Stats::upkeep_failures).
+const LINKING: &str = "linking long values, which are written twice instead";
+
 /// The linked segment to which the entries of a group may refer.
 #[derive(Debug)]
 pub(super) struct Linking {
@@ -93,8 +96,9 @@ impl Core {
                     log.refer(linked.id);
                     log.adopt(&linked);
                     self.segments.change([linked], &[]);
+                    self.upkeep.note(LINKING, Ok(()));
                 }
-                Err(Failure::Refused(_)) => {}
+                Err(Failure::Refused(error)) => self.upkeep.note::<()>(LINKING, Err(error)),
                 Err(fatal) => return Err(fatal),
             }
         }

@@ -138,13 +138,15 @@ fn sharing_follows_the_mix_of_records() {
 #[test]
 fn a_store_that_cannot_refer_to_a_value_copies_it() {
     let other_disk = SimDisk::new(1);
-    for mut replica in [
-        Replica::with(|options| options.alignment(Alignment::CacheLine)),
-        Replica::with(|options| options.compression(Compression::Lz4)),
-        Replica::with(|_| options(&other_disk)),
+    for (mut replica, is_refused) in [
+        (Replica::with(|options| options.alignment(Alignment::CacheLine)), false),
+        (Replica::with(|options| options.compression(Compression::Lz4)), false),
+        (Replica::with(|_| options(&other_disk)), true),
     ] {
         (0..40).for_each(|number| replica.put(number, VALUE_BYTES));
-        assert!(has_all(&replica.store, 40) && replica.store.stats().linked_bytes == 0);
+        let stats = replica.store.stats();
+        assert!(has_all(&replica.store, 40) && stats.linked_bytes == 0);
+        assert_eq!(stats.upkeep_failures.concat().contains("cannot link"), is_refused, "{stats:?}");
     }
 
     let Replica { log, store, next, .. } = Replica::loaded(5);
