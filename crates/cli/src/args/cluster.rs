@@ -94,6 +94,9 @@ pub(crate) struct ServeArgs {
     /// Keep this many log entries that a snapshot covers, for nodes that lag a little
     #[arg(long, value_name = "ENTRIES", default_value_t = 10_000)]
     pub(crate) log_entries_kept: u64,
+    /// Keep fewer of those entries if they take more than this many bytes
+    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
+    pub(crate) log_bytes_kept: u64,
     /// Write long values to the log and again to the store, so that older nodes can read this one's snapshots
     #[arg(long)]
     pub(crate) two_copies: bool,

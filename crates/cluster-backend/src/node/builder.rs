@@ -73,7 +73,7 @@ impl NodeBuilder {
             timing: Timing::default(),
             limits: Limits {
                 snapshot_bytes: 256 << 20,
-                log: LogSettings { kept: 10_000, one_copy: true },
+                log: LogSettings { kept: 10_000, kept_bytes: 1 << 30, one_copy: true },
                 services: ServiceLimits::default(),
             },
             retention: None,
@@ -190,6 +190,12 @@ impl NodeBuilder {
     /// behind. Default: 10,000.
     pub fn log_entries_kept(mut self, entries: u64) -> Self {
         self.limits.log.kept = entries;
+        self
+    }
+
+    /// Keeps fewer [entries](Self::log_entries_kept) if they take more than this many bytes. Default: 1 GiB.
+    pub fn log_bytes_kept(mut self, bytes: u64) -> Self {
+        self.limits.log.kept_bytes = bytes;
         self
     }
 

@@ -59,6 +59,8 @@ pub(crate) enum Certainty {
 pub(crate) struct LogSettings {
     /// How many entries stay in the log although a snapshot covers them, for nodes that lag a little behind.
     pub(crate) kept: u64,
+    /// How many bytes those entries may take.
+    pub(crate) kept_bytes: u64,
     /// Whether the store may refer to long values in the log.
     pub(crate) one_copy: bool,
 }
@@ -83,8 +85,7 @@ pub(crate) struct Parts {
     pub(super) raft: RaftHandle,
     proposals: Proposals<Command, Result<wire::CommandResult, Box<WriteError>>>,
     log: LogStore,
-    /// How many entries stay in the log although a snapshot covers them.
-    log_kept: u64,
+    log_settings: LogSettings,
     pub(super) view: Arc<View>,
     saver: Arc<Saver>,
     pub(super) directory: Arc<GroupDirectory>,
@@ -120,7 +121,7 @@ impl Group {
         directory: Arc<GroupDirectory>,
         me: Arc<Me>,
         timing: Timing,
-        LogSettings { kept: log_kept, one_copy }: LogSettings,
+        log_settings: LogSettings,
         must_have_log: bool,
         appends: Arc<Durations>,
     ) -> BoxFuture<'static, Result<Self>> {
@@ -137,7 +138,8 @@ impl Group {
                 log.close()?;
                 return Err(Error::new(ErrorKind::Damaged, "the Raft log is empty"));
             }
-            let applier = Applier::start(Arc::clone(&directory))?.sharing(one_copy.then(|| log.clone()));
+            let shared_log = log_settings.one_copy.then(|| log.clone());
+            let applier = Applier::start(Arc::clone(&directory))?.sharing(shared_log);
             let (view, saver) = (Arc::clone(applier.view()), Arc::clone(applier.saver()));
             follow_store(&log, &view).map_err(|error| {
                 Error::new(kind_of(&error), format!("cannot continue the Raft log after the store: {error}"))
@@ -167,7 +169,7 @@ impl Group {
                 raft,
                 proposals,
                 log,
-                log_kept,
+                log_settings,
                 view,
                 saver,
                 directory,
@@ -348,9 +350,9 @@ impl Group {
                 let index = files.meta.last_log_id.map(|id| id.index);
                 drop(files);
                 group.raft.trigger().snapshot().await.map_err(|error| stopped(&error))?;
-                let Some(through) = index.and_then(|index| index.checked_sub(group.log_kept)) else {
-                    return Ok(());
-                };
+                let LogSettings { kept, kept_bytes, .. } = group.log_settings;
+                let cut = |index: u64| index.checked_sub(kept).max(group.log.cut_for(index, kept_bytes));
+                let Some(through) = index.and_then(cut) else { return Ok(()) };
                 // If this takes too long, the next snapshot purges these entries.
                 group.wait_for(group.timing.silent_max(), |state| state.snapshot >= index).await;
                 group.purge(through).await

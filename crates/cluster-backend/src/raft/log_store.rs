@@ -109,6 +109,11 @@ impl LogStore {
         self.log.purged()
     }
 
+    /// See [`RecordLog::cut_for`].
+    pub(crate) fn cut_for(&self, last: u64, bytes: u64) -> Option<u64> {
+        self.log.cut_for(last, bytes)
+    }
+
     /// Whether the log holds this entry.
     fn has(&self, id: LogId) -> io::Result<bool> {
         Ok(self.entries(id.index..id.index + 1)?.first().is_some_and(|entry| entry.log_id == id))

@@ -193,3 +193,19 @@ async fn f22_namespaces_are_alike_on_a_node_that_never_heard_of_those_that_were_
     let new = second.store().unwrap().find_namespace("new").unwrap().unwrap();
     assert_eq!((new.len(), new.get("k").unwrap().as_deref()), (1, Some(&b"new"[..])));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_purges_long_entries_although_they_are_few() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::builder(dir.path()).log_bytes_kept(4_500_000).threads(2).start().unwrap();
+    for _ in 0..20 {
+        let put = wire::Put { key: "key".into(), value: vec![7; VALUE_BYTES].into(), expiry: None };
+        call(&node, write(vec![operation::Kind::Put(put)])).await.unwrap();
+    }
+    let last = node.status().applied_index.unwrap();
+    node.snapshot().await.unwrap();
+    until("the log is purged", Duration::from_secs(20), async || node.status().purged_index.is_some()).await;
+    let kept = last - node.status().purged_index.unwrap();
+    assert!((4..=5).contains(&kept), "{kept} entries were kept");
+    node.shutdown().await;
+}

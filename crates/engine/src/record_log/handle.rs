@@ -263,6 +263,13 @@ impl RecordLog {
         self.core().queue.with(|index| index.floor.checked_sub(1))
     }
 
+    /// The newest record that begins at least `bytes` before the record `last`, if there is one. A
+    /// [purge](RecordLog::purge) through it keeps less than `bytes` before `last`.
+    /// Records that are not written yet do not count.
+    pub fn cut_for(&self, last: u64, bytes: u64) -> Option<u64> {
+        self.core().cut_for(last, bytes)
+    }
+
     /// Statistics of the log. Waits for a group that is being written.
     pub fn stats(&self) -> RecordLogStats {
         self.core().stats()

@@ -127,6 +127,12 @@ impl Index {
         self.positions.get(usize::try_from(number.checked_sub(self.floor)?).ok()?).copied()
     }
 
+    /// The last written record whose address `is_early`, which must hold for a beginning of the log.
+    pub(super) fn last_that(&self, is_early: impl Fn(Address) -> bool) -> Option<u64> {
+        let early = self.positions.partition_point(|address| is_early(*address));
+        Some(self.floor + early.checked_sub(1)? as u64)
+    }
+
     /// Fails if the log accepts no further calls.
     pub(super) fn check(&self) -> Result<()> {
         self.refusal.clone().map_or(Ok(()), Err)
@@ -161,7 +167,8 @@ impl Index {
         self.next - self.recent.len() as u64
     }
 
-    fn placed_end(&self) -> u64 {
+    /// The number after the last written record.
+    pub(super) fn placed_end(&self) -> u64 {
         self.floor + self.positions.len() as u64
     }
 

@@ -1,8 +1,9 @@
-//! Statistics of a record log.
+//! The size of a record log and of its parts.
 
 use std::sync::PoisonError;
 
 use super::core::Core;
+use crate::address::Address;
 
 /// The size of a [`RecordLog`](super::RecordLog) at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +26,18 @@ pub struct RecordLogStats {
 }
 
 impl Core {
+    /// See [`RecordLog::cut_for`](super::RecordLog::cut_for).
+    pub(super) fn cut_for(&self, last: u64, bytes: u64) -> Option<u64> {
+        self.queue.with(|index| {
+            // The table is taken under the lock, so it has the segments of all records.
+            let table = self.segments.now();
+            let offset = |at: Address| Some(table.in_slot(at.slot())?.log_offset(at.offset()).0);
+            let last = last.min(index.placed_end().checked_sub(1)?);
+            let limit = offset(index.position(last)?)?.checked_sub(bytes)?;
+            index.last_that(|address| offset(address) <= Some(limit))
+        })
+    }
+
     pub(super) fn stats(&self) -> RecordLogStats {
         let segments = self.segments.held();
         let scribe = self.scribe.lock().unwrap_or_else(PoisonError::into_inner);

@@ -311,3 +311,23 @@ fn a_callback_may_call_the_log_and_close_it() {
     drop(log);
     assert_eq!(numbers(&RecordLog::open(dir.path()).unwrap()), [0], "what came behind the close was refused");
 }
+
+#[test]
+fn a_cut_keeps_less_than_so_many_bytes_across_segments() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = RecordLogOptions::new().segment_bytes(1 << 20).open(dir.path().join("log")).unwrap();
+    assert_eq!(log.cut_for(5, 0), None);
+    for number in 0..40 {
+        let (tell, told) = mpsc::channel();
+        log.append(number, vec![vec![7; 100_000].into()], move |result| tell.send(result).unwrap()).unwrap();
+        told.recv().unwrap().unwrap();
+    }
+    let cuts = [0, 150_000, 2_550_000, 3_100_000].map(|bytes| log.cut_for(30, bytes));
+    assert_eq!(cuts, [Some(30), Some(28), Some(4), None]);
+    assert_eq!(log.cut_for(99, 150_000), Some(37), "counted from the last written record");
+    log.purge(28).unwrap();
+    assert_eq!(
+        [log.cut_for(30, 150_000), log.cut_for(30, 50_000), log.cut_for(3, 0)],
+        [None, Some(29), None]
+    );
+}
