@@ -52,6 +52,32 @@ enum Spot {
     Tombstone(u64),
 }
 
+/// The versions that waited at one moment, so that they can be listed without a lock.
+#[derive(Debug)]
+pub(super) struct Unlisted {
+    older: (u64, Vec<Address>),
+    tombstones: (u64, Vec<Address>),
+}
+
+/// The places of these versions, and the end of each line at that moment.
+#[derive(Debug)]
+pub(super) struct Listed {
+    standing: HashMap<Address, Spot>,
+    ends: (u64, u64),
+}
+
+impl Unlisted {
+    pub(super) fn list(self) -> Listed {
+        let ((first_older, older), (first_tombstone, tombstones)) = (self.older, self.tombstones);
+        let ends = (first_older + older.len() as u64, first_tombstone + tombstones.len() as u64);
+        // With room for later versions, because the table would grow under the lock.
+        let mut standing = HashMap::with_capacity((older.len() + tombstones.len()) * 5 / 4);
+        standing.extend(older.into_iter().zip((first_older..).map(Spot::Older)));
+        standing.extend(tombstones.into_iter().zip((first_tombstone..).map(Spot::Tombstone)));
+        Listed { standing, ends }
+    }
+}
+
 #[derive(Debug)]
 struct Line<T> {
     waiting: VecDeque<(Sequence, Extent, T)>,
@@ -100,6 +126,11 @@ impl<T> Line<T> {
         self.waiting.range(skipped..).map(|(_, extent, _)| extent.address).zip(first..)
     }
 
+    /// The place of the first waiting version, and the addresses of all.
+    fn addresses(&self) -> (u64, Vec<Address>) {
+        (self.left, self.waiting.iter().map(|(_, extent, _)| extent.address).collect())
+    }
+
     fn memory_bytes(&self) -> u64 {
         bytes_of(self.waiting.capacity(), size_of::<(Sequence, Extent, T)>())
     }
@@ -142,6 +173,23 @@ impl Garbage {
     /// The deadlines of expired keys that wait.
     pub(super) fn expired(&self) -> impl Iterator<Item = Deadline> {
         self.expired_at.iter().chain(&self.expired_in).map(|Reverse((_, deadline))| *deadline)
+    }
+
+    /// All waiting versions, if none is listed yet. Copying them takes a small part of the time of listing them.
+    pub(super) fn unlisted(&self) -> Option<Unlisted> {
+        let all = || Unlisted { older: self.older.addresses(), tombstones: self.tombstones.addresses() };
+        self.is_unlisted().then(all)
+    }
+
+    /// Takes the places that were listed without the lock, unless a relocation has come first.
+    pub(super) fn adopt(&mut self, listed: Listed) {
+        if self.is_unlisted() {
+            (self.standing, (self.older.listed, self.tombstones.listed)) = (listed.standing, listed.ends);
+        }
+    }
+
+    fn is_unlisted(&self) -> bool {
+        (self.older.listed, self.tombstones.listed) == (0, 0)
     }
 
     /// Whether a version is queued that stands here.

@@ -55,6 +55,26 @@ fn what_is_moved_while_it_waits_is_found_where_it_stands_and_nowhere_else() {
 }
 
 #[test]
+fn a_list_that_was_made_without_the_lock_misses_no_later_change() {
+    for is_moved_meanwhile in [false, true] {
+        let mut garbage = Garbage::default();
+        (1..=3).for_each(|commit| garbage.push_older(Sequence(commit), extent(commit, 1)));
+        garbage.push_tombstone(Sequence(3), 9, extent(4, 1));
+        garbage.take(horizon(1, 0), 9);
+        let listed = garbage.unlisted().unwrap().list();
+        garbage.take(horizon(2, 0), 9);
+        garbage.push_older(Sequence(4), extent(5, 1));
+        if is_moved_meanwhile {
+            garbage.relocate(Address::new(3), extent(6, 1));
+        }
+        garbage.adopt(listed);
+        assert!(garbage.unlisted().is_none(), "the list is made once");
+        let held: Vec<u64> = (1..=6).filter(|place| garbage.holds(Address::new(*place))).collect();
+        assert_eq!(held, if is_moved_meanwhile { [4, 5, 6] } else { [3, 4, 5] });
+    }
+}
+
+#[test]
 fn it_says_how_far_the_horizon_has_to_go_for_so_many_bytes() {
     let mut garbage = Garbage::default();
     for commit in 1..=4 {
