@@ -12,10 +12,12 @@ use crate::format::checkpoint::{HEAD_BYTES, Head, Section, SectionKind, Table};
 use crate::format::{checksum, names};
 use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
-use crate::seams::{Access, Disk, File, PrivateMap, StoreMap};
+use crate::seams::{Access, Disk, File, PrivateMap, StoreMap, extents, memory_limit};
 
 /// The longest table that is read. It suffices for a checkpoint of ten thousand million keys.
 const TABLE_MAX: u64 = 1 << 30;
+/// A checkpoint is loaded before it is verified if it takes at most one part in this many of the memory.
+const LOADED_SHARE: u64 = 8;
 
 /// A checkpoint whose head and table are valid.
 #[derive(Debug)]
@@ -162,6 +164,10 @@ impl CheckpointFile {
 
     /// Whether the whole file is valid.
     pub(crate) fn holds(&self) -> bool {
+        if self.head.length <= memory_limit() / LOADED_SHARE {
+            // Page faults would read and map it in much smaller steps.
+            extents(self.head.length).for_each(|extent| self.map.load(extent));
+        }
         self.first_fault().is_none()
     }
 

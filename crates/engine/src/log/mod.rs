@@ -19,7 +19,7 @@ pub(crate) mod frame_starts;
 pub(crate) mod frame_writer;
 pub(crate) mod page_sums;
 pub(crate) mod policy;
-mod preload;
+pub(crate) mod preload;
 pub(crate) mod proof;
 pub(crate) mod recovery;
 pub(crate) mod reserve;

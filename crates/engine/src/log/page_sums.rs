@@ -61,6 +61,11 @@ impl PageSums {
         self.sums.get(index(page)).copied().filter(|sum| *sum != NONE)
     }
 
+    /// Whether a quarter of the pages before `end` have a checksum, which the inner pages of long values lack.
+    pub(super) fn are_dense(&self, end: u64) -> bool {
+        self.sums.iter().filter(|sum| **sum != NONE).count() as u64 * 4 * PAGE >= end
+    }
+
     /// The stored form for the whole pages before `end`.
     pub(crate) fn encode(&self, end: u64) -> Vec<u8> {
         (0..end / PAGE).flat_map(|page| self.get(page).unwrap_or(NONE).to_le_bytes()).collect()

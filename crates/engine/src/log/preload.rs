@@ -1,39 +1,83 @@
 //! Fills a cold page cache in long reads, for a store that fits into memory. Page faults read 4 KiB at a time.
+//! Readers load the extents that they need, and a helper (`store/warm_up.rs`) loads the others.
 //!
-//! Invariant: each extent is requested at most once after an open, and only when several of its pages were
+//! Invariant: each extent is loaded at most once after an open, and only when several pages of its segment were
 //! needed. So a few gets read little, and memory pressure cannot cause endless reads.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::Thread;
 
-pub(super) const EXTENT_BYTES: u64 = 1 << 20;
-/// This many reads of single pages take about a third of the time of reading their extent.
-const PAGES_MIN: u32 = 8;
+use crate::seams::lock::OnceLock;
+use crate::seams::{EXTENT_BYTES, extents};
 
-/// Counts the pages that were read in each extent of a segment.
+/// A segment is read page by page as often as it has extents, and at least this often.
+const PAGES_MIN: u64 = 8;
+
+/// The first reads in a segment.
 #[derive(Debug)]
-pub(super) struct Preload(Box<[AtomicU32]>);
+pub(crate) struct Preload {
+    length: u64,
+    /// The pages that are still read singly.
+    pages_left: AtomicU64,
+    /// Whether somebody has begun to load each extent.
+    taken: Box<[AtomicBool]>,
+    /// The thread that loads the extents at which no reader has arrived yet.
+    helper: OnceLock<Thread>,
+}
 
 impl Preload {
     pub(super) fn new(length: u64) -> Self {
-        Self((0..length.div_ceil(EXTENT_BYTES)).map(|_| AtomicU32::new(0)).collect())
+        Self {
+            length,
+            pages_left: AtomicU64::new((length / EXTENT_BYTES).max(PAGES_MIN)),
+            taken: extents(length).map(|_| AtomicBool::new(false)).collect(),
+            helper: OnceLock::new(),
+        }
     }
 
-    /// Notes the first read of the page at `offset`. Returns the start of an extent to request.
-    pub(super) fn note(&self, offset: u64) -> Option<u64> {
-        let extent = offset / EXTENT_BYTES;
-        let before = self.0.get(usize::try_from(extent).ok()?)?.fetch_add(1, Ordering::Relaxed);
-        (before == PAGES_MIN - 1).then_some(extent * EXTENT_BYTES)
+    /// Has the calling thread unparked when the segment is in demand.
+    pub(crate) fn expect_helper(&self) {
+        self.helper.get_or_init(std::thread::current);
+    }
+
+    pub(crate) fn is_in_demand(&self) -> bool {
+        self.pages_left.load(Ordering::SeqCst) == 0
+    }
+
+    /// Notes that the page at `offset` is about to be read for the first time. Returns an extent to load.
+    pub(super) fn note(&self, offset: u64) -> Option<Range<u64>> {
+        match self.pages_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)) {
+            Err(_) => return self.take(offset),
+            Ok(1) => self.helper.get().into_iter().for_each(Thread::unpark),
+            Ok(_) => {}
+        }
+        None
+    }
+
+    /// The extent around `offset`, for the first caller who asks.
+    pub(crate) fn take(&self, offset: u64) -> Option<Range<u64>> {
+        let taken = self.taken.get(usize::try_from(offset / EXTENT_BYTES).ok()?)?;
+        let start = offset / EXTENT_BYTES * EXTENT_BYTES;
+        // Relaxed: the flag protects no other memory.
+        let is_first = !taken.load(Ordering::Relaxed) && !taken.swap(true, Ordering::Relaxed);
+        is_first.then(|| start..self.length.min(start + EXTENT_BYTES))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{EXTENT_BYTES, Preload};
+    use super::{EXTENT_BYTES, PAGES_MIN, Preload};
 
     #[test]
-    fn only_extents_with_several_reads_are_requested_and_each_once() {
-        let preload = Preload::new(2 * EXTENT_BYTES + 40_000);
-        let requested: Vec<u64> = (250..1000).filter_map(|page| preload.note(page * 4096)).collect();
-        assert_eq!(requested, [EXTENT_BYTES, 2 * EXTENT_BYTES]);
+    fn after_a_few_reads_each_needed_extent_is_loaded_once() {
+        let length = 3 * EXTENT_BYTES + 40_000;
+        let preload = Preload::new(length);
+        assert!((0..PAGES_MIN).all(|page| !preload.is_in_demand() && preload.note(page * 4096).is_none()));
+        assert!(preload.is_in_demand());
+        let pages = (2 * EXTENT_BYTES..5 * EXTENT_BYTES).step_by(4096);
+        let loaded: Vec<_> = pages.filter_map(|offset| preload.note(offset)).collect();
+        assert_eq!(loaded, [2 * EXTENT_BYTES..3 * EXTENT_BYTES, 3 * EXTENT_BYTES..length]);
+        assert_eq!((preload.take(0), preload.take(2 * EXTENT_BYTES)), (Some(0..EXTENT_BYTES), None));
     }
 }

@@ -73,18 +73,29 @@ impl Segment {
     #[inline]
     pub(crate) fn holds(&self, offset: u64, alignment: u64) -> bool {
         let length = || EntryHead::head_length_of(self.kept_map()?.slice(offset, Plain::BYTES)?).ok();
-        self.proof().is_none_or(|proof| offset >= proof.end)
-            || self.head_holds(offset..offset + length().unwrap_or(Plain::BYTES), alignment)
+        self.proof().is_none_or(|proof| offset >= proof.end) || {
+            let proven = self.enter(offset);
+            self.head_holds(offset..offset + length().unwrap_or(Plain::BYTES), proven, alignment)
+        }
     }
 
-    /// The same for a caller that has read the length of the head. The first page proves that length.
+    /// Must be called before the head at `offset` is read. Returns how far heads and keys are known to be valid
+    /// from there on.
     #[inline(always)]
-    pub(crate) fn head_holds(&self, head: Range<u64>, alignment: u64) -> bool {
-        let Some(proof) = self.proof() else { return true };
-        let page = head.start / PAGE;
-        head.start >= proof.end
-            || (page == head.end / PAGE && proof.heads.has(page))
-            || self.judge_head(proof, head, alignment)
+    pub(crate) fn enter(&self, offset: u64) -> u64 {
+        let Some(proof) = self.proof().filter(|proof| offset < proof.end) else { return u64::MAX };
+        if proof.heads.has(offset / PAGE) {
+            return (offset / PAGE + 1) * PAGE;
+        }
+        self.before_first_read(offset);
+        offset
+    }
+
+    /// [`Self::holds`] for a caller that has read the length of the head. The first page proves that length.
+    /// `proven` is the result of [`Self::enter`].
+    #[inline(always)]
+    pub(crate) fn head_holds(&self, head: Range<u64>, proven: u64, alignment: u64) -> bool {
+        head.end <= proven || self.proof().is_none_or(|proof| self.judge_head(proof, head, alignment))
     }
 
     /// Whether all heads and keys in the frame around `offset` are valid.
@@ -92,6 +103,14 @@ impl Segment {
         self.proof().is_none_or(|proof| {
             offset >= proof.end || proof.frames.has(offset / PAGE) || self.judge(proof, offset, alignment)
         })
+    }
+
+    /// Verifies pages before their first read. That read judges a page that fails here.
+    pub(crate) fn prove_pages(&self, bytes: Range<u64>) {
+        let Some(proof) = self.proof() else { return };
+        for page in (bytes.start / PAGE..bytes.end / PAGE).filter(|page| !proof.heads.has(*page)) {
+            self.judge_page(proof, page);
+        }
     }
 
     #[cold]
@@ -108,7 +127,6 @@ impl Segment {
         let holds = bytes.map(checksum::plain) == Some(sum);
         if holds {
             proof.heads.insert(page);
-            self.note_first_read(start);
         }
         holds
     }

@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError, Weak};
 use super::covered::CoveredParts;
 use super::frame_starts::FrameStarts;
 use super::page_sums::PageSums;
-use super::preload::{EXTENT_BYTES, Preload};
+use super::preload::Preload;
 use super::proof::Proof;
 use super::touched::{SHORT_BYTES, Touched};
 use crate::address::Address;
@@ -205,20 +205,32 @@ impl Segment {
         }
     }
 
-    /// Lets first reads load whole extents; see [`Preload`].
+    /// Lets first reads load whole extents; see [`Preload`]. Not in a segment of long values: a lookup of their
+    /// keys needs few of its pages, and a read of such a value requests all its pages itself.
     pub(crate) fn allow_preload(&self) {
-        if self.proof.is_some() && self.kept_map().is_some() {
+        if self.proof.is_some() && self.kept_map().is_some() && self.page_sums().are_dense(self.end()) {
             self.preload.get_or_init(|| Preload::new(self.end()));
         }
     }
 
-    /// Notes the first read of the page at `offset` since the open.
-    pub(super) fn note_first_read(&self, offset: u64) {
-        if let Some((map, start)) =
+    /// The first reads since the open, if the segment may be preloaded.
+    pub(crate) fn preload(&self) -> Option<&Preload> {
+        self.preload.get()
+    }
+
+    /// Notes that the page at `offset` is about to be read for the first time since the open.
+    #[cold]
+    pub(super) fn before_first_read(&self, offset: u64) {
+        if let Some((map, extent)) =
             self.kept_map().zip(self.preload.get().and_then(|preload| preload.note(offset)))
         {
-            map.fetch(start, EXTENT_BYTES);
+            map.load(extent);
         }
+    }
+
+    /// Whether the open took the segment from a checkpoint, and did not read it.
+    pub(crate) fn is_covered(&self) -> bool {
+        self.proof.is_some()
     }
 
     /// The frames that must be verified before use.

@@ -15,6 +15,7 @@
 
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::ptr::NonNull;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
@@ -23,6 +24,7 @@ use memmap2::{Advice, MmapOptions, MmapRaw};
 
 use super::Region;
 use super::copies::Copies;
+use super::page_cache::Pages;
 
 /// A read-only map of the beginning of a file. Clones share it, and the memory is released with the last one.
 #[derive(Clone, Debug)]
@@ -234,6 +236,23 @@ impl StoreMap {
         if let Source::StoreFile(map) | Source::File(map) = &self.map.mapped.source {
             super::page_cache::deactivate(map.as_ptr().addr()..map.as_ptr().addr() + map.len());
         }
+    }
+
+    /// Maps an extent, or its beginning, if it is cached. Otherwise reads it, into a huge page if possible.
+    pub(crate) fn load(&self, extent: Range<u64>) {
+        self.addresses(extent).into_iter().for_each(super::page_cache::load);
+    }
+
+    /// Maps an extent if it is cached, and returns whether it did.
+    pub(crate) fn map_cached(&self, extent: Range<u64>, pages: Pages) -> bool {
+        self.addresses(extent).is_some_and(|addresses| super::page_cache::map_cached(addresses, pages))
+    }
+
+    /// The addresses of these bytes, if they are in the map of a store's file.
+    fn addresses(&self, bytes: Range<u64>) -> Option<Range<usize>> {
+        let Source::StoreFile(map) = &self.map.mapped.source else { return None };
+        let (start, end) = (usize::try_from(bytes.start).ok()?, usize::try_from(bytes.end).ok()?);
+        (start < end && end <= map.len()).then(|| map.as_ptr().addr() + start..map.as_ptr().addr() + end)
     }
 
     /// See [`Map::length`].

@@ -1,4 +1,4 @@
-//! The memory that this process may use, page cache included.
+//! The memory that this process may use, page cache included, and whether it may use huge pages.
 //!
 //! Invariant: only the speed depends on this module.
 #![expect(clippy::disallowed_methods, reason = "the system reports it in files")]
@@ -13,6 +13,16 @@ pub(crate) fn memory_limit() -> u64 {
     static LIMIT: LazyLock<u64> =
         LazyLock::new(|| limit(physical_bytes(), |path| String::from_utf8(std::fs::read(path).ok()?).ok()));
     *LIMIT
+}
+
+/// Whether the administrator allows transparent huge pages. Some calls would ignore that setting. It is read
+/// once.
+#[cfg(target_os = "linux")]
+pub(super) fn allows_huge_pages() -> bool {
+    static SETTING: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
+    static ALLOWS: LazyLock<bool> =
+        LazyLock::new(|| std::fs::read_to_string(SETTING).is_ok_and(|text| !text.contains("[never]")));
+    *ALLOWS
 }
 
 fn limit(mut bytes: u64, read: impl Fn(&Path) -> Option<String>) -> u64 {

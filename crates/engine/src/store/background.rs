@@ -1,5 +1,6 @@
 //! The background threads of a store. They lead the commits of futures, record how far the log is durable,
-//! merge the runs of the index, compact and write checkpoints, and scrub if the option is set.
+//! merge the runs of the index, compact and write checkpoints, preload segments, and scrub if the option is
+//! set.
 //!
 //! Invariants: a thread that panics first poisons its store, so that nobody waits for its work. If not all
 //! threads can be started, none keeps running.
@@ -11,7 +12,9 @@ use std::time::Duration;
 
 use super::compact::Limit;
 use super::core::Core;
+use super::warm_up::Mapped;
 use crate::error::{Error, ErrorKind, Result};
+use crate::numbers::LogOffset;
 use crate::seams::lock::{Condvar, Mutex};
 
 /// How often to check whether a mark is due. So a mark follows each synced group within this time.
@@ -89,19 +92,13 @@ impl Threads {
     /// Starts the threads of a store, if it should have any.
     pub(crate) fn start(core: &Arc<Core>) -> Result<Self> {
         let threads = Self { handles: Mutex::default(), stop: Arc::default() };
-        if core.read_only || !core.environment.background {
+        if !core.environment.background {
             return Ok(threads);
         }
-        core.queue.expect_thread();
-        let started = threads
-            .spawn(core, "pentad-commit", |core, _| core.queue.serve(core))
-            .and_then(|()| threads.spawn(core, "pentad-mark", mark_until))
-            .and_then(|()| threads.spawn(core, "pentad-index", index_until))
-            .and_then(|()| threads.spawn(core, "pentad-compact", compact_until))
-            .and_then(|()| match core.options.scrub_bytes_per_second {
-                0 => Ok(()),
-                _ => threads.spawn(core, "pentad-scrub", scrub_until),
-            });
+        let mut started = if core.read_only { Ok(()) } else { threads.start_for_writes(core) };
+        if started.is_ok() && !core.preloadable().is_empty() {
+            started = threads.spawn(core, "pentad-preload", preload_until);
+        }
         if let Err(error) = started {
             // The started threads own the store and the lock on its directory, so they must end first.
             core.queue.stop();
@@ -109,6 +106,18 @@ impl Threads {
             return Err(error);
         }
         Ok(threads)
+    }
+
+    fn start_for_writes(&self, core: &Arc<Core>) -> Result<()> {
+        core.queue.expect_thread();
+        self.spawn(core, "pentad-commit", |core, _| core.queue.serve(core))?;
+        self.spawn(core, "pentad-mark", mark_until)?;
+        self.spawn(core, "pentad-index", index_until)?;
+        self.spawn(core, "pentad-compact", compact_until)?;
+        if core.options.scrub_bytes_per_second > 0 {
+            self.spawn(core, "pentad-scrub", scrub_until)?;
+        }
+        Ok(())
     }
 
     /// Starts the thread that wakes watches, unless it runs already or the store should have no threads.
@@ -182,14 +191,14 @@ fn compact_until(core: &Core, stop: &Stop) {
     const TICKS: u32 = 2;
     /// After this many checks without a write, the store counts as idle.
     const IDLE_LOOKS: u32 = 2;
-    /// After this many checks with few writes, cold segments are sorted.
+    /// After this many checks with few writes, cold segments are sorted and written pages are mapped.
     const CALM_LOOKS: u32 = 10;
     let (mut seen, mut quiet, mut calm) = (core.published.tail(), 0, 0_u32);
+    let mut mapped = Mapped::default();
     while !stop.wait(TICKS) {
         let now = core.published.tail();
         quiet = if now == seen { quiet + 1 } else { 0 };
-        let is_calm = now.0.saturating_sub(seen.0) <= core.options.segment_bytes / 64;
-        calm = if is_calm { calm.saturating_add(1) } else { 0 };
+        calm = if core.is_calm_since(seen) { calm.saturating_add(1) } else { 0 };
         seen = now;
         let limit = if quiet >= IDLE_LOOKS { Limit::Idle } else { Limit::Busy };
         // Closing the store waits for this lock, so nobody else has opened the directory yet.
@@ -209,16 +218,24 @@ fn compact_until(core: &Core, stop: &Stop) {
         }
         // Garbage and checkpoints wait for a sort, so it stops resting once a segment has been written.
         let is_late = || core.published.tail().0.saturating_sub(now.0) > core.options.segment_bytes;
-        if calm >= CALM_LOOKS
-            && let Some(sorted) = core.sort_if_due(Some(&|time| is_late() || !stop.wait_for(time)))
-        {
+        let is_calm = calm >= CALM_LOOKS;
+        if is_calm && let Some(sorted) = core.sort_if_due(Some(&|time| is_late() || !stop.wait_for(time))) {
             core.upkeep.note("sorting", sorted);
             calm = 0;
         }
         if core.checkpoint_is_due(limit) {
             core.upkeep.note("writing a checkpoint", core.checkpoint());
         }
+        if is_calm {
+            core.map_written(&mut mapped, &|time| !stop.wait_for(time));
+        }
     }
+}
+
+/// Preloads segments. Readers unpark the thread; the timeout only finds segments that compaction has removed.
+fn preload_until(core: &Core, stop: &Stop) {
+    const TICKS: u32 = 50;
+    core.preload(&|| !stop.park_for(TICK * TICKS), &|time| !stop.wait_for(time));
 }
 
 /// Scrubs at the configured speed. On a separate thread, because it waits between reads.
@@ -235,6 +252,11 @@ impl Core {
         // So that the merge does not treat expired entries as live.
         self.note_expiries();
         self.index.maintain(self.view(), idle)
+    }
+
+    /// Whether little was written since the log ended at `tail`.
+    pub(super) fn is_calm_since(&self, tail: LogOffset) -> bool {
+        self.published.tail().0.saturating_sub(tail.0) <= self.options.segment_bytes / 64
     }
 
     /// Does all background work that is due, once.

@@ -201,8 +201,9 @@ fn show_in<R>(segment: &Segment, address: Address, alignment: u64, read: impl Fn
 #[inline(always)]
 fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, Born, &[u8], InPlace<'_>)> {
     let map = segment.kept_map()?;
+    let proven = segment.enter(offset);
     let plain = Plain::decode(map.slice(offset, Plain::BYTES)?, offset, alignment)?;
-    if !segment.head_holds(offset..plain.key + plain.key_length, alignment) {
+    if !segment.head_holds(offset..plain.key + plain.key_length, proven, alignment) {
         return None;
     }
     let born = if plain.is_moved() {

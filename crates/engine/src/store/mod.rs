@@ -43,6 +43,7 @@ mod unpinned;
 mod verification;
 mod verify;
 mod verify_report;
+mod warm_up;
 mod watch;
 
 pub use self::answer::Answer;

@@ -1,12 +1,13 @@
-//! Long writes and cold reads on the real disk. The tests count page faults, not time.
+//! Long writes and cold reads on the real disk. The tests count page faults and mapped bytes, not time.
 #![cfg(target_os = "linux")]
 #![expect(clippy::disallowed_methods, reason = "the tests look at the real files")]
 
 use std::fs;
 use std::io::Write;
 use std::path::Path;
+use std::time::Duration;
 
-use pentad_engine::{Batch, Store};
+use pentad_engine::{Batch, ErrorKind, Options, Store};
 use rustix::fs::{Advice, fadvise};
 
 fn bytes(length: usize) -> Vec<u8> {
@@ -51,6 +52,98 @@ fn cold_gets_do_not_wait_for_each_page() {
         let (faults, pages) = (major_faults() - before, TOTAL / 4096);
         assert!(faults < pages / 3, "{faults} faults for {pages} pages with values of {length} bytes");
     }
+}
+
+/// The bytes of the log in `dir` that this process has mapped.
+fn mapped_bytes(dir: &Path) -> usize {
+    let (mut is_log, mut bytes) = (false, 0);
+    let name = dir.file_name().unwrap().to_str().unwrap();
+    for line in fs::read_to_string("/proc/self/smaps").unwrap().lines() {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["Rss:", kib, _] if is_log => bytes += kib.parse::<usize>().unwrap() << 10,
+            [first, ..] if !first.ends_with(':') => is_log = line.contains(name) && line.ends_with(".log"),
+            _ => {}
+        }
+    }
+    bytes
+}
+
+/// Waits for a background thread. Only a failure takes long.
+fn until_mapped(dir: &Path, bytes: usize) {
+    for _ in 0..1200 {
+        if mapped_bytes(dir) >= bytes {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    panic!("{} of {bytes} bytes are mapped", mapped_bytes(dir));
+}
+
+const ROWS: usize = 12_000;
+const VALUE_BYTES: usize = 2000;
+
+/// A store of about 24 MB in key order, in a sealed segment and an active one.
+fn loaded() -> (tempfile::TempDir, Store) {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let store = Options::new().segment_bytes(16 << 20).open(dir.path()).unwrap();
+    let (value, rows) = (bytes(VALUE_BYTES), Vec::from_iter(0..ROWS));
+    for rows in rows.chunks(500) {
+        let mut batch = Batch::new();
+        batch.put_all(&Vec::from_iter(rows.iter().map(|row| (row.to_be_bytes(), &value))));
+        store.commit(batch).unwrap();
+    }
+    (dir, store)
+}
+
+#[test]
+fn an_idle_store_maps_the_pages_that_it_has_written() {
+    let (dir, store) = loaded();
+    until_mapped(dir.path(), 20 << 20);
+    assert_eq!(
+        store.iter().map(Result::unwrap).filter(|(_, value)| value.len() == VALUE_BYTES).count(),
+        ROWS
+    );
+}
+
+#[test]
+fn f03_a_few_gets_have_their_segment_preloaded_and_its_damage_still_shows() {
+    let (dir, store) = loaded();
+    store.checkpoint().unwrap();
+    store.close().unwrap();
+    drop(store);
+    let (path, damaged) = (dir.path().join("0000000000000001.log"), 5000_usize);
+    let mut log = fs::read(&path).unwrap();
+    let row = [&damaged.to_be_bytes()[..], &[0; 4], &bytes(16)].concat();
+    let key = log.windows(row.len()).position(|window| window == row).unwrap();
+    log[key + 7] ^= 0x40;
+    fs::write(&path, log).unwrap();
+    fs::File::open(&path).unwrap().sync_all().unwrap();
+    evict(dir.path());
+
+    let store = Options::new().open_read_only(dir.path()).unwrap();
+    assert!(store.get(0_usize.to_be_bytes()).unwrap().is_some());
+    assert!(mapped_bytes(dir.path()) < 8 << 20, "one get has loaded the segment");
+    (0..100_usize).for_each(|row| assert!(store.get(row.to_be_bytes()).unwrap().is_some()));
+    until_mapped(dir.path(), 14 << 20);
+    assert_eq!(store.get(damaged.to_be_bytes()).unwrap_err().kind(), ErrorKind::Damaged);
+    assert!(store.get(7000_usize.to_be_bytes()).unwrap().unwrap() == bytes(VALUE_BYTES));
+}
+
+#[test]
+fn a_list_of_keys_does_not_load_their_long_values() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (store, value) = (Store::open(dir.path()).unwrap(), bytes(512 << 10));
+    let mut batch = Batch::new();
+    batch.put_all(&Vec::from_iter((0..48_u8).map(|row| ([row], &value))));
+    store.commit(batch).unwrap();
+    store.checkpoint().unwrap();
+    store.close().unwrap();
+    drop(store);
+    evict(dir.path());
+
+    let store = Options::new().open_read_only(dir.path()).unwrap();
+    assert!((0..48_u8).all(|row| store.contains_key([row]).unwrap()));
+    assert!(mapped_bytes(dir.path()) < 8 << 20, "{} bytes are mapped", mapped_bytes(dir.path()));
 }
 
 #[test]

@@ -71,6 +71,8 @@ impl Core {
             bytes_after: output.segments.iter().map(|(_, segment)| segment.end()).sum(),
             ..CompactReport::default()
         };
+        // The relocations read all of the output, and readers follow them.
+        output.segments.iter().for_each(|(_, segment)| self.map_output(segment));
         self.segments.change(output.segments.iter().map(|(_, segment)| Arc::clone(segment)), &[]);
         for (at, entry) in output.moved.iter().enumerate() {
             if at.is_multiple_of(TOGETHER) {
