@@ -2,8 +2,8 @@
 //! merge the runs of the index, compact and write checkpoints, preload segments, and scrub if the option is
 //! set.
 //!
-//! Invariants: a thread that panics first poisons its store, so that nobody waits for its work. If not all
-//! threads can be started, none keeps running.
+//! Invariants: a thread that panics first poisons its store, so that nobody waits for its work. If a
+//! necessary thread cannot be started, none keeps running.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
@@ -95,15 +95,17 @@ impl Threads {
         if !core.environment.background {
             return Ok(threads);
         }
-        let mut started = if core.read_only { Ok(()) } else { threads.start_for_writes(core) };
-        if started.is_ok() && !core.preloadable().is_empty() {
-            started = threads.spawn(core, "pentad-preload", preload_until);
-        }
-        if let Err(error) = started {
+        if !core.read_only
+            && let Err(error) = threads.start_for_writes(core)
+        {
             // The started threads own the store and the lock on its directory, so they must end first.
             core.queue.stop();
             threads.join();
             return Err(error);
+        }
+        if !core.preloadable().is_empty() {
+            // Without this thread the readers load the segments themselves, so the open does not fail for it.
+            core.upkeep.note("preloading", threads.spawn(core, "pentad-preload", preload_until));
         }
         Ok(threads)
     }
