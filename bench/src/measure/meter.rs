@@ -74,7 +74,7 @@ pub(crate) fn wait_until_idle() -> Result<Duration> {
     while begun.elapsed() < worked + 8 * LOOK {
         let (traffic, meter) = (Traffic::so_far()?, Meter::start()?);
         std::thread::sleep(LOOK);
-        if meter.stop()?.cpu > LOOK / 20 || Traffic::so_far()? != traffic {
+        if meter.stop()?.cpu > LOOK / 10 || Traffic::so_far()? != traffic {
             worked = begun.elapsed();
         }
     }

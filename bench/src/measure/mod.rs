@@ -6,7 +6,7 @@ mod memory;
 mod memory_limit;
 mod meter;
 
-pub(crate) use disk::{allocated_bytes, evict, flush, free_bytes, settled_bytes, warm};
+pub(crate) use disk::{allocated_bytes, evict, flush, free_bytes, warm};
 pub(crate) use latency::Latencies;
 pub(crate) use memory::{Memory, anonymous_bytes};
 pub(crate) use memory_limit::MemoryLimit;

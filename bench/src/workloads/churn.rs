@@ -14,7 +14,7 @@ use super::w03_get;
 use crate::data::{DataSet, Keys, Random, Sum, Values};
 use crate::engines::{Engine, Place, Reader};
 use crate::error::{Error, Result};
-use crate::measure::{Latencies, Meter, allocated_bytes, settled_bytes};
+use crate::measure::{Latencies, Meter, allocated_bytes, wait_until_idle};
 use crate::outcome::{Outcome, Unit};
 
 /// Changes for each row.
@@ -75,7 +75,7 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
     outcome.figure("churn", "a batch of 1,000, longest", Unit::Microseconds, times.quantile_us(1000));
     outcome.figure("churn", "gets meanwhile", Unit::PerSecond, during);
     outcome.figure("churn", "gets meanwhile ÷ alone", Unit::ShareMoreIsBetter, during / alone);
-    settled_bytes(&place.directory)?;
+    wait_until_idle()?;
     engine.close()?;
     let settled = allocated_bytes(&place.directory)?;
     outcome.figure(

@@ -6,7 +6,7 @@ use super::{batches, w03_get};
 use crate::data::Random;
 use crate::engines::{Engine, Place};
 use crate::error::Result;
-use crate::measure::{Meter, allocated_bytes, settled_bytes};
+use crate::measure::{Meter, allocated_bytes, wait_until_idle};
 use crate::outcome::{Outcome, Unit};
 
 const WORKLOAD: &str = "documents";
@@ -40,7 +40,7 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
     batches::put_all(&engine, &keys, |at| values[at].as_bytes())?;
     engine.sync()?;
     outcome.rate(WORKLOAD, &row("load"), count, meter.stop()?, None);
-    settled_bytes(&place.directory)?;
+    wait_until_idle()?;
 
     let wanted = place.data.keys(Random::new(3).draws(count / 2, count));
     let meter = Meter::start()?;

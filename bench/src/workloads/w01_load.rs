@@ -5,7 +5,7 @@
 use super::{batches, w05_ranges, w09_disk, w10_memory};
 use crate::engines::{Engine, Place};
 use crate::error::Result;
-use crate::measure::{Memory, Meter, settled_bytes, warm};
+use crate::measure::{Memory, Meter, wait_until_idle, warm};
 use crate::outcome::Outcome;
 
 pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
@@ -20,7 +20,7 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
     engine.sync()?;
     outcome.rate("W1", "load in batches of 1,000, one sync at the end", data.entries(), meter.stop()?, None);
 
-    settled_bytes(&place.directory)?;
+    wait_until_idle()?;
     w10_memory::loaded(memory, data.entries(), outcome)?;
     if data.memory_part.is_none() {
         warm(&place.directory)?;

@@ -6,7 +6,7 @@ use super::{batches, w03_get, w09_disk};
 use crate::data::Random;
 use crate::engines::{Engine, Place};
 use crate::error::Result;
-use crate::measure::{Meter, settled_bytes};
+use crate::measure::{Meter, wait_until_idle};
 use crate::outcome::Outcome;
 
 /// The version of the values that this workload writes; the kill before it wrote version 1.
@@ -30,7 +30,7 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
         Some(sum.number()),
     );
 
-    settled_bytes(&place.directory)?;
+    wait_until_idle()?;
     engine.close()?;
     let logical = keys.total_bytes() + data.entries() * data.value_bytes() as u64;
     w09_disk::closed::<E>(place, "after overwriting everything", logical, outcome)

@@ -11,7 +11,7 @@ use super::{batches, w03_get};
 use crate::data::{DataSet, Sum, Values};
 use crate::engines::{Ability, Direction, Engine, Place, Reader};
 use crate::error::{Error, Result};
-use crate::measure::{Meter, Spent, Traffic, evict, settled_bytes};
+use crate::measure::{Meter, Spent, Traffic, evict, wait_until_idle};
 use crate::outcome::{Outcome, Unit};
 
 const WORKLOAD: &str = "ycsb";
@@ -25,7 +25,7 @@ pub(super) fn load<E: Engine>(place: &Place) -> Result<()> {
     let engine = E::open(place)?;
     batches::put_all(&engine, &place.data.keys(order.iter().copied()), |at| values.get(order[at], 0))?;
     engine.sync()?;
-    settled_bytes(&place.directory)?;
+    wait_until_idle()?;
     engine.close()
 }
 
