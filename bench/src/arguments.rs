@@ -173,9 +173,15 @@ impl RunArguments {
     /// The data sets of the run.
     pub(crate) fn data_sets(&self) -> Vec<DataSet> {
         let data = |(size, shape)| DataSet { size, shape, quick: self.quick, memory_part: self.memory_part };
-        if !self.sizes.is_empty() && !self.shapes.is_empty() {
-            let with = |size: &Size| self.shapes.iter().map(|shape| (*size, *shape)).collect::<Vec<_>>();
-            return self.sizes.iter().flat_map(with).map(data).collect();
+        if !self.sizes.is_empty() || !self.shapes.is_empty() {
+            // With sizes alone, their random keys; with shapes alone, v100.
+            let sizes = if self.sizes.is_empty() { &[Size::V100] } else { &self.sizes[..] };
+            let shapes = if self.shapes.is_empty() { &[Shape::Random16] } else { &self.shapes[..] };
+            return sizes
+                .iter()
+                .flat_map(|size| shapes.iter().map(|shape| (*size, *shape)))
+                .map(data)
+                .collect();
         }
         let full = [
             (Size::V100, Shape::Random16),
@@ -186,19 +192,7 @@ impl RunArguments {
             (Size::V4k, Shape::Random16),
             (Size::V100Ten, Shape::Random16),
         ];
-        let named = !self.sizes.is_empty() || !self.shapes.is_empty();
-        let wanted = |(size, shape): &(Size, Shape)| {
-            if !named {
-                return !self.quick || (*size == Size::V100 && *shape == Shape::Random16);
-            }
-            // With sizes alone, their random keys; with shapes alone, v100.
-            if self.shapes.is_empty() {
-                self.sizes.contains(size) && *shape == Shape::Random16
-            } else {
-                self.shapes.contains(shape) && *size == Size::V100
-            }
-        };
-        full.into_iter().filter(wanted).map(data).collect()
+        full.into_iter().take(if self.quick { 1 } else { full.len() }).map(data).collect()
     }
 }
 
@@ -235,6 +229,6 @@ mod tests {
         assert_eq!(names("bench --sizes v8,v4k"), ["v8 random16", "v4k random16"]);
         assert_eq!(names("bench --shapes path"), ["v100 path"]);
         assert_eq!(names("bench --sizes v8 --shapes user,path"), ["v8 user", "v8 path"]);
-        assert_eq!(names("bench --sizes v100-10m"), ["v100-10m random16"]);
+        assert_eq!(names("bench --sizes v100-100m"), ["v100-100m random16"]);
     }
 }
