@@ -7,62 +7,26 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::evaluate::{Evaluation, Plan, RangeDelete};
-use super::item::{Item, ItemValue};
+use super::evaluate::{Evaluation, Plan};
+use super::item::Item;
 use super::job::{Job, JobResult};
 use super::lineage::{Ancestry, lineages};
+use super::publish::{Entries, Written};
 use super::queue::Leader;
-use crate::batch::{Batch, Operation, Outcome, Span};
+use super::step::{Step, items_apart};
+use crate::batch::{Batch, Operation, Span};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::entry::Lineage;
-use crate::format::frame::{self, FrameHeader, FrameKind, rank_in};
-use crate::index::{Before, Born, Change, Name, RangeTombstone, Version, View};
+use crate::format::frame::{FrameHeader, FrameKind};
+use crate::index::Name;
 use crate::log::announce::News;
 use crate::log::failure::Failure;
-use crate::log::frame_writer::Standing;
 use crate::log::segment::Segment;
 use crate::log::writer::{LogWriter, Purpose};
-use crate::numbers::{FrameNumber, LogOffset, Sequence, Timestamp};
+use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::options::Durability;
 use crate::planted::{Bug, planted};
 use crate::store::core::Core;
-use crate::store::dead_bytes::DeadBytes;
 use crate::stream::StagedStream;
-
-/// An evaluated job.
-#[derive(Debug)]
-enum Step<'g> {
-    Refused(Error),
-    Commit(Plan<'g>),
-    Sync,
-    /// `is_news` is false if the log implies the floor already: retention moves the floor without a frame.
-    Prune {
-        floor: Sequence,
-        count: u64,
-        is_news: bool,
-    },
-}
-
-/// The position of a written commit.
-#[derive(Debug)]
-struct Written {
-    frame: FrameNumber,
-    sequence: Option<Sequence>,
-    offset: u64,
-    /// The end of the log after the commit.
-    tail: LogOffset,
-}
-
-/// Facts about the entries of a group, in the order of the log.
-#[derive(Debug, Default)]
-struct Entries {
-    /// The version before each entry, as found before the group was written.
-    before: Vec<Option<Before>>,
-    /// The lineage of each entry, if it must be written.
-    lineages: Vec<Option<Lineage>>,
-    /// The new position of each entry.
-    standing: Vec<Standing>,
-}
 
 impl Leader<Job, JobResult> for Core {
     fn lead(&self, jobs: &[Job]) -> Vec<JobResult> {
@@ -422,158 +386,6 @@ impl Core {
             }
         }
     }
-
-    /// Enters the group into the indexes and publishes it.
-    fn make_visible(
-        &self,
-        writer: &mut LogWriter,
-        steps: &[Step<'_>],
-        written: &[Written],
-        entries: &Entries,
-        began: Timestamp,
-    ) {
-        let segment = Arc::clone(&writer.active.segment);
-        segment.set_end(writer.active.tail);
-        let mut changes = Vec::with_capacity(entries.standing.len());
-        let mut facts = entries.standing.iter().zip(&entries.before);
-        let (mut live, mut commits) = (0, 0);
-        for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
-            for ((item, (standing, before)), ordinal) in step.items().iter().zip(facts.by_ref()).zip(0..) {
-                if let ItemValue::External { segment: stream, .. } = item.value {
-                    segment.refer(stream);
-                }
-                let bytes = standing.end - standing.start + u64::from(standing.linked_bytes);
-                live += bytes;
-                let born = Born::At(segment.log_offset(standing.start));
-                let address = segment.address(standing.start);
-                let version = Version { address, bytes, kind: item.kind(), born };
-                let Name { space, key, hash } = item.name();
-                let sequence = written.sequence.unwrap_or_default();
-                let rank = (rank_in(written.frame, sequence, item.entry().subject), ordinal);
-                changes.push(Change {
-                    space,
-                    key,
-                    hash,
-                    version,
-                    rank,
-                    before: before.as_ref().map(|before| &before.version),
-                });
-            }
-            segment.frame_starts().note(written.offset);
-            if let Some(sequence) = written.sequence {
-                self.batches.push(sequence);
-                commits += 1;
-            }
-        }
-        segment.count_live(live.cast_signed());
-        let mut dead = DeadBytes::default();
-        if self.wakeups.are_watched() {
-            // Reports pending expiries before this group writes their keys again.
-            self.index.reap(writer.state.time);
-        }
-        if !changes.is_empty() {
-            // At most the time of the group, because its commits may become the first ones in the history.
-            let horizon = self.horizon_at(began);
-            for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
-                self.note_ranges(step, segment.log_offset(written.offset));
-            }
-            self.index.apply(&changes, horizon, &mut |version| dead.note(version));
-        }
-        for plan in steps.iter().filter_map(Step::plan) {
-            if let Some(by) = plan.sequence {
-                plan.dropped.iter().for_each(|(keyspace, _)| self.namespaces.drop_by(*keyspace, by));
-            }
-        }
-        // Also on a stopped clock: a visible commit took place no later than now.
-        let now = began.max(writer.state.time);
-        if now > began {
-            self.time.raise(now);
-        }
-        if let Some(last) = written.last() {
-            // Users see a tail that only commits and system entries advance, not marks and floors.
-            self.published.publish(writer.state.last_sequence, last.tail);
-        }
-        for step in steps {
-            if let Step::Prune { floor, .. } = step {
-                self.batches.prune(*floor);
-            }
-        }
-        self.retain(writer.tail());
-        self.counters.group(commits, writer.syncs);
-        self.note_expiries_at(now);
-        let horizon =
-            if planted(Bug::PrunePastReader) && steps.iter().any(|s| matches!(s, Step::Prune { .. })) {
-                self.view()
-            } else {
-                self.horizon_at(now)
-            };
-        self.index.collect(horizon, &mut |version| dead.note(version));
-        self.count_dead_bytes(dead);
-    }
-}
-
-impl Core {
-    /// Makes the index hide the keys that a commit deletes with range tombstones. The commit's frame starts
-    /// at `offset`.
-    fn note_ranges(&self, step: &Step<'_>, offset: LogOffset) {
-        for RangeDelete { key, losses, .. } in step.plan().into_iter().flat_map(|plan| &plan.ranges) {
-            let before =
-                View { sequence: Sequence(key.id.0.0 - 1), tail: offset, time: Timestamp::default() };
-            let tombstone =
-                RangeTombstone { id: key.id, span: key.span.clone(), before, bytes: 0, is_swept: false };
-            self.index.delete_range(tombstone, losses.take());
-            self.standing_ranges.push(key);
-        }
-    }
-}
-
-impl<'g> Step<'g> {
-    /// The most bytes that the step's frame can take.
-    fn bytes_max(&self) -> u64 {
-        match self {
-            Self::Commit(plan) if plan.is_written() => {
-                let frames = if items_apart(plan) < plan.items.len() { 2 } else { 1 };
-                frames * frame::LENGTH + plan.bytes_max
-            }
-            Self::Prune { is_news: true, .. } => frame::LENGTH + 8,
-            _ => 0,
-        }
-    }
-
-    /// Whether the step is a commit that is written to the log.
-    fn is_written(&self) -> bool {
-        matches!(self, Self::Commit(plan) if plan.is_written())
-    }
-
-    fn plan(&self) -> Option<&Plan<'g>> {
-        if let Self::Commit(plan) = self { Some(plan) } else { None }
-    }
-
-    /// The entries that the step writes.
-    fn items(&self) -> &[Item<'g>] {
-        match self {
-            Self::Commit(plan) if plan.is_written() => &plan.items,
-            _ => &[],
-        }
-    }
-
-    fn result(self, tail: LogOffset) -> JobResult {
-        let plan = match self {
-            Self::Refused(error) => return Err(error),
-            Self::Commit(plan) => plan,
-            Self::Sync => Plan { applied: true, ..Plan::default() },
-            Self::Prune { count, .. } => Plan { applied: true, deleted: count, ..Plan::default() },
-        };
-        let Plan { applied, sequence, deleted, counter, renewed, previous, .. } = plan;
-        Ok(Outcome { applied, sequence, tail, deleted, counter, renewed, previous })
-    }
-}
-
-/// The first item that goes into a separate frame. There is none, except with a planted bug.
-fn items_apart(plan: &Plan<'_>) -> usize {
-    let is_system = |item: &Item<'_>| item.key.is_system();
-    let first = plan.items.iter().position(is_system).filter(|_| planted(Bug::SystemEntriesApart));
-    first.filter(|_| plan.sequence.is_some()).unwrap_or(plan.items.len())
 }
 
 #[cfg(test)]

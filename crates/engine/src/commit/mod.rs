@@ -2,8 +2,8 @@
 //!
 //! `queue` decides who leads, and `bell` wakes waiting threads. `panics` gives every caller a result even if
 //! the leader panics. `evaluate` converts batches to entries, based on the published state and on the earlier
-//! commits of the group (`overlay`). `lineage` counts the versions of each key. `leader` writes, syncs,
-//! applies and publishes. `future` is the interface that does not block.
+//! commits of the group (`overlay`). `lineage` counts the versions of each key. `leader` writes and syncs
+//! the evaluated jobs (`step`), and `publish` makes them visible. `future` is the interface that does not block.
 
 mod bell;
 pub(crate) mod evaluate;
@@ -15,4 +15,6 @@ mod lineage;
 mod linking;
 pub(crate) mod overlay;
 pub(crate) mod panics;
+mod publish;
 pub(crate) mod queue;
+mod step;
