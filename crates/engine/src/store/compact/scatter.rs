@@ -75,8 +75,13 @@ impl Sample {
 }
 
 impl Core {
-    /// The segments among `cold` that are worth sorting together; often none.
-    pub(super) fn scattered(&self, cold: Vec<Arc<Segment>>) -> Vec<Arc<Segment>> {
+    /// The segments among `cold` that are worth sorting together; often none. `fitting` tells how many of the
+    /// first ones a sort can take.
+    pub(super) fn scattered(
+        &self,
+        cold: Vec<Arc<Segment>>,
+        fitting: impl FnOnce(&[Arc<Segment>]) -> usize,
+    ) -> Vec<Arc<Segment>> {
         let sample = Sample::take(self);
         let (logs, mut chosen): (Vec<_>, Vec<_>) =
             cold.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
@@ -93,6 +98,7 @@ impl Core {
             }
         }
         chosen.extend_from_slice(&logs[..count]);
+        chosen.truncate(fitting(&chosen));
         let misplaced: u64 = chosen.iter().map(|segment| sample.misplaced(segment)).sum();
         let all: u64 = sample.by_slot.values().map(|visits| visits.entries).sum();
         let pays = misplaced * THIN >= 2 * all && self.sizes(&chosen).1 >= self.options.segment_bytes / 2;

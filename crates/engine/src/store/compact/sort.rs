@@ -38,6 +38,19 @@ pub(super) struct Sorts {
     damaged: BTreeSet<SegmentId>,
 }
 
+/// The bytes that a sort of these inputs writes.
+fn price(inputs: &[Arc<Segment>]) -> u64 {
+    let copies = if inputs.len() > DIRECT_SEGMENTS { 2 } else { 1 };
+    copies * inputs.iter().map(|input| input.live_bytes() + input.hiding_bytes()).sum::<u64>()
+}
+
+/// How many inputs to sort first if a sort may write `room` bytes. The parts are of equal size, because a small
+/// rest would stay unsorted.
+fn first_part(inputs: &[Arc<Segment>], room: u64) -> usize {
+    let fitting = (0..=inputs.len()).rev().find(|count| price(&inputs[..*count]) <= room).unwrap_or(0);
+    if fitting == 0 { 0 } else { inputs.len().div_ceil(inputs.len().div_ceil(fitting)) }
+}
+
 impl Core {
     /// Sorts the cold segments that make ranges slow, if there are enough of them.
     pub(crate) fn sort_if_due(&self, wait: Option<&Wait<'_>>) -> Option<Result<()>> {
@@ -77,13 +90,12 @@ impl Core {
         sorts.seen = ids;
         let appended = self.counters.appended(self.published.tail());
         let inherited = *sorts.inherited_bytes.get_or_insert(self.live_bytes().saturating_sub(appended));
-        let inputs = self.scattered(cold);
-        let copies = if inputs.len() > DIRECT_SEGMENTS { 2 } else { 1 };
-        let price =
-            copies * inputs.iter().map(|input| input.live_bytes() + input.hiding_bytes()).sum::<u64>();
-        // Order is not worth a full disk.
-        let has_room = || self.reserve.free_bytes().is_none_or(|free| free / 2 >= price);
-        if inputs.is_empty() || sorts.spent_bytes + price > BUDGET * (inherited + appended) || !has_room() {
+        let inputs = self.scattered(cold, |inputs| {
+            // Order is not worth a full disk.
+            self.reserve.free_bytes().map_or(inputs.len(), |free| first_part(inputs, free / 2))
+        });
+        let price = price(&inputs);
+        if inputs.is_empty() || sorts.spent_bytes + price > BUDGET * (inherited + appended) {
             return None;
         }
         sorts.spent_bytes += price;

@@ -119,13 +119,26 @@ fn a_growing_store_stays_in_order_within_the_budget() {
 }
 
 #[test]
-fn f09_a_sort_does_not_begin_on_a_disk_with_little_room() {
-    let disk = crate::seams::sim::SimDisk::new(1);
-    let environment =
-        Environment { disk: std::sync::Arc::new(disk.clone()), background: false, ..Environment::real() };
-    let store = options().environment(environment).open("/store").unwrap();
-    load(&store, 0..3000, mixed, 64);
-    disk.set_capacity(Some(3 * store.disk_bytes()));
-    store.maintain().unwrap();
-    assert_eq!(store.stats().compaction_written_bytes, 0);
+fn f09_a_sort_takes_half_of_the_free_disk_at_most_and_works_in_parts_for_that() {
+    for (tenths, parts) in [(13, 0..=0), (20, 3..=7), (30, 2..=3), (60, 1..=1)] {
+        let disk = crate::seams::sim::SimDisk::new(1);
+        let environment =
+            Environment { disk: std::sync::Arc::new(disk.clone()), background: false, ..Environment::real() };
+        let store = options().environment(environment).open("/store").unwrap();
+        load(&store, 0..20_000, mixed, 64);
+        let rows = || store.iter().collect::<Result<Vec<_>, _>>().unwrap().into_iter().map(|(key, _)| key);
+        let (before, scattered) = (Vec::from_iter(rows()), pages(&store));
+        disk.set_capacity(Some(store.disk_bytes() * tenths / 10));
+        for _ in 0..10 {
+            let (free, written) =
+                (store.core().reserve.free_bytes().unwrap(), store.stats().compaction_written_bytes);
+            store.maintain().unwrap();
+            // Frame headers come on top of the entries.
+            assert!(store.stats().compaction_written_bytes - written <= free * 52 / 100, "{tenths}");
+        }
+        let (sorts, pages) = (store.stats().compactions, pages(&store));
+        assert!(parts.contains(&sorts), "{sorts} sorts in {tenths} tenths");
+        assert!(sorts == 0 || pages * 4 < scattered, "{tenths}: from {scattered} pages to {pages}");
+        assert!(rows().eq(before));
+    }
 }
