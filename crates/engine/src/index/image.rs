@@ -13,6 +13,7 @@ use super::crowds::Crowd;
 use super::deadlines::{Deadline, Deadlines};
 use super::entries::{Entries, Rank};
 use super::facade::Index;
+use super::key::Space;
 use super::ordered::Ordered;
 use super::range_tombstones::RangeId;
 use super::runs::{List, Run};
@@ -20,7 +21,7 @@ use super::slots::{Groups, SlotImage, SlotTable};
 use super::version::Extent;
 use crate::address::Address;
 use crate::numbers::Sequence;
-use crate::seams::Slab;
+use crate::seams::{Helpers, Slab};
 
 /// The state of an index at one moment, without the pages of its slot table. Those pages are kept until
 /// [`Index::thaw`].
@@ -159,8 +160,30 @@ impl<E: Entries> Index<E> {
         self.slots.thaw();
     }
 
+    /// Reads the whole slot table from its checkpoint, if this many changes would need most of it anyway.
+    pub(crate) fn expect_changes(&self, count: usize) {
+        self.slots.expect_changes(count);
+    }
+
+    /// Whether a space has runs that are better read in a checkpoint.
+    pub(crate) fn has_runs_to_map(&self, space: Space) -> bool {
+        self.ordered(space).present().iter().any(|run| run.is_worth_mapping(self.entries.scratch()))
+    }
+
+    /// Replaces these runs by their copies in a checkpoint. Nothing may be relocated meanwhile.
+    pub(crate) fn map_runs(&self, space: Space, copies: Vec<Run>) {
+        let ordered = self.ordered(space);
+        let mut runs = ordered.present();
+        runs.retain(|run| run.is_worth_mapping(self.entries.scratch()));
+        for copy in copies {
+            if let Some(run) = runs.iter().find(|run| run.has_records_of(&copy)) {
+                ordered.exchange(run, copy);
+            }
+        }
+    }
+
     /// The index that a checkpoint holds; `None` when it cannot be one. Costs nothing for keys, but for those of crowded hashes.
-    pub(crate) fn of_parts(secret: u64, entries: E, parts: IndexParts) -> Option<Self> {
+    pub(crate) fn of_parts(secret: u64, entries: E, parts: IndexParts, helpers: Helpers) -> Option<Self> {
         let IndexParts { slots, groups, live, deadlines, named_live, named_deadlines, crowds, .. } = parts;
         let image = SlotImage { state: slots.0, len: slots.1 };
         let ending = u64::try_from(deadlines.len() / 2).ok()?;
@@ -172,7 +195,7 @@ impl<E: Entries> Index<E> {
         let accounts = Accounts::load(live, Deadlines::load(deadlines));
         let named_accounts = Accounts::load(named_live, Deadlines::load(named_deadlines));
         let mut index = Self::with_accounts(secret, entries, accounts, named_accounts);
-        index.slots = SlotTable::of_image(secret, image, Arc::new(Held(groups)))?;
+        index.slots = SlotTable::of_image(secret, image, Arc::new(Held(groups)), helpers)?;
         // Records of older programs do not say whether their versions end. Where none does, nobody has to look.
         let own = |runs: Vec<Run>| if ending == 0 { without_deadlines(runs) } else { runs };
         index.keys = Ordered::of_runs(own(parts.keys));

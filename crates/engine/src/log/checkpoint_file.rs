@@ -1,6 +1,7 @@
 //! Finds and reads checkpoints.
 //!
 //! Invariant: no byte of a chunk is returned before the chunk has been verified since the store was opened.
+//! Readers of the private map verify the whole file first, or compare what they read with the original.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::format::checkpoint::{HEAD_BYTES, Head, Section, SectionKind, Table};
 use crate::format::{checksum, names};
 use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
-use crate::seams::{Access, Disk, File, PrivateMap, StoreMap, extents, memory_limit};
+use crate::seams::{Access, Disk, EXTENT_BYTES, File, Helpers, PrivateMap, StoreMap, extents, memory_limit};
 
 /// The longest table that is read. It suffices for a checkpoint of ten thousand million keys.
 const TABLE_MAX: u64 = 1 << 30;
@@ -163,12 +164,22 @@ impl CheckpointFile {
     }
 
     /// Whether the whole file is valid.
-    pub(crate) fn holds(&self) -> bool {
+    pub(crate) fn holds(&self, helpers: Helpers) -> bool {
         if self.head.length <= memory_limit() / LOADED_SHARE {
             // Page faults would read and map it in much smaller steps.
-            extents(self.head.length).for_each(|extent| self.map.load(extent));
+            helpers.each(&Vec::from_iter(extents(self.head.length)), |extent| self.map.load(extent.clone()));
         }
-        self.first_fault().is_none()
+        let place = |section| self.offsets(section).enumerate().map(move |(chunk, at)| (section, chunk, at));
+        let chunks: Vec<_> = (0..self.table.sections.len()).flat_map(place).collect();
+        let parts = chunks.chunk_by(|(.., at), (.., next)| at / EXTENT_BYTES == next / EXTENT_BYTES);
+        let holds = |&(section, chunk, at): &(usize, usize, u64)| self.chunk_at(section, chunk, at).is_some();
+        helpers.all(&Vec::from_iter(parts), |part| part.iter().all(holds)) && self.first_fault().is_none()
+    }
+
+    /// The offsets of the chunks of a section.
+    fn offsets(&self, section: usize) -> impl Iterator<Item = u64> {
+        let Section { offset, chunks, .. } = &self.table.sections[section];
+        chunks.iter().scan(*offset, |at, chunk| Some(std::mem::replace(at, *at + u64::from(chunk.length))))
     }
 
     /// The offset of the first damaged chunk, or of the first non-zero byte between sections.
@@ -193,13 +204,7 @@ impl CheckpointFile {
     /// The chunks of the first section of this kind, for access by number.
     pub(crate) fn chunks(self: &Arc<Self>, kind: SectionKind) -> Option<Chunks> {
         let section = self.of_kind(kind).next()?;
-        let mut at = self.table.sections[section].offset;
-        let offsets = self.table.sections[section].chunks.iter().map(|chunk| {
-            let offset = at;
-            at += u64::from(chunk.length);
-            offset
-        });
-        Some(Chunks { offsets: offsets.collect(), section, file: Arc::clone(self) })
+        Some(Chunks { offsets: self.offsets(section).collect(), section, file: Arc::clone(self) })
     }
 
     /// The length of the file in bytes.

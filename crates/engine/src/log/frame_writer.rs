@@ -216,12 +216,14 @@ pub(crate) struct Buffers {
 }
 
 impl Buffers {
-    /// Larger buffers are freed. A group of a few thousand rows fits, and an idle store holds no more than
-    /// this.
-    const KEPT_BYTES_MAX: usize = 512 << 10;
+    /// The next group finds buffers up to this size.
+    const BUSY_BYTES_MAX: usize = 16 << 20;
+    /// An idle log keeps no more. A group of a few thousand rows fits.
+    pub(crate) const IDLE_BYTES_MAX: usize = 512 << 10;
 
-    fn trim(&mut self) {
-        if self.bytes.capacity() > Self::KEPT_BYTES_MAX {
+    /// Frees the buffers if they are larger than `bytes`.
+    pub(crate) fn trim(&mut self, bytes: usize) {
+        if self.bytes.capacity() > bytes {
             *self = Self::default();
         }
     }
@@ -265,7 +267,7 @@ impl<'a> FrameWriter<'a> {
     /// Returns the buffers for reuse.
     pub(crate) fn into_buffers(self) -> Buffers {
         let mut buffers = Buffers { bytes: self.buffer, covered: self.covered, summed: self.summed };
-        buffers.trim();
+        buffers.trim(Buffers::BUSY_BYTES_MAX);
         buffers
     }
 

@@ -16,7 +16,7 @@ use crate::error::ErrorKind;
 use crate::format::entry::Subject;
 use crate::format::frame::{self, FrameKind};
 use crate::log::failure::Failure;
-use crate::log::frame_writer::{FrameEntry, FrameValue};
+use crate::log::frame_writer::{Buffers, FrameEntry, FrameValue};
 use crate::log::scan::NUMBER_BODY;
 use crate::log::writer::{LogWriter, Purpose};
 use crate::numbers::{SegmentId, Sequence, Timestamp};
@@ -217,6 +217,8 @@ impl Scribe {
             }
         }
         self.writer.write(frames)?;
+        // No thread would free them later.
+        self.writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
         segment.set_end(self.writer.active.tail);
         Ok(news)
     }

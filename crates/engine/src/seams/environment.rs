@@ -29,4 +29,8 @@ impl Environment {
             background: true,
         }
     }
+
+    pub(crate) fn helpers(&self) -> super::Helpers {
+        super::Helpers { are_allowed: self.background }
+    }
 }

@@ -13,8 +13,8 @@ use super::private_map::{Slab, large_memory};
 use super::scratch::{Scratch, Share};
 use crate::planted::{NewerBug, planted};
 
-/// Arrays of at least this many bytes get a mapping of their own.
-const MAPPED_BYTES: usize = 1 << 20;
+/// Arrays of at least this many bytes get a mapping of their own, because the heap would keep their memory.
+const MAPPED_BYTES: usize = 128 << 10;
 
 /// An array under construction.
 #[derive(Debug)]

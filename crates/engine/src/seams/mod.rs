@@ -12,6 +12,7 @@ mod environment;
 #[cfg(not(loom))]
 mod fields;
 mod growing;
+mod helpers;
 pub(crate) mod lock;
 mod mapping;
 mod memory_disk;
@@ -42,6 +43,7 @@ pub use environment::Environment;
 #[cfg(not(loom))]
 pub(crate) use fields::agreeing;
 pub(crate) use growing::Growing;
+pub(crate) use helpers::Helpers;
 pub(crate) use mapping::{
     BURST, StoreMap, WeakStoreMap, prefetch, prefetch_all, prefetch_bytes, zeroed_words,
 };

@@ -73,6 +73,11 @@ impl Scratch {
         (Some(Share { account: Arc::clone(account), bytes, is_file }), file)
     }
 
+    /// Whether an array of `bytes` is long enough to count.
+    pub(crate) fn counts(&self, bytes: u64) -> bool {
+        self.0.as_ref().is_some_and(|account| bytes >= account.least)
+    }
+
     /// Whether an array of `bytes` would get memory now.
     pub(crate) fn has_memory_for(&self, bytes: u64) -> bool {
         self.0.as_ref().is_none_or(|account| {

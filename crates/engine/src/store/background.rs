@@ -14,6 +14,7 @@ use super::compact::Limit;
 use super::core::Core;
 use super::warm_up::Mapped;
 use crate::error::{Error, ErrorKind, Result};
+use crate::log::frame_writer::Buffers;
 use crate::numbers::LogOffset;
 use crate::seams::lock::{Condvar, Mutex};
 
@@ -229,6 +230,7 @@ fn compact_until(core: &Core, stop: &Stop) {
             core.upkeep.note("writing a checkpoint", core.checkpoint());
         }
         if is_calm {
+            core.map_runs();
             core.map_written(&mut mapped, &|time| !stop.wait_for(time));
         }
     }
@@ -275,12 +277,13 @@ impl Core {
         if self.checkpoint_is_due(Limit::Idle) {
             self.poison_on_panic("writing a checkpoint", || self.checkpoint())?;
         }
+        self.map_runs();
         self.scrub(None);
         Ok(())
     }
 
     /// Appends a mark if no later frame has recorded the last sync, or if expiries must be recorded. In the
-    /// latter case the mark is synced.
+    /// latter case the mark is synced. Also frees the buffers that large groups have left.
     fn mark_if_due(&self, record_expiries: bool) -> Result<()> {
         use std::sync::atomic::Ordering;
         if self.check_writable().is_err() {
@@ -292,9 +295,12 @@ impl Core {
         // Cleared before the time for the mark is read. Later expiries belong to the next mark.
         let expiries = record_expiries && self.expiry_seen.swap(false, Ordering::AcqRel);
         let unmarked = {
-            let guard = self.writer.try_lock();
+            let mut guard = self.writer.try_lock().ok();
             // If somebody is writing, that frame carries the mark.
-            guard.is_ok_and(|writer| writer.as_ref().is_some_and(|w| w.state.mark > w.written_mark))
+            guard.as_mut().and_then(|guard| guard.as_mut()).is_some_and(|writer| {
+                writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
+                writer.state.mark > writer.written_mark
+            })
         };
         if !expiries && !unmarked {
             return Ok(());

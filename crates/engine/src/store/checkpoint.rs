@@ -46,6 +46,8 @@ struct State {
     current: Option<Current>,
     /// The checkpoint that was last written or found.
     last: Option<Current>,
+    /// The current checkpoint, if this store wrote it and has not mapped its runs yet.
+    unmapped: Option<PathBuf>,
     failure: Option<Error>,
 }
 
@@ -81,7 +83,7 @@ impl Checkpoints {
             let tail = segments.get(segment)?.log_offset(offset);
             Some(Current { bytes: file.length(), tail, records })
         });
-        Self { state: Mutex::new(State { current, last: current, failure: unread }) }
+        Self { state: Mutex::new(State { current, last: current, unmapped: None, failure: unread }) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -92,6 +94,16 @@ impl Checkpoints {
     /// would find none.
     pub(super) fn current(&self) -> Option<(u64, LogOffset)> {
         self.state().current.map(|current| (current.bytes, current.tail))
+    }
+
+    /// The path of the current checkpoint, until [`Self::note_mapped`].
+    pub(super) fn unmapped(&self) -> Option<PathBuf> {
+        let state = self.state();
+        state.current.and_then(|_| state.unmapped.clone())
+    }
+
+    pub(super) fn note_mapped(&self) {
+        self.state().unmapped = None;
     }
 
     /// The last checkpoint, even if it is no longer usable.
@@ -270,9 +282,9 @@ impl Core {
         self.index.thaw();
         let mut state = self.checkpoints.state();
         match written {
-            Ok(bytes) => {
+            Ok((path, bytes)) => {
                 let current = Some(Current { bytes, tail: frozen.tail, records: frozen.image.records() });
-                *state = State { current, last: current, failure: None };
+                *state = State { current, last: current, unmapped: Some(path), failure: None };
                 Ok(())
             }
             Err(error) => {
@@ -289,7 +301,7 @@ impl Core {
         frozen: &Frozen,
         ends_with_store: bool,
         durable: impl FnOnce() -> Result<()>,
-    ) -> Result<u64> {
+    ) -> Result<(PathBuf, u64)> {
         let disk = &self.environment.disk;
         let mut writer = CheckpointWriter::new(disk, &self.dir)?;
         let written = self
@@ -299,7 +311,7 @@ impl Core {
             .inspect_err(|_| discard_unfinished(&**disk, &self.dir))?;
         let path = writer.name(&frozen.head)?;
         self.remove_checkpoints(Some(&path))?;
-        Ok(written)
+        Ok((path, written))
     }
 
     fn write_sections(

@@ -525,7 +525,7 @@ impl Store {
 
     /// Does the work of the background threads on the calling thread, for stores that run without threads:
     /// records how far the log is durable and what has expired, compacts if most of the sealed log is dead,
-    /// sorts cold segments, and scrubs a segment if one is due.
+    /// sorts cold segments, writes a checkpoint, and scrubs a segment if one is due.
     ///
     /// # Errors
     ///

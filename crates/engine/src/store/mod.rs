@@ -20,6 +20,7 @@ mod handle;
 mod history;
 mod in_place;
 mod log_entries;
+mod mapped_runs;
 pub(crate) mod namespaces;
 mod newest_first;
 mod open;

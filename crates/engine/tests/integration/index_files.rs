@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use pentad_engine::seams::Environment;
 use pentad_engine::seams::sim::{Fault, Op, Repeat, SimDisk};
+use pentad_engine::seams::{Access, Disk, Environment, RealDisk};
 use pentad_engine::{Batch, Durability, Options, Retention, Store};
 
 const ROWS: u64 = 20_000;
@@ -59,6 +59,55 @@ fn the_index_moves_into_unnamed_files_after_a_load_a_compaction_and_a_rebuild() 
     store.close().unwrap();
 
     is_bounded(&options.whole_history(true).open(dir.path()).unwrap());
+}
+
+#[test]
+fn a_calm_store_reads_its_runs_in_the_checkpoint_and_still_follows_a_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = options(Environment::real()).index_memory_bytes(64 << 20).checkpoint_bytes(1);
+    let store = options.open(dir.path()).unwrap();
+    load(&store);
+    let (before, mut begun) = (store.stats().index_bytes, store.iter());
+    begun.next().unwrap().unwrap();
+    store.maintain().unwrap();
+    let after = store.stats().index_bytes;
+    assert!(after + 15 * ROWS < before, "from {before} bytes to {after}");
+    check(&store);
+
+    store.compact().unwrap();
+    assert_eq!(begun.map(Result::unwrap).count() as u64, ROWS - 1);
+    check(&store);
+    store.maintain().unwrap();
+    #[cfg(target_os = "linux")]
+    {
+        let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+        let ours = maps.lines().filter(|line| line.contains(dir.path().to_str().unwrap()));
+        let checkpoints = Vec::from_iter(ours.filter(|line| line.contains(".checkpoint")));
+        assert!(matches!(checkpoints[..], [only] if !only.ends_with("(deleted)")), "{checkpoints:?}");
+    }
+    store.close().unwrap();
+    check(&options.open(dir.path()).unwrap());
+}
+
+#[test]
+fn f03_a_run_stays_in_memory_if_its_copy_in_the_checkpoint_is_damaged() {
+    // The pieces and the cells of the only run fill most of the second half of the file.
+    for bytes_before_the_end in [4 * ROWS, 12 * ROWS] {
+        let dir = tempfile::tempdir().unwrap();
+        let options = options(Environment::real()).index_memory_bytes(64 << 20).checkpoint_bytes(u64::MAX);
+        let store = options.open(dir.path()).unwrap();
+        load(&store);
+        store.maintain().unwrap();
+        store.checkpoint().unwrap();
+        let mut paths = RealDisk.list(dir.path()).unwrap().into_iter().map(|name| dir.path().join(name));
+        let path = paths.find(|path| path.extension().is_some_and(|kind| kind == "checkpoint")).unwrap();
+        let file = RealDisk.open(&path, Access::Write).unwrap();
+        file.write_all_at(&[0xff; 8], file.length().unwrap() - bytes_before_the_end).unwrap();
+        let before = store.stats().index_bytes;
+        store.maintain().unwrap();
+        assert_eq!(store.stats().index_bytes, before);
+        check(&store);
+    }
 }
 
 #[test]

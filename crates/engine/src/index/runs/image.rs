@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::run::{BLOCK, Block, Run};
 use crate::format::align_up;
 use crate::format::bytes::length_u64;
-use crate::seams::{PrivateMap, Slab};
+use crate::seams::{PrivateMap, Scratch, Slab};
 
 /// Where arrays begin: on a line of the processor's cache.
 const ALIGN: u64 = ALIGN_BYTES as u64;
@@ -75,6 +75,19 @@ impl Run {
             arena_bytes: length_u64(self.arena.len()),
             prefix_bytes: length_u64(self.prefix.len()),
         }
+    }
+
+    /// Whether a map of a new checkpoint would free much memory, or an older checkpoint. Runs beyond the limit of
+    /// memory stay where they are, because relocations would turn their maps into memory.
+    pub(crate) fn is_worth_mapping(&self, scratch: &Scratch) -> bool {
+        let bytes = 8 * length_u64(self.len());
+        let is_mapped = self.cells.is_copy_on_write();
+        scratch.counts(bytes) && (self.cells.heap_bytes() > 0 || is_mapped && scratch.has_memory_for(bytes))
+    }
+
+    /// Whether both runs have the same windows and cells.
+    pub(crate) fn has_records_of(&self, other: &Self) -> bool {
+        *self.pieces == *other.pieces && (0..self.len()).all(|record| self.cell(record) == other.cell(record))
     }
 
     /// Shows the bytes of the run, in pieces.

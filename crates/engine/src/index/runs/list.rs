@@ -213,6 +213,16 @@ impl Runs {
         }
     }
 
+    /// Puts a copy in the place of a run of the present, unless a merge has taken the run or it is rotten.
+    pub(crate) fn exchange(&self, run: &Arc<Run>, copy: Run) {
+        let writer = self.writer();
+        let mut list = List::clone(&self.list.load());
+        if let Some(place) = list.iter_mut().find(|held| Arc::ptr_eq(held, run) && !writer.is_fixed(held)) {
+            *place = Arc::new(Run { lasts: run.lasts, ..copy });
+            self.list.store(Arc::new(list));
+        }
+    }
+
     /// How many versions have left the present in merges of [`Effort::Part`] since the last call.
     pub(crate) fn take_left_out(&self) -> usize {
         self.left_out.swap(0, Ordering::Relaxed)

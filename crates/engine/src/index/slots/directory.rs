@@ -101,6 +101,17 @@ impl Directory {
         (&block[0].pages[page], &block[0].filters[page])
     }
 
+    /// Reads all pages of the checkpoint, if this many changes would need most of them anyway.
+    pub(super) fn expect_changes(&self, count: usize) {
+        let is_needed = |origin: &&Origin| length_u64(count) * BLOCK_PAGES as u64 >= origin.pages();
+        if let Some(origin) = self.origin.as_ref().filter(is_needed) {
+            origin.all_groups(|group| {
+                self.make(group * BLOCK_PAGES as u64);
+                true
+            });
+        }
+    }
+
     /// The block of a page as a checkpoint held it, or empty.
     fn block_of(&self, number: u64, chunks: &Chunks) -> Slab<Block> {
         let (block, taken) = chunks.block(number);

@@ -14,7 +14,10 @@ use super::directory::BLOCK_PAGES;
 use super::page::{LAST, LINE_SLOTS, LINES, Words as Line};
 use super::slot::Slot;
 use super::state::State;
-use crate::seams::will_read_now;
+use crate::seams::{Helpers, will_read_now};
+
+/// A helper takes this many groups at a time, about 2 MiB.
+const GROUPS_AT_ONCE: usize = 32;
 
 /// The slots of a page.
 pub(super) type Words = [Line; LINES];
@@ -39,6 +42,7 @@ pub(in super::super) trait Groups: Debug + Send + Sync {
 pub(super) struct Origin {
     pages: u64,
     groups: Arc<dyn Groups>,
+    helpers: Helpers,
 }
 
 impl SlotImage {
@@ -55,10 +59,16 @@ impl SlotImage {
 
 impl Origin {
     /// `None` unless every group has as many pages as it should.
-    pub(super) fn new(pages: u64, groups: Arc<dyn Groups>) -> Option<Self> {
-        let mut numbers = 0..pages.div_ceil(BLOCK_PAGES as u64);
-        let is_whole = numbers.all(|group| is_whole(groups.group(group), pages_of(group, pages)));
-        is_whole.then_some(Self { pages, groups })
+    pub(super) fn new(pages: u64, groups: Arc<dyn Groups>, helpers: Helpers) -> Option<Self> {
+        let origin = Self { pages, groups, helpers };
+        origin.all_groups(|group| is_whole(origin.group(group), pages_of(group, pages))).then_some(origin)
+    }
+
+    /// Whether `holds` is true for the number of every group. Several threads may call it.
+    pub(super) fn all_groups(&self, holds: impl Fn(u64) -> bool + Sync) -> bool {
+        let end = self.pages.div_ceil(BLOCK_PAGES as u64);
+        let firsts = Vec::from_iter((0..end).step_by(GROUPS_AT_ONCE));
+        self.helpers.all(&firsts, |first| (*first..end).take(GROUPS_AT_ONCE).all(&holds))
     }
 
     /// How many pages there are.
@@ -114,7 +124,10 @@ pub(super) fn encode(words: &Words, out: &mut Vec<u8>) {
 fn is_whole(mut bytes: &[u8], pages: usize) -> bool {
     for _ in 0..pages {
         let Some(held) = bytes.get(..HELD_BYTES) else { return false };
-        let entries: usize = held.iter().map(|line| line.count_ones() as usize).sum();
+        let (words, odd) = held.as_chunks();
+        let words = words.iter().map(|word| u64::from_le_bytes(*word));
+        let entries: usize =
+            words.chain(odd.iter().copied().map(u64::from)).map(|bits| bits.count_ones() as usize).sum();
         let Some(rest) = bytes.get(HELD_BYTES + DELETED_BYTES + 8 * entries..) else { return false };
         bytes = rest;
     }

@@ -3,19 +3,17 @@
 //! Invariants: one thread at a time calls `set`, `replace` and `remove`. A split stores in the order that the
 //! parent module gives: new page, state, old page, state.
 
-use std::sync::Arc;
+mod checkpoint;
 
-use super::directory::{BLOCK_PAGES, Directory, PAGES_MAX};
+use super::directory::{Directory, PAGES_MAX};
 use super::filter::Filter;
 use super::freeze::Freeze;
-use super::image::{self, Groups, Origin, SlotImage};
 use super::page::{LINE_SLOTS, PAGE_SLOTS, Page, Spot, behind, home};
 use super::secret::{Mixed, Secret};
 use super::slot::{Field, Slot};
 use super::split::Split;
 use super::state::{Place, State};
 use crate::address::Address;
-use crate::seams::Scratch;
 use crate::seams::sync::atomic::{AtomicU64, Ordering};
 
 /// The table holds no more keys of one hash.
@@ -89,49 +87,6 @@ impl SlotTable {
             len: Len(AtomicU64::new(0)),
             freeze: Freeze::new(),
         }
-    }
-
-    /// The table of a checkpoint; `None` when there can be no such table.
-    pub(in super::super) fn of_image(secret: u64, image: SlotImage, groups: Arc<dyn Groups>) -> Option<Self> {
-        let directory = Directory::of(Origin::new(image.pages()?, groups)?);
-        Some(Self {
-            secret: Secret::new(secret),
-            state: AtomicU64::new(image.state),
-            directory,
-            len: Len(AtomicU64::new(image.len)),
-            freeze: Freeze::new(),
-        })
-    }
-
-    /// Keeps the table as it is now until [`SlotTable::thaw`]. Called like the calls that change it.
-    pub(in super::super) fn freeze(&self, scratch: &Scratch) -> SlotImage {
-        let image = SlotImage { state: self.state().0, len: self.len() };
-        self.freeze.begin(image, self.state().pages(), scratch);
-        image
-    }
-
-    /// Writes the next group of the kept table behind what is in `out`. The groups are taken in order, each once. Called like
-    /// the calls that change the table.
-    pub(in super::super) fn take_group(&self, group: u64, out: &mut Vec<u8>) {
-        let Some(pages) = self.freeze.image().and_then(SlotImage::pages) else { return };
-        let first = group * BLOCK_PAGES as u64;
-        let end = first + image::pages_of(group, pages) as u64;
-        let held = self.directory.unread_group(group, pages);
-        if let Some(bytes) = held.filter(|_| !self.freeze.has_kept(first..end)) {
-            out.extend_from_slice(bytes);
-            self.freeze.skip(end);
-            return;
-        }
-        self.freeze.take(
-            end,
-            |number| self.directory.page(number).words(),
-            |words| image::encode(words, out),
-        );
-    }
-
-    /// Keeps nothing any more.
-    pub(in super::super) fn thaw(&self) {
-        self.freeze.end();
     }
 
     /// The address of the entry of a hash that `is_it` accepts. It is asked for every entry whose known hash bits are

@@ -22,7 +22,7 @@ use crate::log::policy::Policy;
 use crate::log::recovery::{Checkpointed, Recovered, recover};
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::Sequence;
-use crate::seams::{Disk, Scratch, Slab};
+use crate::seams::{Disk, Environment, Helpers, Scratch, Slab};
 use crate::store::log_entries::LogEntries;
 
 /// The facts from the checkpoints of a store.
@@ -33,6 +33,7 @@ pub(super) struct FoundCheckpoint {
     file: Option<Arc<CheckpointFile>>,
     /// The error of an unreadable checkpoint.
     pub(super) unread: Option<Error>,
+    helpers: Helpers,
 }
 
 /// The result of reading a store.
@@ -52,13 +53,14 @@ impl FoundCheckpoint {
     /// Only the mark from the checkpoints, without an index to continue from.
     pub(super) fn without_index(self) -> Self {
         let said = Checkpointed { covered: None, ..self.said };
-        Self { said, file: None, unread: self.unread }
+        Self { said, file: None, ..self }
     }
 }
 
 /// Finds the checkpoints of the store in `dir`. Unreadable ones are ignored.
-pub(super) fn find(disk: &dyn Disk, dir: &Path, store_id: [u8; 16]) -> Result<FoundCheckpoint> {
-    let mut found = FoundCheckpoint::default();
+pub(super) fn find(environment: &Environment, dir: &Path, store_id: [u8; 16]) -> Result<FoundCheckpoint> {
+    let disk = &*environment.disk;
+    let mut found = FoundCheckpoint { helpers: environment.helpers(), ..FoundCheckpoint::default() };
     let listed = checkpoint_file::list(disk, dir)?;
     if listed.is_empty() {
         return Ok(found);
@@ -76,7 +78,7 @@ pub(super) fn find(disk: &dyn Disk, dir: &Path, store_id: [u8; 16]) -> Result<Fo
         };
         found.said.mark = found.said.mark.max(file.head.mark);
         if found.file.is_none()
-            && let Some(covered) = covered_of(&file, &catalog)
+            && let Some(covered) = covered_of(&file, &catalog, found.helpers)
         {
             found.said.covered = Some(covered);
             found.file = Some(Arc::new(file));
@@ -96,7 +98,7 @@ pub(super) fn recover_from(
     secret: u64,
     scratch: &Scratch,
 ) -> Result<Read> {
-    let FoundCheckpoint { mut said, file: mut checkpoint, .. } = found;
+    let FoundCheckpoint { mut said, file: mut checkpoint, helpers, .. } = found;
     loop {
         let mut builder = IndexBuilder::new(secret, scratch);
         if checkpoint.is_some() {
@@ -115,7 +117,7 @@ pub(super) fn recover_from(
         segments.change(recovered.segments.iter().cloned(), &[]);
         let entries = LogEntries::new(Arc::clone(&segments), identity.alignment.bytes(), scratch.clone());
         if let Some(hiding) = hiding_ranges(&file)
-            && let Some(index) = index_of(&file, secret, entries)
+            && let Some(index) = index_of(&file, secret, entries, helpers)
         {
             let held = Some(index);
             return Ok(Read { recovered, segments, builder, checkpoint: Some(file), held, hiding });
@@ -125,7 +127,7 @@ pub(super) fn recover_from(
 }
 
 /// The covered part of the log, if the checkpoint is valid and matches the catalog.
-fn covered_of(file: &CheckpointFile, catalog: &Catalog) -> Option<Covered> {
+fn covered_of(file: &CheckpointFile, catalog: &Catalog, helpers: Helpers) -> Option<Covered> {
     let head = &file.head;
     let halves = |kind| file.of_kind(kind).next().map_or(Some(Vec::new()), |section| file.halves(section));
     // Older checkpoints have no checksums of pages.
@@ -152,7 +154,7 @@ fn covered_of(file: &CheckpointFile, catalog: &Catalog) -> Option<Covered> {
         end: head.end,
         segments,
     };
-    (rest.is_empty() && covered.fits(catalog) && file.holds()).then_some(covered)
+    (rest.is_empty() && covered.fits(catalog) && file.holds(helpers)).then_some(covered)
 }
 
 #[derive(Debug)]
@@ -176,6 +178,7 @@ pub(super) fn index_of(
     file: &Arc<CheckpointFile>,
     secret: u64,
     entries: LogEntries,
+    helpers: Helpers,
 ) -> Option<Index<LogEntries>> {
     let head = &file.head;
     let chunks = file.chunks(SectionKind::Slots)?;
@@ -225,11 +228,11 @@ pub(super) fn index_of(
         crowds: crowds.iter().map(crowd).collect::<Option<_>>()?,
         tombstones: pairs(SectionKind::Tombstones)?.into_iter().map(tombstone).collect::<Option<_>>()?,
     };
-    Index::of_parts(secret, entries, parts)
+    Index::of_parts(secret, entries, parts, helpers)
 }
 
 /// The runs of a kind, newest first.
-fn runs(file: &Arc<CheckpointFile>, kind: SectionKind) -> Option<Vec<Run>> {
+pub(in crate::store) fn runs(file: &Arc<CheckpointFile>, kind: SectionKind) -> Option<Vec<Run>> {
     let run = |number: usize| {
         let section = &file.table.sections[number];
         let [records, arena_bytes, prefix_bytes] = section.shape;

@@ -103,7 +103,7 @@ pub(super) fn load(
     let secret = u64::from_le_bytes(identity.secret[..8].try_into().expect("eight of sixteen bytes"));
     let mut found = match policy {
         Policy::Refuse => {
-            let found = checkpoint::find(&*environment.disk, &dir, identity.store_id)?;
+            let found = checkpoint::find(&environment, &dir, identity.store_id)?;
             if options.whole_history { found.without_index() } else { found }
         }
         Policy::Skip(_) => FoundCheckpoint::default(),

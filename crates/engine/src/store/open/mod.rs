@@ -15,4 +15,5 @@ mod registrations;
 mod tail;
 mod waiting;
 
+pub(super) use self::checkpoint::runs as runs_of_checkpoint;
 pub(super) use self::damaged::lock_if_there;

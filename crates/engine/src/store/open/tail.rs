@@ -87,6 +87,7 @@ impl Tail {
     /// Applies all entries to the index, of which nobody has a view yet. Also counts the live bytes of each
     /// segment.
     pub(super) fn apply(&self, index: &Index<LogEntries>, segments: &SegmentTable, now: View) {
+        index.expect_changes(self.entries.len());
         let mut slice = self.entries.len();
         while slice > SLICE_MIN && !self.scratch.has_memory_for(slice as u64 * CHANGE_BYTES) {
             slice = slice.div_ceil(2);

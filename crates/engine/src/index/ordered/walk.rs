@@ -1,0 +1,273 @@
+//! The walk over all versions in a range of the ordered index. It notes the gaps of dead keys that it meets, and
+//! jumps over those that earlier walks have noted.
+
+use std::ops::Bound;
+use std::sync::atomic::Ordering;
+
+use super::{Bounds, Ordered, SCATTERED, SEEK_RECORDS};
+use crate::address::Address;
+use crate::format::UNIT;
+use crate::index::runs::{Again, Cursor, Direction, Keys, Mark, Stale};
+use crate::index::version::View;
+use crate::seams::BURST;
+
+/// So many dead keys side by side are noted, so that the next range jumps over them.
+const NOTED: usize = 4;
+/// A row from several runs costs about as much as merging it. Ranges report this many rows at a time.
+const COUNTED_ROWS: usize = 32;
+/// How many versions ahead the log is fetched: about what a miss takes.
+const AHEAD: usize = 16;
+
+/// The reader of a range.
+pub(in crate::index) trait Visitor {
+    /// Looks at a version: of the next key, or an older one of the same key. The mark says what it is, should it be unreadable.
+    fn version(&mut self, address: Address, mark: Mark, is_new_key: bool) -> Seen;
+
+    /// The last key of which it was decided whether it is alive.
+    fn key(&mut self) -> Option<&[u8]>;
+
+    /// Called with the addresses of versions some time before they are looked at; may fetch them into the cache.
+    fn fetch(&mut self, address: Address);
+
+    /// Called when the list of runs has changed. Returns the last finished key, if any. The scan resumes
+    /// after it, and repeats any versions of the next key that it has already shown.
+    fn reached(&mut self) -> Option<&[u8]>;
+}
+
+/// A visitor's verdict on a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::index) enum Seen {
+    /// On to the next.
+    Yes,
+    /// It is one of a key of which all is known.
+    Older,
+    /// Nothing is there under this key for the view of the range, nor for any later one.
+    Dead,
+    /// There is nothing at this address.
+    No,
+    /// That is enough.
+    Enough,
+}
+
+/// Dead keys side by side that a walk has come upon.
+#[derive(Debug, Default)]
+struct Stretch {
+    /// How many since the last that was alive.
+    dead: usize,
+    edge: Edge,
+}
+
+/// Where a stretch began.
+#[derive(Debug, Default)]
+enum Edge {
+    /// Where the walk did.
+    Bound,
+    /// At this key.
+    Key(Vec<u8>),
+    /// Somewhere behind the last key that was alive.
+    #[default]
+    Unknown,
+}
+
+impl Stretch {
+    /// Begins anew behind a key that is alive.
+    #[inline]
+    fn end(&mut self) {
+        self.dead = 0;
+        if !matches!(self.edge, Edge::Unknown) {
+            self.edge = Edge::Unknown;
+        }
+    }
+
+    /// Takes one more in; `true` if it is worth asking whether the rest is known.
+    fn grows(&mut self) -> bool {
+        self.dead += 1;
+        self.dead > 1 && self.dead.is_power_of_two()
+    }
+}
+
+/// Why a walk over one list of runs ends early.
+enum Stop {
+    /// The list has changed.
+    Stale,
+    /// Nothing is alive up to here.
+    Gap(Bound<Vec<u8>>),
+}
+
+impl From<Stale> for Stop {
+    fn from(_: Stale) -> Self {
+        Self::Stale
+    }
+}
+
+/// Where a range begins: with this key or, backwards, before it. `None` at the end of all keys.
+fn edge((lower, upper): Bounds<'_>, direction: Direction) -> Option<Vec<u8>> {
+    match (direction, lower, upper) {
+        (Direction::Forward, Bound::Unbounded, _) => Some(Vec::new()),
+        (Direction::Forward, Bound::Included(key), _) | (Direction::Backward, _, Bound::Excluded(key)) => {
+            Some(key.to_vec())
+        }
+        (Direction::Forward, Bound::Excluded(key), _) | (Direction::Backward, _, Bound::Included(key)) => {
+            Some(behind(key))
+        }
+        (Direction::Backward, _, Bound::Unbounded) => None,
+    }
+}
+
+/// The next key behind this one.
+fn behind(key: &[u8]) -> Vec<u8> {
+    [key, b"\0"].concat()
+}
+
+impl Ordered {
+    /// Shows the versions between the bounds, those of a key side by side and newest first. The addresses are of this moment:
+    /// an entry may have been moved before it is looked at, and then the visitor gets the new address. For a `view` it leaves out
+    /// the runs that the view does not need; otherwise it shows all.
+    pub(in crate::index) fn walk(
+        &self,
+        view: Option<&View>,
+        bounds: Bounds<'_>,
+        direction: Direction,
+        keys: &impl Keys,
+        visitor: &mut impl Visitor,
+    ) {
+        // Where to go on, once that is not where the range begins.
+        let mut from: Option<Bound<Vec<u8>>> = None;
+        loop {
+            let from_here = from.as_ref().map(|from| from.as_ref().map(Vec::as_slice));
+            let left = match (from_here, direction) {
+                (None, _) => bounds,
+                (Some(from), Direction::Forward) => (from, bounds.1),
+                (Some(from), Direction::Backward) => (bounds.0, from),
+            };
+            from = match self.walk_list(view, left, direction, keys, visitor) {
+                Ok(()) => return,
+                Err(Stop::Gap(to)) => Some(to),
+                Err(Stop::Stale) => visitor.reached().map(|key| Bound::Excluded(key.to_vec())).or(from),
+            };
+        }
+    }
+
+    fn walk_list(
+        &self,
+        view: Option<&View>,
+        bounds: Bounds<'_>,
+        direction: Direction,
+        keys: &impl Keys,
+        visitor: &mut impl Visitor,
+    ) -> Result<(), Stop> {
+        let mut cursor = self.runs.cursor_at(view, keys, bounds, direction);
+        cursor.ahead(AHEAD).for_each(|address| visitor.fetch(address));
+        let (mut burst, mut noted) = ([Address::at(0, UNIT); BURST], 0);
+        let mut is_new_key = true;
+        let mut is_hidden = false;
+        let has_no_edge = direction == Direction::Backward && bounds.1 == Bound::Unbounded;
+        let mut stretch = Stretch { dead: 0, edge: if has_no_edge { Edge::Unknown } else { Edge::Bound } };
+        let (merged_runs, mut scattered) = (cursor.merged_runs(), 0_usize);
+        if merged_runs > 0 {
+            self.waste(SEEK_RECORDS * merged_runs);
+        }
+        while let Some(mut row) = cursor.next(&self.runs, keys)? {
+            #[cfg(any(test, feature = "sim"))]
+            crate::seams::sim::steps::count();
+            if merged_runs > 0 {
+                scattered += 1;
+                if scattered.is_multiple_of(COUNTED_ROWS) {
+                    self.waste(COUNTED_ROWS);
+                }
+                if scattered == SCATTERED {
+                    self.is_asked.store(true, Ordering::Relaxed);
+                }
+            }
+            if let Some(address) = cursor.at_distance(AHEAD - 1) {
+                burst[noted] = address;
+                noted = (noted + 1) % BURST;
+                if noted == 0 {
+                    burst.iter().for_each(|address| visitor.fetch(*address));
+                }
+            }
+            is_new_key |= !row.same_key_as_before;
+            is_hidden &= row.same_key_as_before;
+            while !is_hidden {
+                let seen = visitor.version(row.address, row.mark, is_new_key);
+                is_new_key &= seen == Seen::No;
+                match seen {
+                    Seen::Older => break,
+                    Seen::Yes | Seen::Enough => {
+                        if stretch.dead >= NOTED {
+                            self.note(&stretch, visitor.key(), &cursor, view, (bounds, direction, keys));
+                        }
+                        stretch.end();
+                        if seen == Seen::Enough {
+                            return Ok(());
+                        }
+                        break;
+                    }
+                    Seen::Dead => {
+                        if let Some(view) = view
+                            && stretch.grows()
+                            && let Some(key) = visitor.key()
+                        {
+                            if matches!(stretch.edge, Edge::Unknown) {
+                                stretch.edge = Edge::Key(key.to_vec());
+                            }
+                            if let Some(to) = self.behind_gap(key, view, direction) {
+                                return Err(Stop::Gap(to));
+                            }
+                        }
+                        break;
+                    }
+                    Seen::No => match cursor.again(&self.runs, &mut row) {
+                        Again::Moved => {}
+                        // It may have been of another key, and hides nothing of this one.
+                        Again::Dead if row.is_guess => break,
+                        // Nobody wants it any more, nor what it hides.
+                        Again::Dead => {
+                            is_hidden = true;
+                            stretch.dead += 1;
+                        }
+                        Again::Stale => return Err(Stop::Stale),
+                    },
+                }
+            }
+        }
+        if stretch.dead >= NOTED {
+            let end = edge(bounds, direction.reversed());
+            let until = end.as_deref().or_else(|| visitor.key());
+            self.note(&stretch, until, &cursor, view, (bounds, direction, keys));
+        }
+        Ok(())
+    }
+
+    /// Where to go on if it is known that a view finds nothing around a key.
+    fn behind_gap(&self, key: &[u8], view: &View, direction: Direction) -> Option<Bound<Vec<u8>>> {
+        let (start, end) = self.gaps.around(key, view)?;
+        Some(match direction {
+            Direction::Forward => Bound::Included(end),
+            Direction::Backward => Bound::Excluded(start),
+        })
+    }
+
+    /// Notes for later ranges that a view found nothing between where a stretch began and the key `until`.
+    fn note<K: Keys>(
+        &self,
+        stretch: &Stretch,
+        until: Option<&[u8]>,
+        cursor: &Cursor,
+        view: Option<&View>,
+        (bounds, direction, keys): (Bounds<'_>, Direction, &K),
+    ) {
+        let from = match &stretch.edge {
+            Edge::Bound => edge(bounds, direction),
+            Edge::Key(key) => Some(key.clone()),
+            Edge::Unknown => None,
+        };
+        let (Some(from), Some(until), Some(view)) = (from, until, view) else { return };
+        let (start, end) = match direction {
+            Direction::Forward => (from, until.to_vec()),
+            Direction::Backward => (behind(until), from),
+        };
+        let is_sound = || cursor.is_all_between(&self.runs, view, keys, (&start, &end));
+        self.gaps.note((&start, &end), stretch.dead, *view, is_sound);
+    }
+}

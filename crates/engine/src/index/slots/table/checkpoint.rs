@@ -1,0 +1,66 @@
+//! Makes a table from a checkpoint, and hands a frozen one to the writer of a checkpoint.
+
+use std::sync::Arc;
+
+use super::{Len, SlotTable};
+use crate::index::slots::directory::{BLOCK_PAGES, Directory};
+use crate::index::slots::freeze::Freeze;
+use crate::index::slots::image::{self, Groups, Origin, SlotImage};
+use crate::index::slots::secret::Secret;
+use crate::seams::sync::atomic::AtomicU64;
+use crate::seams::{Helpers, Scratch};
+
+impl SlotTable {
+    /// The table of a checkpoint; `None` when there can be no such table.
+    pub(in crate::index) fn of_image(
+        secret: u64,
+        image: SlotImage,
+        groups: Arc<dyn Groups>,
+        helpers: Helpers,
+    ) -> Option<Self> {
+        let directory = Directory::of(Origin::new(image.pages()?, groups, helpers)?);
+        Some(Self {
+            secret: Secret::new(secret),
+            state: AtomicU64::new(image.state),
+            directory,
+            len: Len(AtomicU64::new(image.len)),
+            freeze: Freeze::new(),
+        })
+    }
+
+    /// See [`Directory::expect_changes`].
+    pub(in crate::index) fn expect_changes(&self, count: usize) {
+        self.directory.expect_changes(count);
+    }
+
+    /// Keeps the table as it is now until [`SlotTable::thaw`]. Called like the calls that change it.
+    pub(in crate::index) fn freeze(&self, scratch: &Scratch) -> SlotImage {
+        let image = SlotImage { state: self.state().0, len: self.len() };
+        self.freeze.begin(image, self.state().pages(), scratch);
+        image
+    }
+
+    /// Writes the next group of the kept table behind what is in `out`. The groups are taken in order, each once. Called like
+    /// the calls that change the table.
+    pub(in crate::index) fn take_group(&self, group: u64, out: &mut Vec<u8>) {
+        let Some(pages) = self.freeze.image().and_then(SlotImage::pages) else { return };
+        let first = group * BLOCK_PAGES as u64;
+        let end = first + image::pages_of(group, pages) as u64;
+        let held = self.directory.unread_group(group, pages);
+        if let Some(bytes) = held.filter(|_| !self.freeze.has_kept(first..end)) {
+            out.extend_from_slice(bytes);
+            self.freeze.skip(end);
+            return;
+        }
+        self.freeze.take(
+            end,
+            |number| self.directory.page(number).words(),
+            |words| image::encode(words, out),
+        );
+    }
+
+    /// Keeps nothing any more.
+    pub(in crate::index) fn thaw(&self) {
+        self.freeze.end();
+    }
+}
