@@ -12,12 +12,12 @@ mod environment;
 #[cfg(not(loom))]
 mod fields;
 mod growing;
-mod helpers;
 pub(crate) mod lock;
 mod mapping;
 mod memory_disk;
 mod memory_limit;
 mod page_cache;
+mod parallel;
 mod private_map;
 mod random;
 mod read_ahead;
@@ -43,7 +43,6 @@ pub use environment::Environment;
 #[cfg(not(loom))]
 pub(crate) use fields::agreeing;
 pub(crate) use growing::Growing;
-pub(crate) use helpers::Helpers;
 pub(crate) use mapping::{
     BURST, StoreMap, WeakStoreMap, prefetch, prefetch_all, prefetch_bytes, zeroed_words,
 };
@@ -51,6 +50,7 @@ pub use mapping::{Map, WeakMap};
 pub(crate) use memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
 pub(crate) use memory_limit::memory_limit;
 pub(crate) use page_cache::{EXTENT_BYTES, Pages, extents};
+pub(crate) use parallel::Helpers;
 pub use private_map::PrivateMap;
 pub(crate) use private_map::Slab;
 #[cfg(not(loom))]
