@@ -3,6 +3,8 @@
 //! On a busy machine the wall clock also counts the waiting for a processor. Processor time does not, which makes it
 //! the better figure there, except for what waits for the disk.
 
+use std::fs;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::sys::resource::{Usage, UsageWho, getrusage};
@@ -74,11 +76,25 @@ pub(crate) fn wait_until_idle() -> Result<Duration> {
     while begun.elapsed() < worked + 8 * LOOK {
         let (traffic, meter) = (Traffic::so_far()?, Meter::start()?);
         std::thread::sleep(LOOK);
-        if meter.stop()?.cpu > LOOK / 10 || Traffic::so_far()? != traffic {
+        if meter.stop()?.cpu > LOOK / 10 || Traffic::so_far()? != traffic || waits_for_disk()? {
             worked = begun.elapsed();
         }
     }
     Ok(worked)
+}
+
+/// Whether a thread of this process waits for a disk. The removal of large files takes seconds, without processor
+/// time or traffic.
+fn waits_for_disk() -> Result<bool> {
+    let tasks = Path::new("/proc/self/task");
+    for task in fs::read_dir(tasks).map_err(Error::file(tasks))? {
+        // The thread may have ended since the listing.
+        let status = fs::read_to_string(task.map_err(Error::file(tasks))?.path().join("status"));
+        if status.is_ok_and(|status| status.contains("State:\tD")) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn usage() -> Result<Usage> {
