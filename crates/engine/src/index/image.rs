@@ -23,6 +23,9 @@ use crate::address::Address;
 use crate::numbers::Sequence;
 use crate::seams::{Helpers, Slab};
 
+/// Lookups read a smaller slot table within some milliseconds themselves.
+const PRELOADED_BYTES_MIN: u64 = 4 << 20;
+
 /// The state of an index at one moment, without the pages of its slot table. Those pages are kept until
 /// [`Index::thaw`].
 #[derive(Debug)]
@@ -163,6 +166,18 @@ impl<E: Entries> Index<E> {
     /// Reads the whole slot table from its checkpoint, if this many changes would need most of it anyway.
     pub(crate) fn expect_changes(&self, count: usize) {
         self.slots.expect_changes(count);
+    }
+
+    /// Whether the slot table of the checkpoint is worth a thread, and fits into this much memory with room to
+    /// spare.
+    pub(crate) fn has_slots_to_preload(&self, memory_bytes: u64) -> bool {
+        (PRELOADED_BYTES_MIN..=memory_bytes / 5 * 4).contains(&self.slots.origin_bytes())
+    }
+
+    /// Reads the rest of the slot table once lookups have needed a part of it. They unpark the calling thread.
+    /// Returns early when `park` or `goes_on` returns `false`.
+    pub(crate) fn preload_slots(&self, park: &dyn Fn() -> bool, goes_on: &dyn Fn() -> bool) {
+        self.slots.preload(park, goes_on);
     }
 
     /// Whether a space has runs that are better read in a checkpoint.

@@ -1,6 +1,6 @@
 //! The background threads of a store. They lead the commits of futures, record how far the log is durable,
-//! merge the runs of the index, compact and write checkpoints, preload segments, and scrub if the option is
-//! set.
+//! merge the runs of the index, compact and write checkpoints, preload segments and the slot table, and
+//! scrub if the option is set.
 //!
 //! Invariants: a thread that panics first poisons its store, so that nobody waits for its work. If a
 //! necessary thread cannot be started, none keeps running.
@@ -17,11 +17,14 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::frame_writer::Buffers;
 use crate::numbers::LogOffset;
 use crate::seams::lock::{Condvar, Mutex};
+use crate::seams::memory_limit;
 
 /// How often to check whether a mark is due. So a mark follows each synced group within this time.
 const TICK: Duration = Duration::from_millis(100);
 /// After this many ticks, once a second, expiries are recorded.
 const EXPIRY_TICKS: u32 = 10;
+/// How long a thread parks at most that others unpark when there is work.
+const PARK: Duration = Duration::from_secs(5);
 
 /// The running threads, which are joined when the store is closed.
 #[derive(Debug)]
@@ -104,9 +107,13 @@ impl Threads {
             threads.join();
             return Err(error);
         }
+        // Without these threads the readers do the work themselves, so the open does not fail for them.
         if !core.preloadable().is_empty() {
-            // Without this thread the readers load the segments themselves, so the open does not fail for it.
             core.upkeep.note("preloading", threads.spawn(core, "pentad-preload", preload_until));
+        }
+        if core.index.has_slots_to_preload(memory_limit()) {
+            core.upkeep
+                .note("preloading the slot table", threads.spawn(core, "pentad-slots", preload_slots_until));
         }
         Ok(threads)
     }
@@ -238,8 +245,12 @@ fn compact_until(core: &Core, stop: &Stop) {
 
 /// Preloads segments. Readers unpark the thread; the timeout only finds segments that compaction has removed.
 fn preload_until(core: &Core, stop: &Stop) {
-    const TICKS: u32 = 50;
-    core.preload(&|| !stop.park_for(TICK * TICKS), &|time| !stop.wait_for(time));
+    core.preload(&|| !stop.park_for(PARK), &|time| !stop.wait_for(time));
+}
+
+/// Preloads the slot table. On a separate thread, because gets need both it and the segments.
+fn preload_slots_until(core: &Core, stop: &Stop) {
+    core.index.preload_slots(&|| !stop.park_for(PARK), &|| !stop.is_set());
 }
 
 /// Scrubs at the configured speed. On a separate thread, because it waits between reads.

@@ -130,6 +130,31 @@ fn f03_a_few_gets_have_their_segment_preloaded_and_its_damage_still_shows() {
 }
 
 #[test]
+fn a_few_gets_have_the_slot_table_preloaded_and_one_does_not() {
+    const KEYS: u32 = 240_000;
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let mut batch = Batch::new();
+    batch.put_all(&Vec::from_iter((0..KEYS).map(|key| (key.to_be_bytes(), key.to_le_bytes()))));
+    store.commit(batch).unwrap();
+    store.close().unwrap();
+
+    let store = Options::new().open_read_only(dir.path()).unwrap();
+    let get = |key: u32| assert_eq!(store.get(key.to_be_bytes()).unwrap().unwrap(), key.to_le_bytes());
+    get(0);
+    std::thread::sleep(Duration::from_millis(200));
+    assert!(store.stats().index_bytes < 2 << 20, "one get has loaded the table");
+    // The table has 64 groups of 72 KiB.
+    (1..20).for_each(get);
+    let is_loaded = |_| {
+        std::thread::sleep(Duration::from_millis(50));
+        store.stats().index_bytes > 64 * (72 << 10)
+    };
+    assert!((0..1200).any(is_loaded), "{:?}", store.stats());
+    (0..KEYS).for_each(get);
+}
+
+#[test]
 fn a_list_of_keys_does_not_load_their_long_values() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (store, value) = (Store::open(dir.path()).unwrap(), bytes(512 << 10));

@@ -4,14 +4,16 @@
 //! copied and is read without a lock. A block has a few pages because the directory is read by every lookup: at ten
 //! million keys it takes 30 KB and is in the processor's cache.
 
+use std::thread::Thread;
+
 use super::chunks::{Block, Chunks};
 use super::filter::Filter;
 use super::image::{Origin, pages_of};
 use super::page::Page;
 use crate::format::bytes::length_u64;
-use crate::seams::Slab;
 use crate::seams::lock::OnceLock;
 use crate::seams::sync::atomic::{AtomicU64, Ordering};
+use crate::seams::{Slab, will_read_now};
 
 #[cfg(not(loom))]
 mod size {
@@ -32,6 +34,11 @@ pub(super) use size::{BLOCK_PAGES, LEAF_BLOCKS};
 /// How many pages there can be: at the default size more than 8 * 10^9 slots, 64 GiB.
 pub(super) const PAGES_MAX: u64 = (BLOCK_PAGES * LEAF_BLOCKS * LEAVES) as u64;
 
+/// A checkpoint is in demand when lookups have needed one in this many of its groups.
+const DEMAND_SHARE: u64 = 16;
+/// The preload asks the disk for this many groups ahead.
+const GROUPS_AHEAD: u64 = 16;
+
 /// The blocks of so many pages in a row.
 #[derive(Debug)]
 struct Leaf {
@@ -46,6 +53,10 @@ pub(super) struct Directory {
     memory_bytes: AtomicU64,
     /// Where pages come from that a checkpoint held and nobody has looked at yet.
     origin: Option<Origin>,
+    /// How many groups were read there. Relaxed, because the number only decides when the preload begins.
+    read_groups: AtomicU64,
+    /// The thread that waits in [`Directory::preload`].
+    preloader: OnceLock<Thread>,
 }
 
 impl Directory {
@@ -53,7 +64,13 @@ impl Directory {
     pub(super) fn new() -> Self {
         let leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]> = boxed(OnceLock::new);
         let memory_bytes = AtomicU64::new(length_u64(size_of_val(&*leaves)));
-        Self { leaves, memory_bytes, origin: None }
+        Self {
+            leaves,
+            memory_bytes,
+            origin: None,
+            read_groups: AtomicU64::new(0),
+            preloader: OnceLock::new(),
+        }
     }
 
     /// With the pages of a checkpoint.
@@ -103,7 +120,7 @@ impl Directory {
 
     /// Reads all pages of the checkpoint, if this many changes would need most of them anyway.
     pub(super) fn expect_changes(&self, count: usize) {
-        let is_needed = |origin: &&Origin| length_u64(count) * BLOCK_PAGES as u64 >= origin.pages();
+        let is_needed = |origin: &&Origin| length_u64(count) >= origin.groups();
         if let Some(origin) = self.origin.as_ref().filter(is_needed) {
             origin.all_groups(|group| {
                 self.make(group * BLOCK_PAGES as u64);
@@ -112,11 +129,38 @@ impl Directory {
         }
     }
 
+    /// The memory that all pages of the checkpoint take when they are read.
+    pub(super) fn origin_bytes(&self) -> u64 {
+        self.origin.as_ref().map_or(0, |origin| origin.groups() * length_u64(size_of::<Block>()))
+    }
+
+    /// Waits until the checkpoint is in demand, and reads the rest of its pages. Returns early when `park` or
+    /// `goes_on` returns `false`.
+    pub(super) fn preload(&self, park: &dyn Fn() -> bool, goes_on: &dyn Fn() -> bool) {
+        let Some(origin) = &self.origin else { return };
+        self.preloader.get_or_init(std::thread::current);
+        while self.read_groups.load(Ordering::Relaxed) < origin.groups().div_ceil(DEMAND_SHARE) {
+            if !park() {
+                return;
+            }
+        }
+        for group in (0..origin.groups()).take_while(|_| goes_on()) {
+            if group + GROUPS_AHEAD < origin.groups() {
+                self.unread_group(group + GROUPS_AHEAD, origin.pages()).into_iter().for_each(will_read_now);
+            }
+            self.make(group * BLOCK_PAGES as u64);
+        }
+    }
+
     /// The block of a page as a checkpoint held it, or empty.
     fn block_of(&self, number: u64, chunks: &Chunks) -> Slab<Block> {
         let (block, taken) = chunks.block(number);
         self.account(taken);
         if let Some(origin) = &self.origin {
+            if self.read_groups.fetch_add(1, Ordering::Relaxed) + 1 == origin.groups().div_ceil(DEMAND_SHARE)
+            {
+                self.preloader.get().into_iter().for_each(Thread::unpark);
+            }
             origin.read(number / BLOCK_PAGES as u64, |page, words| {
                 block[0].pages[page].fill(words);
                 block[0].filters[page].fill(words);

@@ -66,7 +66,7 @@ impl Origin {
 
     /// Whether `holds` is true for the number of every group. Several threads may call it.
     pub(super) fn all_groups(&self, holds: impl Fn(u64) -> bool + Sync) -> bool {
-        let end = self.pages.div_ceil(BLOCK_PAGES as u64);
+        let end = self.groups();
         let firsts = Vec::from_iter((0..end).step_by(GROUPS_AT_ONCE));
         self.helpers.all(&firsts, |first| (*first..end).take(GROUPS_AT_ONCE).all(&holds))
     }
@@ -74,6 +74,11 @@ impl Origin {
     /// How many pages there are.
     pub(super) fn pages(&self) -> u64 {
         self.pages
+    }
+
+    /// How many groups there are.
+    pub(super) fn groups(&self) -> u64 {
+        self.pages.div_ceil(BLOCK_PAGES as u64)
     }
 
     /// The group as it was written.

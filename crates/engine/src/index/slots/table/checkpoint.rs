@@ -33,6 +33,16 @@ impl SlotTable {
         self.directory.expect_changes(count);
     }
 
+    /// See [`Directory::origin_bytes`].
+    pub(in crate::index) fn origin_bytes(&self) -> u64 {
+        self.directory.origin_bytes()
+    }
+
+    /// See [`Directory::preload`].
+    pub(in crate::index) fn preload(&self, park: &dyn Fn() -> bool, goes_on: &dyn Fn() -> bool) {
+        self.directory.preload(park, goes_on);
+    }
+
     /// Keeps the table as it is now until [`SlotTable::thaw`]. Called like the calls that change it.
     pub(in crate::index) fn freeze(&self, scratch: &Scratch) -> SlotImage {
         let image = SlotImage { state: self.state().0, len: self.len() };
