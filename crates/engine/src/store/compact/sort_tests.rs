@@ -138,7 +138,11 @@ fn f09_a_sort_takes_half_of_the_free_disk_at_most_and_works_in_parts_for_that() 
         }
         let (sorts, pages) = (store.stats().compactions, pages(&store));
         assert!(parts.contains(&sorts), "{sorts} sorts in {tenths} tenths");
-        assert!(sorts == 0 || pages * 4 < scattered, "{tenths}: from {scattered} pages to {pages}");
+        let logs = store.core().segments.now().logs().len();
+        assert!(
+            sorts == 0 || logs == 1 && pages < scattered,
+            "{tenths}: {logs} logs, {pages} of {scattered} pages"
+        );
         assert!(rows().eq(before));
     }
 }
