@@ -16,6 +16,8 @@ use crate::error::{Error, ErrorKind, Result};
 
 /// The length of a slice in nanoseconds.
 const SLICE_NS: u64 = 2_000_000;
+/// A pause is no longer, because a longer slice has mostly waited for the disk.
+const PAUSE_NS_MAX: u64 = 250_000_000;
 /// The clock is read after this many bytes of work, about ten times per slice.
 const LOOK_BYTES: u64 = 16 << 10;
 
@@ -108,8 +110,38 @@ impl<'a> Pace<'a> {
         if worked < SLICE_NS {
             return true;
         }
-        let goes_on = self.hurries.get() || wait(Duration::from_nanos(worked));
+        let goes_on = self.hurries.get() || wait(Duration::from_nanos(worked.min(PAUSE_NS_MAX)));
         self.since_ns.set(clock.monotonic_ns());
         goes_on
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use super::{LOOK_BYTES, Pace};
+    use crate::Options;
+    use crate::seams::Environment;
+    use crate::seams::sim::SimClock;
+
+    #[test]
+    fn a_pause_is_as_long_as_its_slice_unless_that_was_very_long() {
+        let clock = Arc::new(SimClock::new(0));
+        let environment = Environment { clock: clock.clone(), background: false, ..Environment::real() };
+        let store = Options::new().environment(environment).open_in_memory().unwrap();
+        let pauses = RefCell::new(Vec::new());
+        let wait = |time: Duration| {
+            pauses.borrow_mut().push(time.as_millis());
+            true
+        };
+        let pace = Pace::new(store.core(), Some(&wait));
+        for millis in [1, 2, 12_000] {
+            clock.advance(millis * 1_000_000);
+            pace.step(LOOK_BYTES).unwrap();
+        }
+        assert_eq!(*pauses.borrow(), [3, 250]);
     }
 }
