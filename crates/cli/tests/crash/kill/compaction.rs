@@ -53,7 +53,12 @@ fn f11_kills_amid_compaction_leave_the_old_files_or_the_new() {
     // needs.
     let mut whole = Duration::from_secs(60);
     let (mut killed, mut finished) = (0, 0);
-    for round in 0..=rounds {
+    // A harness that always kills too late would pass every check, so rounds are added until enough were cut short.
+    for round in 0.. {
+        if round > rounds && killed * 4 > rounds {
+            break;
+        }
+        assert!(round <= 10 * rounds + 10, "only {killed} of {round} compactions were cut short");
         let context = &format!("seed {seed}, round {round}");
         let begun = Instant::now();
         let mut child = sandbox.pentad(&["compact"]).spawn().unwrap();
@@ -87,6 +92,4 @@ fn f11_kills_amid_compaction_leave_the_old_files_or_the_new() {
         store.close().unwrap_or_else(|error| panic!("{context}: close: {error}"));
     }
     println!("{name}: {killed} kills, {finished} compactions came to their end");
-    // A harness that always kills too late would pass every check.
-    assert!(killed * 4 > rounds, "only {killed} of {rounds} compactions were cut short");
 }

@@ -7,9 +7,11 @@ use crate::load::{Load, Past};
 use crate::settings;
 use crate::support::Sandbox;
 
-/// The longest time until the kill, in milliseconds since the process was started. Includes opening and
-/// recovery.
+/// The longest time until the kill, in milliseconds.
 const LIFE_MAX: u64 = 500;
+/// Every other round starts that time only after this many steps, so that a slow machine tests the load too.
+/// The other rounds start it with the process, and can kill it while it opens or recovers.
+const STEPS_MIN: usize = 100;
 
 #[test]
 fn f13_f11_kills_amid_a_mixed_load_lose_nothing_that_was_acknowledged() {
@@ -22,14 +24,15 @@ fn f13_f11_kills_amid_a_mixed_load_lose_nothing_that_was_acknowledged() {
     let (mut steps, mut unopened, mut compactions) = (0, 0, 0);
     for round in 0..rounds {
         let delay = Duration::from_millis(random.below(LIFE_MAX));
-        let told = Load::start(&path, seed, round).kill_after(delay);
+        let head_start = if (rounds - round) % 2 == 1 { STEPS_MIN } else { 0 };
+        let told = Load::start(&path, seed, round).after_steps(head_start).kill_after(delay);
         let recover = random.percent(60);
         past.check(&path, round, &told, recover);
         if path.exists() && recover {
             let verified = sandbox.pentad(&["verify"]).output().unwrap();
             assert!(verified.status.success(), "seed {seed}, round {round}: {verified:?}");
         }
-        steps += told.steps.iter().map(Vec::len).sum::<usize>();
+        steps += told.acknowledged();
         unopened += u64::from(!told.opened);
         compactions += told.compactions;
     }

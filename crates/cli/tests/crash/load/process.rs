@@ -23,6 +23,8 @@ const CHILD: &str = "load::process::child_process_that_does_the_load";
 /// How many commits the housekeeping thread leaves in the batch log.
 const COMMITS_KEPT: u64 = 300;
 const KILLED: i32 = 9;
+/// A child that takes this long for a few steps hangs.
+const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The options of both processes. Segments are small, so that everything that happens to segments happens
 /// often.
@@ -107,6 +109,11 @@ pub(crate) struct Reports {
 }
 
 impl Reports {
+    /// The steps of all threads.
+    pub(crate) fn acknowledged(&self) -> usize {
+        self.steps.iter().map(Vec::len).sum()
+    }
+
     fn hear(&mut self, line: &str) {
         let words: Vec<&str> = line.split(' ').collect();
         let number = |word: &str| word.parse::<u64>().unwrap_or_else(|_| panic!("the child told {line:?}"));
@@ -159,6 +166,20 @@ impl Load {
         let told =
             Reports { steps: vec![Vec::new(); usize::try_from(THREADS).unwrap()], ..Reports::default() };
         Self { child, lines, told }
+    }
+
+    /// Waits until the child has acknowledged this many steps, however slow the machine is.
+    pub(crate) fn after_steps(mut self, steps: usize) -> Self {
+        let begun = Instant::now();
+        while self.told.acknowledged() < steps {
+            let line = PATIENCE.checked_sub(begun.elapsed()).and_then(|left| self.lines.recv_timeout(left).ok());
+            let Some(line) = line else {
+                let done = self.kill_after(Duration::ZERO).acknowledged();
+                panic!("the load acknowledged only {done} of {steps} steps in {PATIENCE:?}");
+            };
+            self.told.hear(&line);
+        }
+        self
     }
 
     /// Kills the child after `delay`. Returns its reports.

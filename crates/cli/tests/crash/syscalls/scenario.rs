@@ -204,15 +204,8 @@ fn closed_store(sandbox: &Sandbox, seed: u64) -> Template {
 /// A store whose process was killed while it was writing.
 fn killed_store(sandbox: &Sandbox, seed: u64) -> Template {
     let path = sandbox.path("killed");
-    let mut past = Past::new(seed);
-    for round in 0.. {
-        // The time grows with each round, for slow machines.
-        let told = Load::start(&path, seed, round).kill_after(Duration::from_millis(300 + 100 * round));
-        past.check(&path, round, &told, false);
-        if told.steps.iter().map(Vec::len).sum::<usize>() > 20 {
-            break;
-        }
-    }
+    let told = Load::start(&path, seed, 0).after_steps(20).kill_after(Duration::from_millis(200));
+    Past::new(seed).check(&path, 0, &told, false);
     let store = crate::load::options().open_read_only(&path).unwrap();
     (path, health::rows(&store, "", "the killed store"))
 }
