@@ -1,5 +1,5 @@
-//! Measures memory, bytes and reads of a store before and after it sorts its rows:
-//! `large_store DIR ROWS [INDEX_MIB [RETAINED_MIB]]`.
+//! Measures memory, bytes and reads of a store before and after it sorts its rows, and an open without its
+//! checkpoint: `large_store DIR ROWS [INDEX_MIB [RETAINED_MIB]]`.
 //!
 //! Rows have random 16-byte keys and 100-byte values. A directory that has them already is not loaded again.
 
@@ -89,5 +89,10 @@ fn main() -> Result {
     let store = options.open(&dir)?;
     timed("row of the sort", rows, || store.maintain())?;
     read(&store, rows)?;
+    store.close()?;
+    drop(store);
+
+    println!();
+    let store = timed("row of a rebuild", rows, || options.whole_history(true).open(&dir))?;
     Ok(store.close()?)
 }

@@ -1,6 +1,6 @@
-//! Reads and writes fixed-size fields in byte slices.
+//! Reads and writes fields in byte slices.
 //!
-//! The readers panic if a field is outside the slice, so callers must check the length first.
+//! The readers of fixed-size fields panic if a field is outside the slice, so callers must check the length first.
 
 /// The 2 bytes at `at`.
 #[inline]
@@ -30,6 +30,31 @@ pub(crate) fn array_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 #[inline]
 pub(crate) fn put_at(bytes: &mut [u8], at: usize, field: &[u8]) {
     bytes[at..at + field.len()].copy_from_slice(field);
+}
+
+/// Appends a number with seven bits per byte, the lowest first. The top bit says that more follow.
+#[inline]
+pub(crate) fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
+    while number > 0x7f {
+        bytes.push(0x80 | number.to_le_bytes()[0]);
+        number >>= 7;
+    }
+    bytes.push(number.to_le_bytes()[0]);
+}
+
+/// Takes such a number from the beginning of `bytes`; `None` if it does not end within `length_max` bytes,
+/// which must be at most 10.
+#[inline]
+pub(crate) fn take_varint(bytes: &mut &[u8], length_max: u32) -> Option<u64> {
+    let mut number = 0;
+    for place in 0..length_max {
+        let byte = bytes.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << (7 * place);
+        if byte & 0x80 == 0 {
+            return Some(number);
+        }
+    }
+    None
 }
 
 /// Whether all bytes are zero.

@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 
-use super::bytes::{length_u64, put_at, u32_at, u64_at};
+use super::bytes::{length_u64, put_at, put_varint, take_varint, u32_at, u64_at};
 use crate::index::{KeySpan, RangeId, Space};
 use crate::keyspace::Keyspace;
 use crate::numbers::Sequence;
@@ -93,8 +93,8 @@ impl KeyList {
     /// Appends a key, without the number of its namespace.
     pub(crate) fn push(&mut self, key: &[u8]) {
         let shared = key.iter().zip(&self.last).take_while(|(one, other)| one == other).count();
-        put_length(&mut self.bytes, shared);
-        put_length(&mut self.bytes, key.len() - shared);
+        put_varint(&mut self.bytes, length_u64(shared));
+        put_varint(&mut self.bytes, length_u64(key.len() - shared));
         self.bytes.extend_from_slice(&key[shared..]);
         self.last.truncate(shared);
         self.last.extend_from_slice(&key[shared..]);
@@ -158,27 +158,9 @@ impl<'a> DeletedKeys<'a> {
     }
 }
 
-/// Encodes a length with seven bits per byte, the lowest first. The top bit says that more follow.
-fn put_length(bytes: &mut Vec<u8>, mut length: usize) {
-    while length > 0x7f {
-        bytes.push(0x80 | u8::try_from(length & 0x7f).expect("seven bits"));
-        length >>= 7;
-    }
-    bytes.push(u8::try_from(length).expect("seven bits"));
-}
-
 /// At most three bytes, because a key has fewer than 2^21.
 fn take_length(bytes: &mut &[u8]) -> Option<usize> {
-    let mut length = 0;
-    for place in 0..3 {
-        let (first, rest) = bytes.split_first()?;
-        *bytes = rest;
-        length |= usize::from(first & 0x7f) << (7 * place);
-        if first & 0x80 == 0 {
-            return Some(length);
-        }
-    }
-    None
+    usize::try_from(take_varint(bytes, 3)?).ok()
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use super::drops::Drops;
 use super::entries::{Entries, SpaceKeys};
 use super::gaps::Gaps;
 pub(crate) use super::runs::Direction;
-use super::runs::{Cursor, Effort, Entry, Filled, Keep, Keys, List, Mark, Present, Run, Runs};
+use super::runs::{Cursor, Effort, Filled, Keep, Keys, List, Mark, Present, Run, Runs};
 use super::version::{VersionKind, View};
 use crate::address::Address;
 use crate::planted::{Bug, planted};
@@ -91,12 +91,7 @@ pub(super) fn mark(kind: VersionKind) -> Mark {
 }
 
 impl Ordered {
-    /// Builds the index when a store opens. The entries are in key order, each key once.
-    pub(super) fn load(sorted: &[Entry], keys: &impl Keys) -> Option<Self> {
-        Some(Self { runs: Runs::of([Run::from_sorted(sorted, keys)?]), ..Self::default() })
-    }
-
-    /// Restores the index from the runs of a checkpoint, newest first.
+    /// The index of these runs, newest first, when a store opens.
     pub(super) fn of_runs(runs: Vec<Run>) -> Self {
         Self { runs: Runs::of(runs), ..Self::default() }
     }

@@ -4,6 +4,7 @@
 
 use super::entries::Entry;
 use crate::address::Address;
+use crate::format::entry::EntryHead;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 
 /// When an entry came into being, as far as views are concerned.
@@ -63,6 +64,11 @@ pub(crate) enum VersionKind {
 }
 
 impl VersionKind {
+    /// The effect of the entry with this head.
+    pub(crate) fn of(head: &EntryHead<'_>) -> Self {
+        if head.is_tombstone() { Self::Tombstone } else { Self::Value { deadline: head.deadline } }
+    }
+
     /// Whether it is a value that has not expired at `time`.
     #[inline]
     pub(crate) fn is_live_at(self, time: Timestamp) -> bool {

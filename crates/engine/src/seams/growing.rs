@@ -7,7 +7,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::atomic::AtomicU64;
 
 use bytemuck::Pod;
-use memmap2::MmapMut;
+use memmap2::{Advice, MmapMut};
 
 use super::private_map::{Slab, large_memory};
 use super::scratch::{Scratch, Share};
@@ -73,17 +73,21 @@ impl<T: Pod> Growing<T> {
         *self = longer;
     }
 
-    /// Keeps the items for which `keep` is true, in their order.
-    pub(crate) fn retain_mut(&mut self, mut keep: impl FnMut(&mut T) -> bool) {
-        let (items, mut kept) = (&mut **self, 0);
-        for at in 0..items.len() {
-            if keep(&mut items[at]) {
-                items[kept] = items[at];
-                kept += 1;
-            }
+    /// Tells the system to load missing pages one by one. The reader asks for the others itself.
+    pub(crate) fn read_here_and_there(&self) {
+        if let Some(place) = &self.place {
+            // The advice only affects speed, so errors are ignored.
+            drop(place.advise(Advice::Random));
         }
-        self.few.truncate(kept);
-        self.length = kept;
+    }
+
+    /// Gives back the unused room, if that is more than half of it.
+    pub(crate) fn shrink(&mut self) {
+        if self.length < self.capacity / 2 {
+            let mut shorter = Self::with_capacity(self.length, &self.scratch);
+            shorter.extend_from_slice(self);
+            *self = shorter;
+        }
     }
 }
 

@@ -17,6 +17,8 @@ use crate::error::Error;
 
 /// The limit of a store whose options name none.
 const MEMORY_BYTES: u64 = 512 << 20;
+/// An array of this length always counts.
+const LEAST_MAX: u64 = 1 << 20;
 
 /// The home of a store's long arrays. Clones share it. The default has no limit and no files.
 #[derive(Clone, Debug, Default)]
@@ -58,7 +60,7 @@ impl Scratch {
 
     /// Arrays of at least `least` bytes take `limit` bytes of memory together, and files in `dir` beyond it.
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, limit: Option<u64>, least: u64) -> Self {
-        let (memory_bytes, file_bytes, failure) = Default::default();
+        let (least, (memory_bytes, file_bytes, failure)) = (least.min(LEAST_MAX), Default::default());
         Self(Some(Arc::new(Account { disk, dir, limit, least, memory_bytes, file_bytes, failure })))
     }
 
@@ -71,6 +73,12 @@ impl Scratch {
         let is_file = file.is_some();
         account.counter(is_file).fetch_add(bytes, Ordering::Relaxed);
         (Some(Share { account: Arc::clone(account), bytes, is_file }), file)
+    }
+
+    /// The length in bytes from which on an array counts.
+    pub(crate) fn least(&self) -> usize {
+        let least = self.0.as_ref().map_or(LEAST_MAX, |account| account.least);
+        usize::try_from(least).expect("at most LEAST_MAX")
     }
 
     /// Whether an array of `bytes` is long enough to count.

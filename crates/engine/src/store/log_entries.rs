@@ -297,11 +297,6 @@ pub(super) fn entry_of<'a>(
         }
         _ => None,
     };
-    let kind = if head.is_tombstone() {
-        VersionKind::Tombstone
-    } else {
-        VersionKind::Value { deadline: head.deadline }
-    };
-    let (bytes, lineage) = (head.disk_bytes(layout), head.lineage);
+    let (kind, bytes, lineage) = (VersionKind::of(head), head.disk_bytes(layout), head.lineage);
     Entry { space, key, kind, bytes, born, lineage, value, is_damaged: false }
 }

@@ -172,7 +172,8 @@ impl Load {
     pub(crate) fn after_steps(mut self, steps: usize) -> Self {
         let begun = Instant::now();
         while self.told.acknowledged() < steps {
-            let line = PATIENCE.checked_sub(begun.elapsed()).and_then(|left| self.lines.recv_timeout(left).ok());
+            let line =
+                PATIENCE.checked_sub(begun.elapsed()).and_then(|left| self.lines.recv_timeout(left).ok());
             let Some(line) = line else {
                 let done = self.kill_after(Duration::ZERO).acknowledged();
                 panic!("the load acknowledged only {done} of {steps} steps in {PATIENCE:?}");

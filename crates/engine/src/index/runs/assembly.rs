@@ -117,6 +117,12 @@ impl Assembly {
         self.cells.extend_from_slice(cells);
     }
 
+    /// Gives back the room of records that never came.
+    pub(super) fn shrink(&mut self) {
+        self.pieces.shrink();
+        self.cells.shrink();
+    }
+
     pub(super) fn finish(self) -> Run {
         Run {
             prefix: self.prefix,

@@ -1,134 +1,101 @@
-//! A run from records whose keys can be read in order: a commit's, in memory, or a whole store's, in the log.
+//! Builds a run from records with their keys: those of a commit at once, or those of a whole store one by one.
 //!
-//! Invariant: keys are read a bounded number of times each, block by block, and the block behind is touched first.
-//! Records come sorted by key, versions of one key newest first; that is left to the caller.
-
-use std::ops::Range;
+//! Invariant: the caller gives the records sorted by key, the versions of one key newest first.
 
 use super::assembly::{Assembly, Separator};
 use super::cell::{Cell, Mark};
-use super::keys::Keys;
 use super::run::{BLOCK, Block, Run};
 use super::stem::shared;
 use super::window::Window;
 use crate::address::Address;
 use crate::seams::Scratch;
 
-/// A record whose key is in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, bytemuck::Pod, bytemuck::Zeroable)]
-#[repr(transparent)]
-pub(crate) struct Entry(u64);
-
-impl Entry {
-    pub(crate) fn new(address: Address, mark: Mark) -> Self {
-        Self(Cell::new(address, mark).bits())
+/// Builds a run of these records.
+pub(super) fn build<K: AsRef<[u8]>>(records: &[(K, Address, Mark)], scratch: &Scratch) -> Run {
+    let (first, last) = match records {
+        [] => return Run::default(),
+        [(key, address, mark)] => return single(key.as_ref(), Cell::new(*address, *mark)),
+        [first, .., last] => (first.0.as_ref(), last.0.as_ref()),
+    };
+    let mut assembly = Assembly::new(first[..shared(first, last)].into(), records.len(), scratch);
+    let mut before = None;
+    for block in records.chunks(BLOCK) {
+        add_block(&mut assembly, before, block);
+        before = block.last().map(|(key, ..)| key.as_ref());
     }
-
-    pub(super) fn address(self) -> Address {
-        Cell::of_bits(self.0).address()
-    }
+    assembly.finish()
 }
 
-/// Records in order, with their keys.
-pub(super) trait Sorted {
-    fn len(&self) -> usize;
-    fn cell(&self, record: usize) -> Cell;
-    /// `None` when the key has gone or is damaged.
-    fn key<R>(&self, record: usize, read: impl FnOnce(&[u8]) -> R) -> Option<R>;
-    /// Says that these keys are read soon.
-    fn touch(&self, records: Range<usize>);
-}
-
-/// Records whose keys are in memory.
-impl<K: AsRef<[u8]>> Sorted for [(K, Address, Mark)] {
-    fn len(&self) -> usize {
-        <[_]>::len(self)
-    }
-
-    fn cell(&self, record: usize) -> Cell {
-        let (_, address, mark) = &self[record];
-        Cell::new(*address, *mark)
-    }
-
-    fn key<R>(&self, record: usize, read: impl FnOnce(&[u8]) -> R) -> Option<R> {
-        Some(read(self[record].0.as_ref()))
-    }
-
-    fn touch(&self, _records: Range<usize>) {}
-}
-
-/// Records whose keys are in the log.
+/// Builds a run record by record. It holds only the keys of one block.
 #[derive(Debug)]
-struct InLog<'a, K> {
-    entries: &'a [Entry],
-    keys: &'a K,
+pub(crate) struct RunBuilder {
+    assembly: Assembly,
+    /// The first `filled` records belong to the current block. The others only keep their buffers.
+    block: Vec<(Vec<u8>, Address, Mark)>,
+    filled: usize,
+    /// The last key of the previous block.
+    before: Option<Vec<u8>>,
 }
 
-impl<K: Keys> Sorted for InLog<'_, K> {
-    fn len(&self) -> usize {
-        self.entries.len()
-    }
-
-    fn cell(&self, record: usize) -> Cell {
-        Cell::of_bits(self.entries[record].0)
-    }
-
-    fn key<R>(&self, record: usize, read: impl FnOnce(&[u8]) -> R) -> Option<R> {
-        self.keys.key(self.entries[record].address(), read).ok()
-    }
-
-    fn touch(&self, records: Range<usize>) {
-        self.entries[records].iter().map(|entry| entry.address()).for_each(self.keys.toucher());
-    }
-}
-
-impl Run {
-    /// A run of records in order whose keys are in the log. `None` when one of them cannot be read.
-    pub(crate) fn from_sorted(entries: &[Entry], keys: &impl Keys) -> Option<Self> {
-        build(&InLog { entries, keys }, keys.scratch())
-    }
-}
-
-/// Builds a run. `None` when a key cannot be read.
-pub(super) fn build(sorted: &(impl Sorted + ?Sized), scratch: &Scratch) -> Option<Run> {
-    let count = sorted.len();
-    let Some(last) = count.checked_sub(1) else { return Some(Run::default()) };
-    if count == 1 {
-        return sorted.key(0, |key| single(key, sorted.cell(0)));
-    }
-    let prefix = sorted.key(0, |first| sorted.key(last, |last| first[..shared(first, last)].into()))??;
-    let mut assembly = Assembly::new(prefix, count, scratch);
-    // The last key before the block, and the first and last within it.
-    let (mut before, mut first, mut end) = (Vec::new(), Vec::new(), Vec::new());
-    sorted.touch(0..count.min(BLOCK));
-    for start in (0..count).step_by(BLOCK) {
-        let records = start..(start + BLOCK).min(count);
-        sorted.touch(records.end..(records.end + BLOCK).min(count));
-        sorted.key(start, |key| copy(key, &mut first))?;
-        sorted.key(records.end - 1, |key| copy(key, &mut end))?;
-        let skipped = assembly.prefix_len();
-        let stem_len = shared(&first[skipped..], &end[skipped..]).min(assembly.stem_max());
-        let mut same = start > 0 && before == first;
-        let separator = match (start, same) {
-            (0, _) => Separator::Length(0),
-            (_, true) => Separator::Length(first.len() - skipped),
-            (_, false) => Separator::Length(shared(&before, &first) + 1 - skipped),
-        };
-        assembly.open_block(&first[skipped..], stem_len, separator);
-        let mut last: Option<Window> = None;
-        for record in records {
-            let window = sorted.key(record, |key| Window::of(&key[skipped + stem_len..]))?;
-            if let Some(last) = last {
-                same = last == window
-                    && (window.is_whole()
-                        || sorted.key(record, |key| sorted.key(record - 1, |before| before == key))??);
-            }
-            assembly.push(window, sorted.cell(record).placed(window, same));
-            last = Some(window);
+impl RunBuilder {
+    /// Begins a run of at most `records` records whose keys all begin with `prefix`.
+    pub(crate) fn new(prefix: &[u8], records: usize, scratch: &Scratch) -> Self {
+        Self {
+            assembly: Assembly::new(prefix.into(), records, scratch),
+            block: Vec::new(),
+            filled: 0,
+            before: None,
         }
-        std::mem::swap(&mut before, &mut end);
     }
-    Some(assembly.finish())
+
+    pub(crate) fn push(&mut self, key: &[u8], address: Address, mark: Mark) {
+        match self.block.get_mut(self.filled) {
+            Some(record) => {
+                key.clone_into(&mut record.0);
+                (record.1, record.2) = (address, mark);
+            }
+            None => self.block.push((key.to_vec(), address, mark)),
+        }
+        self.filled += 1;
+        if self.filled == BLOCK {
+            add_block(&mut self.assembly, self.before.as_deref(), &self.block);
+            std::mem::swap(self.before.get_or_insert_default(), &mut self.block[BLOCK - 1].0);
+            self.filled = 0;
+        }
+    }
+
+    pub(crate) fn finish(mut self) -> Run {
+        if self.block.is_empty() {
+            return Run::default();
+        }
+        add_block(&mut self.assembly, self.before.as_deref(), &self.block[..self.filled]);
+        self.assembly.shrink();
+        self.assembly.finish()
+    }
+}
+
+/// Appends the records of one block, if there are any. `before` is the last key of the previous block.
+fn add_block<K: AsRef<[u8]>>(assembly: &mut Assembly, before: Option<&[u8]>, block: &[(K, Address, Mark)]) {
+    let Some((first, last)) = block.first().zip(block.last()) else { return };
+    let (first, last, skipped) = (first.0.as_ref(), last.0.as_ref(), assembly.prefix_len());
+    let stem_len = shared(&first[skipped..], &last[skipped..]).min(assembly.stem_max());
+    let separator = match before {
+        None => 0,
+        Some(before) if before == first => first.len() - skipped,
+        Some(before) => shared(before, first) + 1 - skipped,
+    };
+    assembly.open_block(&first[skipped..], stem_len, Separator::Length(separator));
+    let mut previous: Option<(Window, &[u8])> = None;
+    for (key, address, mark) in block {
+        let (key, cell) = (key.as_ref(), Cell::new(*address, *mark));
+        let window = Window::of(&key[skipped + stem_len..]);
+        let same = match previous {
+            Some((last_window, last)) => last_window == window && (window.is_whole() || last == key),
+            None => before == Some(key),
+        };
+        assembly.push(window, cell.placed(window, same));
+        previous = Some((window, key));
+    }
 }
 
 /// The run of a single put. Its whole key is the prefix.
@@ -143,9 +110,4 @@ fn single(key: &[u8], cell: Cell) -> Run {
         samples: [window.piece].into(),
         ..Run::default()
     }
-}
-
-fn copy(key: &[u8], into: &mut Vec<u8>) {
-    into.clear();
-    into.extend_from_slice(key);
 }

@@ -117,7 +117,7 @@ impl Runs {
         if records.is_empty() {
             return;
         }
-        let run = Arc::new(build(records, keys.scratch()).expect("keys in memory do not go"));
+        let run = Arc::new(build(records, keys.scratch()));
         let mut writer = self.writer();
         let old = self.list.load();
         let mut list = Vec::with_capacity(old.len() + 1);

@@ -48,7 +48,7 @@ mod tests;
 mod weave;
 mod window;
 
-pub(crate) use build::Entry;
+pub(crate) use build::RunBuilder;
 pub(crate) use cell::Mark;
 pub(crate) use contest::Direction;
 #[cfg(test)]
@@ -62,3 +62,4 @@ pub(crate) use keys::{Keep, Keys, Missing, Sight};
 pub(crate) use list::Size;
 pub(crate) use list::{Effort, List, Present, Runs};
 pub(crate) use run::Run;
+pub(crate) use stem::shared;

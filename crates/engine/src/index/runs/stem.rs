@@ -77,7 +77,7 @@ impl<'a> Stem<'a> {
 
 /// The bytes that both slices begin with.
 #[inline]
-pub(super) fn shared(left: &[u8], right: &[u8]) -> usize {
+pub(crate) fn shared(left: &[u8], right: &[u8]) -> usize {
     let (lefts, _) = left.as_chunks::<8>();
     let (rights, _) = right.as_chunks::<8>();
     for (at, (ours, theirs)) in lefts.iter().zip(rights).enumerate() {

@@ -5,11 +5,12 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 
 use crate::address::Address;
 use crate::format::entry::Lineage;
-use crate::index::{Born, Entries, Entry, Look, Rank, Space, Version, VersionKind};
+use crate::index::{Born, Entries, Entry, Look, Met, Rank, Space, Version, VersionKind};
 use crate::numbers::{LogOffset, Sequence};
 
 /// The log space of every entry, regardless of its declared size.
@@ -27,6 +28,14 @@ pub(super) struct Stored {
     pub(super) bytes: u64,
     pub(super) born: Born,
     pub(super) rank: Rank,
+}
+
+impl Stored {
+    /// The entry as an open meets it.
+    pub(super) fn met(&self, address: Address) -> (Space, &[u8], Met) {
+        let (sequence, ordinal) = self.rank;
+        (self.space, &self.key, Met { address, sequence, ordinal, bytes: self.bytes, kind: self.kind })
+    }
 }
 
 /// See the module. Clones are the same log.
@@ -47,9 +56,16 @@ struct State {
     last: Rank,
     /// How often entries came or segments went.
     changes: u64,
+    /// How often an entry was read.
+    reads: AtomicUsize,
 }
 
 impl FakeLog {
+    /// How often an entry was read.
+    pub(super) fn reads(&self) -> usize {
+        self.0.read().unwrap().reads.load(Ordering::Relaxed)
+    }
+
     /// Writes an entry of the commit `sequence`.
     pub(super) fn append(&self, sequence: u64, stored: (Space, &[u8], VersionKind, u64)) -> Version {
         let (space, key, kind, bytes) = stored;
@@ -151,6 +167,7 @@ impl State {
     }
 
     fn at(&self, address: Address) -> Option<Arc<Stored>> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
         let segment = self.segments.get(address.slot())?.as_ref()?;
         Some(Arc::clone(&segment[place_of(address)]))
     }

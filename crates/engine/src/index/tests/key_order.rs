@@ -1,19 +1,24 @@
-//! Sorting addresses by the keys behind them, against a plain sort.
+//! Sorting addresses by the keys behind them, in memory and in batches, against a plain sort.
+
+use std::cell::Cell;
+use std::cmp::Reverse;
 
 use proptest::prelude::*;
 
 use crate::address::Address;
-use crate::index::KeyPiece;
 use crate::index::key_order::sort;
 use crate::index::runs::{Keys, Missing};
+use crate::index::{KeyPiece, Met, MetEntries, Space, VersionKind};
+use crate::numbers::{Sequence, Timestamp};
 
-/// Keys by their place in a list.
+/// Keys by their place in a list, and the number of reads.
 #[derive(Debug)]
-struct List(Vec<Vec<u8>>);
+struct List(Vec<Vec<u8>>, Cell<usize>);
 
 impl Keys for List {
     fn key<R>(&self, address: Address, read: impl FnOnce(&[u8]) -> R) -> Result<R, Missing> {
         let place = usize::try_from(address.get()).unwrap() - 1;
+        self.1.update(|reads| reads + 1);
         self.0.get(place).map(|key| read(key)).ok_or(Missing::Gone)
     }
 }
@@ -22,7 +27,7 @@ impl Keys for List {
 fn sorted(keys: Vec<Vec<u8>>) -> Vec<(Vec<u8>, bool)> {
     let mut entries: Vec<(Address, KeyPiece)> =
         keys.iter().zip(1..).map(|(key, place)| (Address::new(place), KeyPiece::of(key))).collect();
-    let list = List(keys);
+    let list = List(keys, Cell::new(0));
     sort(&mut entries, &list, |entry| entry.0, |entry| &mut entry.1);
     let key = |address| list.key(address, <[u8]>::to_vec).expect("it is in the list");
     entries.into_iter().map(|(address, piece)| (key(address), piece.is_same_key())).collect()
@@ -33,7 +38,56 @@ fn check(keys: Vec<Vec<u8>>) {
     plain.sort();
     let same = |at: usize| at > 0 && plain[at - 1] == plain[at];
     let expected: Vec<_> = (0..plain.len()).map(|at| (plain[at].clone(), same(at))).collect();
-    assert_eq!(sorted(keys), expected);
+    assert_eq!(sorted(keys.clone()), expected);
+    check_in_batches(keys);
+}
+
+/// An entry with numbers of all lengths.
+fn met(place: u64) -> Met {
+    let wide = u64::MAX >> (place * 13 % 64);
+    let deadline = place.is_multiple_of(2).then_some(Timestamp(wide));
+    let kind = if place.is_multiple_of(3) { VersionKind::Tombstone } else { VersionKind::Value { deadline } };
+    let ordinal = u32::MAX >> (place % 32);
+    Met {
+        address: Address::new(place),
+        sequence: Sequence(u64::MAX >> (place % 4 * 21)),
+        ordinal,
+        bytes: wide,
+        kind,
+    }
+}
+
+/// Sorts as a rebuild does, in two spaces, and drops every fifth entry. Returns the reads of the log.
+fn check_in_batches(keys: Vec<Vec<u8>>) -> usize {
+    const MOVED_BY: u64 = 1 << 40;
+    let space_of = |place: u64| if place.is_multiple_of(7) { Space::System } else { Space::Keys };
+    let is_kept = |place: u64| !place.is_multiple_of(5);
+    let list = List(keys, Cell::new(0));
+    let entries = list.0.iter().zip(1..).map(|(key, place)| {
+        (space_of(place), &key[..], Met { address: Address::new(place + MOVED_BY), ..met(place) })
+    });
+    let sorted = entries.collect::<MetEntries>().sorted();
+    let readdress = |at: Address| Some(at.get() - MOVED_BY).filter(|place| is_kept(*place)).map(Address::new);
+    for space in Space::ALL {
+        let (mut found, prefix) = (Vec::new(), sorted.shape(space).1);
+        sorted.merge(space, &readdress, &list, |key, met| found.push((key.to_vec(), met)));
+        let wanted = list.0.iter().zip(1..).filter(|(_, place)| space_of(*place) == space && is_kept(*place));
+        let mut expected = Vec::from_iter(wanted.map(|(key, place)| (key.clone(), met(place))));
+        expected.sort_by_key(|(key, met)| (key.clone(), Reverse((met.sequence, met.ordinal, met.address))));
+        assert_eq!(found, expected);
+        assert!(found.iter().all(|(key, _)| key.starts_with(prefix)));
+    }
+    list.1.get()
+}
+
+#[test]
+fn very_long_keys_stay_in_the_log_unless_they_begin_alike() {
+    let numbers = || (0..2000_u32).map(|number| (number * 7919 % 1500).to_be_bytes());
+    let reads = check_in_batches(numbers().map(|number| [&number[..], &[7; 600]].concat()).collect());
+    assert!((800..=1600).contains(&reads), "{reads} reads");
+    let reads = check_in_batches(numbers().map(|number| [&[7; 600][..], &number].concat()).collect());
+    // The first two keys of each batch find no credit yet.
+    assert!(reads < 500, "{reads} reads");
 }
 
 #[test]
@@ -56,7 +110,7 @@ fn nothing_and_one_key_are_sorted() {
 
 /// Few bytes and many of the same, so that keys share prefixes of all lengths, are prefixes of each other and come twice.
 fn key() -> impl Strategy<Value = Vec<u8>> {
-    let stem = prop_oneof![Just(0), Just(1), Just(7), Just(8), Just(9), Just(16), Just(40)];
+    let stem = prop_oneof![Just(0), Just(1), Just(7), Just(8), Just(9), Just(16), Just(40), Just(300)];
     let byte = prop_oneof![4 => Just(0u8), 2 => Just(1u8), 1 => any::<u8>()];
     (stem, any::<bool>(), prop::collection::vec(byte, 0..20)).prop_map(|(length, is_zero, rest)| {
         let mut key = vec![if is_zero { 0 } else { b's' }; length];

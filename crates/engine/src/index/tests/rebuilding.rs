@@ -1,23 +1,15 @@
 //! The index of a store that is opened.
 
 use super::fake_log::FakeLog;
-use super::store::{DELETE, NOTHING, PLAIN, Store, crowded_keys, hash_of, keyed, names, until};
-use crate::index::{Index, KeyPiece, Met, Space};
+use super::store::{DELETE, NOTHING, PLAIN, Store, crowded_keys, keyed, names, until};
+use crate::index::{Index, MetEntries, Space};
 use crate::numbers::{Sequence, Timestamp};
 
 /// The entries of the log, starting at entry `first`.
-fn met(log: &FakeLog, first: usize) -> Vec<Met> {
+fn met(log: &FakeLog, first: usize) -> MetEntries {
     let mut all = log.all();
     all.rotate_left(first);
-    let met = all.iter().map(|(address, stored)| Met {
-        address: *address,
-        sequence: stored.rank.0,
-        hash: hash_of(stored.space, &stored.key),
-        piece: KeyPiece::of(&stored.key),
-        ordinal: stored.rank.1,
-        space: stored.space,
-    });
-    met.collect()
+    all.iter().map(|(address, stored)| stored.met(*address)).collect()
 }
 
 /// Opens the store again; returns the names of what is kept.
@@ -29,7 +21,7 @@ fn reopen(store: &mut Store, first: usize, now: u64) -> Vec<u64> {
 fn reopen_to(store: &mut Store, first: usize, (oldest, now): (u64, u64)) -> Vec<u64> {
     let (log, met) = (store.log.clone(), met(&store.log, first));
     let until = (Sequence(oldest), Timestamp(now));
-    names(|kept| store.index = Index::rebuild(7, log, met.into_iter().collect(), until, kept))
+    names(|kept| store.index = Index::rebuild(7, log, (met, Some), until, kept))
 }
 
 #[test]
@@ -54,6 +46,23 @@ fn a_rebuild_keeps_the_newest_of_each_key_whatever_the_order() {
         assert_eq!(store.index.get_hash_only(hash, store.view(5, 100)).map(|found| found.bytes), Some(8));
         assert_eq!(store.collect(5, 100), [7], "the expired one goes with the first collection");
     }
+}
+
+/// Beyond memory, each read in key order is a read of the disk.
+#[test]
+fn a_rebuild_reads_next_to_nothing_of_the_log_again() {
+    const KEYS: usize = 5000;
+    let mut store = Store::default();
+    let keys = Vec::from_iter((0..KEYS).map(|number| format!("tenant/{}/a long path/{number}", number % 7)));
+    for kind in [PLAIN, until(100)] {
+        store.write(&Vec::from_iter(keys.iter().map(|key| keyed(key.as_bytes(), kind))));
+    }
+    let (log, met) = (store.log.clone(), met(&store.log, KEYS / 2));
+    let before = log.reads();
+    store.index = Index::rebuild(7, log, (met, Some), (Sequence(2), Timestamp(0)), &mut |_| {});
+    let reads = store.log.reads() - before;
+    assert!(reads < KEYS / 50, "{reads} reads");
+    assert_eq!(store.rows(2, 0, crate::index::Direction::Forward).len(), KEYS);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::fake_log::FakeLog;
 use super::model::{Model, Name};
 use super::store::{DELETE, PLAIN, hash_of, until};
 use crate::address::Address;
-use crate::index::{self, Change, Direction, Index, KeyPiece, Met, Rank, Space, Version, View};
+use crate::index::{self, Change, Direction, Index, Rank, Space, Version, View};
 use crate::numbers::Timestamp;
 
 pub(super) const KEYS: u8 = 30;
@@ -203,18 +203,11 @@ impl World {
         let mut log = self.log.all();
         let middle = rotation % log.len().max(1);
         log.rotate_left(middle);
-        let met = log.iter().map(|(address, stored)| Met {
-            address: *address,
-            sequence: stored.rank.0,
-            hash: hash_of(stored.space, &stored.key),
-            piece: KeyPiece::of(&stored.key),
-            ordinal: stored.rank.1,
-            space: stored.space,
-        });
+        let met = log.iter().map(|(address, stored)| stored.met(*address));
         let oldest = if back { self.horizon() } else { self.current };
         let until = (oldest.sequence, self.current.time);
         let mut kept = BTreeMap::new();
-        self.index = Index::rebuild(SECRET, self.log.clone(), met.collect(), until, &mut |version| {
+        self.index = Index::rebuild(SECRET, self.log.clone(), (met.collect(), Some), until, &mut |version| {
             assert!(kept.insert(version.bytes, version.address).is_none(), "twice: {version:?}");
         });
         let mut model = Model::default();

@@ -180,6 +180,11 @@ pub(super) fn load(
     let oldest = Sequence(begin.0 - 1);
     // At the recorded time. Entries that have expired since are handled below.
     let now = View { sequence: state.last_sequence, tail, time: state.time };
+    // The index reads single entries. The pages around them are worth reading only if they stay in memory.
+    let fits_in_memory = segments.now().fits_in_memory();
+    if !fits_in_memory {
+        segments.now().all().for_each(|segment| segment.read_here_and_there());
+    }
     if let Some(index) = &held {
         ranges.restore(index, &segments)?;
     }
@@ -225,9 +230,11 @@ pub(super) fn load(
         compacting: Mutex::default(),
         checkpoints: Checkpoints::new(checkpoint.as_deref(), unread, &segments),
     };
-    core.segments.now().all().for_each(|segment| segment.read_here_and_there());
-    if core.segments.now().fits_in_memory() {
-        core.segments.now().all().for_each(|segment| segment.allow_preload());
+    if fits_in_memory {
+        for segment in core.segments.now().all() {
+            segment.read_here_and_there();
+            segment.allow_preload();
+        }
     }
     if !read_only {
         core.remove_checkpoints(checkpoint.as_ref().map(|file| &file.path))?;
@@ -250,7 +257,7 @@ fn scratch_of(options: &Options, dir: &Path, read_only: bool) -> Scratch {
     if read_only && options.index_memory_bytes.is_none() {
         return Scratch::default();
     }
-    let least = (options.segment_bytes / 64).min(1 << 20);
+    let least = options.segment_bytes / 64;
     Scratch::new(Arc::clone(&options.environment.disk), dir.to_owned(), options.index_memory_bytes, least)
 }
 

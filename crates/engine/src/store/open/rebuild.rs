@@ -1,13 +1,12 @@
 //! Builds the indexes at open, from the whole log or from a checkpoint and the frames after it.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::tail::Tail;
 use crate::address::Address;
 use crate::format::entry::{EntryHead, Layout, Place};
 use crate::format::frame::{FrameHeader, rank_in};
-use crate::index::{Index, KeyPiece, Met, MetEntries, Name, Spelled, View};
+use crate::index::{Index, Met, MetEntries, Name, Spelled, VersionKind, View};
 use crate::log::page_sums::PAGE;
 use crate::log::recovery::Replay;
 use crate::log::segment::Segment;
@@ -24,7 +23,6 @@ pub(crate) struct IndexBuilder {
     /// The entries. The slots in their addresses are positions in `segments`.
     met: MetEntries,
     segments: Vec<SegmentId>,
-    places: HashMap<SegmentId, u32>,
     /// The number and the sequence of the current frame.
     number: FrameNumber,
     sequence: Sequence,
@@ -41,7 +39,6 @@ impl IndexBuilder {
             scratch: scratch.clone(),
             met: MetEntries::new(scratch),
             segments: Vec::new(),
-            places: HashMap::new(),
             number: FrameNumber(0),
             sequence: Sequence(0),
             entries: 0,
@@ -58,7 +55,7 @@ impl IndexBuilder {
     /// With `held`, the index of a checkpoint, they continue it and serve only the view `now`. Also counts
     /// the live bytes of each segment.
     pub(crate) fn finish(
-        mut self,
+        self,
         held: Option<Index<LogEntries>>,
         (oldest, now): (Sequence, View),
         segments: &Arc<SegmentTable>,
@@ -71,22 +68,22 @@ impl IndexBuilder {
         // Entries of a segment that recovery has replaced were replayed again from the new one.
         let slots: Vec<Option<u32>> =
             self.segments.iter().map(|id| segments.get(*id).map(|segment| segment.slot())).collect();
-        self.met.readdress(|met| Some(Address::at(slots[met.slot()]?, met.offset())));
+        let readdress = |met: Address| Some(Address::at(slots[met.slot()]?, met.offset()));
         let table = segments.now();
         let entries = LogEntries::new(Arc::clone(segments), alignment, self.scratch);
-        Index::rebuild(self.secret, entries, self.met, (oldest, now.time), &mut |version| {
+        Index::rebuild(self.secret, entries, (self.met, readdress), (oldest, now.time), &mut |version| {
             if let Some(segment) = table.in_slot(version.address.slot()) {
                 segment.count_live(version.bytes.cast_signed());
             }
         })
     }
 
-    /// The position of a segment in `segments`.
+    /// The position of a segment in `segments`. The replay shows one segment after the other.
     fn place_of(&mut self, segment: SegmentId) -> u32 {
-        *self.places.entry(segment).or_insert_with(|| {
+        if self.segments.last() != Some(&segment) {
             self.segments.push(segment);
-            u32::try_from(self.segments.len() - 1).expect("a store has at most 2^20 segments")
-        })
+        }
+        u32::try_from(self.segments.len() - 1).expect("a store has at most 2^20 segments")
     }
 }
 
@@ -105,7 +102,7 @@ impl Replay for IndexBuilder {
 
     fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {
         let mut spelled = Spelled::default();
-        let Name { space, key, hash } = Name::of(head.subject, &mut spelled);
+        let (space, key) = Name::spell(head.subject, &mut spelled);
         match head.place {
             Place::External { segment: stream, .. } => segment.refer(stream),
             Place::Linked(place) => {
@@ -126,10 +123,11 @@ impl Replay for IndexBuilder {
         }
         if let Some(tail) = &mut self.tail {
             let ordinal = self.entries - 1;
-            tail.push(segment, (head, layout), (space, key, hash), (sequence, ordinal));
+            tail.push(segment, (head, layout), (space, key, space.hash(key)), (sequence, ordinal));
             return;
         }
         let address = Address::at(self.place_of(segment.id), layout.start);
-        self.met.push(Met { address, sequence, hash, piece: KeyPiece::of(key), ordinal, space });
+        let (bytes, kind) = (head.disk_bytes(layout), VersionKind::of(head));
+        self.met.push(space, key, Met { address, sequence, ordinal, bytes, kind });
     }
 }

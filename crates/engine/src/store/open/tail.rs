@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::address::Address;
 use crate::format::entry::{EntryHead, Layout};
-use crate::index::{Born, Change, Extent, Index, Space, Version, VersionKind, View};
+use crate::index::{Born, Change, Extent, Index, Name, Space, Version, VersionKind, View};
 use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
@@ -17,7 +17,7 @@ use crate::store::log_entries::LogEntries;
 /// So few entries are one change, however little memory is left.
 const SLICE_MIN: usize = 8;
 /// About the memory that an entry takes while its change is applied.
-const CHANGE_BYTES: u64 = 192;
+const CHANGE_BYTES: u64 = 288;
 
 /// The entries after a checkpoint.
 #[derive(Debug)]
@@ -129,6 +129,13 @@ impl Tail {
             let space = Space::ALL[usize::from(entry.space)];
             let rank = (Sequence(entry.sequence), entry.ordinal);
             changes.push(Change { space, key, hash: entry.hash, version, rank, before: None });
+        }
+        // These lookups overlap their reads of the replaced versions. Those of `apply` would wait for each.
+        let names: Vec<_> =
+            changes.iter().map(|&Change { space, key, hash, .. }| Name { space, key, hash }).collect();
+        let replaced = index.resolve(&names);
+        for (change, replaced) in changes.iter_mut().zip(&replaced) {
+            change.before = replaced.as_ref().map(|replaced| &replaced.version);
         }
         let table = segments.now();
         let mut dropped = |version: &Extent| {

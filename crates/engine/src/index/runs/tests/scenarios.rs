@@ -10,8 +10,9 @@ use super::model::{MayGo, Pair};
 use crate::address::Address;
 use crate::index::runs::shape::TINY_FAN_IN;
 use crate::index::runs::{
-    Again, Cursor, Direction, Effort, Entry, Keep, KeepAll, Mark, Row, Run, Runs, Sight, Size, Stale,
+    Again, Cursor, Direction, Effort, Keep, KeepAll, Mark, Row, RunBuilder, Runs, Sight, Size, Stale, shared,
 };
+use crate::seams::Scratch;
 
 fn settle(pair: &Pair) {
     while pair.maintain(Effort::Settle) {}
@@ -332,9 +333,11 @@ fn entries_of_every_shape_are_built_into_a_run() {
             expected.push((key.clone(), std::cmp::Reverse(log.append(&key))));
         }
         expected.sort();
-        let entries: Vec<_> =
-            expected.iter().map(|(_, address)| Entry::new(address.0, Mark::Value)).collect();
-        let runs = Runs::of([Run::from_sorted(&entries, &log).unwrap()]);
+        // The builder knows only a bound of the count.
+        let prefix = &expected[0].0[..shared(&expected[0].0, &expected[count - 1].0)];
+        let mut run = RunBuilder::new(prefix, 3 * count, Scratch::unbounded());
+        expected.iter().for_each(|(key, address)| run.push(key, address.0, Mark::Value));
+        let runs = Runs::of([run.finish()]);
         let mut pair = Pair { runs, log, ..Pair::default() };
         for (key, address) in expected {
             pair.keys.entry(key).or_default().push((address.0, Mark::Value));
@@ -342,19 +345,6 @@ fn entries_of_every_shape_are_built_into_a_run() {
         pair.check();
         pair.check_at_random(&mut dice, shape, 7000, 10);
     }
-}
-
-#[test]
-fn a_rebuild_that_misses_a_key_says_so() {
-    let log = Log::default();
-    let entries: Vec<_> = (0..200)
-        .map(|number| {
-            let key = format!("a key that is shared, then {number:04}").into_bytes();
-            Entry::new(log.append(&key), Mark::Value)
-        })
-        .collect();
-    log.remove(entries[70].address());
-    assert!(Run::from_sorted(&entries, &log).is_none());
 }
 
 /// Versions that only views below the newest one see, of which some have gone.
