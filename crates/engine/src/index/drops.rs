@@ -3,6 +3,8 @@
 //! Invariant: a version is left out only if no view at or above the horizon can tell the difference, so the horizon must have
 //! been raised before the merge begins; it is set apart only if none at or above the parting view can.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::entries::{Entries, Entry};
 use super::key::Space;
 use super::range_tombstones::Hidden;
@@ -21,6 +23,8 @@ pub(super) struct Drops<'a, E> {
     pub(super) present: View,
     /// The range tombstones that every view in use includes, if these are to be asked.
     pub(super) hidden: Hidden,
+    /// Ends the merge when it is set. Relaxed, because it protects no other memory.
+    pub(super) stop: Option<&'a AtomicBool>,
 }
 
 impl<E> Drops<'_, E> {
@@ -40,12 +44,15 @@ impl<E> Drops<'_, E> {
 
 impl<E: Entries> Keep for Drops<'_, E> {
     fn superseded(&self, newer: Address, _older: Address) -> Sight {
-        if planted(Bug::MergeDropsPinned) {
-            return Sight::Nobody;
-        }
-        let sight = self.entries.show(newer, |entry| self.sight(entry.space, entry.born, |_| true));
         // One that cannot be looked at may have been moved in this very moment, so it hides nothing.
-        sight.unwrap_or(Sight::Present)
+        self.replaces(newer).unwrap_or(Sight::Present)
+    }
+
+    fn replaces(&self, newer: Address) -> Option<Sight> {
+        if planted(Bug::MergeDropsPinned) {
+            return Some(Sight::Nobody);
+        }
+        self.entries.show(newer, |entry| self.sight(entry.space, entry.born, |_| true))
     }
 
     fn ended(&self, address: Address) -> Option<(Sight, bool)> {
@@ -76,5 +83,9 @@ impl<E: Entries> Keep for Drops<'_, E> {
         });
         // One that cannot be looked at may have been moved in this very moment.
         deleted.unwrap_or(false)
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.stop.is_some_and(|stop| stop.load(Ordering::Relaxed))
     }
 }

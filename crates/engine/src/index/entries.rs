@@ -67,6 +67,9 @@ pub(crate) trait Entries: Debug + Send + Sync {
         Scratch::unbounded()
     }
 
+    /// The bytes that this thread has read from the disk so far.
+    fn disk_bytes(&self) -> u64;
+
     /// A look at the log for many reads that follow each other; every read costs least.
     fn look(&self) -> impl Look;
 
@@ -128,6 +131,10 @@ impl<E: Entries> Keys for SpaceKeys<'_, E> {
 
     fn scratch(&self) -> &Scratch {
         self.entries.scratch()
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.entries.disk_bytes()
     }
 
     fn toucher(&self) -> impl FnMut(Address) {

@@ -4,7 +4,7 @@
 //! Invariants: a mutation holds `writer` and updates the ordered index before the slot table; the horizon never moves
 //! back. See the module for the order of the locks.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::Thread;
 use std::time::Duration;
 
@@ -74,6 +74,8 @@ pub(crate) struct Index<E> {
     retried_at: AtomicU64,
     /// The thread that merges runs.
     merger: OnceLock<Thread>,
+    /// Ends the merges of that thread.
+    is_closing: AtomicBool,
 }
 
 impl<E: Entries> Index<E> {
@@ -108,6 +110,7 @@ impl<E: Entries> Index<E> {
             present: Watermark::default(),
             stuck: Default::default(),
             retried_at: AtomicU64::new(0),
+            is_closing: AtomicBool::new(false),
             merger: OnceLock::new(),
         }
     }
@@ -340,8 +343,10 @@ impl<E: Entries> Index<E> {
         if idle >= Duration::from_secs(1) && self.retried_at.swap(sequence, Ordering::Relaxed) != sequence {
             self.stuck.iter().for_each(|stuck| stuck.store(0, Ordering::Relaxed));
         }
+        let is_merger = self.merger.get().is_some_and(|merger| merger.id() == std::thread::current().id());
         let maintain = |space, toll| {
-            self.ordered(space).maintain(&self.keys_of(space), &self.drops_of(space), idle, toll)
+            let drops = Drops { stop: is_merger.then_some(&self.is_closing), ..self.drops_of(space) };
+            self.ordered(space).maintain(&self.keys_of(space), &drops, idle, toll)
         };
         let mut is_more = maintain(Space::System, Toll::default()).is_more;
         for ((spaces, toll), stuck) in GROUPS.into_iter().zip(self.tolls()).zip(&self.stuck) {
@@ -372,6 +377,11 @@ impl<E: Entries> Index<E> {
     /// Says that the calling thread is the one that calls [`Index::maintain`]: it is unparked when a range asks for a merge.
     pub(crate) fn expect_merger(&self) {
         self.merger.get_or_init(std::thread::current);
+    }
+
+    /// Makes that thread give up its merges, so that closing the store need not wait for them.
+    pub(crate) fn stop_merger(&self) {
+        self.is_closing.store(true, Ordering::Relaxed);
     }
 
     /// Wakes that thread if a range has met so many unmerged versions that it is worth it.
@@ -434,7 +444,7 @@ impl<E: Entries> Index<E> {
     pub(super) fn drops(&self) -> Drops<'_, E> {
         let horizon = self.horizon();
         let present = self.present.get().max(horizon);
-        Drops { entries: &self.entries, horizon, present, hidden: Hidden::default() }
+        Drops { entries: &self.entries, horizon, present, hidden: Hidden::default(), stop: None }
     }
 
     /// The rules by which a merge in one space drops versions, including deleted ranges. Only swept ranges

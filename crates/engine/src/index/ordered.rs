@@ -137,6 +137,9 @@ impl Ordered {
         let is_due = is_quiet && (toll.dead * SETTLED >= toll.records || is_long(toll.records));
         if toll.is_high() || (toll.dead > 0 && is_due) {
             let is_more = self.runs.maintain(keys, keep, Effort::Part);
+            if keep.is_stopped() {
+                return Done { is_more: false, left_out: None };
+            }
             // The records in the gaps have left the runs of the present.
             self.gaps.clear();
             return Done { is_more, left_out: Some(self.runs.take_left_out()) };

@@ -5,23 +5,97 @@
 //! versions that are invisible at the newest commit as if they had just been replaced. No reader runs during
 //! a rebuild.
 //!
-//! The entries bring their keys along ([`entry_sort`](super::entry_sort)). Reading the log in key order would
+//! The entries bring their keys along ([`Sorter`]). Reading the log in key order would
 //! cost a read of the disk for each entry of a store that is larger than memory.
+
+use std::cmp::Reverse;
+use std::convert::Infallible;
 
 use super::accounts::Ledgers;
 use super::entries::{Entries, Rank};
-use super::entry_sort::{Met, MetEntries};
+use super::external_sort::{Item, Sorter};
 use super::facade::Index;
 use super::key::{Change, Space};
 use super::ordered::{Ordered, mark};
-use super::runs::RunBuilder;
+use super::runs::{Keys, RunBuilder};
 use super::slots::Set;
-use super::version::{Born, Extent, Version};
+use super::version::{Born, Extent, Version, VersionKind};
 use crate::address::Address;
+use crate::format::bytes::{put_varint, take_varint};
 use crate::numbers::{Sequence, Timestamp};
+use crate::seams::Scratch;
 
 /// This many keys enter the slot table together, so that their cache misses overlap.
 const TOGETHER: usize = 32;
+const STAYS: &str = "segments do not go while a store is opened";
+
+/// An entry that was met in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Met {
+    pub(crate) address: Address,
+    /// Its commit, or of a system entry its frame: see [`Rank`].
+    pub(crate) sequence: Sequence,
+    pub(crate) ordinal: u32,
+    /// Its size on disk.
+    pub(crate) bytes: u64,
+    pub(crate) kind: VersionKind,
+}
+
+impl Item for Met {
+    /// Newest first.
+    fn rank(&self) -> impl Ord + use<> {
+        Reverse((self.sequence, self.ordinal, self.address))
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        for number in [self.address.get(), self.sequence.0, self.ordinal.into(), self.bytes] {
+            put_varint(out, number);
+        }
+        match self.kind {
+            VersionKind::Tombstone => out.push(0),
+            VersionKind::Value { deadline: None } => out.push(1),
+            VersionKind::Value { deadline: Some(deadline) } => {
+                out.push(2);
+                put_varint(out, deadline.0);
+            }
+        }
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let mut number = || take_varint(bytes, 10);
+        let (address, sequence) = (Address::checked(number()?)?, Sequence(number()?));
+        let (ordinal, bytes) = (u32::try_from(number()?).ok()?, number()?);
+        let kind = match number()? {
+            0 => VersionKind::Tombstone,
+            1 => VersionKind::Value { deadline: None },
+            _ => VersionKind::Value { deadline: Some(Timestamp(number()?)) },
+        };
+        Some(Self { address, sequence, ordinal, bytes, kind })
+    }
+}
+
+/// The entries that were met, by space.
+#[derive(Debug)]
+pub(crate) struct MetEntries([Sorter<Met>; Space::ALL.len()]);
+
+impl MetEntries {
+    pub(crate) fn new(scratch: &Scratch) -> Self {
+        Self(Space::ALL.map(|_| Sorter::new(0, scratch)))
+    }
+
+    pub(crate) fn push(&mut self, space: Space, key: &[u8], met: Met) {
+        self.0[space as usize].push(key, met);
+    }
+}
+
+#[cfg(test)]
+impl<'k> FromIterator<(Space, &'k [u8], Met)> for MetEntries {
+    fn from_iter<I: IntoIterator<Item = (Space, &'k [u8], Met)>>(entries: I) -> Self {
+        let mut all = Self::new(Scratch::unbounded());
+        entries.into_iter().for_each(|(space, key, met)| all.push(space, key, met));
+        all
+    }
+}
 
 impl<E: Entries> Index<E> {
     /// Builds the index over the entries in `met` as of `now`; expired entries are not counted. `secret` is a
@@ -37,15 +111,15 @@ impl<E: Entries> Index<E> {
         kept: &mut dyn FnMut(&Extent),
     ) -> Self {
         let mut index = Self::new(secret, entries);
-        let (met, mut waste) = (met.sorted(), Vec::new());
-        for space in Space::ALL {
-            let (count @ 1.., prefix) = met.shape(space) else { continue };
-            let mut run = RunBuilder::new(prefix, count, index.entries.scratch());
+        let mut waste = Vec::new();
+        for (space, met) in Space::ALL.into_iter().zip(met.0.map(Sorter::finish)) {
+            let mut run = RunBuilder::new(met.prefix(), met.len(), index.entries.scratch());
             let (mut current, mut newest) = (CurrentKey::default(), Vec::with_capacity(TOGETHER));
-            met.merge(space, &readdress, &index.keys_of(space), |key, met| {
+            let mut take = |key: &[u8], met: Met| {
+                let Some(address) = readdress(met.address) else { return };
                 let Some(newer) = current.meet(key, met.sequence) else { return };
                 current.is_decided = met.sequence <= oldest || !space.is_versioned();
-                let Met { address, bytes, kind, sequence, .. } = met;
+                let Met { bytes, kind, sequence, .. } = met;
                 let version = Version { address, bytes, kind, born: Born::In(sequence) };
                 if version.is_tombstone() {
                     if current.is_decided {
@@ -67,7 +141,15 @@ impl<E: Entries> Index<E> {
                 }
                 run.push(key, address, mark(kind));
                 kept(&version.extent());
-            });
+            };
+            let key_at = |address| index.keys_of(space).key(address, <[u8]>::to_vec).expect(STAYS);
+            let Ok(()) = met.merge::<Infallible>(
+                |met| Ok(readdress(met.address).map(key_at)),
+                |key, met| {
+                    take(key, met);
+                    Ok(())
+                },
+            );
             index.enter_newest(space, &mut newest);
             *index.ordered_mut(space) = Ordered::of_runs(vec![run.finish()]);
         }

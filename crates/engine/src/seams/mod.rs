@@ -49,7 +49,7 @@ pub(crate) use mapping::{
 pub use mapping::{Map, WeakMap};
 pub(crate) use memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
 pub(crate) use memory_limit::memory_limit;
-pub(crate) use page_cache::{EXTENT_BYTES, Pages, extents};
+pub(crate) use page_cache::{EXTENT_BYTES, Pages, blocks_read, extents};
 pub(crate) use parallel::Helpers;
 pub use private_map::PrivateMap;
 pub(crate) use private_map::Slab;

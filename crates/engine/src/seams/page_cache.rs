@@ -160,8 +160,8 @@ pub(super) fn physical_bytes() -> u64 {
     setting(libc::_SC_PHYS_PAGES).saturating_mul(setting(libc::_SC_PAGESIZE))
 }
 
-/// The blocks that this thread has read from disks; outside Linux, an estimate for the whole process.
-pub(super) fn blocks_read() -> u64 {
+/// The blocks of 512 bytes that this thread has read from disks; outside Linux, an estimate for the whole process.
+pub(crate) fn blocks_read() -> u64 {
     #[cfg(target_os = "linux")]
     const WHO: libc::c_int = libc::RUSAGE_THREAD;
     #[cfg(not(target_os = "linux"))]

@@ -12,13 +12,12 @@ use std::sync::{Arc, PoisonError};
 use memmap2::MmapMut;
 
 use super::lock::Mutex;
-use super::{Disk, uninterrupted};
+use super::{Disk, memory_limit, uninterrupted};
 use crate::error::Error;
 
-/// The limit of a store whose options name none.
+/// The limit of a store whose options name none: so many bytes, and at most this fraction of the memory.
 const MEMORY_BYTES: u64 = 512 << 20;
-/// An array of this length always counts.
-const LEAST_MAX: u64 = 1 << 20;
+const MEMORY_SHARE: u64 = 16;
 
 /// The home of a store's long arrays. Clones share it. The default has no limit and no files.
 #[derive(Clone, Debug, Default)]
@@ -60,7 +59,7 @@ impl Scratch {
 
     /// Arrays of at least `least` bytes take `limit` bytes of memory together, and files in `dir` beyond it.
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, limit: Option<u64>, least: u64) -> Self {
-        let (least, (memory_bytes, file_bytes, failure)) = (least.min(LEAST_MAX), Default::default());
+        let (memory_bytes, file_bytes, failure) = Default::default();
         Self(Some(Arc::new(Account { disk, dir, limit, least, memory_bytes, file_bytes, failure })))
     }
 
@@ -73,12 +72,6 @@ impl Scratch {
         let is_file = file.is_some();
         account.counter(is_file).fetch_add(bytes, Ordering::Relaxed);
         (Some(Share { account: Arc::clone(account), bytes, is_file }), file)
-    }
-
-    /// The length in bytes from which on an array counts.
-    pub(crate) fn least(&self) -> usize {
-        let least = self.0.as_ref().map_or(LEAST_MAX, |account| account.least);
-        usize::try_from(least).expect("at most LEAST_MAX")
     }
 
     /// Whether an array of `bytes` is long enough to count.
@@ -94,6 +87,11 @@ impl Scratch {
         })
     }
 
+    /// Whether an array of `bytes` would get memory or a file now.
+    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
+        self.has_memory_for(bytes) || self.0.as_ref().is_some_and(|account| account.file(bytes).is_some())
+    }
+
     /// The length of all files together.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.0.as_ref().map_or(0, |account| account.file_bytes.load(Ordering::Relaxed))
@@ -107,9 +105,14 @@ impl Scratch {
     }
 }
 
+/// The limit for a process that may use `memory` bytes; 0 if nobody knows how many.
+fn default_limit(memory: u64) -> u64 {
+    if memory == 0 { MEMORY_BYTES } else { MEMORY_BYTES.min(memory / MEMORY_SHARE) }
+}
+
 impl Account {
     fn limit(&self) -> u64 {
-        self.limit.unwrap_or(MEMORY_BYTES)
+        self.limit.unwrap_or_else(|| default_limit(memory_limit()))
     }
 
     fn counter(&self, is_file: bool) -> &AtomicU64 {
@@ -133,5 +136,15 @@ impl Account {
             *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
         }
         mapped.ok().map(|map| map.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::default_limit;
+
+    #[test]
+    fn the_default_limit_follows_a_small_memory() {
+        assert_eq!([256 << 20, 64 << 30, 0].map(default_limit), [16 << 20, 512 << 20, 512 << 20]);
     }
 }

@@ -18,6 +18,7 @@ impl Core {
             return Ok(());
         }
         self.closing.store(true, Ordering::Release);
+        self.index.stop_merger();
         self.queue.close(self);
         let _compacting = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
         let finish = || {

@@ -13,7 +13,7 @@ use crate::log::segment::Segment;
 use crate::log::segment_table::{Held, SegmentTable, Table};
 use crate::numbers::Sequence;
 use crate::payload::InPlace;
-use crate::seams::Scratch;
+use crate::seams::{Scratch, blocks_read};
 
 /// The log as the indexes read it.
 #[derive(Clone, Debug)]
@@ -59,6 +59,10 @@ impl Entries for LogEntries {
 
     fn scratch(&self) -> &Scratch {
         &self.scratch
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        512 * blocks_read()
     }
 
     fn look(&self) -> impl Look {

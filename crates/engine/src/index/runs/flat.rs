@@ -15,10 +15,10 @@ use super::assembly::{Assembly, Separator};
 use super::cell::Cell;
 use super::deleted_pieces::DeletedPieces;
 use super::keys::{Keep, Keys, Missing};
+use super::merge::{Halt, Watch};
 use super::parting::{Goes, Merged, Parting, Scope};
 use super::run::{BLOCK, Run};
 use super::stem::shared;
-use super::weave::Rotten;
 use super::window::{Lens, Window};
 use crate::seams::{BURST, Scratch};
 
@@ -45,21 +45,13 @@ const RUN_SHIFT: u32 = 32;
 const TAIL_SHIFT: u32 = 48;
 const PIECE_SHIFT: u32 = 64;
 
-/// Why there is no run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Halt {
-    /// It is better made by looking more closely.
-    Poor,
-    /// See [`Rotten`].
-    Rotten(Rotten),
-}
-
 /// Merges runs, newest first.
-pub(super) fn merge(
+pub(super) fn merge<K: Keys, V: Keep>(
     runs: &[Arc<Run>],
-    keys: &impl Keys,
-    keep: &impl Keep,
+    keys: &K,
+    keep: &V,
     scope: Scope,
+    watch: &Watch<'_, K, V>,
 ) -> Result<Merged, Halt> {
     let sources = Sources::new(runs).ok_or(Halt::Poor)?;
     let records = runs.iter().map(|run| run.len()).sum();
@@ -86,6 +78,7 @@ pub(super) fn merge(
         }
         items.sort();
         flat.take(&items, keys, keep)?;
+        watch.check(from.iter().sum())?;
     }
     flat.finish(keys)
 }
@@ -273,7 +266,7 @@ impl Flat<'_> {
             match self.sources.runs[run].key(record, keys, |key| Box::from(key)) {
                 Ok(key) => read.push((key, item)),
                 Err(Missing::Gone) => {}
-                Err(Missing::Damaged) => return Err(Halt::Rotten(Rotten(run))),
+                Err(Missing::Damaged) => return Err(Halt::Rotten(run)),
             }
         }
         read.sort();

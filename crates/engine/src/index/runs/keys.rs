@@ -37,6 +37,11 @@ pub(crate) trait Keys {
         Scratch::unbounded()
     }
 
+    /// The bytes that this thread has read from the disk so far.
+    fn disk_bytes(&self) -> u64 {
+        0
+    }
+
     /// Something to call with addresses whose keys are read soon; an implementation may fetch them into the cache.
     fn toucher(&self) -> impl FnMut(Address) {
         |_| {}
@@ -60,6 +65,11 @@ pub(crate) trait Keep {
     /// The views that still see `older`. `newer` is the next newer version in the list, and may itself be
     /// dropped.
     fn superseded(&self, newer: Address, older: Address) -> Sight;
+
+    /// The answer of [`Keep::superseded`] for every older version, if `newer` alone decides it.
+    fn replaces(&self, _newer: Address) -> Option<Sight> {
+        None
+    }
 
     /// The views that can distinguish the version at `address` from absence, if its key has no older version.
     /// The version is a tombstone or a value that may have a deadline. The flag is true for a value without a
@@ -86,6 +96,11 @@ pub(crate) trait Keep {
     fn is_deleted(&self, _address: Address) -> bool {
         false
     }
+
+    /// Whether the merge must end without a result, because the store is being closed.
+    fn is_stopped(&self) -> bool {
+        false
+    }
 }
 
 /// Leaves nothing out.
@@ -107,7 +122,7 @@ impl Keep for KeepAll {
 /// The parameters of merges. Tests choose small ones, so that a few records reach every path.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tuning {
-    /// Records that are sorted at a time. They should fit into the second-level cache.
+    /// Records that are sorted at a time. They should fit into the second-level cache. Shorter merges never copy keys.
     pub(crate) slice_records: usize,
     /// Relocations that are noted during a merge before further ones wait for it.
     pub(crate) relocations_max: usize,

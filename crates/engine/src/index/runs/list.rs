@@ -22,10 +22,10 @@ use arc_swap::{ArcSwap, Guard};
 use super::build::build;
 use super::cell::Mark;
 use super::keys::{Keep, Keys};
+use super::merge::{Halt, merge};
 use super::parting::{Merged, Scope};
 use super::run::Run;
 use super::shape;
-use super::weave::{Rotten, merge};
 use crate::address::Address;
 use crate::index::version::View;
 use crate::seams::lock::{Mutex, MutexGuard};
@@ -128,7 +128,8 @@ impl Runs {
             let scope = scope(&list, &range);
             match merge(&list[range.clone()], keys, keep, scope) {
                 Ok(merged) => replace(&mut list, range, merged, keep),
-                Err(Rotten(number)) => writer.rotten.push(Arc::clone(&list[range.start + number])),
+                Err(Halt::Rotten(number)) => writer.rotten.push(Arc::clone(&list[range.start + number])),
+                Err(_) => break,
             }
         }
         drop(old);
@@ -182,10 +183,11 @@ impl Runs {
         };
         let merged = match merge(&runs, keys, keep, scope) {
             Ok(merged) => merged,
-            Err(Rotten(number)) => {
+            Err(halt) => {
                 let mut writer = self.writer();
-                writer.rotten.push(Arc::clone(&runs[number]));
                 writer.merging = None;
+                let Halt::Rotten(number) = halt else { return false };
+                writer.rotten.push(Arc::clone(&runs[number]));
                 return true;
             }
         };

@@ -18,6 +18,7 @@
 //! | `window`, `stem`, `cell` | the parts of a record: bytes of the key, what is left out of them, address and flags |
 //! | `run`, `seek`, `relocate` | a run, where a key stands in it, and the one change that it knows |
 //! | `assembly`, `build` | runs made from keys |
+//! | `merge` | the choice between the next two, and runs made from copied keys if the log is on the disk |
 //! | `flat` | runs made from runs by sorting windows |
 //! | `contest`, `weave` | the next key of several runs; runs made from runs where windows do not tell enough |
 //! | `parting` | which versions a merge keeps for views of now, and which for older ones |
@@ -37,6 +38,7 @@ mod flat;
 mod image;
 mod keys;
 mod list;
+mod merge;
 mod parting;
 mod relocate;
 mod run;

@@ -1,4 +1,4 @@
-//! Several adjacent runs made into one.
+//! Merges adjacent runs by comparing their heads, for keys that begin alike for long.
 //!
 //! Invariant: the new run has the records of the old runs in order. It omits records that [`Keep`] drops, and
 //! records of a current run whose segments are gone (no reader can read these). Stems and windows come from
@@ -11,8 +11,8 @@ use std::sync::Arc;
 use super::assembly::{Assembly, Separator};
 use super::contest::{Contest, Direction, Taken};
 use super::deleted_pieces::DeletedPieces;
-use super::flat::{self, Halt};
 use super::keys::{Keep, Keys, Missing};
+use super::merge::{Halt, Watch};
 use super::parting::{Fate, Goes, Merged, Parting, Scope};
 use super::run::{BLOCK, Run};
 use super::stem::shared;
@@ -26,39 +26,32 @@ const BLURRED_MIN: usize = 4;
 /// Leading bytes that all windows of a block share; from here on they are read anew.
 const WASTED_MIN: usize = 5;
 
-/// A run among those to be merged has a damaged entry where only the log tells the order: its number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Rotten(pub(super) usize);
+/// The merge asks its [`Watch`] after this many keys.
+const KEYS_PER_CHECK: usize = if cfg!(test) { 16 } else { 1024 };
 
 /// Merges runs, newest first.
-pub(super) fn merge(
+pub(super) fn merge<K: Keys, V: Keep>(
     runs: &[Arc<Run>],
-    keys: &impl Keys,
-    keep: &impl Keep,
+    keys: &K,
+    keep: &V,
     scope: Scope,
-) -> Result<Merged, Rotten> {
-    let tries_flat = (keys.tuning().tries_flat)(runs.iter().map(|run| run.len()).sum());
-    let flat = if tries_flat { flat::merge(runs, keys, keep, scope) } else { Err(Halt::Poor) };
-    match flat {
-        Ok(merged) => Ok(merged),
-        Err(Halt::Poor) => contested(runs, keys, keep, scope),
-        Err(Halt::Rotten(rotten)) => Err(rotten),
-    }
-}
-
-/// The long way, for runs whose keys begin alike for long.
-fn contested(runs: &[Arc<Run>], keys: &impl Keys, keep: &impl Keep, scope: Scope) -> Result<Merged, Rotten> {
+    watch: &Watch<'_, K, V>,
+) -> Result<Merged, Halt> {
     let mut contest = Contest::new(Direction::Forward, runs.iter().map(|run| 0..run.len()).enumerate());
     let records = runs.iter().map(|run| run.len()).sum();
     let (mut present, mut past) =
         (Weave::new(runs, records, keys.scratch()), Weave::new(runs, 0, keys.scratch()));
     let mut parting = Parting::new(runs, scope);
     let gaps = DeletedPieces::behind(present.assembly.prefix(), keep);
-    let mut versions = Vec::new();
+    let (mut versions, mut done) = (Vec::new(), 0_usize);
     loop {
+        done += 1;
+        if done.is_multiple_of(KEYS_PER_CHECK) {
+            watch.check(done)?;
+        }
         versions.clear();
         match contest.next(runs, keys, &mut versions) {
-            Err(lost) if lost.missing == Missing::Damaged => return Err(Rotten(contest.run_of(lost))),
+            Err(lost) if lost.missing == Missing::Damaged => return Err(Halt::Rotten(contest.run_of(lost))),
             Err(lost) => contest.skip(runs, lost),
             Ok(()) if versions.is_empty() => {
                 return Ok(Merged { present: present.finish(keys), past: past.finish(keys) });

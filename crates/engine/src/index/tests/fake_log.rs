@@ -56,14 +56,28 @@ struct State {
     last: Rank,
     /// How often entries came or segments went.
     changes: u64,
-    /// How often an entry was read.
+    /// How often an entry was read, and how often far from the one before.
     reads: AtomicUsize,
+    jumps: AtomicUsize,
+    last_read: AtomicUsize,
+    /// Whether each jump reads a page from the disk.
+    is_cold: bool,
 }
 
 impl FakeLog {
     /// How often an entry was read.
     pub(super) fn reads(&self) -> usize {
         self.0.read().unwrap().reads.load(Ordering::Relaxed)
+    }
+
+    /// How often an entry was read far from the one before.
+    pub(super) fn jumps(&self) -> usize {
+        self.0.read().unwrap().jumps.load(Ordering::Relaxed)
+    }
+
+    /// From now on, each jump reads a page from the disk.
+    pub(super) fn evict(&self) {
+        self.0.write().unwrap().is_cold = true;
     }
 
     /// Writes an entry of the commit `sequence`.
@@ -167,6 +181,9 @@ impl State {
     }
 
     fn at(&self, address: Address) -> Option<Arc<Stored>> {
+        let place = address.slot() * SEGMENT_ENTRIES + place_of(address);
+        let is_far = self.last_read.swap(place, Ordering::Relaxed).abs_diff(place) > 30;
+        self.jumps.fetch_add(is_far.into(), Ordering::Relaxed);
         self.reads.fetch_add(1, Ordering::Relaxed);
         let segment = self.segments.get(address.slot())?.as_ref()?;
         Some(Arc::clone(&segment[place_of(address)]))
@@ -245,6 +262,10 @@ impl Entries for FakeLog {
         let stored = self.at(address)?;
         let Stored { space, ref key, kind, bytes, born, .. } = *stored;
         Some(read(&Entry { space, key, kind, bytes, born, lineage: None, value: None, is_damaged: false }))
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        if self.0.read().unwrap().is_cold { 4096 * self.jumps() as u64 } else { 0 }
     }
 
     fn look(&self) -> impl Look {

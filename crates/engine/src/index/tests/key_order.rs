@@ -6,10 +6,12 @@ use std::cmp::Reverse;
 use proptest::prelude::*;
 
 use crate::address::Address;
+use crate::index::external_sort::Sorter;
 use crate::index::key_order::sort;
 use crate::index::runs::{Keys, Missing};
-use crate::index::{KeyPiece, Met, MetEntries, Space, VersionKind};
+use crate::index::{KeyPiece, Met, VersionKind};
 use crate::numbers::{Sequence, Timestamp};
+use crate::seams::Scratch;
 
 /// Keys by their place in a list, and the number of reads.
 #[derive(Debug)]
@@ -57,26 +59,24 @@ fn met(place: u64) -> Met {
     }
 }
 
-/// Sorts as a rebuild does, in two spaces, and drops every fifth entry. Returns the reads of the log.
+/// Sorts as a rebuild does, and drops every fifth entry. Returns the reads of the log.
 fn check_in_batches(keys: Vec<Vec<u8>>) -> usize {
-    const MOVED_BY: u64 = 1 << 40;
-    let space_of = |place: u64| if place.is_multiple_of(7) { Space::System } else { Space::Keys };
-    let is_kept = |place: u64| !place.is_multiple_of(5);
-    let list = List(keys, Cell::new(0));
-    let entries = list.0.iter().zip(1..).map(|(key, place)| {
-        (space_of(place), &key[..], Met { address: Address::new(place + MOVED_BY), ..met(place) })
-    });
-    let sorted = entries.collect::<MetEntries>().sorted();
-    let readdress = |at: Address| Some(at.get() - MOVED_BY).filter(|place| is_kept(*place)).map(Address::new);
-    for space in Space::ALL {
-        let (mut found, prefix) = (Vec::new(), sorted.shape(space).1);
-        sorted.merge(space, &readdress, &list, |key, met| found.push((key.to_vec(), met)));
-        let wanted = list.0.iter().zip(1..).filter(|(_, place)| space_of(*place) == space && is_kept(*place));
-        let mut expected = Vec::from_iter(wanted.map(|(key, place)| (key.clone(), met(place))));
-        expected.sort_by_key(|(key, met)| (key.clone(), Reverse((met.sequence, met.ordinal, met.address))));
-        assert_eq!(found, expected);
-        assert!(found.iter().all(|(key, _)| key.starts_with(prefix)));
-    }
+    let is_kept = |met: &Met| !met.address.get().is_multiple_of(5);
+    let (list, mut sorter) = (List(keys, Cell::new(0)), Sorter::new(0, Scratch::unbounded()));
+    let mut expected = Vec::from_iter(list.0.iter().cloned().zip((1..).map(met)));
+    expected.iter().for_each(|(key, met)| sorter.push(key, *met));
+    let (sorted, mut found) = (sorter.finish(), Vec::new());
+    let key_of = |met: &Met| is_kept(met).then(|| list.key(met.address, <[u8]>::to_vec)).transpose();
+    let show = |key: &[u8], met| {
+        found.extend(is_kept(&met).then(|| (key.to_vec(), met)));
+        Ok(())
+    };
+    sorted.merge(key_of, show).unwrap();
+    assert_eq!(sorted.len(), expected.len());
+    assert!(expected.iter().all(|(key, _)| key.starts_with(sorted.prefix())));
+    expected.retain(|(_, met)| is_kept(met));
+    expected.sort_by_key(|(key, met)| (key.clone(), Reverse((met.sequence, met.ordinal, met.address))));
+    assert_eq!(found, expected);
     list.1.get()
 }
 

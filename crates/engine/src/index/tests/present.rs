@@ -7,7 +7,8 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use super::store::{DELETE, PLAIN, Store, key, keyed, until};
-use crate::index::{Direction, VersionKind};
+use crate::hash::key_hash;
+use crate::index::{Direction, Space, VersionKind};
 use crate::seams::sim::steps;
 
 /// Rows of a page, as the first one of a range has them.
@@ -188,4 +189,56 @@ fn an_idle_store_sets_apart_the_deletes_that_came_too_late_for_a_merge() {
     assert_eq!(store.index.present_records(), 1999, "a busy store does not try again");
     while store.index.maintain(store.newest(0), Duration::from_secs(1)) {}
     assert_eq!(store.index.present_records(), 1);
+}
+
+/// Paths in random order, of which many are overwritten, deleted or expiring. Returns the store and its commits.
+fn store_of_paths() -> (Store, u64) {
+    const COMMITS: u64 = 20;
+    let mut store = Store::default();
+    for commit in 0..COMMITS {
+        let numbers = (0..3000).map(|at| key_hash(&(commit * 3000 + at).to_le_bytes()));
+        let path = |number| {
+            format!("/tenant-{}/projects/{:02}/reports/{:03}", number % 7, number % 11, number % 499)
+        };
+        let kinds = [PLAIN, PLAIN, PLAIN, DELETE, until(50), until(200)];
+        let writes = Vec::from_iter(numbers.map(|number| (path(number), kinds[(number >> 40) as usize % 6])));
+        store.write(&Vec::from_iter(writes.iter().map(|(key, kind)| keyed(key.as_bytes(), *kind))));
+    }
+    (store, COMMITS)
+}
+
+#[test]
+fn a_merge_over_a_cold_log_reads_it_in_order_and_keeps_the_same_versions() {
+    let merge = |is_cold: bool| {
+        let (store, commits) = store_of_paths();
+        store.collect(commits / 2, 0);
+        if is_cold {
+            store.log.evict();
+        }
+        let before = store.log.jumps();
+        while store.index.maintain(store.newest(100), Duration::MAX) {}
+        let jumps = store.log.jumps() - before;
+        let rows = [commits / 2, commits - 3, commits].map(|at| store.rows(at, 100, Direction::Forward));
+        (jumps, (store.index.present_records(), store.held(Space::Keys), rows))
+    };
+    let ((warm_jumps, warm), (cold_jumps, cold)) = (merge(false), merge(true));
+    assert!(cold_jumps * 5 < warm_jumps, "{cold_jumps} jumps, against {warm_jumps}");
+    assert!(warm.0 > 10_000 && cold == warm, "{} and {} records in the present", cold.0, warm.0);
+}
+
+#[test]
+fn closing_ends_the_merges_of_the_merger_and_no_others() {
+    let (store, commits) = store_of_paths();
+    let (records, rows) = (store.index.present_records(), store.rows(commits, 0, Direction::Forward));
+    store.index.stop_merger();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            store.index.expect_merger();
+            assert!(!store.index.maintain(store.newest(0), Duration::MAX));
+        });
+    });
+    assert_eq!(store.index.present_records(), records);
+    store.index.set_past_apart(store.newest(0));
+    assert_eq!(store.index.present_records(), rows.len() as u64);
+    assert_eq!(store.rows(commits, 0, Direction::Forward), rows);
 }

@@ -257,7 +257,7 @@ fn scratch_of(options: &Options, dir: &Path, read_only: bool) -> Scratch {
     if read_only && options.index_memory_bytes.is_none() {
         return Scratch::default();
     }
-    let least = options.segment_bytes / 64;
+    let least = (options.segment_bytes / 64).min(1 << 20);
     Scratch::new(Arc::clone(&options.environment.disk), dir.to_owned(), options.index_memory_bytes, least)
 }
 

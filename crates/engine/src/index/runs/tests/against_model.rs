@@ -5,9 +5,10 @@ use super::model::Pair;
 use crate::index::runs::Effort;
 
 /// One history; `seed` decides everything.
-fn history(shape: Shape, seed: u64) {
+fn history(shape: Shape, seed: u64, is_cold: bool) {
     let mut dice = Dice(seed);
     let mut pair = Pair::default();
+    pair.log.is_cold = is_cold;
     let is_heavy = shape == Shape::Longest;
     let variety = [5, 60, 700, 20_000][dice.roll(4)];
     let push_max = if is_heavy { 12 } else { [1, 4, 90, 700][dice.roll(4)] };
@@ -53,7 +54,8 @@ fn every_shape_of_key_agrees_with_a_map() {
         for seed in 0..seeds {
             // Shown where the history fails.
             eprintln!("{shape:?} {seed}");
-            history(shape, seed * 1000 + 7);
+            history(shape, seed * 1000 + 7, false);
+            history(shape, seed * 1000 + 7, true);
         }
     }
 }

@@ -15,6 +15,7 @@ pub(super) struct Log {
     keys: RwLock<Vec<Option<Box<[u8]>>>>,
     damaged: RwLock<BTreeSet<Address>>,
     reads: AtomicUsize,
+    pub(super) is_cold: bool,
 }
 
 impl Log {
@@ -53,6 +54,11 @@ fn index(address: Address) -> usize {
 impl Keys for Log {
     fn tuning(&self) -> Tuning {
         Tuning { slice_records: 200, relocations_max: 256, tries_flat: |records| records % 2 == 0 }
+    }
+
+    /// In some logs nothing is cached, so that merges copy the keys.
+    fn disk_bytes(&self) -> u64 {
+        if self.is_cold { 4096 * self.reads.load(Ordering::Relaxed) as u64 } else { 0 }
     }
 
     fn key<R>(&self, address: Address, read: impl FnOnce(&[u8]) -> R) -> Result<R, Missing> {

@@ -40,7 +40,9 @@ impl World {
         let mut keys: Vec<_> = (0..KEYS).map(|_| shape.key(&mut dice, 1 << 30)).collect();
         keys.sort();
         keys.dedup();
-        let (runs, log) = (Runs::default(), Log::default());
+        let (runs, mut log) = (Runs::default(), Log::default());
+        // So entries also move while a merge copies their keys.
+        log.is_cold = shape == Shape::Path;
         let records: Vec<_> = keys.iter().map(|key| (key, log.append(key), Mark::Value)).collect();
         runs.push(&records, &log, &KeepAll);
         let newest = records.iter().map(|(_, address, _)| *address).collect();
