@@ -253,7 +253,7 @@ impl Core {
         let hides = self.is_outside(inputs);
         let failed = |error: &Error, segment: &Segment| note_damage(error, segment.id, damaged);
         self.expect_work(inputs);
-        let scan = Scan::read(self, inputs, hides, pace, failed)?;
+        let scan = Scan::read(self, inputs, (hides, self.index.horizon()), pace, failed)?;
         self.write(inputs, damaged, pace, |output, damaged| self.write_kept(&scan, output, damaged, pace))
     }
 
@@ -289,6 +289,9 @@ impl Core {
         damaged: &mut BTreeSet<SegmentId>,
         pace: &Pace<'_>,
     ) -> Result<CompactReport> {
+        if damaged.is_empty() && self.sort_is_faster(inputs) {
+            return self.sort(inputs, self.is_outside(inputs), damaged, pace);
+        }
         self.expect_work(inputs);
         let mut sources = Sources::new();
         for segment in inputs {

@@ -114,17 +114,16 @@ impl Visit for Reading<'_> {
 }
 
 impl Scan {
-    /// Reads the inputs; `hides` says whether an older entry may stand in a segment that is not among them. `failed` is told
-    /// which one could not be read.
+    /// Reads inputs. `hides` says whether an older entry may stand in a segment that the compaction leaves,
+    /// and `horizon` is that of the index at its beginning. `failed` is told which input could not be read.
     pub(super) fn read(
         core: &Core,
         inputs: &[Arc<Segment>],
-        hides: bool,
+        (hides, horizon): (bool, View),
         pace: &Pace<'_>,
         mut failed: impl FnMut(&Error, &Segment),
     ) -> Result<Self> {
         let Some(first) = inputs.first() else { return Err(core.closed_error()) };
-        let horizon = core.index.horizon();
         core.index.collect(horizon, &mut |version| core.count_dead(version));
         let mut reading = Reading {
             core,

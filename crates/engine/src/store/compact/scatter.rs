@@ -59,6 +59,10 @@ impl Sample {
         Self { by_slot, step: step as u64 }
     }
 
+    fn entries(&self) -> u64 {
+        self.by_slot.values().map(|visits| visits.entries).sum()
+    }
+
     /// How many sampled entries of a segment would be cheaper to read if it were sorted: all or none.
     fn misplaced(&self, segment: &Segment) -> u64 {
         let slot = usize::try_from(segment.slot()).expect("20 bits");
@@ -75,6 +79,13 @@ impl Sample {
 }
 
 impl Core {
+    /// Whether a walk over all keys has to fetch more than one entry in [`THIN`] alone.
+    pub(super) fn is_scattered(&self) -> bool {
+        let sample = Sample::take(self);
+        let misplaced: u64 = self.segments.all().iter().map(|segment| sample.misplaced(segment)).sum();
+        misplaced * THIN > sample.entries()
+    }
+
     /// The segments among `cold` that are worth sorting together; often none. `fitting` tells how many of the
     /// first ones a sort can take.
     pub(super) fn scattered(
@@ -100,8 +111,8 @@ impl Core {
         chosen.extend_from_slice(&logs[..count]);
         chosen.truncate(fitting(&chosen));
         let misplaced: u64 = chosen.iter().map(|segment| sample.misplaced(segment)).sum();
-        let all: u64 = sample.by_slot.values().map(|visits| visits.entries).sum();
-        let pays = misplaced * THIN >= 2 * all && self.sizes(&chosen).1 >= self.options.segment_bytes / 2;
+        let pays = misplaced * THIN >= 2 * sample.entries()
+            && self.sizes(&chosen).1 >= self.options.segment_bytes / 2;
         if pays { chosen } else { Vec::new() }
     }
 }

@@ -62,7 +62,7 @@ impl Core {
         let sorts = &mut left.sorts;
         let inputs = self.choose_sort(sorts)?;
         let known = sorts.damaged.len();
-        let sorted = self.sort(&inputs, &mut sorts.damaged, &Pace::new(self, wait));
+        let sorted = self.sort(&inputs, true, &mut sorts.damaged, &Pace::new(self, wait));
         self.counters.compaction_ended();
         self.reserve.hold();
         Some(match sorted {
@@ -102,9 +102,20 @@ impl Core {
         Some(inputs)
     }
 
-    fn sort(
+    /// Whether a compaction of all segments should sort them, and the disk has room for that. Otherwise it
+    /// reads all entries in key order, which costs a read of the disk for each one if memory is short.
+    pub(super) fn sort_is_faster(&self, inputs: &[Arc<Segment>]) -> bool {
+        let is_short = !self.segments.now().fits_in_memory() || self.scratch.file_bytes() > 0;
+        is_short
+            && self.reserve.free_bytes().is_none_or(|free| price(inputs) <= free - free / 4)
+            && self.is_scattered()
+    }
+
+    /// Compacts the inputs. With `hides`, it keeps the tombstones that may hide entries in other segments.
+    pub(super) fn sort(
         &self,
         inputs: &[Arc<Segment>],
+        hides: bool,
         damaged: &mut BTreeSet<SegmentId>,
         pace: &Pace<'_>,
     ) -> Result<CompactReport> {
@@ -116,7 +127,7 @@ impl Core {
         self.write(inputs, damaged, pace, |output, damaged| {
             let mut runs = Vec::new();
             let merged = self
-                .write_runs(inputs, &mut runs, damaged, pace)
+                .write_runs(inputs, hides, &mut runs, damaged, pace)
                 .and_then(|()| self.merge_runs(&runs, output, pace));
             runs.iter().for_each(Output::discard);
             merged
@@ -127,6 +138,7 @@ impl Core {
     fn write_runs<'c>(
         &'c self,
         inputs: &[Arc<Segment>],
+        hides: bool,
         runs: &mut Vec<Output<'c>>,
         damaged: &mut BTreeSet<SegmentId>,
         pace: &Pace<'_>,
@@ -134,10 +146,11 @@ impl Core {
         // The entries of an input are read in random order, so it has to fit into the page cache that the
         // index leaves. Otherwise each entry costs a read of the disk.
         let is_tight = !self.segments.now().fits_in_memory();
+        // One for all runs: a tombstone must stay if an earlier run has kept an older version of its key.
+        let horizon = self.index.horizon();
         for input in inputs {
             let part = std::slice::from_ref(input);
-            // Tombstones stay, because another run may hold an older entry of their keys.
-            let scan = Scan::read(self, part, true, pace, |error: &Error, segment: &Segment| {
+            let scan = Scan::read(self, part, (hides, horizon), pace, |error: &Error, segment: &Segment| {
                 note_damage(error, segment.id, damaged)
             })?;
             let map = input.kept_map().filter(|_| is_tight);

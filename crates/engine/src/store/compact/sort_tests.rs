@@ -59,6 +59,28 @@ fn a_load_in_random_order_is_sorted_once() {
     assert_eq!(segments.count() as u64, stats.segments, "the runs are gone");
 }
 
+#[test]
+fn a_requested_compaction_sorts_if_memory_is_short_and_leaves_the_same_bytes() {
+    let compact = |index_memory_bytes| {
+        let dir = tempfile::tempdir().unwrap();
+        let options = options().index_memory_bytes(index_memory_bytes).checkpoint_bytes(u64::MAX);
+        let store = options.open(dir.path()).unwrap();
+        load(&store, 0..5000, mixed, 64);
+        load(&store, 0..1000, mixed, 32);
+        for number in 4000..5000 {
+            store.delete(format!("a/long/path/{:020}", mixed(number))).unwrap();
+        }
+        let (report, stats) = (store.compact().unwrap(), store.stats());
+        assert_eq!((report.entries, stats.hiding_bytes), (4000, 0));
+        store.close().unwrap();
+        let rows = options.open(dir.path()).unwrap().iter().collect::<Result<Vec<_>, _>>().unwrap();
+        (stats.compaction_written_bytes / report.bytes_after.min(stats.live_bytes), rows)
+    };
+    let ((once, expected), (twice, rows)) = (compact(u64::MAX), compact(0));
+    assert_eq!((once, twice, rows.len()), (1, 2, 4000));
+    assert!(rows == expected);
+}
+
 /// Frames of one entry, of many and of one long value lie unevenly in a segment, and a merge copies only the
 /// short frames of its runs.
 #[test]
