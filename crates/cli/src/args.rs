@@ -72,7 +72,7 @@ pub(crate) struct Global {
     /// Compress the values that are written or compacted, with LZ4
     #[arg(long, global = true, conflicts_with = "endpoints")]
     compress: bool,
-    /// Memory for the ordered index; the rest of it goes into files [default: 512 MiB]
+    /// Memory for the ordered index before it uses files [default: RAM/16, at most 512 MiB]
     #[arg(long, value_name = "BYTES", global = true, conflicts_with = "endpoints")]
     pub(crate) index_memory_bytes: Option<u64>,
     /// Print results as JSON, one object on each line

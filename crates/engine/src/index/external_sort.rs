@@ -8,8 +8,8 @@
 //! array holds at most [`KEY_BYTES`] of keys for each item. The merge asks its caller for the other keys.
 
 use std::cmp::Ordering;
-use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
+use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
 
 use super::key_order::{KeyPiece, sort};
@@ -24,9 +24,11 @@ const KEY_BYTES: usize = 256;
 /// small one, so that a few items make several batches.
 const FIRST_BATCH_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
 const STEP_BYTES: usize = FIRST_BATCH_BYTES / 32;
+/// Entries that are requested ahead of the one that is read.
+const AHEAD: usize = 64;
 
 /// Something that is sorted by a key.
-pub(super) trait Item: Copy {
+pub(crate) trait Item: Copy {
     /// Orders the items of one key.
     fn rank(&self) -> impl Ord + use<Self>;
     fn encode(&self, out: &mut Vec<u8>);
@@ -36,7 +38,7 @@ pub(super) trait Item: Copy {
 
 /// Collects items in any order.
 #[derive(Debug)]
-pub(super) struct Sorter<T> {
+pub(crate) struct Sorter<T> {
     unsorted: Unsorted<T>,
     /// The memory that the next batch may take, and that all earlier ones took.
     batch_bytes: usize,
@@ -53,7 +55,7 @@ struct Unsorted<T> {
 
 /// Items in sorted batches.
 #[derive(Debug)]
-pub(super) struct Sorted<T> {
+pub(crate) struct Sorted<T> {
     records: Growing<u8>,
     batches: Vec<Range<usize>>,
     count: usize,
@@ -63,7 +65,7 @@ pub(super) struct Sorted<T> {
 
 impl<T: Item> Sorter<T> {
     /// Reserves room for about `bytes` of records.
-    pub(super) fn new(bytes: usize, scratch: &Scratch) -> Self {
+    pub(crate) fn new(bytes: usize, scratch: &Scratch) -> Self {
         let (records, (batches, count, prefix, item)) =
             (Growing::with_capacity(bytes, scratch), Default::default());
         Self {
@@ -74,7 +76,7 @@ impl<T: Item> Sorter<T> {
         }
     }
 
-    pub(super) fn push(&mut self, key: &[u8], item: T) {
+    pub(crate) fn push(&mut self, key: &[u8], item: T) {
         let (Sorted { count, prefix, .. }, Unsorted { items, keys }) = (&mut self.sorted, &mut self.unsorted);
         if *count == 0 {
             prefix.extend_from_slice(key);
@@ -101,7 +103,7 @@ impl<T: Item> Sorter<T> {
     }
 
     /// Sorts the last batch.
-    pub(super) fn finish(mut self) -> Sorted<T> {
+    pub(crate) fn finish(mut self) -> Sorted<T> {
         self.end_batch();
         // Otherwise a page fault reads up to megabytes of one batch, and evicts the pages of the others.
         self.sorted.records.read_here_and_there();
@@ -155,18 +157,18 @@ impl<T: Item> Keys for Unsorted<T> {
 }
 
 impl<T: Item> Sorted<T> {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.count
     }
 
     /// The bytes with which all keys begin.
-    pub(super) fn prefix(&self) -> &[u8] {
+    pub(crate) fn prefix(&self) -> &[u8] {
         &self.prefix
     }
 
     /// Shows the items in the order of their keys and ranks, until a function fails. `key_of` finds a key that
     /// was not copied, or drops the item.
-    pub(super) fn merge<E>(
+    pub(crate) fn merge<E>(
         &self,
         key_of: impl Fn(&T) -> Result<Option<Vec<u8>>, E>,
         mut show: impl FnMut(&[u8], T) -> Result<(), E>,
@@ -188,6 +190,24 @@ impl<T: Item> Sorted<T> {
             }
         }
         Ok(())
+    }
+
+    /// The same for items with short keys whose entries are read. `request` asks the disk for an entry, and
+    /// `read` gets its result a few items later.
+    pub(crate) fn merge_ahead<R, E>(
+        &self,
+        mut request: impl FnMut(&[u8], T) -> R,
+        mut read: impl FnMut(R) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut requested = VecDeque::with_capacity(AHEAD + 1);
+        self.merge(
+            |_| unreachable!("short keys are always copied"),
+            |key, item| {
+                requested.push_back(request(key, item));
+                requested.drain(..requested.len().saturating_sub(AHEAD)).try_for_each(&mut read)
+            },
+        )?;
+        requested.into_iter().try_for_each(read)
     }
 }
 

@@ -61,6 +61,7 @@ mod version;
 mod watermark;
 
 pub(crate) use entries::{Entries, Entry, Look, Rank};
+pub(crate) use external_sort::{Item, Sorter};
 pub(crate) use facade::Index;
 pub(crate) use image::{Crowded, IndexImage, IndexParts, SlotGroups, groups_of};
 pub(crate) use key::{Change, Name, Space, Spelled};

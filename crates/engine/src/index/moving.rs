@@ -103,6 +103,11 @@ impl<E: Entries> Index<E> {
         step
     }
 
+    /// Shows the addresses of all versions of a space. Reads nothing in the log.
+    pub(crate) fn each_address(&self, space: Space, show: impl FnMut(Address)) {
+        self.ordered(space).all().iter().flat_map(|run| run.addresses()).for_each(show);
+    }
+
     /// Shows the entry at `address`; `None` when its segment has gone.
     pub(crate) fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
         self.entries.show(address, read)

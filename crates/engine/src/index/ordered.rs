@@ -96,6 +96,11 @@ impl Ordered {
         Self { runs: Runs::of(runs), ..Self::default() }
     }
 
+    /// All runs, newest first.
+    pub(super) fn all(&self) -> Arc<List> {
+        self.runs.all()
+    }
+
     /// The runs that views of now read, newest first.
     pub(super) fn present(&self) -> List {
         self.runs.all().iter().filter(|run| !run.is_past()).cloned().collect()

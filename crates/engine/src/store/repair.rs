@@ -7,18 +7,20 @@
 use std::io::Write as _;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::answer::Answer;
+use super::core::Core;
 use super::handle::Store;
 use super::verification::OnProgress;
 use super::verify_report::{Damage, Progress};
+use crate::address::Address;
 use crate::batch::{Batch, Expiry, Payload, StoreKeyspace};
 use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::format::bytes::{put_varint, take_varint};
 use crate::format::segment_header::SegmentKind;
-use crate::index::{Born, Rank, Space, Version};
+use crate::index::{self, Born, Item, Look, Rank, Sorter, Space, Version};
 use crate::keyspace::Keyspace;
 use crate::log::create::remove_known;
 use crate::log::directory::free_parent;
@@ -151,27 +153,51 @@ struct Copy<'a> {
 /// An entry of the damaged store.
 struct Entry {
     space: Space,
-    key: Arc<[u8]>,
+    key: Box<[u8]>,
     version: Version,
 }
 
-/// Sorts the entries by rank. If the frame of an entry is unreadable, its rank is unknown, and its position
-/// in the log says which entries are older.
-fn in_order(mut entries: Vec<(Rank, Entry)>) -> Vec<Entry> {
-    let place = |entry: &Entry| match entry.version.born {
-        Born::At(place) if entry.space != Space::System => Some(place),
-        _ => None,
-    };
-    entries.sort_by_key(|(_, entry)| place(entry));
-    let mut before = Rank::default();
-    for (rank, entry) in &mut entries {
-        if place(entry).is_some() {
-            before = before.max(*rank);
-            *rank = before;
-        }
+/// The place of an entry of the damaged store.
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    space: Space,
+    address: Address,
+}
+
+impl Item for Place {
+    fn rank(&self) -> impl Ord + use<> {
+        self.address
     }
-    entries.sort_by_key(|(rank, _)| *rank);
-    entries.into_iter().map(|(_, entry)| entry).collect()
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(self.space as u8);
+        put_varint(out, self.address.get());
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let space = *Space::ALL.get(usize::from(*bytes.split_off_first()?))?;
+        Some(Self { space, address: Address::checked(take_varint(bytes, 10)?)? })
+    }
+}
+
+/// Shows the entries at sorted places, with their reads of the disk overlapped.
+fn each_entry(core: &Core, places: Sorter<Place>, mut show: impl FnMut(Entry) -> Result<()>) -> Result<()> {
+    let mut look = core.index.look();
+    let read = |Place { space, address }| {
+        let entry = |entry: &index::Entry<'_>| Entry {
+            space,
+            key: entry.key.into(),
+            version: Version::of(address, entry),
+        };
+        core.index.show(address, entry).map_or(Ok(()), &mut show)
+    };
+    places.finish().merge_ahead(
+        |_, place| {
+            look.fetch(place.address);
+            place
+        },
+        read,
+    )
 }
 
 impl<'a> Copy<'a> {
@@ -185,61 +211,63 @@ impl<'a> Copy<'a> {
     }
 
     fn run(&mut self) -> Result<()> {
-        // System entries first: they register the namespaces.
-        let (system, others): (Vec<_>, Vec<_>) =
-            self.entries().into_iter().partition(|entry| entry.space == Space::System);
-        for entry in &system {
-            self.entry(entry)?;
-        }
-        self.commit()?;
-        self.target.core().load_namespaces()?;
-        for entry in &others {
-            self.entry(entry)?;
-        }
+        let (core, mut has_namespaces) = (self.source.core(), false);
+        each_entry(core, self.live_places()?, |entry| {
+            if entry.space != Space::System && !std::mem::replace(&mut has_namespaces, true) {
+                self.commit()?;
+                self.target.core().load_namespaces()?;
+            }
+            self.entry(&entry)
+        })?;
         self.commit()
     }
 
-    /// The live entries, oldest first, so that the copy preserves which of two entries is newer. Reads by
-    /// hash depend on it.
-    fn entries(&self) -> Vec<Entry> {
-        const PAGE: usize = 1_024;
+    /// The places of all versions: first those that say which commit wrote them, then the log in its order.
+    /// The lists may be larger than memory, and so may the log, which is therefore never read in key order.
+    fn all_places(&self) -> Sorter<Place> {
         let core = self.source.core();
-        let view = core.view();
-        let hidden = core.index.hidden();
-        let mut entries = Vec::new();
+        let (table, mut places) = (core.segments.now(), Sorter::new(0, &core.scratch));
         for space in Space::ALL {
-            let mut after: Option<Arc<[u8]>> = None;
-            loop {
-                let page = core.index.versions_page(space, after.as_deref(), PAGE, view);
-                let Some((last, versions)) = page.last() else { break };
-                let is_last = !versions.iter().any(Version::is_readable);
-                after = Some(Arc::clone(last));
-                for (key, versions) in page {
-                    if !core.namespaces.wants(space, &key, view) {
-                        continue;
-                    }
-                    let is_seen = |version: &Version| !space.is_versioned() || view.includes(version.born);
-                    let newest = versions.into_iter().find(is_seen);
-                    let is_there = |version: &Version| {
-                        version.is_live_at(view.time) && !hidden.hides_version(space, &key, version, view)
-                    };
-                    if let Some(version) = newest.filter(is_there) {
-                        entries.push(Entry { space, key, version });
-                    }
-                }
-                if is_last {
-                    break;
-                }
-            }
+            core.index.each_address(space, |address| {
+                let log = table.in_slot(address.slot()).filter(|segment| segment.kind == SegmentKind::Log);
+                let in_log = log.map(|segment| 1 << 63 | segment.log_offset(address.offset()).0);
+                places.push(&in_log.unwrap_or(address.get()).to_be_bytes(), Place { space, address });
+            });
         }
-        entries.sort_unstable_by_key(|entry| entry.version.address);
-        let mut rank = core.index.entries.ranker();
-        in_order(
-            entries
-                .into_iter()
-                .map(|entry| (rank(entry.version.address).unwrap_or_default(), entry))
-                .collect(),
-        )
+        places
+    }
+
+    /// The places of the live entries. System entries come first, because they register the namespaces. Then
+    /// the oldest comes first, so that the copy preserves which of two entries is newer. Reads by hash depend
+    /// on it.
+    fn live_places(&self) -> Result<Sorter<Place>> {
+        let core = self.source.core();
+        let (view, hidden, mut ranker) = (core.view(), core.index.hidden(), core.index.entries.ranker());
+        let (mut live, mut count, mut before) = (Sorter::new(0, &core.scratch), 0, Rank::default());
+        each_entry(core, self.all_places(), |Entry { space, key, version }| {
+            let is_live = || {
+                core.index.is_newest(space, &key, space.hash(&key), version.address)
+                    && core.namespaces.wants(space, &key, view)
+                    && version.is_live_at(view.time)
+                    && !hidden.hides_version(space, &key, &version, view)
+            };
+            // The copy reports an entry that has become unreadable since the open.
+            if version.is_readable() && !is_live() {
+                return Ok(());
+            }
+            let mut rank = ranker(version.address).unwrap_or_default();
+            // If the frame of an entry is unreadable, its position in the log says which entries are older.
+            if space != Space::System && matches!(version.born, Born::At(_)) {
+                before = before.max(rank);
+                rank = before;
+            }
+            count += 1;
+            let key =
+                [u64::from(space != Space::System), rank.0.0, rank.1.into(), count].map(u64::to_be_bytes);
+            live.push(key.as_flattened(), Place { space, address: version.address });
+            Ok(())
+        })?;
+        Ok(live)
     }
 
     fn entry(&mut self, entry: &Entry) -> Result<()> {
@@ -366,11 +394,11 @@ impl<'a> Copy<'a> {
             return Err(error);
         }
         let key = match entry.space {
-            Space::Keys | Space::Named => {
+            Space::Keys | Space::Named if entry.version.is_readable() => {
                 let keyspace = entry.space.keyspace(&entry.key);
                 Some(Bytes::copy_from_slice(keyspace.strip(&entry.key)))
             }
-            Space::Hashes | Space::NamedHashes | Space::System => None,
+            _ => None,
         };
         let sequence = Some(self.source.core().sequence_of(&entry.version));
         // The report has fields for file and offset, so the text need not repeat them.

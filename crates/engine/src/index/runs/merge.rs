@@ -7,7 +7,6 @@
 //! Invariant: all methods keep the same versions, except that each may omit records whose segments are gone.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::build::RunBuilder;
@@ -26,8 +25,6 @@ const COPY_BYTES: u64 = 160;
 const RUN_BYTES: u64 = 32;
 /// About the most that the copies of a record take while their arrays grow.
 const ROOM_BYTES: u64 = 128;
-/// Entries that are requested ahead of the one that is copied.
-const AHEAD: usize = 64;
 
 /// Why there is no run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -196,16 +193,16 @@ fn copy_keys(runs: &[Arc<Run>], keys: &impl Keys, keep: &impl Keep) -> Result<So
     let records: usize = runs.iter().map(|run| run.len()).sum();
     let mut by_address = Sorter::new(12 * records, keys.scratch());
     for (run, source) in runs.iter().enumerate() {
-        for number in 0..source.len() {
-            let address = source.cell(number).address().get().to_be_bytes();
-            by_address.push(&address, Record { run, number, verdicts: Verdicts::default() });
+        for (number, address) in source.addresses().enumerate() {
+            by_address
+                .push(&address.get().to_be_bytes(), Record { run, number, verdicts: Verdicts::default() });
             go_on(keep)?;
         }
     }
     let by_address = by_address.finish();
     let mut by_key = Sorter::new(32 * records, keys.scratch());
     let has_ranges = keep.deleted_ranges().next().is_some();
-    let mut copy = |(address, record): (Address, Record)| {
+    let copy = |(address, record): (Address, Record)| {
         let mut push = |address, key: &[u8]| {
             let (ended, is_deleted) = (keep.ended(address), has_ranges && keep.is_deleted(address));
             let (ended, lasts) = (ended.map(|(sight, _)| sight), ended.is_some_and(|(_, lasts)| lasts));
@@ -219,18 +216,13 @@ fn copy_keys(runs: &[Arc<Run>], keys: &impl Keys, keep: &impl Keep) -> Result<So
         });
         unless_gone(pushed, &record).and_then(|_| go_on(keep))
     };
-    let (mut touch, mut touched) = (keys.toucher(), VecDeque::with_capacity(AHEAD + 1));
-    by_address.merge(
-        |_| unreachable!("short keys are always copied"),
-        |address, record| {
-            let address =
-                Address::new(u64::from_be_bytes(address.try_into().expect("it was pushed like this")));
-            touch(address);
-            touched.push_back((address, record));
-            touched.drain(..touched.len().saturating_sub(AHEAD)).try_for_each(&mut copy)
-        },
-    )?;
-    touched.into_iter().try_for_each(copy)?;
+    let mut touch = keys.toucher();
+    let request = |address: &[u8], record| {
+        let address = Address::new(u64::from_be_bytes(address.try_into().expect("it was pushed like this")));
+        touch(address);
+        (address, record)
+    };
+    by_address.merge_ahead(request, copy)?;
     Ok(by_key.finish())
 }
 

@@ -16,6 +16,7 @@ use super::cell::{Cell, Mark};
 use super::keys::{Keys, Missing};
 use super::stem::Stem;
 use super::window::Window;
+use crate::address::Address;
 use crate::index::version::View;
 use crate::planted::{NewerBug, planted};
 use crate::seams::Slab;
@@ -107,6 +108,11 @@ impl Run {
             Mark::Ending if self.lasts => Mark::Value,
             mark => mark,
         }
+    }
+
+    /// The addresses of all records.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = Address> {
+        (0..self.len()).map(|record| self.cell(record).address())
     }
 
     /// Says that no value in it has a deadline.
