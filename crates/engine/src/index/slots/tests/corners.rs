@@ -7,7 +7,7 @@ use super::super::page::PAGE_SLOTS;
 use super::super::{Set, SlotTable};
 use super::checks::check;
 use super::dice::spread;
-use super::that_fall;
+use super::hashes::that_fall;
 use crate::address::Address;
 
 /// Puts hashes in, each at the address that is its number, counted from 1.

@@ -9,7 +9,7 @@ use loom::sync::atomic::{AtomicBool, Ordering};
 use loom::thread;
 
 use super::super::{First, Set, SlotTable};
-use super::that_fall;
+use super::hashes::that_fall;
 use crate::address::Address;
 
 const SECRET: u64 = 1;
