@@ -250,14 +250,14 @@ impl Options {
         self
     }
 
-    /// The most memory for the ordered index, which has 16 bytes per key, and for the long lists of opens,
-    /// merges, compactions and repairs. The rest lives in unnamed, mapped files beside the store, of which the system keeps the
-    /// pages in use. Default: a sixteenth of the memory of the machine or its control group, at most 512 MiB;
-    /// no limit for a store that is open for reading only.
+    /// The most memory for the ordered index, which has 16 bytes per key, for deadlines and the history, and for
+    /// the long lists of opens, merges, compactions and repairs. The rest lives in unnamed, mapped files beside
+    /// the store, of which the system keeps the pages in use. Default: a sixteenth of the memory of the machine
+    /// or its control group, at most 512 MiB; no limit for a store that is open for reading only.
     ///
     /// The limit does not cover the slot table (12 to 23 bytes per key), which lets a `get` go straight to its
-    /// entry. Nor does it cover deadlines, the history, arrays below 1 MiB, and one bit per 8 bytes of the
-    /// segments that were read.
+    /// entry. Nor does it cover arrays below 1 MiB, some megabytes for the newest deadlines and older
+    /// versions, and one bit per 8 bytes of the segments that were read.
     ///
     /// The files need Linux and a file system that overwrites in place, such as ext4 or XFS. Elsewhere, and
     /// on a full disk, the index stays in memory, and

@@ -8,30 +8,63 @@
 //! nobody counts half of one. Time only moves forward here: a question about an earlier time is answered for the
 //! latest that was asked about.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-
 use bytes::Bytes;
 
-use super::deadlines::{Deadline, Deadlines};
 use super::expiry_log::ExpiryLog;
 use super::key::Space;
-use super::memory::{bytes_of, shrink_heap};
+use super::memory::bytes_of;
+use super::multiset::{Multiset, Snapshot, ascending};
 use super::version::{Version, VersionKind};
 use crate::numbers::{Sequence, Timestamp};
+use crate::seams::{Scratch, Slab};
+
+/// When a key ends, and its hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Deadline {
+    pub(super) at: Timestamp,
+    pub(super) hash: u64,
+}
+
+impl Deadline {
+    fn words(self) -> [u64; 2] {
+        [self.at.0, self.hash]
+    }
+}
 
 /// See the module.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Accounts {
     live: u64,
-    deadlines: Deadlines,
-    /// Keys that were reaped and whose expired version may still stand in the index, with the size of that.
-    expired: BinaryHeap<Reverse<(Deadline, u64)>>,
+    /// Pairs of a deadline and a hash.
+    pub(super) deadlines: Multiset<2>,
+    /// The same of reaped keys whose expired version may still stand in the index, with the size of that.
+    pub(super) expired: Multiset<3>,
     /// The sizes of these versions.
     expired_bytes: u64,
     /// The last commit that was settled, and what expired behind which.
     settled: Sequence,
     pub(super) expiry_log: ExpiryLog,
+}
+
+/// The accounts as a checkpoint holds them. Reaped keys that may still be in the index count as live.
+#[derive(Debug)]
+pub(crate) struct AccountsImage {
+    pub(crate) live: u64,
+    deadlines: Snapshot<2>,
+    expired: Snapshot<3>,
+    waiting: Vec<[u64; 2]>,
+}
+
+impl AccountsImage {
+    /// Pairs of a deadline and a hash, ascending.
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = [u64; 2]> {
+        let expired = self.expired.iter().map(|[at, hash, _]| [at, hash]);
+        ascending::<_, Box<dyn Iterator<Item = _>>>(vec![
+            Box::new(self.deadlines.iter()),
+            Box::new(expired),
+            Box::new(self.waiting.iter().copied()),
+        ])
+    }
 }
 
 /// The changes to the accounts that a commit makes, collected while it is applied.
@@ -104,9 +137,16 @@ impl Ledger {
 }
 
 impl Accounts {
-    /// Restores the accounts from a checkpoint: the number of live keys, and the deadlines of expiring keys.
-    pub(super) fn load(live: u64, deadlines: Deadlines) -> Self {
-        Self { live, deadlines, ..Self::default() }
+    /// Accounts with this many live keys. `deadlines` has pairs of a deadline and a hash, ascending.
+    pub(super) fn new(live: u64, deadlines: Slab<u64>, scratch: &Scratch) -> Self {
+        Self {
+            live,
+            deadlines: Multiset::new(deadlines, scratch),
+            expired: Multiset::new(Slab::default(), scratch),
+            expired_bytes: 0,
+            settled: Sequence::default(),
+            expiry_log: ExpiryLog::default(),
+        }
     }
 
     /// Takes a commit's changes over. Logarithmic for each deadline that comes or goes.
@@ -116,12 +156,12 @@ impl Accounts {
         for (deadline, direction) in ledger.expiring {
             match direction {
                 Move::Comes => {
-                    self.deadlines.insert(deadline);
+                    self.deadlines.insert(deadline.words());
                     self.add(1);
                 }
                 // If it is not there, it was reaped and is not counted any more.
                 Move::Goes => {
-                    if self.deadlines.remove(deadline) {
+                    if self.deadlines.remove(deadline.words()) {
                         self.add(-1);
                     }
                 }
@@ -131,21 +171,23 @@ impl Accounts {
 
     /// The first deadline that was not reaped.
     pub(super) fn next_deadline(&self) -> Option<Timestamp> {
-        self.deadlines.first()
+        self.deadlines.first().map(|[at, _]| Timestamp(at))
     }
 
-    /// Whether something may have expired at `now` that is counted still.
+    /// Whether something has expired at `now` that is counted still.
     pub(super) fn is_due(&self, now: Timestamp) -> bool {
-        self.deadlines.is_due(now)
+        self.next_deadline().is_some_and(|first| first <= now)
     }
 
-    /// Takes everything that has expired at `now` out of the count, and returns it; each is to be handed to
-    /// [`Accounts::lapse`]. Costs nothing for what has not expired.
-    pub(super) fn reap(&mut self, now: Timestamp) -> Vec<Deadline> {
-        let mut reaped = Vec::new();
-        while let Some(first) = self.deadlines.pop_until(now) {
+    /// Takes about `limit` keys that have expired at `now` out of the count, and returns them. Equal ones come
+    /// in one call. Each is to be handed to [`Accounts::lapse`].
+    pub(super) fn reap(&mut self, now: Timestamp, limit: usize) -> Vec<Deadline> {
+        let mut reaped: Vec<Deadline> = Vec::new();
+        while (reaped.len() < limit || self.deadlines.first() == reaped.last().map(|last| last.words()))
+            && let Some([at, hash]) = self.deadlines.pop_until(now.0)
+        {
             self.add(-1);
-            reaped.push(first);
+            reaped.push(Deadline { at: Timestamp(at), hash });
         }
         reaped
     }
@@ -153,7 +195,7 @@ impl Accounts {
     /// Notes a reaped key whose version, of so many bytes, may still stand in the index.
     pub(super) fn lapse(&mut self, deadline: Deadline, bytes: u64) {
         self.expired_bytes += bytes;
-        self.expired.push(Reverse((deadline, bytes)));
+        self.expired.insert([deadline.at.0, deadline.hash, bytes]);
     }
 
     /// Tells that a key has expired, behind the last commit that was settled.
@@ -165,13 +207,11 @@ impl Accounts {
     pub(super) fn take_expired(&mut self, time: Timestamp, limit: usize) -> Vec<Deadline> {
         let mut due = Vec::new();
         while due.len() < limit
-            && self.expired.peek().is_some_and(|Reverse((first, _))| first.at <= time)
-            && let Some(Reverse((first, bytes))) = self.expired.pop()
+            && let Some([at, hash, bytes]) = self.expired.pop_until(time.0)
         {
             self.expired_bytes -= bytes;
-            due.push(first);
+            due.push(Deadline { at: Timestamp(at), hash });
         }
-        shrink_heap(&mut self.expired);
         due
     }
 
@@ -184,19 +224,17 @@ impl Accounts {
         self.live
     }
 
-    /// Returns the key count and all deadlines for a checkpoint. Both include reaped keys that may still be
-    /// in the index. `waiting` supplies the reaped keys in the garbage queue.
-    pub(super) fn image(&self, waiting: impl Iterator<Item = Deadline>) -> (u64, Vec<Deadline>) {
-        let mut all: Vec<Deadline> =
-            waiting.chain(self.expired.iter().map(|Reverse((one, _))| *one)).collect();
-        let live = self.live + bytes_of(all.len(), 1);
-        self.deadlines.each(|deadline| all.push(deadline));
-        all.sort_unstable();
-        (live, all)
+    /// The accounts for a checkpoint. `waiting` supplies the reaped keys in the garbage queue.
+    pub(super) fn image(&self, waiting: impl Iterator<Item = Deadline>) -> AccountsImage {
+        let mut waiting: Vec<_> = waiting.map(Deadline::words).collect();
+        waiting.sort_unstable();
+        let (deadlines, expired) = (self.deadlines.snapshot(), self.expired.snapshot());
+        let live = self.live + bytes_of(waiting.len() + expired.len(), 1);
+        AccountsImage { live, deadlines, expired, waiting }
     }
 
     pub(super) fn memory_bytes(&self) -> u64 {
-        self.deadlines.memory_bytes() + bytes_of(self.expired.capacity(), size_of::<(Deadline, u64)>())
+        self.deadlines.memory_bytes() + self.expired.memory_bytes()
     }
 
     fn add(&mut self, step: i64) {

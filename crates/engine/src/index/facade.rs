@@ -1,5 +1,5 @@
-//! The store's interface to the index: its state, and all changes except commits. Commits are in `apply.rs`,
-//! and reads are in `lookup.rs`.
+//! The store's interface to the index: its state, and its upkeep. Commits are in `apply.rs`, expiries in
+//! `expiry.rs`, and reads in `lookup.rs`.
 //!
 //! Invariants: a mutation holds `writer` and updates the ordered index before the slot table; the horizon never moves
 //! back. See the module for the order of the locks.
@@ -8,28 +8,24 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::Thread;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::accounts::{Accounts, Ledgers};
 use super::crowds::Crowds;
-use super::deadlines::Deadline;
 use super::drops::Drops;
 use super::entries::{Entries, SpaceKeys};
-use super::expiry_log::{Expiry, Forgotten};
 use super::garbage::{Garbage, Waste};
 use super::key::Space;
 use super::ordered::{Ordered, Toll};
 use super::range_tombstones::{Hidden, RangeTombstones};
 use super::slots::SlotTable;
-use super::version::{Extent, Version, VersionKind, View};
-use super::watermark::Watermark;
+use super::version::{Extent, Version, VersionKind, View, Watermark};
 use crate::address::Address;
 use crate::format::bytes::length_u64;
-use crate::numbers::{Sequence, Timestamp};
+use crate::numbers::Sequence;
+use crate::seams::Slab;
 use crate::seams::lock::{Mutex, MutexGuard, OnceLock};
 
 /// Waste that is worked off under one hold of the lock.
-const SLICE: usize = 1024;
+pub(super) const SLICE: usize = 1024;
 
 /// The spaces whose live keys are counted together: those of the store's own keyspace, and of all namespaces.
 const GROUPS: [[Space; 2]; 2] = [[Space::Keys, Space::Hashes], [Space::Named, Space::NamedHashes]];
@@ -59,10 +55,10 @@ pub(crate) struct Index<E> {
     /// A thread holds this lock while it changes the parts, so that they all change in the same order.
     writer: Mutex<Garbage>,
     /// Of the store's own keyspace, and of all namespaces together. One is taken at a time.
-    accounts: Mutex<Accounts>,
-    named_accounts: Mutex<Accounts>,
+    pub(super) accounts: Mutex<Accounts>,
+    pub(super) named_accounts: Mutex<Accounts>,
     /// How many expiries the accounts have told of.
-    told: AtomicU64,
+    pub(super) told: AtomicU64,
     /// The highest horizon given.
     horizon: Watermark,
     /// The highest view of now given.
@@ -82,7 +78,8 @@ impl<E: Entries> Index<E> {
     /// An empty index; a store gets its index from [`Index::rebuild`]. `secret` is a random number private to
     /// the store. An attacker who knows it can make lookups slow.
     pub(crate) fn new(secret: u64, entries: E) -> Self {
-        Self::with_accounts(secret, entries, Accounts::default(), Accounts::default())
+        let [own, named] = [(); 2].map(|()| Accounts::new(0, Slab::default(), entries.scratch()));
+        Self::with_accounts(secret, entries, own, named)
     }
 
     /// An index that is empty but for its accounts.
@@ -93,6 +90,7 @@ impl<E: Entries> Index<E> {
         named_accounts: Accounts,
     ) -> Self {
         Self {
+            writer: Mutex::new(Garbage::new(entries.scratch())),
             entries,
             slots: SlotTable::new(secret),
             crowds: Crowds::default(),
@@ -102,7 +100,6 @@ impl<E: Entries> Index<E> {
             named: Ordered::default(),
             named_hashes: Ordered::default(),
             ranges: RangeTombstones::default(),
-            writer: Mutex::default(),
             accounts: Mutex::new(accounts),
             named_accounts: Mutex::new(named_accounts),
             told: AtomicU64::new(0),
@@ -123,20 +120,15 @@ impl<E: Entries> Index<E> {
         loop {
             let mut expired = self.accounts().take_expired(horizon.time, SLICE);
             expired.extend(self.named_accounts().take_expired(horizon.time, SLICE));
-            if expired.is_empty() {
-                break;
-            }
+            self.fetch_expired(&expired);
             let mut garbage = self.writer();
-            for deadline in expired {
+            for &deadline in &expired {
                 for version in self.newest_until(deadline) {
                     garbage.push_expired(version.born, deadline);
                 }
             }
-        }
-        loop {
-            let mut garbage = self.writer();
             let due = garbage.take(horizon, SLICE);
-            if due.is_empty() {
+            if expired.is_empty() && due.is_empty() {
                 break;
             }
             for waste in &due {
@@ -158,25 +150,6 @@ impl<E: Entries> Index<E> {
                 }
             }
         }
-    }
-
-    /// The newest versions of the keys with a hash that have this deadline, mostly one or none.
-    fn newest_until(&self, deadline: Deadline) -> Vec<Version> {
-        let Deadline { at, hash } = deadline;
-        let mut held = Vec::new();
-        let crowded =
-            self.crowds.read(hash, |crowd| held.extend(crowd.by_rank().map(|(_, address)| address)));
-        if crowded.is_none() {
-            self.slots.candidates(hash, |address| held.push(address));
-        }
-        let newest = |address: Address| {
-            let shown = self.entries.show(address, |entry| {
-                let is_it = !entry.is_damaged && entry.hash() == hash;
-                is_it.then(|| Version::of(address, entry))
-            });
-            shown.flatten().filter(|version| version.deadline() == Some(at))
-        };
-        held.into_iter().filter_map(newest).collect()
     }
 
     pub(super) fn forget(&self, hash: u64, address: Address) -> bool {
@@ -250,90 +223,7 @@ impl<E: Entries> Index<E> {
         garbage.due_for(bytes).into_iter().chain(by_range).min()
     }
 
-    /// How many keys of the store's own keyspace are live at `now`, hash-only ones included. Exact: every commit applied so far counts as a
-    /// whole, and what has expired does not count, whether or not anyone touched it. Costs what has expired since
-    /// the last call. Waits while the deadlines of a commit are entered.
-    pub(crate) fn len(&self, now: Timestamp) -> u64 {
-        loop {
-            self.reap(now);
-            let accounts = self.accounts();
-            // A commit may have come since.
-            if !accounts.is_due(now) {
-                return accounts.live();
-            }
-        }
-    }
-
-    /// How many keys all namespaces have together, some of which may have expired.
-    pub(crate) fn named_len(&self) -> u64 {
-        self.named_accounts().live()
-    }
-
-    /// Takes what has expired at `now` out of the count, and says how many keys that were. Costs what has expired.
-    pub(crate) fn reap(&self, now: Timestamp) -> u64 {
-        if !self.accounts().is_due(now) && !self.named_accounts().is_due(now) {
-            return 0;
-        }
-        // Held so that expiries are told in order, and before anything is put again under their keys.
-        let _writer = self.writer();
-        let (own, tells) = {
-            let mut accounts = self.accounts();
-            (accounts.reap(now), accounts.expiry_log.is_on())
-        };
-        let named = self.named_accounts().reap(now);
-        let named_from = own.len();
-        let reaped: Vec<Deadline> = own.into_iter().chain(named).collect();
-        let mut told = Vec::new();
-        let mut sized = Vec::with_capacity(reaped.len());
-        let mut last = None;
-        for deadline in &reaped {
-            let newest = self.newest_until(*deadline);
-            sized.push((*deadline, newest.iter().map(|version| version.bytes).max().unwrap_or(0)));
-            // Of several keys with one hash and deadline all are found at once.
-            if tells && last.replace(*deadline) != Some(*deadline) {
-                for version in newest {
-                    let key = self.entries.show(version.address, |entry| {
-                        let is_told = matches!(entry.space, Space::Keys | Space::Named);
-                        is_told.then(|| (entry.space, Bytes::copy_from_slice(entry.key)))
-                    });
-                    told.extend(key.flatten().map(|key| (key, *deadline)));
-                }
-            }
-        }
-        let of_named = sized.split_off(named_from);
-        let mut accounts = self.named_accounts();
-        of_named.into_iter().for_each(|(deadline, bytes)| accounts.lapse(deadline, bytes));
-        drop(accounts);
-        let mut accounts = self.accounts();
-        sized.into_iter().for_each(|(deadline, bytes)| accounts.lapse(deadline, bytes));
-        told.into_iter().for_each(|(key, deadline)| accounts.tell(key, deadline));
-        self.told.store(accounts.expiry_log.end(), Ordering::Release);
-        u64::try_from(reaped.len()).expect("lengths are at most 64 bits")
-    }
-
-    /// The first deadline after `now` in any keyspace, which may be that of a version that has gone. Costs what has expired.
-    pub(crate) fn next_deadline(&self, now: Timestamp) -> Option<Timestamp> {
-        self.reap(now);
-        let own = self.accounts().next_deadline();
-        own.into_iter().chain(self.named_accounts().next_deadline()).min()
-    }
-
-    /// Whether to remember from now on which keys expire.
-    pub(crate) fn tell_expiries(&self, on: bool) {
-        self.accounts().expiry_log.turn(on);
-    }
-
-    /// How many expiries were ever told.
-    pub(crate) fn expiries_told(&self) -> u64 {
-        self.told.load(Ordering::Acquire)
-    }
-
-    /// An expiry by its number.
-    pub(crate) fn told_expiry(&self, number: u64) -> Result<Option<Expiry>, Forgotten> {
-        self.accounts().expiry_log.get(number)
-    }
-
-    /// Merges runs of the ordered index, once; `true` if there may be more to do. Costs time in proportion to the runs, and
+    /// Merges runs of the ordered index and of the deadlines, once; `true` if there may be more to do. Costs time in proportion to the runs, and
     /// holds nobody up. `idle` is for how long nothing was written; the longer, the more is worth merging. `present` is a view of
     /// now: versions that it has no use for, nor any later one, are set apart.
     pub(crate) fn maintain(&self, present: View, idle: Duration) -> bool {
@@ -349,6 +239,9 @@ impl<E: Entries> Index<E> {
             self.ordered(space).maintain(&self.keys_of(space), &drops, idle, toll)
         };
         let mut is_more = maintain(Space::System, Toll::default()).is_more;
+        if !(is_merger && self.is_closing.load(Ordering::Relaxed)) {
+            is_more |= self.merge_deadlines();
+        }
         for ((spaces, toll), stuck) in GROUPS.into_iter().zip(self.tolls()).zip(&self.stuck) {
             let due = toll.dead.saturating_sub(stuck.load(Ordering::Relaxed));
             let done = spaces.map(|space| maintain(space, Toll { dead: due, ..toll }));

@@ -3,16 +3,26 @@
 //! Invariant: a version is queued once: when a newer version replaces it or, for a tombstone, when it
 //! arrives. So the horizon alone determines which versions are free. The queue follows versions that
 //! compaction moves. A collection takes every version that its horizon frees; no version blocks another.
-//! Older sequences stay readable, so many versions may wait here for long. Each takes 24 bytes.
+//! Older sequences stay readable, so many versions may wait here for long. Each takes 24 bytes, a tombstone
+//! 32, in arrays that [`Scratch`] may put into files.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap, VecDeque};
+use std::collections::{BTreeSet, BinaryHeap, HashMap};
 
-use super::deadlines::Deadline;
+use super::accounts::Deadline;
+use super::line::Line;
 use super::memory::{bytes_of, shrink_heap, table_bytes};
 use super::version::{Born, Extent, View};
 use crate::address::Address;
 use crate::numbers::{LogOffset, Sequence};
+use crate::seams::{Growing, Scratch};
+
+/// The words of a waiting version: the commit that it waits for, its address, its size, and for a tombstone
+/// the hash of its key.
+const DUE: usize = 0;
+const ADDRESS: usize = 1;
+const BYTES: usize = 2;
+const HASH: usize = 3;
 
 /// An item of garbage that the horizon has passed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,16 +38,17 @@ pub(super) enum Waste {
 /// Versions by the commit that they wait for, ascending.
 #[derive(Debug, Default)]
 pub(super) struct Garbage {
-    older: Line<()>,
-    /// With the hashes of their keys.
-    tombstones: Line<u64>,
+    older: Line<3>,
+    tombstones: Line<4>,
     /// Expired keys, which come in the order of their deadlines: by their version's place in the log, or by its commit where
     /// compaction has moved it.
     expired_at: BinaryHeap<Reverse<Lapse>>,
     expired_in: BinaryHeap<Reverse<Lapse>>,
-    /// The places of versions in the two lines, including some that have left. Compaction brings it up to date
-    /// when it asks, so that commits do not pay for it, and drops it when it is done.
-    standing: HashMap<Address, Spot>,
+    /// Compaction brings it up to date when it asks, so that commits do not pay for it, and drops it when it
+    /// is done.
+    directory: Directory,
+    /// The number of relocations so far.
+    moves: u64,
     /// The sizes of all that waits in the two lines.
     bytes: u64,
 }
@@ -45,107 +56,83 @@ pub(super) struct Garbage {
 /// A log offset or sequence, and the deadline of a key.
 type Lapse = (u64, Deadline);
 
-/// A place in one of the lines, counted from the first that ever stood in it.
-#[derive(Clone, Copy, Debug)]
-enum Spot {
-    Older(u64),
-    Tombstone(u64),
+/// A place in one of the lines, twice; plus 1 for the line of the tombstones.
+type Spot = u64;
+
+/// Finds the waiting versions of some segments by their addresses. It may also lead to versions that have left
+/// or moved.
+#[derive(Debug, Default)]
+pub(super) struct Directory {
+    /// The slots of these segments.
+    slots: BTreeSet<usize>,
+    /// For each line, the place up to which it was entered.
+    ends: [u64; 2],
+    /// Pairs of an address and a spot that were entered at the beginning, ascending.
+    sorted: Option<Growing<[u64; 2]>>,
+    later: HashMap<Address, Spot>,
+    /// [`Garbage::moves`] at the beginning.
+    moves: u64,
 }
 
-/// The versions that waited at one moment, so that they can be listed without a lock.
-#[derive(Debug)]
-pub(super) struct Unlisted {
-    older: (u64, Vec<Address>),
-    tombstones: (u64, Vec<Address>),
-}
+impl Directory {
+    /// Call this after the last [`Garbage::list`]. It needs no lock.
+    pub(super) fn sort(&mut self) {
+        self.sorted.iter_mut().for_each(|pairs| pairs.sort_unstable());
+    }
 
-/// The places of these versions, and the end of each line at that moment.
-#[derive(Debug)]
-pub(super) struct Listed {
-    standing: HashMap<Address, Spot>,
-    ends: (u64, u64),
-}
+    fn find(&self, address: Address) -> Option<Spot> {
+        self.later.get(&address).copied().or_else(|| {
+            let sorted = self.sorted.as_ref()?;
+            Some(sorted[sorted.binary_search_by_key(&address.get(), |[address, _]| *address).ok()?][1])
+        })
+    }
 
-impl Unlisted {
-    pub(super) fn list(self) -> Listed {
-        let ((first_older, older), (first_tombstone, tombstones)) = (self.older, self.tombstones);
-        let ends = (first_older + older.len() as u64, first_tombstone + tombstones.len() as u64);
-        // With room for later versions, because the table would grow under the lock.
-        let mut standing = HashMap::with_capacity((older.len() + tombstones.len()) * 5 / 4);
-        standing.extend(older.into_iter().zip((first_older..).map(Spot::Older)));
-        standing.extend(tombstones.into_iter().zip((first_tombstone..).map(Spot::Tombstone)));
-        Listed { standing, ends }
+    /// Passes over the next `limit` versions of a line, and returns those of its segments.
+    fn next<'a, const N: usize>(
+        (slots, end): (&'a BTreeSet<usize>, &'a mut u64),
+        (line, number): (&'a Line<N>, u64),
+        limit: usize,
+    ) -> impl Iterator<Item = (Address, Spot)> {
+        let versions = line.since(*end).take(limit).inspect(|(place, _)| *end = place + 1);
+        let spots = versions.map(move |(place, words)| (extent(words).address, 2 * place + number));
+        spots.filter(|(address, _)| slots.contains(&address.slot()))
+    }
+
+    /// Shows the versions that are not entered yet, looking at `limit` of each line at most.
+    fn pass(
+        (slots, [older_end, tombstones_end]): (&BTreeSet<usize>, &mut [u64; 2]),
+        (older, tombstones): (&Line<3>, &Line<4>),
+        limit: usize,
+        show: impl FnMut((Address, Spot)),
+    ) {
+        let older = Self::next((slots, older_end), (older, 0), limit);
+        older.chain(Self::next((slots, tombstones_end), (tombstones, 1), limit)).for_each(show);
     }
 }
 
-#[derive(Debug)]
-struct Line<T> {
-    waiting: VecDeque<(Sequence, Extent, T)>,
-    /// How many have left it.
-    left: u64,
-    /// The places below this one have entered `Garbage::standing`.
-    listed: u64,
+fn extent(words: &[u64]) -> Extent {
+    Extent { address: Address::new(words[ADDRESS]), bytes: words[BYTES] }
 }
 
-impl<T> Default for Line<T> {
-    fn default() -> Self {
-        Self { waiting: VecDeque::new(), left: 0, listed: 0 }
-    }
-}
-
-impl<T> Line<T> {
-    fn push(&mut self, due: Sequence, extent: Extent, more: T) {
-        debug_assert!(self.waiting.back().is_none_or(|(last, ..)| *last <= due), "commits come in order");
-        self.waiting.push_back((due, extent, more));
-    }
-
-    /// Takes the next ones whose commit the horizon includes.
-    fn take(&mut self, horizon: Sequence, limit: usize) -> impl Iterator<Item = (Extent, T)> {
-        let due = self.waiting.iter().take(limit).take_while(|(due, ..)| *due <= horizon).count();
-        self.left += due as u64;
-        self.waiting.drain(..due).map(|(_, extent, more)| (extent, more))
-    }
-
-    fn shrink(&mut self) {
-        const SMALL: usize = 1024;
-        if self.waiting.capacity() > SMALL && self.waiting.len() < self.waiting.capacity() / 4 {
-            self.waiting.shrink_to(self.waiting.len() * 2);
-        }
-    }
-
-    fn at(&mut self, place: u64) -> Option<&mut Extent> {
-        let place = usize::try_from(place.checked_sub(self.left)?).ok()?;
-        self.waiting.get_mut(place).map(|(_, extent, _)| extent)
-    }
-
-    /// The waiting versions that no earlier call has returned, with their places.
-    fn unlisted(&mut self) -> impl Iterator<Item = (Address, u64)> {
-        let first = self.listed.max(self.left);
-        self.listed = self.left + self.waiting.len() as u64;
-        let skipped = usize::try_from(first - self.left).expect("a place in the line");
-        self.waiting.range(skipped..).map(|(_, extent, _)| extent.address).zip(first..)
-    }
-
-    /// The place of the first waiting version, and the addresses of all.
-    fn addresses(&self) -> (u64, Vec<Address>) {
-        (self.left, self.waiting.iter().map(|(_, extent, _)| extent.address).collect())
-    }
-
-    fn memory_bytes(&self) -> u64 {
-        bytes_of(self.waiting.capacity(), size_of::<(Sequence, Extent, T)>())
-    }
+/// The first versions of a line whose commit the horizon includes.
+fn due<const N: usize>(line: &Line<N>, horizon: Sequence) -> impl Iterator<Item = &[u64; N]> {
+    line.iter().take_while(move |words| words[DUE] <= horizon.0)
 }
 
 impl Garbage {
+    pub(super) fn new(scratch: &Scratch) -> Self {
+        Self { older: Line::new(scratch), tombstones: Line::new(scratch), ..Self::default() }
+    }
+
     /// Queues a version until every view in use includes the commit that replaced it; called in the order of commits.
     pub(super) fn push_older(&mut self, due: Sequence, extent: Extent) {
-        self.older.push(due, extent, ());
+        self.older.push([due.0, extent.address.get(), extent.bytes]);
         self.bytes += extent.bytes;
     }
 
     /// Queues a tombstone until every view in use includes its commit.
     pub(super) fn push_tombstone(&mut self, due: Sequence, hash: u64, extent: Extent) {
-        self.tombstones.push(due, extent, hash);
+        self.tombstones.push([due.0, extent.address.get(), extent.bytes, hash]);
         self.bytes += extent.bytes;
     }
 
@@ -162,11 +149,11 @@ impl Garbage {
     /// slot table until then, with their hashes.
     pub(super) fn image(&self) -> (HashMap<usize, u64>, Vec<(u64, Address)>) {
         let mut bytes = HashMap::new();
-        let older = self.older.waiting.iter().map(|(_, extent, ())| extent);
-        for extent in older.chain(self.tombstones.waiting.iter().map(|(_, extent, _)| extent)) {
+        let older = self.older.iter().map(|words| extent(words));
+        for extent in older.chain(self.tombstones.iter().map(|words| extent(words))) {
             *bytes.entry(extent.address.slot()).or_insert(0) += extent.bytes;
         }
-        let tombstones = self.tombstones.waiting.iter().map(|(_, extent, hash)| (*hash, extent.address));
+        let tombstones = self.tombstones.iter().map(|words| (words[HASH], extent(words).address));
         (bytes, tombstones.collect())
     }
 
@@ -175,69 +162,76 @@ impl Garbage {
         self.expired_at.iter().chain(&self.expired_in).map(|Reverse((_, deadline))| *deadline)
     }
 
-    /// All waiting versions, if none is listed yet. Copying them takes a small part of the time of listing them.
-    pub(super) fn unlisted(&self) -> Option<Unlisted> {
-        let all = || Unlisted { older: self.older.addresses(), tombstones: self.tombstones.addresses() };
-        self.is_unlisted().then(all)
+    /// An empty directory for the segments in these slots, unless the present one has them all.
+    pub(super) fn new_directory(&self, slots: BTreeSet<usize>, scratch: &Scratch) -> Option<Directory> {
+        let is_new = !slots.is_subset(&self.directory.slots);
+        let sorted = Some(Growing::new(scratch));
+        is_new.then(|| Directory { slots, sorted, moves: self.moves, ..Directory::default() })
     }
 
-    /// Takes the places that were listed without the lock, unless a relocation has come first.
-    pub(super) fn adopt(&mut self, listed: Listed) {
-        if self.is_unlisted() {
-            (self.standing, (self.older.listed, self.tombstones.listed)) = (listed.standing, listed.ends);
+    /// Looks at the next `limit` versions of each line for a new directory. Returns whether there are more.
+    pub(super) fn list(&self, directory: &mut Directory, limit: usize) -> bool {
+        let Directory { slots, ends, sorted: Some(sorted), .. } = directory else { return false };
+        let enter = |(address, spot): (Address, Spot)| sorted.push([address.get(), spot]);
+        Directory::pass((slots, ends), (&self.older, &self.tombstones), limit, enter);
+        self.older.since(ends[0]).next().is_some() || self.tombstones.since(ends[1]).next().is_some()
+    }
+
+    /// Takes a sorted directory, unless a relocation has come since its beginning.
+    pub(super) fn adopt(&mut self, directory: Directory) {
+        if directory.moves == self.moves {
+            self.directory = directory;
         }
-    }
-
-    fn is_unlisted(&self) -> bool {
-        (self.older.listed, self.tombstones.listed) == (0, 0)
     }
 
     /// Whether a version is queued that stands here.
     pub(super) fn holds(&mut self, address: Address) -> bool {
-        self.standing().get(&address).copied().is_some_and(|spot| self.at(spot).is_some())
+        self.find(address).is_some()
     }
 
     /// Notes that a version which is queued stands elsewhere now.
     pub(super) fn relocate(&mut self, from: Address, to: Extent) {
-        let Some(spot) = self.standing().remove(&from) else { return };
-        let Some(before) = self.at(spot).map(|extent| std::mem::replace(extent, to)) else { return };
-        self.bytes = self.bytes - before.bytes + to.bytes;
-        self.standing.insert(to.address, spot);
-    }
-
-    /// The version at a place, unless it has left.
-    fn at(&mut self, spot: Spot) -> Option<&mut Extent> {
-        match spot {
-            Spot::Older(place) => self.older.at(place),
-            Spot::Tombstone(place) => self.tombstones.at(place),
+        let Some((spot, words)) = self.find(from) else { return };
+        words[ADDRESS] = to.address.get();
+        let before = std::mem::replace(&mut words[BYTES], to.bytes);
+        self.bytes = self.bytes - before + to.bytes;
+        self.moves += 1;
+        if self.directory.slots.contains(&to.address.slot()) {
+            self.directory.later.insert(to.address, spot);
         }
     }
 
-    fn standing(&mut self) -> &mut HashMap<Address, Spot> {
-        let Self { standing, older, tombstones, .. } = self;
-        if standing.len() > 2 * (older.waiting.len() + tombstones.waiting.len()) {
-            // Most of the listed versions have left.
-            (*standing, older.listed, tombstones.listed) = (HashMap::new(), 0, 0);
+    /// The version that waits with this address. Reads the whole queue if the directory lacks its segment.
+    fn find(&mut self, address: Address) -> Option<(Spot, &mut [u64])> {
+        let Self { directory, older, tombstones, .. } = self;
+        let is_stale = directory.later.len() > 2 * (older.len() + tombstones.len());
+        if directory.slots.insert(address.slot()) || is_stale {
+            *directory = Directory { slots: std::mem::take(&mut directory.slots), ..Directory::default() };
         }
-        standing.extend(older.unlisted().map(|(address, place)| (address, Spot::Older(place))));
-        standing.extend(tombstones.unlisted().map(|(address, place)| (address, Spot::Tombstone(place))));
-        standing
+        let Directory { slots, ends, later, .. } = directory;
+        if *ends != [older.end(), tombstones.end()] {
+            Directory::pass((slots, ends), (older, tombstones), usize::MAX, |pair| later.extend([pair]));
+            *ends = [older.end(), tombstones.end()];
+        }
+        let spot = directory.find(address)?;
+        let words: &mut [u64] = if spot % 2 == 0 { older.at(spot / 2)? } else { tombstones.at(spot / 2)? };
+        (words[ADDRESS] == address.get()).then_some((spot, words))
     }
 
-    /// Gives the memory back that it takes to tell where something waits.
+    /// Gives the memory of the directory back.
     pub(super) fn moves_are_done(&mut self) {
-        self.standing = HashMap::new();
-        (self.older.listed, self.tombstones.listed) = (0, 0);
+        self.directory = Directory::default();
     }
 
     /// The next versions, `limit` of each sort at most, that wait for what every view at or above `horizon` includes.
     pub(super) fn take(&mut self, horizon: View, limit: usize) -> Vec<Waste> {
-        let mut taken: Vec<Waste> =
-            self.older.take(horizon.sequence, limit).map(|(extent, ())| Waste::Older(extent)).collect();
-        let tombstones = self.tombstones.take(horizon.sequence, limit);
-        taken.extend(tombstones.map(|(extent, hash)| Waste::Tombstone { hash, extent }));
-        self.older.shrink();
-        self.tombstones.shrink();
+        let older = due(&self.older, horizon.sequence).take(limit);
+        let mut taken: Vec<Waste> = older.map(|words| Waste::Older(extent(words))).collect();
+        let older = taken.len();
+        let tombstones = due(&self.tombstones, horizon.sequence).take(limit);
+        taken.extend(tombstones.map(|words| Waste::Tombstone { hash: words[HASH], extent: extent(words) }));
+        self.older.discard(older);
+        self.tombstones.discard(taken.len() - older);
         for extent in taken.iter().filter_map(Waste::extent) {
             self.bytes -= extent.bytes;
         }
@@ -255,29 +249,27 @@ impl Garbage {
 
     /// The sizes of those that a horizon of this sequence would free.
     pub(super) fn bytes_until(&self, horizon: Sequence) -> u64 {
-        fn sum<T>(line: &Line<T>, horizon: Sequence) -> u64 {
-            let due = line.waiting.iter().take_while(|(due, ..)| *due <= horizon);
-            due.map(|(_, extent, _)| extent.bytes).sum()
-        }
-        sum(&self.older, horizon) + sum(&self.tombstones, horizon)
+        let older = due(&self.older, horizon).map(|words| words[BYTES]);
+        older.chain(due(&self.tombstones, horizon).map(|words| words[BYTES])).sum()
     }
 
     /// The oldest commit that every view has to include before so many bytes of replaced versions are free; `None` when they
     /// are not that many.
     pub(super) fn due_for(&self, bytes: u64) -> Option<Sequence> {
         let mut free = 0;
-        let enough = self.older.waiting.iter().find(|(_, extent, ())| {
-            free += extent.bytes;
+        let enough = self.older.iter().find(|words| {
+            free += words[BYTES];
             free >= bytes
         });
-        enough.map(|(due, ..)| *due)
+        enough.map(|words| Sequence(words[DUE]))
     }
 
     pub(super) fn memory_bytes(&self) -> u64 {
         self.older.memory_bytes()
             + self.tombstones.memory_bytes()
             + bytes_of(self.expired_at.capacity() + self.expired_in.capacity(), size_of::<Lapse>())
-            + table_bytes(self.standing.capacity(), size_of::<(Address, Spot)>())
+            + table_bytes(self.directory.later.capacity(), size_of::<(Address, Spot)>())
+            + bytes_of(self.directory.sorted.as_ref().map_or(0, Growing::memory_bytes), 1)
     }
 }
 

@@ -8,9 +8,8 @@ use std::collections::HashMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use super::accounts::Accounts;
+use super::accounts::{Accounts, AccountsImage};
 use super::crowds::Crowd;
-use super::deadlines::{Deadline, Deadlines};
 use super::entries::{Entries, Rank};
 use super::facade::Index;
 use super::key::Space;
@@ -37,12 +36,9 @@ pub(crate) struct IndexImage {
     pub(crate) system: List,
     pub(crate) named: List,
     pub(crate) named_hashes: List,
-    /// Live keys, those included that have expired and were not forgotten.
-    pub(crate) live: u64,
-    /// Deadlines and hashes, ascending.
-    pub(crate) deadlines: Vec<[u64; 2]>,
-    /// The same of namespaces: first how many live keys they have, and 0.
-    pub(crate) named_deadlines: Vec<[u64; 2]>,
+    /// The live keys and the deadlines of the store's own keyspace, and of all namespaces.
+    pub(crate) accounts: AccountsImage,
+    pub(crate) named_accounts: AccountsImage,
     /// The keys of crowded hashes.
     pub(crate) crowds: Vec<Crowded>,
     /// Hashes and addresses of tombstones that only views of that moment needed.
@@ -123,17 +119,14 @@ pub(crate) fn groups_of(slots: (u64, u64)) -> Option<u64> {
 
 impl<E: Entries> Index<E> {
     /// Takes what a checkpoint holds, and keeps the slot table as it is until [`Index::thaw`]. To be called while no commit
-    /// is being applied and nothing is relocated; one at a time. Costs what ends and what waits to be dropped.
+    /// is being applied and nothing is relocated; one at a time. Takes time in proportion to the garbage queue.
     pub(crate) fn freeze(&self) -> IndexImage {
         let garbage = self.writer();
         let (waiting_bytes, tombstones) = garbage.image();
-        let (live, deadlines) = self.accounts().image(garbage.expired());
-        let pair = |deadline: Deadline| [deadline.at.0, deadline.hash];
+        let accounts = self.accounts().image(garbage.expired());
         // The call above counts the queued expired keys of every keyspace; they later leave the same
         // accounts.
-        let (named_live, named) = self.named_accounts().image(std::iter::empty());
-        let named =
-            (named_live > 0).then_some([named_live, 0]).into_iter().chain(named.into_iter().map(pair));
+        let named_accounts = self.named_accounts().image(std::iter::empty());
         IndexImage {
             slots: self.slots.freeze(self.entries.scratch()),
             keys: self.keys.present(),
@@ -141,9 +134,8 @@ impl<E: Entries> Index<E> {
             system: self.system.present(),
             named: self.named.present(),
             named_hashes: self.named_hashes.present(),
-            live,
-            deadlines: deadlines.into_iter().map(pair).collect(),
-            named_deadlines: named.collect(),
+            accounts,
+            named_accounts,
             crowds: self.crowds.all(),
             tombstones,
             ranges: self.range_ids(),
@@ -207,8 +199,8 @@ impl<E: Entries> Index<E> {
         if live < ending || named_live < named_ending || !are_pairs {
             return None;
         }
-        let accounts = Accounts::load(live, Deadlines::load(deadlines));
-        let named_accounts = Accounts::load(named_live, Deadlines::load(named_deadlines));
+        let accounts = Accounts::new(live, deadlines, entries.scratch());
+        let named_accounts = Accounts::new(named_live, named_deadlines, entries.scratch());
         let mut index = Self::with_accounts(secret, entries, accounts, named_accounts);
         index.slots = SlotTable::of_image(secret, image, Arc::new(Held(groups)), helpers)?;
         // Records of older programs do not say whether their versions end. Where none does, nobody has to look.

@@ -5,7 +5,6 @@
 
 use super::entries::{Entries, Entry, Look};
 use super::facade::Index;
-use super::garbage::Unlisted;
 use super::key::Space;
 use super::key_order::{KeyPiece, sort};
 use crate::address::Address;
@@ -24,7 +23,6 @@ impl<E: Entries> Index<E> {
     pub(crate) fn tell_wanted(&self, entries: &[(u64, Address)], mut tell: impl FnMut(bool)) {
         /// Entries that are asked for under one hold of the lock.
         const SLICE: usize = 64;
-        self.list_garbage();
         for slice in entries.chunks(SLICE) {
             slice.iter().for_each(|(hash, _)| self.slots.fetch(*hash));
             // Nothing is split or crowded meanwhile, so that no entry is missed on its way from one place to another.
@@ -41,18 +39,20 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Lists the waiting garbage by address without the lock. The first lookup would do it under the lock, and
-    /// commits would wait for a time in proportion to the history.
-    fn list_garbage(&self) {
-        let unlisted = self.writer().unlisted();
-        if let Some(listed) = unlisted.map(Unlisted::list) {
-            self.writer().adopt(listed);
-        }
+    /// Lists the garbage that waits in the segments in these slots, holding the lock only for moments. The first
+    /// question about such a segment would do it under the lock, and commits would wait for the whole history.
+    pub(crate) fn expect_moves(&self, slots: impl Iterator<Item = u32>) {
+        /// Versions that are looked at under one hold of the lock.
+        const SLICE: usize = 4096;
+        let slots = slots.map(|slot| usize::try_from(slot).expect("20 bits")).collect();
+        let Some(mut directory) = self.writer().new_directory(slots, self.entries.scratch()) else { return };
+        while self.writer().list(&mut directory, SLICE) {}
+        directory.sort();
+        self.writer().adopt(directory);
     }
 
     /// Keeps the coming relocations within the limit of memory. Costs a merge, once after an open.
     pub(crate) fn prepare_moves(&self) {
-        self.list_garbage();
         for space in Space::ALL {
             self.ordered(space).prepare_moves(&self.keys_of(space), &self.drops_of(space));
         }

@@ -2,6 +2,8 @@
 //!
 //! Invariant: the index holds only addresses. A lookup builds each version from its entry in the log.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use super::entries::Entry;
 use crate::address::Address;
 use crate::format::entry::EntryHead;
@@ -75,6 +77,31 @@ impl VersionKind {
         match self {
             Self::Value { deadline } => deadline.is_none_or(|deadline| deadline > time),
             Self::Tombstone => false,
+        }
+    }
+}
+
+/// The highest view that was given. Sequence, tail and time never move back, each on its own.
+#[derive(Debug, Default)]
+pub(super) struct Watermark {
+    sequence: AtomicU64,
+    tail: AtomicU64,
+    time: AtomicU64,
+}
+
+impl Watermark {
+    /// Raises it to this view.
+    pub(super) fn raise(&self, view: View) {
+        self.sequence.fetch_max(view.sequence.0, Ordering::AcqRel);
+        self.tail.fetch_max(view.tail.0, Ordering::AcqRel);
+        self.time.fetch_max(view.time.0, Ordering::AcqRel);
+    }
+
+    pub(super) fn get(&self) -> View {
+        View {
+            sequence: Sequence(self.sequence.load(Ordering::Acquire)),
+            tail: LogOffset(self.tail.load(Ordering::Acquire)),
+            time: Timestamp(self.time.load(Ordering::Acquire)),
         }
     }
 }

@@ -36,8 +36,13 @@ impl<T: Pod> Growing<T> {
 
     /// Reserves room for this many items.
     pub(crate) fn with_capacity(capacity: usize, scratch: &Scratch) -> Self {
-        let bytes = capacity.saturating_mul(size_of::<T>());
-        let (share, file) = scratch.place(bytes as u64);
+        Self::part_of(capacity, capacity, scratch)
+    }
+
+    /// The same for one of several arrays with `whole` items together. Judged alone, they would take all memory.
+    pub(crate) fn part_of(whole: usize, capacity: usize, scratch: &Scratch) -> Self {
+        let [whole, bytes] = [whole, capacity].map(|items| items.saturating_mul(size_of::<T>()));
+        let (share, file) = scratch.place(bytes as u64, whole as u64);
         // If the mapping fails, the items go to the heap.
         let place = file.or_else(|| (bytes >= MAPPED_BYTES).then(|| large_memory(bytes).ok())?);
         let few = Vec::with_capacity(if place.is_some() { 0 } else { capacity });
@@ -79,6 +84,11 @@ impl<T: Pod> Growing<T> {
             // The advice only affects speed, so errors are ignored.
             drop(place.advise(Advice::Random));
         }
+    }
+
+    /// The memory of the items in bytes; 0 if they are in a file.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        if self.share.as_ref().is_some_and(|share| share.is_file) { 0 } else { size_of_val(&**self) }
     }
 
     /// Gives back the unused room, if that is more than half of it.

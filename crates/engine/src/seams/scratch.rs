@@ -63,12 +63,12 @@ impl Scratch {
         Self(Some(Arc::new(Account { disk, dir, limit, least, memory_bytes, file_bytes, failure })))
     }
 
-    /// Counts an array of `bytes`, and maps a file for it if it gets no memory.
-    pub(super) fn place(&self, bytes: u64) -> (Option<Share>, Option<MmapMut>) {
+    /// Counts an array of `bytes`. Maps a file for it if the `whole`, of which it is a part, would get no memory.
+    pub(super) fn place(&self, bytes: u64, whole: u64) -> (Option<Share>, Option<MmapMut>) {
         let Some(account) = self.0.as_ref().filter(|account| bytes >= account.least) else {
             return (None, None);
         };
-        let file = if self.has_memory_for(bytes) { None } else { account.file(bytes) };
+        let file = if self.has_memory_for(whole) { None } else { account.file(bytes) };
         let is_file = file.is_some();
         account.counter(is_file).fetch_add(bytes, Ordering::Relaxed);
         (Some(Share { account: Arc::clone(account), bytes, is_file }), file)

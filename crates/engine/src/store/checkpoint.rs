@@ -262,7 +262,7 @@ impl Core {
             end: (writer.active.segment.id, writer.active.tail),
             mark: state.last_frame,
             slots: image.slots(),
-            live: image.live,
+            live: image.accounts.live,
             next_slot: self.segments.next_slot(),
             ..Head::new(self.identity.store_id, writer.shared.take_segment_id())
         };
@@ -353,9 +353,11 @@ impl Core {
             }
             writer.end_chunk()
         };
-        pairs(writer, SectionKind::Deadlines, &mut image.deadlines.iter().copied())?;
-        if !image.named_deadlines.is_empty() {
-            pairs(writer, SectionKind::NamedDeadlines, &mut image.named_deadlines.iter().copied())?;
+        pairs(writer, SectionKind::Deadlines, &mut image.accounts.deadlines())?;
+        let named = &image.named_accounts;
+        if named.live > 0 {
+            let mut named = std::iter::once([named.live, 0]).chain(named.deadlines());
+            pairs(writer, SectionKind::NamedDeadlines, &mut named)?;
         }
         let crowds = image.crowds.iter().flat_map(|crowded| {
             let (sequence, ordinal) = crowded.rank;

@@ -1,10 +1,11 @@
-//! An ordered index that is larger than its limit of memory.
+//! An index that is larger than its limit of memory.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use pentad_engine::seams::sim::{Fault, Op, Repeat, SimDisk};
-use pentad_engine::seams::{Access, Disk, Environment, RealDisk};
-use pentad_engine::{Batch, Durability, Options, Retention, Store};
+use pentad_engine::seams::{Access, Disk, Environment, RealDisk, StoppedClock};
+use pentad_engine::{Batch, Durability, Expiry, Options, Retention, Store, Timestamp};
 
 const ROWS: u64 = 20_000;
 
@@ -59,6 +60,55 @@ fn the_index_moves_into_unnamed_files_after_a_load_a_compaction_and_a_rebuild() 
     store.close().unwrap();
 
     is_bounded(&options.whole_history(true).open(dir.path()).unwrap());
+}
+
+#[test]
+fn deadlines_and_older_versions_move_into_files_and_still_count() {
+    const KEYS: u64 = 200_000;
+    let dir = tempfile::tempdir().unwrap();
+    let environment = Environment { clock: Arc::new(StoppedClock::new()), ..Environment::real() };
+    let has_files = environment.disk.scratch(dir.path(), 4096).is_ok();
+    let options = options(environment).segment_bytes(4 << 20);
+    let write = |store: &Store, seconds: &dyn Fn(u64) -> Option<u64>| {
+        for first in (0..KEYS).step_by(5000) {
+            let mut batch = Batch::new();
+            for number in first..first + 5000 {
+                let (key, lives) = (number.to_be_bytes(), seconds(number).map(Duration::from_secs));
+                match lives {
+                    Some(lives) => batch.put_expiring(key, "expiring", Expiry::After(lives)),
+                    None => batch.put(key, "plain"),
+                };
+            }
+            store.commit(batch).unwrap();
+        }
+        store.maintain().unwrap();
+        store.stats().index_bytes
+    };
+    // Key `n` lives for `n % 100 + 1` seconds, and one more key moves the time.
+    let check_at = |store: &Store, seconds: u64| {
+        let mut batch = Batch::new();
+        batch.put("clock", "").at(Timestamp(seconds * 1_000_000_000));
+        store.commit(batch).unwrap();
+        let live = KEYS / 100 * (100 - seconds) + 1;
+        assert_eq!((store.len(), store.iter().map(Result::unwrap).count() as u64), (live, live));
+    };
+    let store = options.open(dir.path()).unwrap();
+    let plain = write(&store, &|_| None);
+    let snapshot = store.snapshot().unwrap();
+    write(&store, &|number| Some(number % 7 + 1));
+    let expiring = write(&store, &|number| Some(number % 100 + 1));
+    // In memory, a deadline and two older versions would take 64 bytes.
+    assert!(!has_files || expiring < plain + 16 * KEYS, "from {plain} bytes to {expiring}");
+    check_at(&store, 30);
+    store.compact().unwrap();
+    assert_eq!(snapshot.iter().filter(|row| &row.as_ref().unwrap().1[..] == b"plain").count() as u64, KEYS);
+    drop(snapshot);
+    store.checkpoint().unwrap();
+    store.close().unwrap();
+
+    let store = options.open(dir.path()).unwrap();
+    check_at(&store, 60);
+    check_at(&store, 100);
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! The queue of what waits to be dropped.
 
 use crate::address::Address;
-use crate::index::deadlines::Deadline;
+use crate::index::accounts::Deadline;
 use crate::index::garbage::{Garbage, Waste};
 use crate::index::{Born, Extent, View};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
+use crate::seams::Scratch;
 
 fn extent(address: u64, bytes: u64) -> Extent {
     Extent { address: Address::new(address), bytes }
@@ -61,14 +62,16 @@ fn a_list_that_was_made_without_the_lock_misses_no_later_change() {
         (1..=3).for_each(|commit| garbage.push_older(Sequence(commit), extent(commit, 1)));
         garbage.push_tombstone(Sequence(3), 9, extent(4, 1));
         garbage.take(horizon(1, 0), 9);
-        let listed = garbage.unlisted().unwrap().list();
+        let mut directory = garbage.new_directory([0].into(), Scratch::unbounded()).unwrap();
+        while garbage.list(&mut directory, 1) {}
+        directory.sort();
         garbage.take(horizon(2, 0), 9);
         garbage.push_older(Sequence(4), extent(5, 1));
         if is_moved_meanwhile {
             garbage.relocate(Address::new(3), extent(6, 1));
         }
-        garbage.adopt(listed);
-        assert!(garbage.unlisted().is_none(), "the list is made once");
+        garbage.adopt(directory);
+        assert!(garbage.new_directory([0].into(), Scratch::unbounded()).is_none(), "the list is made once");
         let held: Vec<u64> = (1..=6).filter(|place| garbage.holds(Address::new(*place))).collect();
         assert_eq!(held, if is_moved_meanwhile { [4, 5, 6] } else { [3, 4, 5] });
     }

@@ -27,7 +27,7 @@ fn f15_a_tombstone_storm_gives_its_memory_back() {
     let written = store.index.memory_bytes();
     write_all(&mut store, &keys, DELETE);
     let full = store.index.memory_bytes();
-    assert!(full > written + 200_000 * 40, "{full} bytes do not hold what waits behind {written}");
+    assert!(full > written + 100_000 * (24 + 32), "{full} bytes do not hold what waits behind {written}");
     assert_eq!(store.collect(1, 0), NOTHING, "a view at 1 holds everything");
     assert_eq!(store.collect(2, 0).len(), 200_000);
     let left = settled(&store) - empty;

@@ -125,6 +125,7 @@ impl Scan {
     ) -> Result<Self> {
         let Some(first) = inputs.first() else { return Err(core.closed_error()) };
         core.index.collect(horizon, &mut |version| core.count_dead(version));
+        core.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
         let mut reading = Reading {
             core,
             hides,

@@ -148,6 +148,7 @@ impl Core {
         let is_tight = !self.segments.now().fits_in_memory();
         // One for all runs: a tombstone must stay if an earlier run has kept an older version of its key.
         let horizon = self.index.horizon();
+        self.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
         for input in inputs {
             let part = std::slice::from_ref(input);
             let scan = Scan::read(self, part, (hides, horizon), pace, |error: &Error, segment: &Segment| {

@@ -34,6 +34,7 @@ impl Core {
         pace: &Pace<'_>,
     ) -> Result<CompactReport> {
         if !output.moved.is_empty() {
+            self.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
             self.index.prepare_moves();
         }
         let gone: BTreeSet<SegmentId> = inputs.iter().map(|segment| segment.id).collect();
