@@ -132,10 +132,14 @@ impl<E: Entries> Index<E> {
     pub(super) fn fetch_expired(&self, deadlines: &[Deadline]) {
         if deadlines.len() > 1 {
             deadlines.iter().for_each(|deadline| self.slots.fetch(deadline.hash));
-            let mut look = self.entries.look();
+            let mut addresses = Vec::with_capacity(deadlines.len());
             for deadline in deadlines {
-                self.slots.candidates(deadline.hash, |address| look.fetch(address));
+                self.slots.candidates(deadline.hash, |address| addresses.push(address));
             }
+            // Keys that expire together were mostly written together. In this order the log is read ahead.
+            addresses.sort_unstable();
+            let mut look = self.entries.look();
+            addresses.into_iter().for_each(|address| look.fetch(address));
         }
     }
 
