@@ -241,3 +241,17 @@ impl Accounts {
         self.live = self.live.checked_add_signed(step).expect("every key that goes has come before");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Accounts, Scratch, Timestamp};
+
+    /// Otherwise a watch would hear twice of each key that shares its hash and its deadline.
+    #[test]
+    fn a_slice_does_not_end_between_equal_deadlines() {
+        let pairs = [[1, 7], [2, 7], [2, 7], [2, 7], [2, 8], [3, 7]];
+        let mut accounts = Accounts::new(6, pairs.as_flattened().to_vec().into(), Scratch::unbounded());
+        assert_eq!([(); 3].map(|()| accounts.reap(Timestamp(2), 2).len()), [4, 1, 0]);
+        assert_eq!(accounts.live(), 1);
+    }
+}
