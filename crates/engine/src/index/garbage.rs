@@ -114,6 +114,14 @@ fn extent(words: &[u64]) -> Extent {
     Extent { address: Address::new(words[ADDRESS]), bytes: words[BYTES] }
 }
 
+fn push<const N: usize>(line: &mut Line<N>, words: [u64; N]) {
+    debug_assert!(
+        line.since(line.end().saturating_sub(1)).all(|(_, last)| last[DUE] <= words[DUE]),
+        "commits come in order"
+    );
+    line.push(words);
+}
+
 /// The first versions of a line whose commit the horizon includes.
 fn due<const N: usize>(line: &Line<N>, horizon: Sequence) -> impl Iterator<Item = &[u64; N]> {
     line.iter().take_while(move |words| words[DUE] <= horizon.0)
@@ -126,13 +134,13 @@ impl Garbage {
 
     /// Queues a version until every view in use includes the commit that replaced it; called in the order of commits.
     pub(super) fn push_older(&mut self, due: Sequence, extent: Extent) {
-        self.older.push([due.0, extent.address.get(), extent.bytes]);
+        push(&mut self.older, [due.0, extent.address.get(), extent.bytes]);
         self.bytes += extent.bytes;
     }
 
     /// Queues a tombstone until every view in use includes its commit.
     pub(super) fn push_tombstone(&mut self, due: Sequence, hash: u64, extent: Extent) {
-        self.tombstones.push([due.0, extent.address.get(), extent.bytes, hash]);
+        push(&mut self.tombstones, [due.0, extent.address.get(), extent.bytes, hash]);
         self.bytes += extent.bytes;
     }
 
