@@ -17,7 +17,7 @@ use crate::log::touched::SHORT_BYTES;
 use crate::numbers::Sequence;
 use crate::options::VerifyReads;
 use crate::seams::lock::OnceLock;
-use crate::seams::{StoreMap, will_read_now};
+use crate::seams::{StoreMap, will_read_now, will_read_value};
 use crate::value::Value;
 
 /// The pages of a value of this length are requested from the disk together.
@@ -80,6 +80,7 @@ impl<'a> InPlace<'a> {
     #[inline(always)]
     pub(crate) fn verified(&self, policy: VerifyReads) -> Option<&'a [u8]> {
         let bytes = self.map.slice(self.start, self.length)?;
+        will_read_value(bytes);
         let holds = match policy {
             VerifyReads::FirstTouch => self.segment.touched().contains(self.mark..self.start + self.length),
             VerifyReads::Always => false,
@@ -148,7 +149,11 @@ impl PayloadRef {
         if let Form::Expanded(value) = self.form {
             return Ok(value);
         }
-        self.bytes(self.start, self.length)?;
+        let bytes = self.bytes(self.start, self.length)?;
+        // Longer values may not fit into memory, and their readers may want only a part.
+        if self.length <= CHUNKED_ABOVE {
+            will_read_value(bytes);
+        }
         if self.table.is_some() {
             let mut at = 0;
             while at < self.length {

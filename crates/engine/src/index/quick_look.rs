@@ -50,8 +50,21 @@ impl<E: Entries> Index<E> {
     /// The newest entry of a key of the user's, where that is found without detours.
     #[inline(always)]
     pub(crate) fn newest_plain<'l>(&self, key: &[u8], hash: u64, look: &'l impl Look) -> Newest<'l> {
+        self.newest_announced(key, hash, look, |_| ())
+    }
+
+    /// The same, and tells `announce` of the entry before it is read.
+    #[inline(always)]
+    pub(crate) fn newest_announced<'l>(
+        &self,
+        key: &[u8],
+        hash: u64,
+        look: &'l impl Look,
+        announce: impl FnOnce(Address),
+    ) -> Newest<'l> {
         let first = self.slots.first(hash);
         if let First::At(address) = first {
+            announce(address);
             look.reach(address);
         }
         self.plain_at(first, key, hash, look)

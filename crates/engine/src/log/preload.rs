@@ -55,6 +55,12 @@ impl Preload {
         None
     }
 
+    /// Whether nobody has begun to load the extent around `offset`.
+    pub(crate) fn is_pending(&self, offset: u64) -> bool {
+        let taken = usize::try_from(offset / EXTENT_BYTES).ok().and_then(|extent| self.taken.get(extent));
+        taken.is_some_and(|taken| !taken.load(Ordering::Relaxed))
+    }
+
     /// The extent around `offset`, for the first caller who asks.
     pub(crate) fn take(&self, offset: u64) -> Option<Range<u64>> {
         let taken = self.taken.get(usize::try_from(offset / EXTENT_BYTES).ok()?)?;
@@ -78,6 +84,7 @@ mod tests {
         let pages = (2 * EXTENT_BYTES..5 * EXTENT_BYTES).step_by(4096);
         let loaded: Vec<_> = pages.filter_map(|offset| preload.note(offset)).collect();
         assert_eq!(loaded, [2 * EXTENT_BYTES..3 * EXTENT_BYTES, 3 * EXTENT_BYTES..length]);
+        assert_eq!([0, 2, 9].map(|extent| preload.is_pending(extent * EXTENT_BYTES)), [true, false, false]);
         assert_eq!((preload.take(0), preload.take(2 * EXTENT_BYTES)), (Some(0..EXTENT_BYTES), None));
     }
 }

@@ -56,7 +56,7 @@ pub(crate) use private_map::Slab;
 #[cfg(not(loom))]
 pub(crate) use private_map::Zeros;
 pub use random::{OsRandom, Random};
-pub(crate) use read_ahead::{will_read, will_read_now};
+pub(crate) use read_ahead::{will_read, will_read_entry, will_read_now, will_read_value};
 pub use real_disk::RealDisk;
 pub use region::Region;
 pub(crate) use remembering_disk::RememberingDisk;

@@ -19,6 +19,16 @@ const CREDIT_MAX: u64 = 2048;
 
 /// The assumed length of a lone item.
 const ITEM_BYTES: usize = 160;
+/// The assumed length of the head and the key of an entry.
+const HEAD_BYTES: usize = 64;
+/// The assumed size of a page. A value of at most `SHORT_BYTES` hardly ever needs a second one.
+const PAGE_BYTES: usize = 4096;
+const SHORT_BYTES: usize = 256;
+/// A wrong guess of the length of an entry reads at most this many bytes in vain.
+const GUESS_BYTES_MAX: usize = 16 << 10;
+/// A value earns guesses, so rare long values waste few reads. Ranges announce many entries before their values.
+const GUESSES_PER_VALUE: usize = 2;
+const GUESSES_MAX: usize = 256;
 /// Items at most this far apart belong to one sequence.
 const GAP_BYTES: usize = 32 << 10;
 /// A sequence is requested as far ahead as it has come, within these bounds.
@@ -29,7 +39,7 @@ const LANES: usize = 32;
 thread_local! {
     /// The hints to ignore before the next look.
     static PAUSE: Cell<u32> = const { Cell::new(0) };
-    static STATE: RefCell<State> = const { RefCell::new(State { credit: 0, blocks: 0, lanes: [Lane::NONE; LANES] }) };
+    static STATE: RefCell<State> = const { RefCell::new(State::NEW) };
 }
 
 struct State {
@@ -38,6 +48,38 @@ struct State {
     /// The blocks that it had read at the last look.
     blocks: u64,
     lanes: [Lane; LANES],
+    /// The length of the last value that was not short, and how many entries may still take it as their guess.
+    value_bytes: usize,
+    guesses: usize,
+    /// The addresses that were requested for the last lone entry.
+    guessed: Range<usize>,
+}
+
+impl State {
+    const NEW: Self =
+        Self { credit: 0, blocks: 0, lanes: [Lane::NONE; LANES], value_bytes: 0, guesses: 0, guessed: 0..0 };
+
+    /// Guesses the length of the next entry.
+    fn guess(&mut self) -> usize {
+        let Some(left) = self.guesses.checked_sub(1) else { return ITEM_BYTES };
+        self.guesses = left;
+        HEAD_BYTES + self.value_bytes.min(GUESS_BYTES_MAX)
+    }
+
+    /// The addresses to request for a lone entry; `place` finds them for a length. None if a page fault reads
+    /// them all.
+    fn entry(&mut self, place: impl FnOnce(usize) -> Option<Range<usize>>) -> Option<Range<usize>> {
+        self.guessed = place(self.guess())?;
+        Some(self.guessed.clone()).filter(|entry| entry.start / PAGE_BYTES != (entry.end - 1) / PAGE_BYTES)
+    }
+
+    /// The addresses to request for a value whose head was read.
+    fn value(&mut self, value: Range<usize>) -> Option<Range<usize>> {
+        (self.value_bytes, self.guesses) = (value.len(), GUESSES_MAX.min(self.guesses + GUESSES_PER_VALUE));
+        let guessed = std::mem::take(&mut self.guessed);
+        let is_requested = guessed.start <= value.start && value.end <= guessed.end;
+        (value.len() > PAGE_BYTES && !is_requested).then_some(value)
+    }
 }
 
 /// The recent reads in one map, as addresses of memory.
@@ -50,16 +92,16 @@ struct Lane {
 impl Lane {
     const NONE: Self = Self { first: 0, last: 0, requested: 0..0 };
 
-    /// Notes a read. Returns the addresses to request.
-    fn next(&mut self, at: usize) -> Option<Range<usize>> {
+    /// Notes a read of about `item_bytes`. Returns the addresses to request.
+    fn next(&mut self, at: usize, item_bytes: usize) -> Option<Range<usize>> {
         let last = std::mem::replace(&mut self.last, at);
         if at.abs_diff(last) > GAP_BYTES {
-            (self.first, self.requested) = (at, at..at + ITEM_BYTES);
+            (self.first, self.requested) = (at, at..at + item_bytes);
             return Some(self.requested.clone());
         }
         let length = at.abs_diff(self.first).min(AHEAD_BYTES.end);
         let (ahead, margin) =
-            (length.max(AHEAD_BYTES.start), ITEM_BYTES + length.saturating_sub(AHEAD_BYTES.start));
+            (length.max(AHEAD_BYTES.start), item_bytes + length.saturating_sub(AHEAD_BYTES.start));
         let Range { start, end } = self.requested;
         if at > self.first && at + margin > end {
             self.requested.end = end.max(at) + ahead;
@@ -77,7 +119,8 @@ impl Lane {
 #[inline]
 pub(super) fn entry(map: Range<usize>, offset: usize, lane: usize) {
     hint(|state| {
-        let wanted = state.lanes[lane % LANES].next(map.start + offset)?;
+        let item_bytes = state.guess();
+        let wanted = state.lanes[lane % LANES].next(map.start + offset, item_bytes)?;
         Some(wanted.start.max(map.start)..wanted.end.min(map.end))
     });
 }
@@ -88,7 +131,22 @@ pub(crate) fn will_read<T>(items: &[T]) {
     hint(|_| Some(items.as_ptr().addr()..items.as_ptr_range().end.addr()));
 }
 
-/// The same with a system call each time, for bytes that are read only once.
+/// Announces the read of a lone entry with its value, so that one request of the disk brings all its pages.
+/// Its length is guessed from the previous values. `place` finds its addresses for such a length.
+#[inline]
+pub(crate) fn will_read_entry(place: impl FnOnce(usize) -> Option<Range<usize>>) {
+    hint(|state| state.entry(place));
+}
+
+/// Announces the read of a value. Page faults would read its pages one by one.
+#[inline(always)]
+pub(crate) fn will_read_value(value: &[u8]) {
+    if value.len() > SHORT_BYTES {
+        hint(|state| state.value(value.as_ptr().addr()..value.as_ptr_range().end.addr()));
+    }
+}
+
+/// Requests bytes that are read only once, with a system call each time.
 pub(crate) fn will_read_now(bytes: &[u8]) {
     if !bytes.is_empty() {
         request(bytes.as_ptr().addr()..bytes.as_ptr_range().end.addr());
@@ -121,7 +179,7 @@ fn follow(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{AHEAD_BYTES, ITEM_BYTES, Lane};
+    use super::{AHEAD_BYTES, HEAD_BYTES, ITEM_BYTES, Lane, State};
 
     const MIDDLE: usize = 1 << 30;
 
@@ -129,9 +187,9 @@ mod tests {
     fn a_sequence_is_requested_ahead_once_and_in_few_calls_in_both_directions() {
         for step in [136, -136, 4200, -4200] {
             let (mut lane, mut requests) = (Lane::NONE, 0);
-            let mut covered = lane.next(MIDDLE).unwrap();
+            let mut covered = lane.next(MIDDLE, ITEM_BYTES).unwrap();
             for at in (1..50_000).map(|item| MIDDLE.strict_add_signed(item * step)) {
-                if let Some(new) = lane.next(at) {
+                if let Some(new) = lane.next(at, ITEM_BYTES) {
                     assert!(
                         new.start == covered.end || new.end == covered.start,
                         "{new:?} after {covered:?}"
@@ -147,10 +205,31 @@ mod tests {
     }
 
     #[test]
+    fn a_get_makes_one_request_for_an_entry_like_the_previous_one_and_none_within_a_page() {
+        let mut state = State::NEW;
+        let mut get = |at: usize, value: usize| {
+            let entry = state.entry(|length| Some(MIDDLE + at..MIDDLE + at + length));
+            let start = MIDDLE + at + 32;
+            let value = (value > 0).then(|| state.value(start..start + value)).flatten();
+            [entry, value].map(|request| request.map_or(0, |request| request.len()))
+        };
+        assert_eq!(get(0, 8000), [0, 8000]);
+        assert_eq!(get(0, 8000), [HEAD_BYTES + 8000, 0]);
+        assert_eq!(get(0, 1000), [HEAD_BYTES + 8000, 0]);
+        assert_eq!(get(3000, 1000), [0, 0]);
+        assert_eq!(get(3500, 100_000), [HEAD_BYTES + 1000, 100_000]);
+        for _ in 0..6 {
+            assert_eq!(get(0, 0), [HEAD_BYTES + (16 << 10), 0]);
+        }
+        assert_eq!(get(3500, 0), [0, 0], "short values have used up the guesses");
+        assert_eq!(get(4000, 0), [ITEM_BYTES, 0]);
+    }
+
+    #[test]
     fn scattered_items_are_requested_alone() {
         let mut lane = Lane::NONE;
         for at in (1..1000).map(|item| MIDDLE + item * 7919 % 1000 * 4096) {
-            assert_eq!(lane.next(at), Some(at..at + ITEM_BYTES));
+            assert_eq!(lane.next(at, ITEM_BYTES), Some(at..at + ITEM_BYTES));
         }
     }
 }

@@ -9,12 +9,14 @@ use std::ops::ControlFlow;
 use super::core::Core;
 use super::read::Target;
 use super::snapshot::PinnedView;
+use crate::address::Address;
 use crate::error::Result;
 use crate::hash::key_hash;
 use crate::index::{Begun, Entry, Hidden, Look, Newest, Space, VersionKind, View};
 use crate::keyspace::Keyspace;
 use crate::numbers::Timestamp;
 use crate::payload::InPlace;
+use crate::seams::will_read_entry;
 use crate::value::Value;
 
 /// A value that was read.
@@ -187,7 +189,7 @@ impl Core {
         self.check_open()?;
         let hash = key_hash(key);
         let hidden = self.index.hidden();
-        match self.index.newest_plain(key, hash, look) {
+        match self.index.newest_announced(key, hash, look, |address| self.ask_disk_for(address)) {
             Newest::Absent => return Ok(None),
             Newest::Plain(_, entry) => {
                 // The published state is read only after the entry was found. If it includes the entry, the
@@ -201,6 +203,21 @@ impl Core {
             Newest::Unsure => {}
         }
         self.with_newest_at_length(key, hash, read)
+    }
+
+    /// Asks for all pages of an entry at once, if this thread reads from a disk.
+    #[inline(always)]
+    fn ask_disk_for(&self, address: Address) {
+        will_read_entry(|length| {
+            let table = self.segments.now();
+            let segment = table.in_slot(address.slot())?;
+            // Small pages would keep the preload from using a huge one.
+            if segment.preload().is_some_and(|preload| preload.is_pending(address.offset())) {
+                return None;
+            }
+            let bytes = segment.kept_map()?.slice(address.offset(), length as u64)?;
+            Some(bytes.as_ptr().addr()..bytes.as_ptr_range().end.addr())
+        });
     }
 
     /// [`Self::with_newest`] for all other cases.
