@@ -118,10 +118,11 @@ impl<E: Entries> Index<E> {
         let horizon = self.raise_horizon(horizon);
         self.reap(horizon.time);
         loop {
+            // Taken first, so that a checkpoint finds each expired key in the accounts or in the queue.
+            let mut garbage = self.writer();
             let mut expired = self.accounts().take_expired(horizon.time, SLICE);
             expired.extend(self.named_accounts().take_expired(horizon.time, SLICE));
             self.fetch_expired(&expired);
-            let mut garbage = self.writer();
             for &deadline in &expired {
                 for version in self.newest_until(deadline) {
                     garbage.push_expired(version.born, deadline);

@@ -56,7 +56,7 @@ pub(super) struct Garbage {
 /// A log offset or sequence, and the deadline of a key.
 type Lapse = (u64, Deadline);
 
-/// A place in one of the lines, twice; plus 1 for the line of the tombstones.
+/// Twice the place of a version in its line, plus 1 if it is a tombstone.
 type Spot = u64;
 
 /// Finds the waiting versions of some segments by their addresses. It may also lead to versions that have left

@@ -21,7 +21,7 @@
 //! since.
 //!
 //! **Locks**, in the order in which they are taken: `writer` (one mutation at a time), then the lock of a crowd or the one
-//! inside the ordered index; `accounts` is taken alone. Readers take the lock of a crowd, where there is one, and no other.
+//! inside the ordered index; `accounts` is taken alone or within `writer`. Readers take the lock of a crowd, where there is one, and no other.
 
 mod accounts;
 mod apply;
