@@ -1,12 +1,13 @@
 //! The settings of a store, and the ways to open one.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backup::Backups;
 use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result};
+use crate::log::directory;
 use crate::seams::{Environment, MEMORY_DIRECTORY, MemoryDisk};
 use crate::store::Store;
 
@@ -321,7 +322,11 @@ impl Options {
     }
 
     /// Opens the store in the directory `path` for reading and writing. Creates the store if the directory is
-    /// missing or empty, unless [`Options::create`] forbids it.
+    /// missing or empty, unless [`Options::create`] forbids it. Entries such as `lost+found` and `.gitkeep` do
+    /// not count.
+    ///
+    /// The store stays with the directory if that is moved, and refuses commits if it is removed. A forked
+    /// child has no lock, so it cannot write through the handle of its parent.
     ///
     /// # Errors
     ///
@@ -392,6 +397,12 @@ impl Options {
     /// As [`Backups::open`].
     pub fn open_backups(&self, dir: impl AsRef<Path>) -> Result<Backups> {
         Backups::open_with(dir.as_ref(), self)
+    }
+
+    /// Opens the directory at `path`. Returns its canonical path, and options whose disk stays with it.
+    pub(crate) fn hold(&self, path: &Path, marker: &str) -> Result<(PathBuf, Self)> {
+        let (dir, environment) = directory::hold(&self.environment, path, marker)?;
+        Ok((dir, Self { environment, ..self.clone() }))
     }
 
     fn check(&self) -> Result<()> {

@@ -25,6 +25,8 @@ use crate::output::warn;
 pub(crate) struct Mount {
     root: PathBuf,
     archive: Archive,
+    /// The disk for all other paths.
+    local: Arc<dyn Disk>,
 }
 
 impl Mount {
@@ -35,7 +37,7 @@ impl Mount {
             object::ErrorKind::NotAStore => Failure::Refused(error.to_string()),
             _ => error.into(),
         })?;
-        Ok(Self { root: url.into(), archive })
+        Ok(Self { root: url.into(), archive, local: Arc::new(RealDisk) })
     }
 
     /// Makes the engine use this disk.
@@ -63,8 +65,17 @@ impl Mount {
 }
 
 impl Disk for Mount {
+    fn hold(&self, dir: &Path, marker: &str) -> io::Result<Option<Arc<dyn Disk>>> {
+        let held = if self.name(dir).is_some() { None } else { self.local.hold(dir, marker)? };
+        Ok(held.map(|local| Arc::new(Self { local, ..self.clone() }) as Arc<dyn Disk>))
+    }
+
+    fn lock_dir(&self, dir: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
+        self.local.lock_dir(dir, mode)
+    }
+
     fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
-        let Some(name) = self.name(path) else { return RealDisk.kind(path) };
+        let Some(name) = self.name(path) else { return self.local.kind(path) };
         if name.is_empty() || !self.list(path)?.is_empty() {
             return Ok(Some(PathKind::Directory));
         }
@@ -72,22 +83,22 @@ impl Disk for Mount {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        let Some(dir) = self.name(dir) else { return RealDisk.list(dir) };
+        let Some(dir) = self.name(dir) else { return self.local.list(dir) };
         let child = |name: &String| Some(Path::new(name).strip_prefix(dir).ok()?.iter().next()?.to_owned());
         let children: BTreeSet<_> = self.archive.names().iter().filter_map(child).collect();
         Ok(children.into_iter().collect())
     }
 
     fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
-        if self.name(path).is_some() { Ok(path.to_owned()) } else { RealDisk.canonicalize(path) }
+        if self.name(path).is_some() { Ok(path.to_owned()) } else { self.local.canonicalize(path) }
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        if self.name(dir).is_some() { Ok(()) } else { RealDisk.create_dir(dir) }
+        if self.name(dir).is_some() { Ok(()) } else { self.local.create_dir(dir) }
     }
 
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
-        let Some(name) = self.name(path) else { return RealDisk.open(path, access) };
+        let Some(name) = self.name(path) else { return self.local.open(path, access) };
         let file = match access {
             Access::CreateNew if self.archive.file(name).is_some() => {
                 return Err(ErrorKind::AlreadyExists.into());
@@ -100,7 +111,7 @@ impl Disk for Mount {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         if self.name(from).or(self.name(to)).is_none() {
-            return RealDisk.rename(from, to);
+            return self.local.rename(from, to);
         }
         self.link(from, to)?;
         self.remove_file(from)
@@ -108,33 +119,33 @@ impl Disk for Mount {
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
         match (self.name(from), self.name(to)) {
-            (None, None) => RealDisk.link(from, to),
+            (None, None) => self.local.link(from, to),
             (Some(from), Some(to)) => Ok(self.file(from)?.link(to)?),
             _ => Err(ErrorKind::CrossesDevices.into()),
         }
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let Some(name) = self.name(path) else { return RealDisk.remove_file(path) };
+        let Some(name) = self.name(path) else { return self.local.remove_file(path) };
         if self.archive.remove(name) { Ok(()) } else { Err(ErrorKind::NotFound.into()) }
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        if self.name(dir).is_some() { Ok(()) } else { RealDisk.remove_dir(dir) }
+        if self.name(dir).is_some() { Ok(()) } else { self.local.remove_dir(dir) }
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         // The engine also syncs the directory around a new repository.
         let is_mounted = self.name(dir).is_some() || self.root.parent() == Some(dir);
-        if is_mounted { Ok(()) } else { RealDisk.sync_dir(dir) }
+        if is_mounted { Ok(()) } else { self.local.sync_dir(dir) }
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
-        if self.name(dir).is_some() { Ok(None) } else { RealDisk.free_bytes(dir) }
+        if self.name(dir).is_some() { Ok(None) } else { self.local.free_bytes(dir) }
     }
 
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
-        if self.name(path).is_some() { Ok(Some(Box::new(NoLock))) } else { RealDisk.lock(path, mode) }
+        if self.name(path).is_some() { Ok(Some(Box::new(NoLock))) } else { self.local.lock(path, mode) }
     }
 }
 

@@ -4,9 +4,8 @@
 //! creates it again when it runs. A snapshot that frees space may borrow it. It never takes more than half of the free space.
 
 use std::io;
-use std::path::{Path, PathBuf};
 
-use crate::seams::files::{self, disk};
+use crate::seams::DiskPath;
 
 /// The smallest reserve in bytes.
 const BYTES_MIN: u64 = 1 << 20;
@@ -16,22 +15,18 @@ const PIECE_BYTES: usize = 1 << 20;
 /// The file that reserves the blocks.
 #[derive(Debug)]
 pub(crate) struct Ballast {
-    path: PathBuf,
+    path: DiskPath,
 }
 
 impl Ballast {
     /// The ballast at `path`, whether the file exists or not.
-    pub(crate) fn at(path: PathBuf) -> Self {
+    pub(crate) fn at(path: DiskPath) -> Self {
         Self { path }
     }
 
     /// Releases the blocks. If that fails, the start continues without them.
     pub(crate) fn give_up(&self) {
-        if let Err(error) = disk().remove_file(&self.path)
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            tracing::warn!(path = %self.path.display(), %error, "cannot give up the room that was kept for this start");
-        }
+        self.path.discard();
     }
 
     /// Reserves a quarter of the node's size on disk, but at most `most_bytes`. Keeps the present reserve if
@@ -41,7 +36,7 @@ impl Ballast {
     ///
     /// If the blocks cannot be reserved. None are reserved then.
     pub(crate) fn hold(&self, node_bytes: u64, free_bytes: u64, most_bytes: u64) -> io::Result<()> {
-        let held = files::length(&self.path).unwrap_or(0);
+        let held = self.path.length().unwrap_or(0);
         let wanted =
             (node_bytes / 4).clamp(BYTES_MIN, most_bytes.max(BYTES_MIN)).min((free_bytes + held) / 2);
         if wanted / 2 < held || wanted < BYTES_MIN / 4 {
@@ -55,8 +50,8 @@ impl Ballast {
     }
 }
 
-fn take(path: &Path, bytes: u64) -> io::Result<()> {
-    let file = files::create(path)?;
+fn take(path: &DiskPath, bytes: u64) -> io::Result<()> {
+    let file = path.create()?;
     match file.allocate(bytes) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {
@@ -79,7 +74,7 @@ mod tests {
     #[test]
     fn f09_what_is_held_grows_with_the_node_and_leaves_half_of_the_room() {
         let dir = tempfile::tempdir().unwrap();
-        let ballast = Ballast::at(dir.path().join("ballast"));
+        let ballast = Ballast::at(DiskPath::new(dir.path().join("ballast")));
         let held = || std::fs::metadata(dir.path().join("ballast")).map_or(0, |found| found.len() / MIB);
         ballast.give_up();
         ballast.hold(0, 1_000 * MIB, 8 * MIB).unwrap();

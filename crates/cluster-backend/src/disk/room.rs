@@ -4,10 +4,11 @@
 //! compaction, and snapshots that allow the log to be purged. An admitted write counts before it is written,
 //! once for the Raft log and once for the store.
 
-use std::path::{Path, PathBuf};
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::seams::DiskPath;
 
 /// The reserve for everything except puts, on a large disk.
 const KEPT_BYTES_MAX: u64 = 256 << 20;
@@ -25,7 +26,7 @@ const WRITTEN_TIMES: u64 = 2;
 /// The free space on the disk of a directory.
 #[derive(Debug)]
 pub(crate) struct DiskRoom {
-    path: PathBuf,
+    path: DiskPath,
     total_bytes: u64,
     free_bytes: AtomicU64,
     /// Bytes of admitted writes without a result.
@@ -41,14 +42,15 @@ pub(crate) struct DiskRoom {
 
 impl DiskRoom {
     /// Measures the disk of `path`, which must exist.
-    pub(crate) fn of(path: &Path) -> Result<Self> {
-        let (total_bytes, free_bytes) = measure(path)?;
-        Ok(Self::new(path, total_bytes, free_bytes))
+    pub(crate) fn of(path: &DiskPath) -> Result<Self> {
+        // With a descriptor of its own, a measurement works while the process has none left.
+        let path = &path.hold("ballast").map_err(|error| unmeasured(path, &error))?;
+        Ok(Self::new(path, total_bytes(path)?, free_bytes(path)?))
     }
 
-    fn new(path: &Path, total_bytes: u64, free_bytes: u64) -> Self {
+    fn new(path: &DiskPath, total_bytes: u64, free_bytes: u64) -> Self {
         let room = Self {
-            path: path.to_owned(),
+            path: path.clone(),
             total_bytes,
             free_bytes: AtomicU64::new(free_bytes),
             admitted_bytes: AtomicU64::new(0),
@@ -112,8 +114,7 @@ impl DiskRoom {
     /// Measures the free space.
     pub(crate) fn look(&self) -> Result<()> {
         self.unseen_bytes.store(0, Ordering::Relaxed);
-        let (_, free_bytes) = measure(&self.path)?;
-        self.note(free_bytes);
+        self.note(free_bytes(&self.path)?);
         Ok(())
     }
 
@@ -193,16 +194,28 @@ impl Drop for Taken<'_> {
     }
 }
 
-/// The size of the disk of `path`, and the bytes that are free for this process.
-fn measure(path: &Path) -> Result<(u64, u64)> {
+/// The size of the disk of `path`.
+fn total_bytes(path: &DiskPath) -> Result<u64> {
     #[cfg(test)]
     if let Some(process) = crate::simulation::process() {
-        return Ok(process.storage.measure());
+        return Ok(process.storage.measure().0);
     }
-    let found = rustix::fs::statvfs(path).map_err(|error| {
-        Error::io(format!("find out how full the disk of {} is", path.display()), &error.into())
-    })?;
-    Ok((found.f_blocks.saturating_mul(found.f_frsize), found.f_bavail.saturating_mul(found.f_frsize)))
+    let found = rustix::fs::statvfs(&**path).map_err(|error| unmeasured(path, &error.into()))?;
+    Ok(found.f_blocks.saturating_mul(found.f_frsize))
+}
+
+/// The bytes on the disk of `path` that are free for this process.
+fn free_bytes(path: &DiskPath) -> Result<u64> {
+    #[cfg(test)]
+    if let Some(process) = crate::simulation::process() {
+        return Ok(process.storage.measure().1);
+    }
+    let found = path.free_bytes().and_then(|bytes| bytes.ok_or(io::ErrorKind::Unsupported.into()));
+    found.map_err(|error| unmeasured(path, &error))
+}
+
+fn unmeasured(path: &DiskPath, error: &io::Error) -> Error {
+    Error::io(format!("find out how full the disk of {} is", path.display()), error)
 }
 
 #[cfg(test)]
@@ -213,7 +226,7 @@ mod tests {
 
     fn room(total_mib: u64, free_mib: u64) -> DiskRoom {
         // This path cannot be measured, so the free space stays as the test sets it.
-        DiskRoom::new(Path::new("/dev/null/none"), total_mib * MIB, free_mib * MIB)
+        DiskRoom::new(&DiskPath::new("/dev/null/none"), total_mib * MIB, free_mib * MIB)
     }
 
     /// Regression: a node ended when its disk was full, and could not start again, because there was no room
@@ -259,8 +272,8 @@ mod tests {
 
     #[test]
     fn a_disk_says_how_full_it_is() {
-        let room = DiskRoom::of(&std::env::temp_dir()).unwrap();
+        let room = DiskRoom::of(&DiskPath::new(std::env::temp_dir())).unwrap();
         assert!(room.total_bytes >= room.free_bytes());
-        assert!(DiskRoom::of(Path::new("/dev/null/none")).is_err());
+        assert!(DiskRoom::of(&DiskPath::new("/dev/null/none")).is_err());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::num::NonZeroU32;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -487,7 +487,7 @@ impl NodeBuilder {
     }
 
     /// The identity in the file at `path`, or a new one.
-    fn identity(&self, path: &Path, address: &str) -> Result<Arc<Me>> {
+    fn identity(&self, path: &seams::DiskPath, address: &str) -> Result<Arc<Me>> {
         let Some(me) = Me::load(path)? else {
             return Me::create(path, Identity::new(address.to_owned())?);
         };

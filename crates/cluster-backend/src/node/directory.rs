@@ -6,24 +6,28 @@
 //! | `lock` | locked by the process that runs the node |
 //! | `groups/0/` | the Raft group: log, store, snapshots |
 //!
-//! Invariant: a node creates no files in a directory that holds anything else.
+//! Invariants: a node creates no files in a directory that holds anything else. It stays with the directory
+//! that it opened, even if that is moved.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
-use std::os::unix::fs::DirBuilderExt;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use pentad_engine::seams::{Lock, is_incidental};
+
 use crate::error::{Error, ErrorKind, Result};
-use crate::raft::sync_dir;
+use crate::seams::DiskPath;
 
 /// A data directory, locked by this process.
 #[derive(Debug)]
 pub(super) struct DataDirectory {
-    path: PathBuf,
+    path: DiskPath,
+    given: PathBuf,
     /// Released when this value is dropped or the process ends.
-    _lock: File,
+    _lock: Box<dyn Lock>,
 }
 
-const NAMES: [&str; 4] = ["node", "node.new", "lock", "groups"];
+const IDENTITY: &str = "node";
+const NAMES: [&str; 4] = [IDENTITY, "node.new", "lock", "groups"];
 
 impl DataDirectory {
     /// Opens and locks the directory at `path`. If it is missing, creates it with access for its owner only.
@@ -33,48 +37,40 @@ impl DataDirectory {
     /// [`ErrorKind::Refused`] if another process runs a node there; [`ErrorKind::Mismatch`] if the directory
     /// holds anything else.
     pub(super) fn open(path: &Path) -> Result<Self> {
-        let is_new = !path.exists();
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-        made.map_err(|error| Error::io(format!("create {}", path.display()), &error))?;
-        if is_new && let Some(parent) = path.parent() {
+        let given = DiskPath::new(path);
+        if !given.is_dir() {
+            given.create_dir_all()?;
             // Sync the parent too: acknowledged writes would be lost together with a new directory.
-            sync_dir(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })?;
+            given.parent().sync_dir()?;
         }
-        let listed =
-            fs::read_dir(path).map_err(|error| Error::io(format!("list {}", path.display()), &error))?;
-        for entry in listed.flatten() {
-            let name = entry.file_name();
-            if !NAMES.iter().any(|known| name == *known) {
-                let text = format!(
-                    "{} holds {}, which is none of a node's; name an empty directory, or the one of a node",
-                    path.display(),
-                    name.display()
-                );
-                return Err(Error::new(ErrorKind::Mismatch, text));
-            }
+        let held = given.hold(IDENTITY).map_err(|error| given.failed("open", &error))?;
+        let is_foreign = |name: &OsString| !is_incidental(name) && !NAMES.iter().any(|known| name == known);
+        if let Some(name) = held.list()?.into_iter().find(is_foreign) {
+            let text = format!(
+                "{} holds {}, which is none of a node's; name an empty directory, or the one of a node",
+                path.display(),
+                name.display()
+            );
+            return Err(Error::new(ErrorKind::Mismatch, text));
         }
-        let lock = path.join("lock");
-        let failed = |error: std::io::Error| Error::io(format!("lock {}", lock.display()), &error);
-        let file = OpenOptions::new().create(true).write(true).truncate(false).open(&lock).map_err(failed)?;
-        match file.try_lock() {
-            Ok(()) => Ok(Self { path: path.to_owned(), _lock: file }),
-            Err(TryLockError::WouldBlock) => {
-                let text = format!("another process runs the node in {}", path.display());
-                Err(Error::new(ErrorKind::Refused, text))
-            }
-            Err(TryLockError::Error(error)) => Err(failed(error)),
-        }
+        let lock = held.join("lock");
+        let Some(lock) = lock.lock().map_err(|error| lock.failed("lock", &error))? else {
+            let text = format!("another process runs the node in {}", path.display());
+            return Err(Error::new(ErrorKind::Refused, text));
+        };
+        Ok(Self { path: held, given: path.to_owned(), _lock: lock })
     }
 
+    /// The path as the caller gave it.
     pub(super) fn path(&self) -> &Path {
-        &self.path
+        &self.given
     }
 
-    pub(super) fn identity(&self) -> PathBuf {
-        self.path.join("node")
+    pub(super) fn identity(&self) -> DiskPath {
+        self.path.join(IDENTITY)
     }
 
-    pub(super) fn group(&self) -> PathBuf {
+    pub(super) fn group(&self) -> DiskPath {
         self.path.join("groups").join("0")
     }
 }

@@ -6,7 +6,6 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -18,9 +17,8 @@ use prost::Message;
 use super::belonging::Belonging;
 use crate::error::{Error, ErrorKind, Result};
 use crate::peers;
-use crate::raft::replace;
 use crate::random;
-use crate::seams::{Channel, files};
+use crate::seams::{Channel, DiskPath};
 
 const MAGIC: &[u8] = b"pentad node 1\n";
 
@@ -133,7 +131,7 @@ impl Identity {
 /// The identity of this node, shared by all its tasks.
 #[derive(Debug)]
 pub(crate) struct Me {
-    path: PathBuf,
+    path: DiskPath,
     current: ArcSwap<Identity>,
     /// Held during a change.
     changing: Mutex<()>,
@@ -151,8 +149,8 @@ impl Me {
     /// # Errors
     ///
     /// [`ErrorKind::Damaged`] if the file is invalid.
-    pub(super) fn load(path: &Path) -> Result<Option<Arc<Self>>> {
-        let bytes = match files::read(path) {
+    pub(super) fn load(path: &DiskPath) -> Result<Option<Arc<Self>>> {
+        let bytes = match path.read() {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(Error::io(format!("read {}", path.display()), &error)),
@@ -168,15 +166,15 @@ impl Me {
     }
 
     /// Stores a new identity at `path`. It is durable when this returns.
-    pub(super) fn create(path: &Path, identity: Identity) -> Result<Arc<Self>> {
-        replace(path, &identity.encode())?;
+    pub(super) fn create(path: &DiskPath, identity: Identity) -> Result<Arc<Self>> {
+        path.replace(&identity.encode())?;
         Ok(Self::of(path, identity))
     }
 
-    fn of(path: &Path, identity: Identity) -> Arc<Self> {
+    fn of(path: &DiskPath, identity: Identity) -> Arc<Self> {
         let current = ArcSwap::from_pointee(identity);
         Arc::new(Self {
-            path: path.to_owned(),
+            path: path.clone(),
             current,
             changing: Mutex::new(()),
             speaks_from: OnceLock::new(),
@@ -249,7 +247,7 @@ impl Me {
         let mut identity = Identity::clone(&self.current.load());
         change(&mut identity)?;
         if identity != **self.current.load() {
-            replace(&self.path, &identity.encode())?;
+            self.path.replace(&identity.encode())?;
             self.current.store(Arc::new(identity));
         }
         Ok(self.now())
@@ -278,7 +276,7 @@ mod tests {
     #[test]
     fn an_identity_comes_back() {
         let dir = tempfile::tempdir().expect("a directory");
-        let path = dir.path().join("node");
+        let path = DiskPath::new(dir.path().join("node"));
         assert!(Me::load(&path).expect("nothing there").is_none());
         let me = Me::create(&path, identity()).expect("written");
         me.change(|identity| {

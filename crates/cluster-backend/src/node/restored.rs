@@ -4,16 +4,15 @@
 //! and durable; until then it has a temporary name beside it. The new cluster has an id of its own, and its
 //! first node an id that the old cluster never used.
 
-use std::fs::{self, DirBuilder};
-use std::io;
-use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 
 use super::handle::Node;
 use super::identity::{Identity, Me, Stage};
 use crate::error::{Error, ErrorKind, Result};
-use crate::raft::{GroupDirectory, StoppedGroup, sync_dir};
+use crate::raft::{GroupDirectory, StoppedGroup};
 use crate::random;
+use crate::seams::DiskPath;
 
 /// The prefix of the temporary directory; a random number follows.
 const UNFINISHED: &str = ".pentad-restoring-";
@@ -49,27 +48,23 @@ impl Node {
         to: impl AsRef<Path>,
         fill: impl FnOnce(&Path) -> Result<T, E>,
     ) -> Result<T, E> {
-        let to = to.as_ref();
-        let sibling = free_sibling(to)?;
+        let to = DiskPath::new(to.as_ref());
+        let sibling = free_sibling(&to)?;
         let made = make(&sibling, fill).and_then(|made| {
-            fs::rename(&sibling, to).map_err(|error| Error::io(format!("name {}", to.display()), &error))?;
-            sync_dir(parent_of(to))?;
+            sibling.rename(&to).map_err(|error| to.failed("name", &error))?;
+            to.parent().sync_dir()?;
             Ok(made)
         });
-        if made.is_err()
-            && let Err(error) = fs::remove_dir_all(&sibling)
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            tracing::warn!(path = %sibling.display(), %error, "an unfinished directory is left; it can be removed");
+        if made.is_err() {
+            sibling.discard();
         }
         made
     }
 }
 
-fn make<T, E: From<Error>>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
+fn make<T, E: From<Error>>(dir: &DiskPath, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
     let group = dir.join("groups").join("0");
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(&group);
-    made.map_err(|error| Error::io(format!("create {}", group.display()), &error))?;
+    group.create_dir_all()?;
     let filled = fill(&group.join(STORE))?;
     let directory = GroupDirectory::open(group.clone(), None)?;
     directory.set_current(&group.join(STORE))?;
@@ -89,7 +84,7 @@ fn make<T, E: From<Error>>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T, E>)
 }
 
 /// The temporary name of the directory until it is complete.
-fn free_sibling(to: &Path) -> Result<PathBuf> {
+fn free_sibling(to: &DiskPath) -> Result<DiskPath> {
     let refused = |why: &str| {
         let text = format!("cannot restore to {}: {why}", to.display());
         Err(Error::new(ErrorKind::InvalidInput, text))
@@ -100,12 +95,8 @@ fn free_sibling(to: &Path) -> Result<PathBuf> {
     if to.file_name().is_none() {
         return refused("the path ends in no name");
     }
-    if !parent_of(to).is_dir() {
+    if !to.parent().is_dir() {
         return refused("the directory that it is to be in does not exist");
     }
-    Ok(parent_of(to).join(format!("{UNFINISHED}{:016x}", random::number()?)))
-}
-
-fn parent_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    Ok(to.parent().join(format!("{UNFINISHED}{:016x}", random::number()?)))
 }

@@ -28,7 +28,7 @@ use super::announcements::Announcements;
 use super::convert::Wire;
 use super::types::{Entry, LogId, Payload, Types, Vote};
 use crate::planted::{Bug, planted};
-use crate::seams;
+use crate::seams::DiskPath;
 use crate::telemetry::Durations;
 
 #[cfg(test)]
@@ -71,8 +71,8 @@ impl LogStore {
     ///
     /// As [`RecordLogOptions::open`]. The kind [`Damaged`](pentad_engine::ErrorKind::Damaged) means that
     /// acknowledged data is lost, so the node must not take part in the group any more.
-    pub(crate) fn open(path: &Path, segment_bytes: u64) -> pentad_engine::Result<Self> {
-        Self::open_with(path, &options(segment_bytes))
+    pub(crate) fn open(path: &DiskPath, segment_bytes: u64) -> pentad_engine::Result<Self> {
+        Self::open_with(path, &options(path, segment_bytes))
     }
 
     /// Opens a log that must exist. If it is missing, votes and entries that this node has acknowledged are
@@ -81,8 +81,8 @@ impl LogStore {
     /// # Errors
     ///
     /// As [`LogStore::open`], and [`StoreNotFound`](pentad_engine::ErrorKind::StoreNotFound).
-    pub(crate) fn open_existing(path: &Path, segment_bytes: u64) -> pentad_engine::Result<Self> {
-        Self::open_with(path, &options(segment_bytes).create(false))
+    pub(crate) fn open_existing(path: &DiskPath, segment_bytes: u64) -> pentad_engine::Result<Self> {
+        Self::open_with(path, &options(path, segment_bytes).create(false))
     }
 
     fn open_with(path: &Path, options: &RecordLogOptions) -> pentad_engine::Result<Self> {
@@ -183,8 +183,8 @@ impl LogStore {
 
 /// openraft gives up after any failure of the log, so the log waits on a full disk instead. Nothing is
 /// acknowledged in the meantime.
-fn options(segment_bytes: u64) -> RecordLogOptions {
-    RecordLogOptions::new().segment_bytes(segment_bytes).wait_for_room(true).environment(seams::environment())
+fn options(path: &DiskPath, segment_bytes: u64) -> RecordLogOptions {
+    RecordLogOptions::new().segment_bytes(segment_bytes).wait_for_room(true).environment(path.environment())
 }
 
 /// Converts the result of a callback.

@@ -52,5 +52,5 @@ pub(crate) use group_state::{MemberState, State};
 pub(crate) use inbound::Inbound;
 #[cfg(test)]
 pub(crate) use log_store::DurableLog;
-pub(crate) use replica::{GroupDirectory, SnapshotFiles, replace, sync_dir};
+pub(crate) use replica::{GroupDirectory, SnapshotFiles};
 pub use timing::Timing;

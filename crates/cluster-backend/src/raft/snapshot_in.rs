@@ -4,17 +4,16 @@
 //! within the announced ones, and each chunk must follow the previous one. If the transfer is interrupted,
 //! the received part stays, and the next attempt continues from there.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use pentad_client::wire;
-use pentad_engine::seams::{Access, File};
+use pentad_engine::seams::File;
 
 use super::convert::Wire;
-use super::replica::{GroupDirectory, SnapshotData, sync_tree};
+use super::replica::{GroupDirectory, SnapshotData};
 use super::types::SnapshotMeta;
 use crate::error::{Error, ErrorKind, Result};
-use crate::seams::files::{self, disk};
+use crate::seams::DiskPath;
 
 const FILES_MAX: usize = 100_000;
 const NAME_BYTES_MAX: usize = 200;
@@ -22,7 +21,7 @@ const NAME_BYTES_MAX: usize = 200;
 /// A snapshot in transfer.
 pub(super) struct Incoming {
     group: Arc<GroupDirectory>,
-    dir: PathBuf,
+    dir: DiskPath,
     name: String,
     meta: SnapshotMeta,
     files: Vec<wire::SnapshotFile>,
@@ -52,22 +51,21 @@ impl Incoming {
         let meta = SnapshotMeta::from_wire(meta).map_err(|error| refused(error.0))?;
         group.remove_incoming_but(&name)?;
         let dir = group.incoming().join(&name);
-        let made = files::create_dir_all(&dir.join("files"));
-        made.map_err(|error| Error::io(format!("create {}", dir.display()), &error))?;
+        dir.join("files").create_dir_all()?;
         Ok(Self { group, dir, name, meta, files, open: None })
     }
 
     /// The number of bytes present of each file.
     pub(super) fn state(&self) -> Vec<u64> {
         let length = |file: &wire::SnapshotFile| {
-            let found = files::length(&self.path(file)).unwrap_or(0);
+            let found = self.path(file).length().unwrap_or(0);
             // A file that is longer than announced does not belong to this snapshot, so it is written again.
             if found > file.bytes { 0 } else { found }
         };
         self.files.iter().map(length).collect()
     }
 
-    fn path(&self, file: &wire::SnapshotFile) -> PathBuf {
+    fn path(&self, file: &wire::SnapshotFile) -> DiskPath {
         self.dir.join("files").join(&file.name)
     }
 
@@ -90,10 +88,8 @@ impl Incoming {
         let path = self.path(file);
         let failed = |error: std::io::Error| Error::io(format!("write {}", path.display()), &error);
         if self.open.as_ref().is_none_or(|(open, ..)| *open != number) {
-            if let Some(parent) = path.parent() {
-                files::create_dir_all(parent).map_err(failed)?;
-            }
-            let opened = files::open_or_create(&path).map_err(failed)?;
+            path.parent().create_dir_all()?;
+            let opened = path.open_or_create().map_err(failed)?;
             let length = opened.length().map_err(failed)?;
             let length = if length > file.bytes { 0 } else { length };
             opened.set_length(length).map_err(failed)?;
@@ -117,11 +113,10 @@ impl Incoming {
         let prepared = self
             .check(checksum)
             // The snapshot becomes one of this node's own, and these must be complete even after a power cut.
-            .and_then(|()| sync_tree(&self.dir.join("files")))
+            .and_then(|()| self.dir.join("files").sync_tree())
             .and_then(|()| SnapshotData::prepare(&self.group, &self.dir, &self.name, self.meta.clone()));
         if prepared.is_err() {
-            // If the removal fails, the next snapshot removes the rest.
-            drop(files::remove_dir_all(&self.dir));
+            self.dir.discard();
         }
         prepared
     }
@@ -133,9 +128,11 @@ impl Incoming {
             let path = self.path(file);
             let failed = |error: std::io::Error| Error::io(format!("read {}", path.display()), &error);
             if file.bytes == 0 {
-                make_empty(&path).map_err(failed)?;
+                // No chunk arrives for an empty file.
+                path.parent().create_dir_all()?;
+                path.create().map_err(failed)?;
             }
-            let reader = disk().open(&path, Access::Read).map_err(failed)?;
+            let reader = path.open().map_err(failed)?;
             let mut total = 0;
             loop {
                 let read = reader.read_full_at(&mut buffer, total).map_err(failed)?;
@@ -154,14 +151,6 @@ impl Incoming {
         }
         Ok(())
     }
-}
-
-/// Creates a file without bytes, for which no chunk arrives.
-fn make_empty(path: &Path) -> std::io::Result<()> {
-    if let Some(parent) = path.parent() {
-        files::create_dir_all(parent)?;
-    }
-    files::create(path).map(drop)
 }
 
 /// Whether a path component is a plain name on every file system.

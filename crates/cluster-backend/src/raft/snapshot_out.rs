@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use pentad_client::wire::latest::peer_client::PeerClient;
 use pentad_client::wire::latest::{self as wire, snapshot_chunk::Part};
-use pentad_engine::seams::Access;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
@@ -15,7 +14,6 @@ use tonic::{Code, Status};
 use super::convert::Wire;
 use super::replica::SnapshotFiles;
 use super::types::Vote;
-use crate::seams::files::disk;
 use crate::seams::{self, Channel};
 
 /// Bytes of a file in one chunk.
@@ -105,7 +103,7 @@ impl Reading {
                 usize::try_from(file.bytes - offset).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
             let reading = seams::spawn_blocking(move || {
                 let mut bytes = vec![0; wanted];
-                let read = disk().open(&path, Access::Read)?.read_full_at(&mut bytes, offset)?;
+                let read = path.open()?.read_full_at(&mut bytes, offset)?;
                 bytes.truncate(read);
                 io::Result::Ok(bytes)
             });

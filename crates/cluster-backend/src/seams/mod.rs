@@ -4,8 +4,10 @@
 //! they are the real ones, without indirection. In the unit tests of this crate the simulation replaces them
 //! on its own thread.
 
-pub(crate) mod files;
+mod disk_path;
 pub(crate) mod real;
+
+pub(crate) use disk_path::DiskPath;
 
 #[cfg(not(test))]
 pub(crate) use real::{

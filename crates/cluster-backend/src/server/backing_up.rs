@@ -4,9 +4,7 @@
 //! files of the snapshot. These files are kept while the caller reads; a caller that stops reading is
 //! disconnected.
 
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
-use std::path::PathBuf;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,7 +119,7 @@ impl Sending {
 }
 
 /// The next bytes of a file, from `at` up to `end`.
-async fn read(path: PathBuf, at: u64, end: u64) -> Result<Bytes> {
+async fn read(path: seams::DiskPath, at: u64, end: u64) -> Result<Bytes> {
     let failed = {
         let path = path.clone();
         move |error: io::Error| Error::io(format!("read {}", path.display()), &error)
@@ -129,9 +127,10 @@ async fn read(path: PathBuf, at: u64, end: u64) -> Result<Bytes> {
     let reading = tokio::task::spawn_blocking(move || {
         let wanted = usize::try_from(end - at).unwrap_or(PIECE_BYTES).min(PIECE_BYTES);
         let mut bytes = vec![0; wanted];
-        let mut file = File::open(path)?;
-        file.seek(SeekFrom::Start(at))?;
-        file.read_exact(&mut bytes).map(|()| Bytes::from(bytes))
+        if path.open()?.read_full_at(&mut bytes, at)? < wanted {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(Bytes::from(bytes))
     });
     let ended = |_| Err(io::Error::other("the node is shutting down"));
     reading.await.unwrap_or_else(ended).map_err(failed)

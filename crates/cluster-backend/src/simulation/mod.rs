@@ -40,6 +40,6 @@ pub(crate) use invariants::{observe_append, observe_apply};
 pub(crate) use network::Channel;
 pub(crate) use process::environment;
 pub(crate) use raft_runtime::RaftRuntime;
-pub(crate) use storage::{delay_writes, move_tree, remove_tree, shares_every_value, store_latency};
+pub(crate) use storage::{delay_writes, move_tree, shares_every_value, store_latency};
 pub(crate) use tasks::{JoinHandle, spawn, spawn_blocking};
 pub(crate) use timers::{Interval, interval, now, sleep, timeout, timeout_at};

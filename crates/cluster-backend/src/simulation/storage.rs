@@ -4,7 +4,6 @@
 
 use std::cell::Cell;
 use std::io;
-use std::path::Path;
 use std::rc::Rc;
 
 use futures_util::FutureExt;
@@ -13,7 +12,7 @@ use pentad_engine::seams::sim::SimDisk;
 
 use super::executor::{self, MS, below, here, process};
 use super::timers::pass;
-use crate::seams::files::{self, disk};
+use crate::seams::DiskPath;
 
 /// The size that the disk reports.
 pub(super) const TOTAL_BYTES: u64 = 64 << 20;
@@ -113,30 +112,23 @@ pub(crate) async fn store_latency() {
     }
 }
 
-/// Removes a tree, one name after the other.
-pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
-    if !files::is_dir(path) {
-        return disk().remove_file(path);
-    }
-    disk().list(path)?.iter().try_for_each(|name| remove_tree(&path.join(name)))?;
-    disk().remove_dir(path)
-}
-
 /// Moves a tree into another directory. The simulated disk renames only within one, so this renames a copy.
-pub(crate) fn move_tree(from: &Path, to: &Path) -> io::Result<()> {
-    let copy = to.with_extension("part");
+pub(crate) fn move_tree(from: &DiskPath, to: &DiskPath) -> io::Result<()> {
+    let copy = DiskPath::new(to.with_extension("part"));
     copy_tree(from, &copy)?;
-    disk().rename(&copy, to)?;
-    remove_tree(from)
+    copy.rename(to)?;
+    from.remove()
 }
 
-fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
-    if !files::is_dir(from) {
-        let bytes = files::read(from)?;
-        let file = files::create(to)?;
+fn copy_tree(from: &DiskPath, to: &DiskPath) -> io::Result<()> {
+    if !from.is_dir() {
+        let (bytes, file) = (from.read()?, to.create()?);
         return file.write_all_at(&bytes, 0).and_then(|()| file.sync());
     }
-    files::create_dir_all(to)?;
-    disk().list(from)?.iter().try_for_each(|name| copy_tree(&from.join(name), &to.join(name)))?;
-    disk().sync_dir(to)
+    to.create_dir_all().map_err(io::Error::other)?;
+    from.list()
+        .map_err(io::Error::other)?
+        .iter()
+        .try_for_each(|name| copy_tree(&from.join(name), &to.join(name)))?;
+    to.sync_dir().map_err(io::Error::other)
 }

@@ -6,6 +6,7 @@ mod client;
 mod comparing;
 mod conformance;
 mod crowds;
+mod directory;
 mod http;
 mod limits;
 mod links;

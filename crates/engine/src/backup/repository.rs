@@ -4,6 +4,7 @@
 //! a record are leftovers. Writers hold the lock on the mark exclusively, readers share it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -17,10 +18,10 @@ use crate::format::identity::Identity;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{NUMBERS_END, names};
 use crate::log::catalog_file::{read_file, write_file};
-use crate::log::directory::{Directory, canonical, inspect};
+use crate::log::directory::{Directory, inspect};
 use crate::numbers::Timestamp;
 use crate::options::Options;
-use crate::seams::{Disk, Lock, LockMode, PathKind, uninterrupted};
+use crate::seams::{Disk, Lock, LockMode, PathKind, is_incidental, uninterrupted};
 
 /// The backups of one store, or of one cluster, in a directory of their own.
 ///
@@ -64,30 +65,27 @@ impl Backups {
 
     /// The same, with the environment of `options`.
     pub(crate) fn open_with(dir: &Path, options: &Options) -> Result<Self> {
-        let disk = &*options.environment.disk;
-        match find(disk, dir)? {
-            Standing::Repository(owner) => {
-                Ok(Self { dir: canonical(disk, dir)?, owner, options: options.clone() })
-            }
-            Standing::Nothing | Standing::Empty => {
-                let text = format!("there are no backups at {}", dir.display());
-                Err(Error::new(ErrorKind::StoreNotFound, text))
-            }
-        }
+        let none =
+            || Error::new(ErrorKind::StoreNotFound, format!("there are no backups at {}", dir.display()));
+        let Standing::Repository(_) = find(&*options.environment.disk, dir)? else { return Err(none()) };
+        let (held, options) = options.hold(dir, names::REPOSITORY)?;
+        let Standing::Repository(owner) = find(&*options.environment.disk, &held)? else {
+            return Err(none());
+        };
+        Ok(Self { dir: held, owner, options })
     }
 
     /// Opens the backups of `owner` in the directory `dir`, which is created if it is missing.
     pub(super) fn open_or_create(dir: &Path, owner: Owner, options: &Options) -> Result<Self> {
+        if let Standing::Nothing = find(&*options.environment.disk, dir)? {
+            options.environment.disk.create_dir(dir).map_err(|e| Error::io("create", dir, &e))?;
+        }
+        let (held, options) = options.hold(dir, names::REPOSITORY)?;
         let disk = &*options.environment.disk;
-        let found = match find(disk, dir)? {
+        let found = match find(disk, &held)? {
             Standing::Repository(found) => found,
-            Standing::Nothing => {
-                disk.create_dir(dir).map_err(|e| Error::io("create", dir, &e))?;
-                create(disk, dir, owner)?;
-                owner
-            }
-            Standing::Empty => {
-                create(disk, dir, owner)?;
+            Standing::Nothing | Standing::Empty => {
+                create(disk, &held, owner)?;
                 owner
             }
         };
@@ -99,7 +97,7 @@ impl Backups {
             let text = format!("{} holds the backups of {whose}; name another directory", dir.display());
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
-        Ok(Self { dir: canonical(disk, dir)?, owner, options: options.clone() })
+        Ok(Self { dir: held, owner, options })
     }
 
     /// The backups, oldest first.
@@ -324,12 +322,8 @@ fn find(disk: &dyn Disk, dir: &Path) -> Result<Standing> {
         }
         let listed = disk.list(dir).map_err(|e| Error::io("list", dir, &e))?;
         // The leftovers of an interrupted creation.
-        let is_ours = |name: &io::Result<String>| {
-            name.as_ref().is_ok_and(|name| [names::BACKED_UP, names::REPOSITORY_NEW].contains(&name.as_str()))
-        };
-        let names =
-            listed.into_iter().map(|name| name.into_string().map_err(|_| io::ErrorKind::InvalidData.into()));
-        return match names.into_iter().find(|name| !is_ours(name)) {
+        let is_ours = |name: &OsStr| name == names::BACKED_UP || name == names::REPOSITORY_NEW;
+        return match listed.iter().find(|name| !is_ours(name) && !is_incidental(name)) {
             None => Ok(Standing::Empty),
             Some(_) => refused("it holds other things"),
         };

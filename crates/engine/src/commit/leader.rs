@@ -78,6 +78,7 @@ impl Core {
     /// Runs `work` at the end of the log while nobody commits. If it fails fatally or panics, the store is
     /// poisoned.
     pub(crate) fn at_log_end<T>(&self, work: impl FnOnce(&mut LogWriter) -> Result<T, Failure>) -> Result<T> {
+        self.check_process()?;
         self.queue.exclusive(|| {
             self.poison_on_panic("writing to the log", || {
                 let mut guard = self.writer();

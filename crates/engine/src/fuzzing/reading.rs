@@ -4,11 +4,14 @@
 //! the same answer agree, and nothing panics or loops for ever.
 
 use std::io::Read as _;
+use std::path::Path;
 
-use super::seeds::STORE;
+use super::seeds::{Image, STORE};
 use crate::error::{Error, ErrorKind, Result};
+use crate::format::names;
 use crate::hash::key_hash;
 use crate::numbers::Sequence;
+use crate::seams::sim::SimDisk;
 use crate::store::Store;
 use crate::value::Value;
 
@@ -95,4 +98,13 @@ pub(super) fn check_error(error: &Error) {
     let expected = matches!(error.kind(), ErrorKind::Damaged | ErrorKind::NotAStore | ErrorKind::NotRetained);
     assert!(expected, "{:?} is no answer to bytes of a file: {error}", error.kind());
     assert!(error.kind() == ErrorKind::NotRetained || error.to_string().contains(STORE), "where? {error}");
+}
+
+/// Checks that a refused open for writing has changed nothing, except that it may restore the lock file.
+pub(super) fn check_unchanged(disk: &SimDisk, before: &Image, refusal: &Error) {
+    let (mut after, lock) = (disk.image(), Path::new(STORE).join(names::LOCK));
+    if !before.contains_key(&lock) {
+        after.remove(&lock);
+    }
+    assert_eq!(after, *before, "a refused open changed a file: {refusal}");
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::reading::check_unchanged;
 use super::seeds::{self, Image, STORE};
 use super::source::Source;
 use super::{edits, sums::Sums};
@@ -84,5 +85,5 @@ fn check_refusal(error: &Error, disk: &SimDisk, image: &Image) {
         [ErrorKind::Damaged, ErrorKind::NotAStore, ErrorKind::StoreNotFound, ErrorKind::LimitExceeded];
     assert!(kinds.contains(&error.kind()), "bytes cannot cause {error:?}");
     assert!(error.to_string().contains(STORE), "{error}");
-    assert_eq!(disk.image(), *image, "a refused open changed a file: {error}");
+    check_unchanged(disk, image, error);
 }

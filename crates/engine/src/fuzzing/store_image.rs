@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::reading::{check_error, look, read_all};
+use super::reading::{check_error, check_unchanged, look, read_all};
 use super::seeds::{self, Image, STORE};
 use super::source::Source;
 use super::{edits, sums::Sums};
@@ -137,7 +137,7 @@ fn written(image: &Image, options: &Options, seen: Option<(Sequence, Option<usiz
         Ok(store) => store,
         Err(error) => {
             check_refusal(&error);
-            assert_eq!(disk.image(), *image, "a refused open changed a file: {error}");
+            check_unchanged(&disk, image, &error);
             return;
         }
     };

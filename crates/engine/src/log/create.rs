@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::catalog_file::{self, write_file};
-use super::directory::{Directory, inspect_for};
+use super::directory::{Directory, hold, inspect_for};
 use super::reserve::half;
 use super::writer::PAGE_BYTES;
 use crate::error::{Error, ErrorKind, Result, is_full};
@@ -121,6 +121,7 @@ pub(crate) fn remove_known(disk: &dyn Disk, dir: &Path) {
 /// Creates a store in `path`, which is empty or holds an interrupted attempt. The lock excludes other
 /// processes that do the same. If one of them has finished, its store stays.
 fn create_inside(environment: &Environment, path: &Path, plan: Plan) -> Result<()> {
+    let (path, environment) = &hold(environment, path, names::IDENTITY)?;
     let disk = &*environment.disk;
     let note = path.join(names::CREATING);
     write_note(disk, &note)?;

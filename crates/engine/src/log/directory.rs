@@ -1,15 +1,16 @@
-//! Identifies the contents of a path before anything there is changed.
+//! Identifies the contents of a path before anything there is changed, and holds and locks the directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::catalog_file::{self, read_file};
+use super::create::make_lock;
 use super::policy::{Policy, Skipped};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::bytes::is_zero;
 use crate::format::identity::{self, FormatVersion, Identity, IdentityFault, LogKind, MAGIC};
 use crate::format::names;
-use crate::seams::{Disk, Lock, LockMode, PathKind};
+use crate::seams::{Disk, Environment, Lock, LockMode, PathKind, is_incidental};
 
 /// The contents of a path.
 #[derive(Debug)]
@@ -65,6 +66,7 @@ pub(crate) fn inspect_for(disk: &dyn Disk, path: &Path, wanted: LogKind) -> Resu
         .list(path)
         .map_err(|e| Error::io("list", path, &e))?
         .into_iter()
+        .filter(|name| !is_incidental(name))
         .map(|name| name.to_string_lossy().into_owned())
         .collect();
     if names.is_empty() {
@@ -115,29 +117,48 @@ pub(crate) fn inspect_damaged(disk: &dyn Disk, path: &Path, policy: &mut Policy)
     Ok(Directory::Store(Box::new(identity)))
 }
 
-/// Takes the lock of a store.
-pub(crate) fn take_lock(disk: &dyn Disk, dir: &Path, mode: LockMode) -> Result<Box<dyn Lock>> {
-    let path = dir.join(names::LOCK);
-    let lock = disk.lock(&path, mode).map_err(|e| match e.kind() {
-        // The lock file is created with the store and never removed, but some copying programs skip empty
-        // files.
-        io::ErrorKind::NotFound => Error::damaged(
-            &path,
-            0,
-            "the file is missing; if no process has the store open, an empty file of that name mends it",
-        ),
-        _ => Error::io("lock", &path, &e),
-    })?;
-    lock.ok_or_else(|| {
-        let text =
-            format!("{} is open in another process or by another handle; close it there", dir.display());
-        Error::new(ErrorKind::Locked, text)
-    })
+/// The locks on the directory of a store and on its lock file.
+#[derive(Debug)]
+struct StoreLock {
+    _file: Option<Box<dyn Lock>>,
+    _dir: Option<Box<dyn Lock>>,
 }
 
-/// The canonical path of a store, for messages and comparisons.
-pub(crate) fn canonical(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
-    disk.canonicalize(path).map_err(|e| Error::io("resolve", path, &e))
+impl Lock for StoreLock {}
+
+/// Takes the lock of a store.
+///
+/// Some programs that copy a store skip the empty lock file, and administrators remove it as stale. So the
+/// directory itself is locked too. The lock file excludes older versions of Pentad, which refuse a store
+/// without it; a writer creates it again.
+pub(crate) fn take_lock(disk: &dyn Disk, dir: &Path, mode: LockMode) -> Result<Box<dyn Lock>> {
+    let take = |path: &Path, taken: io::Result<Option<Box<dyn Lock>>>, tolerated| match taken {
+        Ok(Some(lock)) => Ok(Some(lock)),
+        Ok(None) => {
+            let text =
+                format!("{} is open in another process or by another handle; close it there", dir.display());
+            Err(Error::new(ErrorKind::Locked, text))
+        }
+        Err(e) if Some(e.kind()) == tolerated => Ok(None),
+        Err(e) => Err(Error::io("lock", path, &e)),
+    };
+    let of_dir = take(dir, disk.lock_dir(dir, mode), Some(io::ErrorKind::Unsupported))?;
+    let path = dir.join(names::LOCK);
+    let mut of_file = take(&path, disk.lock(&path, mode), Some(io::ErrorKind::NotFound))?;
+    if of_file.is_none() && mode == LockMode::Exclusive {
+        make_lock(disk, &path)?;
+        of_file = take(&path, disk.lock(&path, mode), None)?;
+    }
+    Ok(Box::new(StoreLock { _file: of_file, _dir: of_dir }))
+}
+
+/// Opens the directory at `path`. Returns its canonical path, and an environment in which that path always
+/// leads to this directory; see [`Disk::hold`].
+pub(crate) fn hold(environment: &Environment, path: &Path, marker: &str) -> Result<(PathBuf, Environment)> {
+    let disk = &environment.disk;
+    let dir = disk.canonicalize(path).map_err(|e| Error::io("resolve", path, &e))?;
+    let held = disk.hold(&dir, marker).map_err(|e| Error::io("open", &dir, &e))?;
+    Ok((dir, Environment { disk: held.unwrap_or_else(|| disk.clone()), ..environment.clone() }))
 }
 
 /// The directory around `to`, after checking that a copy of a store can be created there. `source` is the

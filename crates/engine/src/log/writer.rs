@@ -6,6 +6,7 @@
 //! synced ones.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -184,8 +185,26 @@ impl LogWriter {
                 .sync_whole()
                 .map_err(|e| Failure::Fatal(Error::io("sync", &self.active.segment.path, &e)))?;
         }
+        self.check_not_removed()?;
         self.state.mark = self.state.last_frame;
         Ok(())
+    }
+
+    /// Fails if somebody has removed the active segment, usually with its directory. The system still accepts
+    /// writes and syncs of such a file, but no open would find them.
+    pub(crate) fn check_not_removed(&self) -> Result<(), Failure> {
+        let path = &self.active.segment.path;
+        // Some file systems count no links, so the name decides.
+        let check = || {
+            if self.active.file.is_unlinked()? && self.shared.environment.disk.kind(path)?.is_none() {
+                return Err(io::Error::new(
+                    io::ErrorKind::NotFound,
+                    "the file was removed while it was open",
+                ));
+            }
+            Ok(())
+        };
+        check().map_err(|e| Failure::Fatal(Error::io("write to", path, &e)))
     }
 
     /// The end of the log.

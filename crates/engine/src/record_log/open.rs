@@ -16,12 +16,12 @@ use super::replay::Image;
 use super::scribe::Scribe;
 use super::share::Sharing;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::align_up;
 use crate::format::identity::{Identity, LogKind};
+use crate::format::{align_up, names};
 use crate::log::announce::Announced;
 use crate::log::catalog_file::CatalogFile;
 use crate::log::create::{Plan, find_or_create, sync_name};
-use crate::log::directory::{canonical, take_lock};
+use crate::log::directory::{hold, take_lock};
 use crate::log::end_numbers::check_numbers;
 use crate::log::policy::Policy;
 use crate::log::recovery::{Checkpointed, recover, replay_undecided};
@@ -36,11 +36,12 @@ use crate::seams::{LockMode, RememberingDisk};
 impl RecordLog {
     pub(super) fn open_with(path: &Path, options: &RecordLogOptions) -> Result<Self> {
         let plan = Plan { kind: LogKind::Records, alignment: Alignment::Compact };
-        let found = find_or_create(&options.environment, path, plan, options.create);
-        let identity = found.map_err(with_next_step)?;
+        find_or_create(&options.environment, path, plan, options.create).map_err(with_next_step)?;
+        let (dir, environment) = hold(&options.environment, path, names::IDENTITY)?;
+        let options = &options.clone().environment(environment);
         let disk = &options.environment.disk;
-        let dir = canonical(&**disk, path)?;
         let lock = take_lock(&**disk, &dir, LockMode::Exclusive)?;
+        let identity = find_or_create(&options.environment, &dir, plan, false).map_err(with_next_step)?;
         if identity.features.read_only_compatible != 0 {
             let text = format!(
                 "{} uses features that this program cannot write (bits {:#x})",

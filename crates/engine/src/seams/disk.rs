@@ -4,10 +4,11 @@
 //! after [`File::sync`], and a name only after [`Disk::sync_dir`]. Anything that is not synced may reach the
 //! medium in any order, partially, or not at all.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fmt::Debug;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::{Map, PrivateMap, ScratchMap};
 
@@ -42,11 +43,41 @@ pub enum LockMode {
     Exclusive,
 }
 
-/// A held lock. It is released when it is dropped or the process ends.
+/// Whether a file system, a desktop or version control leaves this name in an otherwise empty directory, as
+/// `lost+found`, `.DS_Store` or `.gitkeep`. Pentad ignores such entries, and never touches them.
+pub fn is_incidental(name: &OsStr) -> bool {
+    const OF_VOLUMES: [&str; 9] = [
+        "lost+found",
+        ".snapshot",
+        ".zfs",
+        ".fseventsd",
+        ".Spotlight-V100",
+        ".TemporaryItems",
+        ".Trashes",
+        "$RECYCLE.BIN",
+        "System Volume Information",
+    ];
+    const OF_DESKTOPS: [&str; 5] = [".DS_Store", ".localized", ".directory", "Thumbs.db", "desktop.ini"];
+    const OF_VERSION_CONTROL: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
+    let Some(name) = name.to_str() else { return false };
+    [&OF_VOLUMES[..], &OF_DESKTOPS, &OF_VERSION_CONTROL].iter().any(|names| names.contains(&name))
+        || ["._", ".Trash-"].iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// A held lock. It is released when it is dropped or the process ends. A forked child does not inherit it.
 pub trait Lock: Debug + Send + Sync {}
 
 /// A file system.
 pub trait Disk: Debug + Send + Sync + 'static {
+    /// Opens the directory at the canonical path `dir`, and returns a disk that resolves all paths below `dir`
+    /// in that directory, even after it was moved or replaced. New files there belong to the owner of the file
+    /// `marker`, so that a write by root does not lock the owner out.
+    ///
+    /// The default returns `None`, and the caller goes on by path. A disk that wraps another one should wrap
+    /// the result too.
+    fn hold(&self, _dir: &Path, _marker: &str) -> io::Result<Option<Arc<dyn Disk>>> {
+        Ok(None)
+    }
     /// The kind of `path`, following links; `None` if nothing is there.
     fn kind(&self, path: &Path) -> io::Result<Option<PathKind>>;
     /// The names in a directory, in any order.
@@ -85,6 +116,10 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// Takes a lock on an existing file without waiting. Returns `None` if another holder, in this process or
     /// another, prevents it.
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>>;
+    /// The same for a directory. The default fails with `Unsupported`.
+    fn lock_dir(&self, _dir: &Path, _mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "the disk has no locks on directories"))
+    }
 }
 
 /// An open file. All methods can be called from several threads.
@@ -105,6 +140,10 @@ pub trait File: Debug + Send + Sync {
     fn length(&self) -> io::Result<u64>;
     /// Makes contents and length durable (`fdatasync`).
     fn sync(&self) -> io::Result<()>;
+    /// Whether the last name of the file was removed. The default says no.
+    fn is_unlinked(&self) -> io::Result<bool> {
+        Ok(false)
+    }
     /// Maps the first `length` bytes for reading. Writes with [`File::write_at`] are visible in the map.
     fn map(&self, length: u64) -> io::Result<Map>;
     /// The same, but the file may still be shorter. Bytes after its end must not be read until the file has

@@ -23,10 +23,16 @@ use super::{
 pub(crate) const DIRECTORY: &str = "(in memory)";
 
 /// A disk in memory.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct MemoryDisk {
-    outside: RealDisk,
-    files: Mutex<BTreeMap<PathBuf, Arc<fs::File>>>,
+    outside: Arc<dyn Disk>,
+    files: Arc<Mutex<BTreeMap<PathBuf, Arc<fs::File>>>>,
+}
+
+impl Default for MemoryDisk {
+    fn default() -> Self {
+        Self { outside: Arc::new(RealDisk), files: Arc::default() }
+    }
 }
 
 impl MemoryDisk {
@@ -69,6 +75,11 @@ fn unnamed_temporary_file() -> io::Result<fs::File> {
 }
 
 impl Disk for MemoryDisk {
+    fn hold(&self, dir: &Path, marker: &str) -> io::Result<Option<Arc<dyn Disk>>> {
+        let held = if is_inside(dir) { None } else { self.outside.hold(dir, marker)? };
+        Ok(held.map(|outside| Arc::new(Self { outside, files: Arc::clone(&self.files) }) as Arc<dyn Disk>))
+    }
+
     fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
         if !is_inside(path) {
             return self.outside.kind(path);

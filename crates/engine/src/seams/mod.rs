@@ -11,17 +11,21 @@ mod disk;
 mod environment;
 #[cfg(not(loom))]
 mod fields;
+mod file_lock;
 mod growing;
+mod held_disk;
 pub(crate) mod lock;
 mod mapping;
 mod memory_disk;
 mod memory_limit;
+mod owner;
 mod page_cache;
 mod parallel;
 mod private_map;
 mod random;
 mod read_ahead;
 mod real_disk;
+mod real_file;
 mod region;
 mod remembering_disk;
 mod scratch;
@@ -38,10 +42,11 @@ pub use allocator::give_back_freed_memory;
 pub use bus_error::report_bus_errors;
 pub use clock::{Clock, StoppedClock, SystemClock};
 pub(crate) use disk::uninterrupted;
-pub use disk::{Access, Disk, File, Lock, LockMode, PathKind};
+pub use disk::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental};
 pub use environment::Environment;
 #[cfg(not(loom))]
 pub(crate) use fields::agreeing;
+pub(crate) use file_lock::Process;
 pub(crate) use growing::Growing;
 pub(crate) use mapping::{
     BURST, StoreMap, WeakStoreMap, prefetch, prefetch_all, prefetch_bytes, zeroed_words,

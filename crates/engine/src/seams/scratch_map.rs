@@ -4,7 +4,7 @@
 //! reserved before it is mapped, because a write through a map cannot report a full disk.
 
 use std::io;
-use std::path::Path;
+use std::os::fd::BorrowedFd;
 
 use memmap2::MmapMut;
 
@@ -20,24 +20,24 @@ impl ScratchMap {
 
     /// An unnamed file in the file system of `dir`.
     #[cfg(target_os = "linux")]
-    pub(super) fn in_directory(dir: &Path, length: u64) -> io::Result<Self> {
+    pub(super) fn in_directory(dir: BorrowedFd<'_>, length: u64) -> io::Result<Self> {
         use rustix::fs::{FallocateFlags, Mode, OFlags};
 
         /// Btrfs, ZFS and bcachefs take new blocks for every write, whatever was reserved.
         const COPY_ON_WRITE: [i128; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
 
-        if COPY_ON_WRITE.contains(&(i128::from(rustix::fs::statfs(dir)?.f_type) & 0xffff_ffff)) {
+        if COPY_ON_WRITE.contains(&(i128::from(rustix::fs::fstatfs(dir)?.f_type) & 0xffff_ffff)) {
             return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system copies on write"));
         }
         let flags = OFlags::TMPFILE | OFlags::EXCL | OFlags::RDWR | OFlags::CLOEXEC;
-        let file = rustix::fs::open(dir, flags, Mode::RUSR | Mode::WUSR)?;
+        let file = rustix::fs::openat(dir, ".", flags, Mode::RUSR | Mode::WUSR)?;
         rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, length)?;
         super::store_file::map_unnamed(file.into()).map(Self)
     }
 
     /// Other systems have no unnamed files.
     #[cfg(not(target_os = "linux"))]
-    pub(super) fn in_directory(_dir: &Path, _length: u64) -> io::Result<Self> {
+    pub(super) fn in_directory(_dir: BorrowedFd<'_>, _length: u64) -> io::Result<Self> {
         Err(io::Error::new(io::ErrorKind::Unsupported, "the system has no unnamed files"))
     }
 }

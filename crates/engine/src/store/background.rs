@@ -27,7 +27,7 @@ const EXPIRY_TICKS: u32 = 10;
 const PARK: Duration = Duration::from_secs(5);
 
 /// The running threads, which are joined when the store is closed.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Threads {
     handles: Mutex<Vec<JoinHandle<()>>>,
     stop: Arc<Stop>,
@@ -95,7 +95,7 @@ impl Stop {
 impl Threads {
     /// Starts the threads of a store, if it should have any.
     pub(crate) fn start(core: &Arc<Core>) -> Result<Self> {
-        let threads = Self { handles: Mutex::default(), stop: Arc::default() };
+        let threads = Self::default();
         if !core.environment.background {
             return Ok(threads);
         }
@@ -166,10 +166,15 @@ impl Threads {
 }
 
 fn mark_until(core: &Core, stop: &Stop) {
-    let mut tick = 0u32;
+    let (mut tick, mut checked) = (0u32, core.published.tail());
     while !stop.wait(1) {
         tick = tick.wrapping_add(1);
-        core.upkeep.note("recording marks", core.mark_if_due(tick.is_multiple_of(EXPIRY_TICKS)));
+        let is_second = tick.is_multiple_of(EXPIRY_TICKS);
+        core.upkeep.note("recording marks", core.mark_if_due(is_second));
+        // Commits without a sync do not notice that the directory was removed.
+        if is_second && std::mem::replace(&mut checked, core.published.tail()) != checked {
+            core.upkeep.note("looking for the log", core.check_not_removed());
+        }
     }
 }
 
@@ -269,6 +274,14 @@ impl Core {
         self.index.maintain(self.view(), idle)
     }
 
+    /// Poisons the store if its active segment was removed.
+    fn check_not_removed(&self) -> Result<()> {
+        if self.check_writable().is_err() {
+            return Ok(());
+        }
+        self.at_log_end(|writer| writer.check_not_removed())
+    }
+
     /// Whether little was written since the log ended at `tail`.
     pub(super) fn is_calm_since(&self, tail: LogOffset) -> bool {
         self.published.tail().0.saturating_sub(tail.0) <= self.options.segment_bytes / 64
@@ -277,6 +290,7 @@ impl Core {
     /// Does all background work that is due, once.
     pub(crate) fn maintain(&self) -> Result<()> {
         self.check_writable()?;
+        self.check_not_removed()?;
         self.mark_if_due(true)?;
         while self.maintain_index(Duration::MAX) {}
         self.sweep_namespaces();

@@ -39,7 +39,7 @@ use crate::log::writer::{LogWriter, Shared};
 use crate::numbers::Timestamp;
 use crate::options::{Options, Retention};
 use crate::seams::lock::{Mutex, MutexGuard, OnceLock};
-use crate::seams::{Environment, Lock, Scratch};
+use crate::seams::{Environment, Lock, Process, Scratch};
 
 /// The shared state of an open store.
 #[derive(Debug)]
@@ -86,6 +86,8 @@ pub(crate) struct Core {
     pub(crate) closed: AtomicBool,
     /// The lock on the directory, released at close.
     pub(crate) lock: Mutex<Option<Box<dyn Lock>>>,
+    /// The process that holds the lock.
+    pub(crate) process: Process,
     /// Whether an entry has expired since the time was last recorded.
     pub(crate) expiry_seen: AtomicBool,
     pub(crate) counters: Counters,
@@ -121,6 +123,7 @@ impl Core {
             return Err(Error::new(ErrorKind::ReadOnly, text));
         }
         self.check_open()?;
+        self.check_process()?;
         match self.poisoned.get() {
             None => Ok(()),
             Some(cause) => Err(Error::new(
@@ -136,6 +139,15 @@ impl Core {
     #[inline]
     pub(crate) fn check_open(&self) -> Result<()> {
         if self.closed.load(Ordering::Acquire) { Err(self.closed_error()) } else { Ok(()) }
+    }
+
+    /// Fails in a forked child, which has neither the lock nor the threads of the store.
+    pub(crate) fn check_process(&self) -> Result<()> {
+        if self.process.is_current() {
+            return Ok(());
+        }
+        let text = format!("{} was opened before this process was forked; open it here", self.dir.display());
+        Err(Error::new(ErrorKind::Closed, text))
     }
 
     pub(crate) fn closed_error(&self) -> Error {

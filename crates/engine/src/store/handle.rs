@@ -46,10 +46,23 @@ pub(super) struct Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        // A caller who needs the error calls `close`. If closing fails here, recovery repairs it at the next
-        // open.
-        drop(self.core.close());
+        if self.core.process.is_current() {
+            // A caller who needs the error calls `close`. If closing fails here, recovery repairs it at the next
+            // open.
+            drop(self.close());
+        } else {
+            // The files and threads belong to the parent of this process.
+            std::mem::forget((Arc::clone(&self.core), std::mem::take(&mut self.threads)));
+        }
+    }
+}
+
+impl Handle {
+    fn close(&self) -> Result<()> {
+        self.core.check_process()?;
+        let result = self.core.close();
         self.threads.join();
+        result
     }
 }
 
@@ -138,12 +151,11 @@ impl Store {
     /// When the end of the log could not be made durable. Commits at level `Os` may then be lost; those at
     /// `Disk` are not.
     pub fn close(&self) -> Result<()> {
-        let result = self.writable()?.close();
-        self.handle.threads.join();
-        result
+        self.writable()?;
+        self.handle.close()
     }
 
-    /// The store's directory.
+    /// The path of the store's directory at the time of the open.
     pub fn path(&self) -> &Path {
         &self.core().dir
     }

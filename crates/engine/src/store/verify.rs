@@ -8,7 +8,7 @@ use std::sync::PoisonError;
 use super::answer::Answer;
 use super::core::Core;
 use super::handle::Store;
-use super::open::lock_if_there;
+use super::open::Inspected;
 use super::verification::{Subject, Verification};
 use super::verify_report::{Damage, Progress, VerifyReport};
 use crate::error::{Error, ErrorKind, Result};
@@ -16,8 +16,6 @@ use crate::format::identity::{self, Identity};
 use crate::format::names;
 use crate::log::catalog_file::{self, read_file};
 use crate::log::checkpoint_file;
-use crate::log::directory::{Directory, canonical, inspect_damaged};
-use crate::log::policy::Policy;
 use crate::options::Options;
 
 impl Store {
@@ -107,18 +105,9 @@ pub fn verify<A: Answer>(
     options: &Options,
     progress: &mut dyn FnMut(Progress) -> A,
 ) -> Result<VerifyReport> {
+    let Inspected { dir, options, identity, policy, lock: _lock } =
+        options.while_locked(|| Inspected::at(path, options))?;
     let disk = &*options.environment.disk;
-    let held = options.while_locked(|| {
-        let mut policy = Policy::Skip(Vec::new());
-        let Directory::Store(identity) = inspect_damaged(disk, path, &mut policy)? else {
-            let text = format!("there is no store at {}", path.display());
-            return Err(Error::new(ErrorKind::StoreNotFound, text));
-        };
-        let dir = canonical(disk, path)?;
-        let lock = lock_if_there(options, &dir, &mut policy)?;
-        Ok((identity, dir, policy, lock))
-    });
-    let (identity, dir, policy, _lock) = held?;
     let loaded = catalog_file::load(disk, &dir)?;
     let faults: Vec<_> = loaded.faults().collect();
     let Some(catalog) = loaded.catalog else {

@@ -45,25 +45,17 @@ fn with_catalog_field(offset: usize, number: u64) -> BTreeMap<PathBuf, Vec<u8>> 
 }
 
 /// A program that copied a store left out the empty file `lock`. The open then failed with an I/O error that
-/// seemed temporary, and so did `verify`, which should have named the cause.
+/// seemed temporary.
 #[test]
-fn f10_a_store_without_its_lock_is_damaged_and_verify_names_the_file() {
+fn f10_a_store_without_its_lock_file_is_sound() {
     let mut image = closed().image();
     image.remove(Path::new("/store/lock"));
     let disk = SimDisk::from_image(1, &image);
-    for result in [on(&disk).open(STORE), on(&disk).open_read_only(STORE)] {
-        let error = result.expect_err("without the lock nobody is kept out");
-        assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
-        assert!(
-            error.to_string().contains("/store/lock") && error.to_string().contains("empty file"),
-            "{error}"
-        );
-    }
+    assert_eq!(on(&disk).open_read_only(STORE).unwrap().get("key").unwrap().unwrap(), b"value");
     let report = verify(Path::new(STORE), &on(&disk), &mut |_| {}).unwrap();
-    let [damage] = &report.damage[..] else { panic!("{:?}", report.damage) };
-    assert_eq!(damage.file, Path::new("/store/lock"));
-    assert!(report.entries > 0, "the rest is read all the same: {report:?}");
+    assert!(report.damage.is_empty() && report.entries > 0, "{report:?}");
     assert_eq!(disk.image(), image);
+    assert_eq!(on(&disk).open(STORE).unwrap().get("key").unwrap().unwrap(), b"value");
     repair(Path::new(STORE), Path::new("/new"), &on(&disk), &mut |_| {}).unwrap();
     let store = on(&disk).open("/new").unwrap();
     assert_eq!(store.get("key").unwrap().unwrap(), b"value");

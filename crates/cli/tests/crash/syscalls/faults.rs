@@ -174,8 +174,8 @@ fn f09_every_call_that_finds_the_disk_full_is_told_and_loses_nothing() {
         fault("fallocate", "error=ENOSPC", ENOSPC),
         fault("fallocate", "error=EOPNOTSUPP", May::Nothing),
         fault("openat", "error=ENOSPC", ENOSPC),
-        fault("mkdir", "error=ENOSPC", ENOSPC),
-        fault("rename", "error=ENOSPC", ENOSPC),
+        fault("mkdirat", "error=ENOSPC", ENOSPC),
+        fault("renameat", "error=ENOSPC", ENOSPC),
         fault("fdatasync", "error=ENOSPC", ENOSPC),
     ];
     inject("syscalls::space", &faults, false);
@@ -188,6 +188,7 @@ fn f10_every_failing_read_of_the_program_is_told_and_nothing_altered_comes_out()
         fault("pread64", "error=EINTR", May::Nothing),
         fault("getdents64", "error=EIO", EIO),
         fault("statx", "error=EIO", EIO),
+        fault("newfstatat", "error=EIO", EIO),
     ];
     let hits = inject("syscalls::reads", &faults, true);
     for hit in hits.iter().filter(|hit| hit.scenario.starts_with("verify") && hit.call.contains("EIO")) {
@@ -198,13 +199,13 @@ fn f10_every_failing_read_of_the_program_is_told_and_nothing_altered_comes_out()
 #[test]
 fn f11_every_failing_rename_and_removal_of_the_program_is_told_or_made_up_for() {
     let faults = [
-        fault("rename", "error=EIO", EIO),
-        fault("unlink", "error=EIO", EIO),
-        fault("unlink", "error=EACCES", May::Refuse("Permission denied")),
+        fault("renameat", "error=EIO", EIO),
+        fault("unlinkat", "error=EIO", EIO),
+        fault("unlinkat", "error=EACCES", May::Refuse("Permission denied")),
     ];
     let hits = inject("syscalls::names", &faults, false);
     // The next open removes files that compaction could not remove.
-    only_these_may_be_passed_over(&hits, &["unlink("]);
+    only_these_may_be_passed_over(&hits, &["unlinkat("]);
 }
 
 #[test]
@@ -219,7 +220,7 @@ fn f25_running_out_of_descriptors_memory_locks_or_threads_at_any_call_is_told_an
     let mut hits = inject("syscalls::resources", &faults, true);
     // `verify` first asks for the lengths of the files, only for its progress bar.
     hits.retain(|hit| !hit.scenario.starts_with("verify"));
-    let reserve = ["/reserve\"", "/store\", O_RDONLY|O_CLOEXEC)"];
+    let reserve = ["\"reserve\"", "/store>, \".\", O_RDONLY"];
     // If unlocking fails, closing the descriptor right afterwards releases the lock.
     only_these_may_be_passed_over(&hits, &[&reserve[..], &["/proc/", "LOCK_UN"]].concat());
 }

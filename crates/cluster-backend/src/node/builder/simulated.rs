@@ -6,12 +6,14 @@ use super::NodeBuilder;
 use crate::error::Result;
 use crate::node::Shared;
 use crate::raft::GroupDirectory;
+use crate::seams::DiskPath;
 
 impl NodeBuilder {
     /// As [`NodeBuilder::start`]. Calls `listen` at the moment at which a real node begins to serve.
     pub(crate) async fn start_simulated(self, address: &str, listen: impl FnOnce(Arc<Shared>)) -> Result<()> {
-        let group = GroupDirectory::open(self.dir.join("group"), self.retention)?;
-        let me = self.identity(&self.dir.join("node"), address)?;
+        let dir = DiskPath::new(&self.dir);
+        let group = GroupDirectory::open(dir.join("group"), self.retention)?;
+        let me = self.identity(&dir.join("node"), address)?;
         let shared = Shared::new(me, group, self.timing, self.limits)?;
         listen(Arc::clone(&shared));
         self.run(&shared, None, None, true).await

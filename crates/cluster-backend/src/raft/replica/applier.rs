@@ -5,7 +5,7 @@
 //! and its log has the reason.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 
-use super::directory::{GroupDirectory, remove};
+use super::directory::GroupDirectory;
 use super::machine::Machine;
 use super::saver::Saver;
 use super::snapshot::{SnapshotData, SnapshotFiles};
@@ -340,7 +340,7 @@ impl Worker {
         self.view.set_membership(self.machine.membership().clone(), self.machine.highest_id());
         self.view.saved(u64::MAX);
         self.has_failed = false;
-        discard(old);
+        discard(&self.group, &old);
         tracing::info!(index = files.meta.last_log_id.map(|id| id.index), store = %path.display(), "a snapshot was installed");
         match SnapshotFiles::adopt(&self.group, files) {
             Ok(files) => self.saver.keep(files),
@@ -350,12 +350,11 @@ impl Worker {
 }
 
 /// Removes a store after a snapshot has replaced it. Readers of the old store can finish.
-fn discard(old: Machine) {
-    let path = old.store().path().to_owned();
+fn discard(group: &GroupDirectory, old: &Machine) {
     if let Err(error) = old.store().close() {
         tracing::warn!(%error, "the store before the snapshot was not closed cleanly; it is removed all the same");
     }
-    remove(Path::new(&path));
+    group.discard_store(old.store());
 }
 
 fn bytes_of(entry: &Entry) -> u64 {

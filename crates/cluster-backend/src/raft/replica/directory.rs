@@ -13,18 +13,16 @@
 //! are irrelevant, and are removed when the node starts.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use pentad_engine::seams::{Access, Environment, StoppedClock};
+use pentad_engine::seams::{Environment, StoppedClock};
 use pentad_engine::{Durability, Options, Retention, Store};
 
 use crate::disk::{Ballast, DiskRoom};
 use crate::error::{Error, ErrorKind, Result};
-use crate::planted::{Bug, planted};
-use crate::seams;
-use crate::seams::files::{self, disk};
+use crate::seams::DiskPath;
 
 const STORE: &str = "store-";
 const CURRENT: &str = "current";
@@ -32,7 +30,7 @@ const CURRENT: &str = "current";
 /// The directory of a group.
 #[derive(Debug)]
 pub(crate) struct GroupDirectory {
-    path: PathBuf,
+    path: DiskPath,
     /// The options of its stores.
     options: Options,
     next_store: AtomicU64,
@@ -43,27 +41,26 @@ pub(crate) struct GroupDirectory {
 impl GroupDirectory {
     /// Opens the directory at `path`, or creates it durably, together with its two parent directories.
     /// Without `retention`, the size of the disk determines how much the stores retain.
-    pub(crate) fn open(path: PathBuf, retention: impl Into<Option<Retention>>) -> Result<Arc<Self>> {
+    pub(crate) fn open(path: DiskPath, retention: impl Into<Option<Retention>>) -> Result<Arc<Self>> {
         Self::open_with(path, retention.into(), Options::new())
     }
 
     /// The same with further options for the stores.
     pub(crate) fn open_with(
-        path: PathBuf,
+        path: DiskPath,
         retention: Option<Retention>,
         options: Options,
     ) -> Result<Arc<Self>> {
         let ballast = Ballast::at(path.join("ballast"));
         ballast.give_up();
         for dir in [path.clone(), path.join("snapshots"), path.join("incoming")] {
-            files::create_dir_all(&dir)
-                .map_err(|error| Error::io(format!("create {}", dir.display()), &error))?;
+            dir.create_dir_all()?;
         }
-        for dir in path.ancestors().take(3).filter(|dir| !dir.as_os_str().is_empty()) {
-            sync_dir(dir)?;
+        for dir in [path.clone(), path.parent(), path.parent().parent()] {
+            dir.sync_dir()?;
         }
         let mut last = 0;
-        for name in names_in(&path)? {
+        for name in path.names()? {
             last = last.max(store_number(&name).unwrap_or(0));
         }
         let room = DiskRoom::of(&path)?;
@@ -88,22 +85,22 @@ impl GroupDirectory {
     }
 
     /// The path of the Raft log.
-    pub(crate) fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> DiskPath {
         self.path.join("log")
     }
 
     /// The path of the snapshots for other nodes.
-    pub(in crate::raft) fn snapshots(&self) -> PathBuf {
+    pub(in crate::raft) fn snapshots(&self) -> DiskPath {
         self.path.join("snapshots")
     }
 
     /// The path of snapshots in transfer from other nodes.
-    pub(in crate::raft) fn incoming(&self) -> PathBuf {
+    pub(in crate::raft) fn incoming(&self) -> DiskPath {
         self.path.join("incoming")
     }
 
     /// An unused path for a new store.
-    pub(super) fn new_store(&self) -> PathBuf {
+    pub(super) fn new_store(&self) -> DiskPath {
         let number = self.next_store.fetch_add(1, Ordering::Relaxed);
         self.path.join(format!("{STORE}{number:04}"))
     }
@@ -111,7 +108,7 @@ impl GroupDirectory {
     /// Opens the current store, or creates the first one, and removes all others.
     pub(super) fn open_current(&self) -> Result<Store> {
         let pointer = self.path.join(CURRENT);
-        let named = files::read(&pointer);
+        let named = pointer.read();
         let is_new = named.is_err();
         let path = match named {
             Ok(name) => {
@@ -135,33 +132,38 @@ impl GroupDirectory {
     }
 
     /// Opens a store of this group.
-    pub(super) fn open_store(&self, path: &Path, create: bool) -> Result<Store> {
+    pub(super) fn open_store(&self, path: &DiskPath, create: bool) -> Result<Store> {
         open_store(path, create, self.options.clone())
+    }
+
+    /// Removes a closed store of this group.
+    pub(super) fn discard_store(&self, store: &Store) {
+        self.path.join(store.path()).discard();
     }
 
     /// Makes the store at `path` the current one. It must be durable.
     pub(crate) fn set_current(&self, path: &Path) -> Result<()> {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        replace(&self.path.join(CURRENT), format!("{name}\n").as_bytes())
+        self.path.join(CURRENT).replace(format!("{name}\n").as_bytes())
     }
 
     /// Removes all partially received snapshots except the one named `kept`.
     pub(in crate::raft) fn remove_incoming_but(&self, kept: &str) -> Result<()> {
-        for name in names_in(&self.incoming())? {
+        for name in self.incoming().names()? {
             if name != kept {
-                remove(&self.incoming().join(name));
+                self.incoming().join(name).discard();
             }
         }
         Ok(())
     }
 
     fn remove_others(&self, current: &Path) -> Result<()> {
-        for name in names_in(&self.path)? {
+        for name in self.path.names()? {
             let path = self.path.join(&name);
             // Unfinished restores have names that end with the name of a store.
             let is_store = name.contains(STORE) || name.starts_with('.');
-            if is_store && path != *current && files::is_dir(&path) {
-                remove(&path);
+            if is_store && *path != *current && path.is_dir() {
+                path.discard();
             }
         }
         Ok(())
@@ -170,63 +172,10 @@ impl GroupDirectory {
 
 /// Opens a store for a state machine. Only entries advance its time. It need not sync its commits, because
 /// the Raft log can replay everything that a power cut removes.
-pub(super) fn open_store(path: &Path, create: bool, options: Options) -> Result<Store> {
-    let machine = seams::environment();
+pub(super) fn open_store(path: &DiskPath, create: bool, options: Options) -> Result<Store> {
+    let machine = path.environment();
     let environment = Environment { clock: Arc::new(StoppedClock::over(machine.clock)), ..machine };
     Ok(options.durability(Durability::Os).create(create).environment(environment).open(path)?)
-}
-
-/// Replaces a small file atomically. The change is durable when this returns.
-pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
-    let failed = |error: io::Error| Error::io(format!("write {}", path.display()), &error);
-    let temporary = path.with_extension("new");
-    let file = files::create(&temporary).map_err(failed)?;
-    file.write_all_at(bytes, 0).map_err(failed)?;
-    if !planted(Bug::RenamedBeforeSync) {
-        file.sync_whole().map_err(failed)?;
-    }
-    disk().rename(&temporary, path).map_err(failed)?;
-    sync_dir(path.parent().unwrap_or(Path::new(".")))
-}
-
-pub(crate) fn sync_dir(path: &Path) -> Result<()> {
-    let synced = disk().sync_dir(path);
-    synced.map_err(|error| Error::io(format!("sync the directory {}", path.display()), &error))
-}
-
-/// Syncs a directory with all its contents.
-pub(in crate::raft) fn sync_tree(path: &Path) -> Result<()> {
-    for name in names_in(path)? {
-        let inner = path.join(name);
-        if files::is_dir(&inner) {
-            sync_tree(&inner)?;
-            continue;
-        }
-        let synced = disk().open(&inner, Access::Read).and_then(|file| file.sync_whole());
-        synced.map_err(|error| Error::io(format!("sync {}", inner.display()), &error))?;
-    }
-    sync_dir(path)
-}
-
-/// Removes an unneeded directory. If that fails, the next start removes it.
-pub(super) fn remove(path: &Path) {
-    if let Err(error) = files::remove_dir_all(path)
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        tracing::warn!(path = %path.display(), %error, "cannot remove a directory that is not needed any more");
-    }
-}
-
-pub(super) fn names_in(path: &Path) -> Result<Vec<String>> {
-    let failed = |error: io::Error| Error::io(format!("list {}", path.display()), &error);
-    let mut names = Vec::new();
-    for entry in disk().list(path).map_err(failed)? {
-        if let Ok(name) = entry.into_string() {
-            names.push(name);
-        }
-    }
-    names.sort();
-    Ok(names)
 }
 
 fn store_number(name: &str) -> Option<u64> {

@@ -13,6 +13,7 @@ use super::super::requests::Limits;
 use super::super::snapshot::{SnapshotData, SnapshotFiles};
 use super::*;
 use crate::raft::types::{LeaderId, Member, Membership, NodeId};
+use crate::seams::DiskPath;
 
 #[path = "full_disk_tests.rs"]
 mod full_disk;
@@ -149,7 +150,8 @@ fn copy(from: &Path, to: &Path) {
 /// Loads the state machine at `path`, with a table of requests that is so small that it is almost always
 /// full.
 fn loaded(path: &Path, create: bool) -> Machine {
-    let mut machine = Machine::load(open_store(path, create, Default::default()).unwrap()).unwrap();
+    let mut machine =
+        Machine::load(open_store(&DiskPath::new(path), create, Default::default()).unwrap()).unwrap();
     machine.requests = machine.requests.limited(Limits { rows: 2, bytes: 1 << 20, floors: 2 });
     machine
 }
@@ -187,8 +189,10 @@ fn f18_f19_f20_a_replica_that_stops_after_any_entry_replays_to_the_same() {
 #[test]
 fn what_is_written_to_namespaces_is_there_and_what_names_none_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let mut machine =
-        Machine::load(open_store(&dir.path().join("store"), true, Default::default()).unwrap()).unwrap();
+    let mut machine = Machine::load(
+        open_store(&DiskPath::new(dir.path().join("store")), true, Default::default()).unwrap(),
+    )
+    .unwrap();
     let results: Vec<_> = (0..)
         .zip(about_namespaces())
         .map(|(index, kind)| match machine.apply(&command(index, None, kind)).unwrap().0.result.unwrap() {
@@ -260,7 +264,8 @@ fn f18_f20_entries_that_are_applied_together_come_to_what_they_come_to_alone() {
     ] {
         let begin = |what: &str| {
             let path = dir.path().join(format!("{name}-{what}"));
-            let mut machine = Machine::load(open_store(&path, true, Default::default()).unwrap()).unwrap();
+            let mut machine =
+                Machine::load(open_store(&DiskPath::new(&path), true, Default::default()).unwrap()).unwrap();
             machine.requests = machine.requests.limited(limits);
             machine
         };
@@ -329,7 +334,7 @@ fn f14_f24_a_write_whose_answer_no_message_holds_is_refused_and_changes_nothing(
 }
 
 fn group(path: PathBuf) -> (Arc<GroupDirectory>, Machine) {
-    let group = GroupDirectory::open(path, RETENTION).unwrap();
+    let group = GroupDirectory::open(DiskPath::new(path), RETENTION).unwrap();
     let mut machine = Machine::load(group.open_current().unwrap()).unwrap();
     for entry in log() {
         machine.apply(&entry).unwrap();
@@ -342,7 +347,7 @@ fn f22_a_snapshot_is_the_state_and_one_that_is_altered_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let (sender, machine) = group(dir.path().join("sender"));
     let taken = SnapshotFiles::take(machine.store(), &sender, || (), || true).unwrap();
-    let receiver = GroupDirectory::open(dir.path().join("receiver"), RETENTION).unwrap();
+    let receiver = GroupDirectory::open(DiskPath::new(dir.path().join("receiver")), RETENTION).unwrap();
     let stores = || {
         fs::read_dir(dir.path().join("receiver"))
             .unwrap()
@@ -393,7 +398,7 @@ fn f22_a_stop_amid_an_installation_leaves_the_old_state_or_the_new_one() {
     let (sender, machine) = group(dir.path().join("sender"));
     let taken = SnapshotFiles::take(machine.store(), &sender, || (), || true).unwrap();
     let path = dir.path().join("receiver");
-    let receiver = GroupDirectory::open(path.clone(), RETENTION).unwrap();
+    let receiver = GroupDirectory::open(DiskPath::new(path.clone()), RETENTION).unwrap();
     drop(receiver.open_current().unwrap());
 
     let arrived = receiver.incoming().join("s");
@@ -404,14 +409,14 @@ fn f22_a_stop_amid_an_installation_leaves_the_old_state_or_the_new_one() {
 
     // The snapshot is prepared but not yet current: the old state remains, and the new store is removed.
     copy(&path, &dir.path().join("before"));
-    let before = GroupDirectory::open(dir.path().join("before"), RETENTION).unwrap();
+    let before = GroupDirectory::open(DiskPath::new(dir.path().join("before")), RETENTION).unwrap();
     assert_eq!(Machine::load(before.open_current().unwrap()).unwrap().applied(), None);
     assert!(!dir.path().join("before").join(store.file_name().unwrap()).exists());
 
     // The snapshot has become current: the new state is used, whatever has not been cleaned up.
     receiver.set_current(&store).unwrap();
     copy(&path, &dir.path().join("after"));
-    let after = GroupDirectory::open(dir.path().join("after"), RETENTION).unwrap();
+    let after = GroupDirectory::open(DiskPath::new(dir.path().join("after")), RETENTION).unwrap();
     let opened = Machine::load(after.open_current().unwrap()).unwrap();
     assert_eq!(opened.applied(), installed.applied());
     assert_eq!(contents(opened.store()), contents(machine.store()));

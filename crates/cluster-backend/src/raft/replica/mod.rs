@@ -29,8 +29,7 @@ mod stopped;
 mod view;
 
 pub(crate) use applier::Applier;
-pub(in crate::raft) use directory::sync_tree;
-pub(crate) use directory::{GroupDirectory, replace, sync_dir};
+pub(crate) use directory::GroupDirectory;
 pub(crate) use saver::Saver;
 pub(crate) use snapshot::{SnapshotData, SnapshotFiles};
 pub(in crate::raft) use stopped::StoppedStore;

@@ -15,11 +15,12 @@ use super::super::applier::Applier;
 use super::super::snapshot::SnapshotData;
 use super::*;
 use crate::raft::types::{Entry, LeaderId, LogId, NodeId};
+use crate::seams::DiskPath;
 
 const SOON: Duration = Duration::from_secs(20);
 
 fn group(path: &Path) -> Arc<GroupDirectory> {
-    GroupDirectory::open(path.to_owned(), Retention::Commits(0)).unwrap()
+    GroupDirectory::open(DiskPath::new(path), Retention::Commits(0)).unwrap()
 }
 
 /// A write of `key`, or a blank entry.

@@ -4,7 +4,7 @@
 //! verified byte by byte and opened before it replaces anything.
 
 use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,13 +12,12 @@ use pentad_client::wire;
 use pentad_engine::{Options, Store};
 use prost::Message;
 
-use super::directory::{GroupDirectory, names_in, remove, replace, sync_dir};
+use super::directory::GroupDirectory;
 use super::machine::{Machine, meta_of};
 use crate::error::{Error, ErrorKind, Result};
 use crate::raft::convert::Wire;
 use crate::raft::types::SnapshotMeta;
-use crate::seams;
-use crate::seams::files::{self, disk};
+use crate::seams::DiskPath;
 
 const META: &str = "meta";
 const FILES: &str = "files";
@@ -30,7 +29,7 @@ const UNFINISHED: &str = ".part";
 pub(crate) struct SnapshotFiles {
     pub(crate) meta: SnapshotMeta,
     pub(crate) name: String,
-    dir: PathBuf,
+    dir: DiskPath,
     /// Whether the files are removed after the last holder.
     is_retired: AtomicBool,
 }
@@ -52,24 +51,24 @@ impl SnapshotFiles {
             let index = meta.last_log_id.map_or(0, |id| id.index);
             let name = format!("{index:016x}-{number:016x}");
             let dir = group.snapshots().join(&name);
-            let renamed = disk().rename(&unfinished, &dir);
+            let renamed = unfinished.rename(&dir);
             renamed.map_err(|error| Error::io(format!("name the snapshot {}", dir.display()), &error))?;
-            sync_dir(&group.snapshots())?;
+            group.snapshots().sync_dir()?;
             Ok(Arc::new(Self { meta, name, dir, is_retired: AtomicBool::new(false) }))
         });
         if made.is_err() {
-            remove(&unfinished);
+            unfinished.discard();
         }
         made
     }
 
     fn write(
         store: &Store,
-        dir: &Path,
+        dir: &DiskPath,
         note: impl FnOnce(),
         is_wanted: impl Fn() -> bool,
     ) -> Result<SnapshotMeta> {
-        disk().create_dir(dir).map_err(|error| Error::io(format!("create {}", dir.display()), &error))?;
+        dir.create_dir_all()?;
         let mut meta = None;
         let in_the_moment = || {
             meta = Some(meta_of(store));
@@ -78,17 +77,17 @@ impl SnapshotFiles {
         let goes_on = |_| if is_wanted() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
         store.backup_noting(dir.join(FILES), in_the_moment, &mut { goes_on })?;
         let meta = meta.unwrap_or_else(|| meta_of(store))?;
-        replace(&dir.join(META), &meta.to_wire().encode_to_vec())?;
+        dir.join(META).replace(&meta.to_wire().encode_to_vec())?;
         Ok(meta)
     }
 
     /// The newest snapshot of the group. Removes older and unfinished ones.
     pub(super) fn newest(group: &GroupDirectory) -> Result<Option<Arc<Self>>> {
         let mut newest: Option<Arc<Self>> = None;
-        for name in names_in(&group.snapshots())? {
+        for name in group.snapshots().names()? {
             let dir = group.snapshots().join(&name);
             if name.ends_with(UNFINISHED) {
-                remove(&dir);
+                dir.discard();
                 continue;
             }
             match Self::load(&dir, &name) {
@@ -101,7 +100,7 @@ impl SnapshotFiles {
                         older.retire();
                     }
                 }
-                _ => remove(&dir),
+                _ => dir.discard(),
             }
         }
         Ok(newest)
@@ -113,20 +112,19 @@ impl SnapshotFiles {
             return Ok(files);
         }
         let dir = group.snapshots().join(&files.name);
-        let renamed = files::move_dir(&files.dir, &dir);
+        let renamed = files.dir.move_dir(&dir);
         renamed.map_err(|error| Error::io(format!("name the snapshot {}", dir.display()), &error))?;
-        sync_dir(&group.snapshots())?;
+        group.snapshots().sync_dir()?;
         Ok(Arc::new(Self::load(&dir, &files.name)?))
     }
 
-    fn load(dir: &Path, name: &str) -> Result<Self> {
+    fn load(dir: &DiskPath, name: &str) -> Result<Self> {
         let path = dir.join(META);
-        let bytes =
-            files::read(&path).map_err(|error| Error::io(format!("read {}", path.display()), &error))?;
+        let bytes = path.read().map_err(|error| Error::io(format!("read {}", path.display()), &error))?;
         let damaged = |what: &str| Error::new(ErrorKind::Damaged, format!("{}: {what}", path.display()));
         let message = wire::SnapshotMeta::decode(bytes.as_slice()).map_err(|_| damaged("not a snapshot"))?;
         let meta = SnapshotMeta::from_wire(message).map_err(|error| damaged(error.0))?;
-        let (name, dir) = (name.to_owned(), dir.to_owned());
+        let (name, dir) = (name.to_owned(), dir.clone());
         Ok(Self { meta, name, dir, is_retired: AtomicBool::new(false) })
     }
 
@@ -140,9 +138,9 @@ impl SnapshotFiles {
     pub(crate) fn files(&self) -> Result<Vec<wire::SnapshotFile>> {
         let root = self.path();
         let mut files = Vec::new();
-        for name in names_in(&root)? {
-            if files::is_dir(&root.join(&name)) {
-                for inner in names_in(&root.join(&name))? {
+        for name in root.names()? {
+            if root.join(&name).is_dir() {
+                for inner in root.join(&name).names()? {
                     files.push(format!("{name}/{inner}"));
                 }
             } else {
@@ -151,7 +149,7 @@ impl SnapshotFiles {
         }
         let sized = files.into_iter().map(|name| {
             let path = root.join(&name);
-            let found = files::length(&path);
+            let found = path.length();
             let bytes = found.map_err(|error| Error::io(format!("look at {}", path.display()), &error))?;
             // The Raft log may still write to a linked segment, or cut its unwritten end.
             let bytes = linked_length(&name).map_or(bytes, |length| length.min(bytes));
@@ -161,7 +159,7 @@ impl SnapshotFiles {
     }
 
     /// The directory with the files.
-    pub(crate) fn path(&self) -> PathBuf {
+    pub(crate) fn path(&self) -> DiskPath {
         self.dir.join(FILES)
     }
 }
@@ -174,7 +172,7 @@ fn linked_length(name: &str) -> Option<u64> {
 impl Drop for SnapshotFiles {
     fn drop(&mut self) {
         if self.is_retired.load(Ordering::Relaxed) {
-            remove(&self.dir);
+            self.dir.discard();
         }
     }
 }
@@ -199,14 +197,14 @@ impl SnapshotData {
     /// log entry than announced. Nothing has changed then.
     pub(crate) fn prepare(
         group: &Arc<GroupDirectory>,
-        dir: &Path,
+        dir: &DiskPath,
         name: &str,
         meta: SnapshotMeta,
     ) -> Result<Self> {
-        replace(&dir.join(META), &meta.to_wire().encode_to_vec())?;
+        dir.join(META).replace(&meta.to_wire().encode_to_vec())?;
         let prepared = Prepared::make(group, &dir.join(FILES), &meta)?;
         let is_retired = AtomicBool::new(false);
-        let files = SnapshotFiles { meta, name: name.to_owned(), dir: dir.to_owned(), is_retired };
+        let files = SnapshotFiles { meta, name: name.to_owned(), dir: dir.clone(), is_retired };
         Ok(Self { files: Arc::new(files), prepared: Some(prepared) })
     }
 
@@ -224,18 +222,20 @@ impl SnapshotData {
 /// A store that can replace the present one.
 pub(super) struct Prepared {
     machine: Option<Machine>,
-    path: PathBuf,
+    /// Whether the store became the current one, so that it must stay.
+    is_taken: bool,
+    path: DiskPath,
 }
 
 impl Prepared {
-    fn make(group: &Arc<GroupDirectory>, files: &Path, meta: &SnapshotMeta) -> Result<Self> {
+    fn make(group: &Arc<GroupDirectory>, files: &DiskPath, meta: &SnapshotMeta) -> Result<Self> {
         let path = group.new_store();
-        Options::new().environment(seams::environment()).open_backups(files)?.restore(
+        Options::new().environment(files.environment()).open_backups(files)?.restore(
             None,
             &path,
             &mut |_| (),
         )?;
-        let mut prepared = Self { machine: None, path };
+        let mut prepared = Self { machine: None, path, is_taken: false };
         let machine = Machine::load(group.open_store(&prepared.path, false)?)?;
         if machine.applied() != meta.last_log_id || *machine.membership() != meta.last_membership {
             let text = "the snapshot is of another entry, or has other members, than its sender says";
@@ -247,15 +247,17 @@ impl Prepared {
 
     /// The state machine and the path of its store. The caller becomes responsible for the files.
     pub(super) fn take(mut self) -> Option<(Machine, PathBuf)> {
-        Some((self.machine.take()?, std::mem::take(&mut self.path)))
+        let machine = self.machine.take()?;
+        self.is_taken = true;
+        Some((machine, self.path.to_path_buf()))
     }
 }
 
 impl Drop for Prepared {
     fn drop(&mut self) {
-        if !self.path.as_os_str().is_empty() {
+        if !self.is_taken {
             drop(self.machine.take());
-            remove(&self.path);
+            self.path.discard();
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The steps of an open: identify the directory, take the lock, read the log, and make it writable.
 //!
 //! Invariant: nothing is created or changed, including the lock file, before the identity was checked.
-//! Nothing is changed before the log was read and found valid.
+//! Nothing else is changed before the log was read and found valid.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use super::end_check::check_end;
 use super::ranges::Ranges;
 use crate::commit::queue::Queue;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::align_up;
 use crate::format::identity::{Identity, LogKind};
+use crate::format::{align_up, names};
 use crate::index::View;
 use crate::log::announce::Announced;
 use crate::log::catalog_file::CatalogFile;
 use crate::log::commit_search::CommitSearch;
 use crate::log::create::{Plan, find_or_create, sync_name};
-use crate::log::directory::{self, canonical};
+use crate::log::directory;
 use crate::log::policy::Policy;
 use crate::log::recovery::replay_undecided;
 use crate::log::reserve::Reserve;
@@ -29,7 +29,7 @@ use crate::log::writer::{PAGE_BYTES, Shared};
 use crate::numbers::{SegmentId, Sequence};
 use crate::options::{Options, Retention};
 use crate::seams::lock::{Mutex, OnceLock};
-use crate::seams::{Lock, LockMode, RememberingDisk, Scratch};
+use crate::seams::{Lock, LockMode, Process, RememberingDisk, Scratch};
 use crate::store::background::Upkeep;
 use crate::store::batch_log::BatchLog;
 use crate::store::checkpoint::Checkpoints;
@@ -48,8 +48,8 @@ impl Store {
     pub(crate) fn open_with(path: &Path, options: &Options, read_only: bool) -> Result<Self> {
         let may_create = !read_only && options.create;
         find(path, options, may_create).map_err(with_next_step)?;
-        let disk = &options.environment.disk;
-        let dir = canonical(&**disk, path)?;
+        let (dir, options) = options.hold(path, names::IDENTITY)?;
+        let (options, disk) = (&options, &options.environment.disk);
         let lock = take_lock(options, &dir, read_only)?;
         // Read the identity again under the lock, because the previous holder may have announced something.
         let identity = find(&dir, options, false).map_err(with_next_step)?;
@@ -65,7 +65,7 @@ impl Store {
         if !read_only {
             sync_name(&**disk, &dir)?;
         }
-        let core = load(dir, *identity, options, read_only, Policy::Refuse, Some(lock))?;
+        let core = load(dir, *identity, options, read_only, Policy::Refuse, lock)?;
         Self::new(Arc::new(core))
     }
 }
@@ -95,8 +95,9 @@ pub(super) fn load(
     options: &Options,
     read_only: bool,
     mut policy: Policy,
-    lock: Option<Box<dyn Lock>>,
+    lock: Box<dyn Lock>,
 ) -> Result<Core> {
+    let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
     let mut environment = options.environment.clone();
     let poisoned = Arc::new(OnceLock::new());
     environment.disk = Arc::new(RememberingDisk::new(environment.disk, Arc::clone(&poisoned)));
@@ -222,7 +223,8 @@ pub(super) fn load(
         poisoned,
         closing: AtomicBool::new(false),
         closed: AtomicBool::new(false),
-        lock: Mutex::new(lock),
+        lock: Mutex::new(Some(lock)),
+        process,
         expiry_seen: AtomicBool::new(false),
         counters,
         upkeep: Upkeep::default(),

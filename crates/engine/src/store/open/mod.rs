@@ -16,4 +16,4 @@ mod tail;
 mod waiting;
 
 pub(super) use self::checkpoint::runs as runs_of_checkpoint;
-pub(super) use self::damaged::lock_if_there;
+pub(super) use self::damaged::Inspected;

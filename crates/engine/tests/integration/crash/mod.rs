@@ -32,4 +32,5 @@ mod f19_transactions;
 mod f20_linked;
 mod f20_record_log;
 mod f25_backup;
+mod f27_directory;
 mod seeds;

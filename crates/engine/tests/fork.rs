@@ -1,0 +1,62 @@
+//! F27: a process forks while it has a store open.
+//!
+//! A child may use only the locks of the C library that no other thread held at the fork, so this is the only
+//! test in its binary.
+#![expect(unsafe_code, reason = "only the C library can fork")]
+
+use std::io::{Read as _, Write as _, pipe};
+
+use pentad_engine::{ErrorKind, Options, Store, verify};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
+
+/// Runs `work` in a child process, which ends with 0 if `work` returns true.
+fn fork(work: impl FnOnce() -> bool) -> Pid {
+    // SAFETY: `fork` requires that the child needs no lock that another thread holds. The C library resets its
+    // allocator, and the children use no lock of a store of their parent.
+    let child = unsafe { libc::fork() };
+    assert!(child >= 0, "{}", std::io::Error::last_os_error());
+    Pid::from_raw(child).unwrap_or_else(|| {
+        let is_right = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).unwrap_or(false);
+        // SAFETY: `_exit` has no requirements. It keeps the child out of the test harness.
+        unsafe { libc::_exit(i32::from(!is_right)) }
+    })
+}
+
+fn exit_code(child: Pid) -> Option<i32> {
+    waitpid(Some(child), WaitOptions::empty()).unwrap().unwrap().1.exit_status()
+}
+
+/// An idle worker once kept the store of its killed parent locked. A child that dropped its copy of the handle
+/// closed the store under the living parent.
+#[test]
+fn f27_a_forked_child_neither_keeps_nor_releases_the_lock_of_its_parent() {
+    let root = tempfile::tempdir().unwrap();
+    let path = root.path().join("store");
+
+    let ((mut stop, mut stopper), (mut started, mut starter)) = (pipe().unwrap(), pipe().unwrap());
+    let parent = fork(|| {
+        let store = Store::open(&path).unwrap();
+        store.put("first", "1").unwrap();
+        fork(|| starter.write_all(b"!").is_ok() && stop.read_exact(&mut [0]).is_ok());
+        kill_process(getpid(), Signal::KILL).is_ok()
+    });
+    drop(starter);
+    started.read_exact(&mut [0]).unwrap();
+    assert_eq!(exit_code(parent), None, "the parent was killed");
+    let opened = Store::open(&path);
+    stopper.write_all(b"!").unwrap();
+    let mut store = Some(opened.unwrap());
+
+    let child = fork(|| {
+        let store = store.take().unwrap();
+        let refusals = [store.put("child", "2").map(drop), store.close()];
+        refusals.iter().all(|result| result.as_ref().is_err_and(|error| error.to_string().contains("forked")))
+    });
+    assert_eq!(exit_code(child), Some(0));
+    assert_eq!(Store::open(&path).unwrap_err().kind(), ErrorKind::Locked);
+    let store = store.unwrap();
+    store.put("second", vec![3; 20_000]).unwrap();
+    store.close().unwrap();
+    assert_eq!(verify(&path, &Options::new(), &mut |_| ()).unwrap().damage, []);
+    assert_eq!(Store::open(&path).unwrap().len(), 2);
+}
