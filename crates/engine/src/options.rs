@@ -92,7 +92,8 @@ pub enum VerifyReads {
 pub struct Options {
     pub(crate) alignment: Alignment,
     pub(crate) segment_bytes: u64,
-    pub(crate) retention: Retention,
+    pub(crate) retention: Option<Retention>,
+    pub(crate) default_retention: Retention,
     pub(crate) history_bytes: Option<u64>,
     pub(crate) whole_history: bool,
     pub(crate) snapshots_max: u64,
@@ -126,7 +127,8 @@ impl Options {
         Self {
             alignment: Alignment::default(),
             segment_bytes: 64 << 20,
-            retention: Retention::Automatic,
+            retention: None,
+            default_retention: Retention::Automatic,
             history_bytes: None,
             whole_history: false,
             snapshots_max: 65_536,
@@ -161,16 +163,25 @@ impl Options {
         self
     }
 
-    /// How many commits the batch log retains. Default [`Retention::Automatic`].
+    /// How many commits the batch log retains. An open for writing records this in the store, and later opens
+    /// without a retention keep it. Default: the recorded retention, or else [`Retention::Automatic`].
     pub fn retention(mut self, retention: Retention) -> Self {
-        self.retention = retention;
+        self.retention = Some(retention);
+        self
+    }
+
+    /// The retention of a store that has none recorded, unless [`Options::retention`] sets one. The store does
+    /// not record it. Default [`Retention::Automatic`].
+    pub fn default_retention(mut self, retention: Retention) -> Self {
+        self.default_retention = retention;
         self
     }
 
     /// The most bytes of replaced, deleted and expired entries that are kept so that [`Store::at`] can read
     /// older sequences. 0 keeps none; `u64::MAX` keeps all that the batch log reaches back to. Each kept
-    /// version takes about 40 bytes of memory besides its entry on disk. Default: 64 MiB, or a quarter of the
-    /// live data if that is more.
+    /// version takes about 40 bytes of memory besides its entry on disk. The store records the limit as it
+    /// records the retention. Default: the recorded limit, or else 64 MiB, or a quarter of the live data if that
+    /// is more.
     pub fn history_bytes(mut self, bytes: u64) -> Self {
         self.history_bytes = Some(bytes);
         self

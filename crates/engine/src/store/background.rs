@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use super::compact::Limit;
 use super::core::Core;
+use super::settings::RECORDING;
 use super::warm_up::Mapped;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::frame_writer::Buffers;
@@ -171,6 +172,9 @@ fn mark_until(core: &Core, stop: &Stop) {
         tick = tick.wrapping_add(1);
         let is_second = tick.is_multiple_of(EXPIRY_TICKS);
         core.upkeep.note("recording marks", core.mark_if_due(is_second));
+        if is_second {
+            core.upkeep.note(RECORDING, core.record_settings());
+        }
         // Commits without a sync do not notice that the directory was removed.
         if is_second && std::mem::replace(&mut checked, core.published.tail()) != checked {
             core.upkeep.note("looking for the log", core.check_not_removed());
@@ -291,6 +295,7 @@ impl Core {
     pub(crate) fn maintain(&self) -> Result<()> {
         self.check_writable()?;
         self.check_not_removed()?;
+        self.upkeep.note(RECORDING, self.record_settings());
         self.mark_if_due(true)?;
         while self.maintain_index(Duration::MAX) {}
         self.sweep_namespaces();

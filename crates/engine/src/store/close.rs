@@ -4,6 +4,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use super::core::Core;
+use super::settings::RECORDING;
 use crate::error::{Error, Result};
 use crate::log::failure::Failure;
 use crate::log::writer::LogWriter;
@@ -17,6 +18,7 @@ impl Core {
             drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
             return Ok(());
         }
+        self.upkeep.note(RECORDING, self.record_settings());
         self.closing.store(true, Ordering::Release);
         self.index.stop_merger();
         self.queue.close(self);

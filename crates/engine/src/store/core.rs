@@ -1,8 +1,7 @@
 //! The state that all handles of an open store share.
 //!
-//! Lock order: `compacting`, the commit leadership (`queue`), `writer`, the catalog. `pins`, the state of the
-//! scrub and the locks of the index come last and are held only for moments. Readers take none of the first
-//! four.
+//! Lock order: `compacting` or `settings`, the commit leadership (`queue`), `writer`, the catalog. `pins`, the state of the
+//! scrub and the locks of the index come last and are held only for moments. Readers take only these.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
@@ -12,6 +11,7 @@ use std::sync::{Arc, PoisonError};
 use super::background::Upkeep;
 use super::batch_log::BatchLog;
 use super::checkpoint::Checkpoints;
+use super::clock_offset::ClockOffset;
 use super::compact::Left;
 use super::counters::Counters;
 use super::log_entries::LogEntries;
@@ -20,6 +20,7 @@ use super::pins::Pins;
 use super::published::Published;
 use super::ranges::StandingRanges;
 use super::scrub::Scrub;
+use super::settings::Settings;
 use super::time::StoreTime;
 use super::watch::Wakeups;
 use crate::batch::Outcome;
@@ -67,9 +68,14 @@ pub(crate) struct Core {
     /// The home of the long arrays of the index and of compactions.
     pub(crate) scratch: Scratch,
     pub(crate) batches: BatchLog,
-    /// The current retention, which begins with that of the options.
+    /// The current retention, which begins with that of the options or of the settings.
     pub(crate) retention: Mutex<Retention>,
+    /// The limit on the history, of the options or of the settings.
+    pub(super) history_bytes: Option<u64>,
+    /// The settings in the log. Held while a change of them is committed.
+    pub(super) settings: Mutex<Settings>,
     pub(crate) time: StoreTime,
+    pub(super) clock_offset: Mutex<ClockOffset>,
     pub(crate) published: Published,
     pub(crate) pins: Pins,
     /// The watches that wait for the next commit.

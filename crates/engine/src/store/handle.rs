@@ -522,7 +522,7 @@ impl Store {
         self.core().published.tail()
     }
 
-    /// The current store time.
+    /// The current store time: the wall clock plus [`Store::clock_offset`]. It never runs backwards.
     pub fn now(&self) -> Timestamp {
         self.core().time.now()
     }

@@ -122,7 +122,7 @@ impl Core {
         );
         let text = format!("the store as of commit {sequence} is not kept: {retained}");
         // The log may still hold the commit if this open read a checkpoint instead of the log.
-        let may_be_found = !self.options.whole_history && self.options.history_bytes != Some(0);
+        let may_be_found = !self.options.whole_history && self.history_bytes != Some(0);
         let listed = self.batches.oldest(self.published.sequence()).is_some_and(|oldest| sequence >= oldest);
         let text = match may_be_found && listed {
             true => {
@@ -183,7 +183,7 @@ impl Core {
     /// for the previous values that watches report.
     fn history_limit(&self) -> Option<u64> {
         let least = if self.wakeups.are_watched() { WATCHED_BYTES } else { 0 };
-        self.options.history_bytes.map(|limit| limit.max(least))
+        self.history_bytes.map(|limit| limit.max(least))
     }
 
     /// By how many bytes the versions kept for older views exceed the limit.

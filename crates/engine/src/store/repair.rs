@@ -13,6 +13,7 @@ use bytes::Bytes;
 use super::answer::Answer;
 use super::core::Core;
 use super::handle::Store;
+use super::settings;
 use super::verification::OnProgress;
 use super::verify_report::{Damage, Progress};
 use crate::address::Address;
@@ -68,8 +69,8 @@ impl RepairReport {
 /// deadlines, in the order in which they were written. Entries with damaged values are left out and listed. A
 /// namespace whose name is lost is called `recovered-` and its number, and is listed too.
 ///
-/// The new store has a new id and incarnation. It takes its alignment from the old store and all other
-/// settings from `options`. **Its sequences and its batch log begin anew**, with one commit per few thousand
+/// The new store has a new id and incarnation. It takes its alignment from the old store, and its retention and
+/// history too unless `options` set them. **Its sequences and its batch log begin anew**, with one commit per few thousand
 /// entries. `from` is only read. The new store is durable when this function returns. Until then nothing is
 /// at `to`; a repair that was killed leaves a directory beside it whose name begins with `.pentad-repairing-`
 /// and which can be removed.
@@ -119,8 +120,10 @@ fn fill(
     options: &Options,
     progress: &mut OnProgress<'_>,
 ) -> Result<RepairReport> {
+    let (mut options, recorded) = (options.clone(), source.core().settings());
+    options.retention = options.retention.or(recorded.retention());
+    options.history_bytes = options.history_bytes.or(recorded.history_bytes());
     let options = options
-        .clone()
         .create(true)
         .alignment(source.core().identity.alignment)
         .key_bytes_max(KEY_BYTES_MAX)
@@ -128,6 +131,10 @@ fn fill(
         // Closing the store syncs everything, and nobody uses it before.
         .durability(Durability::Os);
     let target = options.open(path)?;
+    if !source.clock_offset().is_zero() {
+        // The deadlines are in the time of the source.
+        target.core().time.raise(source.now());
+    }
     let mut copy = Copy::new(source, &target, progress);
     let copied = copy.run();
     let report = copy.report;
@@ -271,6 +278,10 @@ impl<'a> Copy<'a> {
     }
 
     fn entry(&mut self, entry: &Entry) -> Result<()> {
+        if entry.space == Space::System && entry.key.starts_with(settings::PREFIX) {
+            // The new store records its settings itself.
+            return Ok(());
+        }
         let core = self.source.core();
         let subject = entry.space.draft_subject(&entry.key);
         let payload = match core.payload_at(&entry.version, &subject) {

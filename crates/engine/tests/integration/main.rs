@@ -29,6 +29,7 @@ mod ranges;
 mod record_log;
 mod regressions;
 mod scrub;
+mod settings;
 mod system_entries;
 mod tables;
 mod transactions;

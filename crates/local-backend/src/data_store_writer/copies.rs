@@ -146,7 +146,8 @@ impl Route {
 
     fn put(&self, payload: Payload<'_>, info: EntryInfo) -> Batch {
         let mut batch = Batch::new();
-        batch.put_expiring(&self.key, payload, info.deadline.map_or(Expiry::Never, Expiry::At));
+        let deadline = info.deadline.map(|at| self.target.to_store_time(self.source.to_wall_time(at)));
+        batch.put_expiring(&self.key, payload, deadline.map_or(Expiry::Never, Expiry::At));
         batch
     }
 

@@ -40,7 +40,7 @@ pub(crate) struct GroupDirectory {
 
 impl GroupDirectory {
     /// Opens the directory at `path`, or creates it durably, together with its two parent directories.
-    /// Without `retention`, the size of the disk determines how much the stores retain.
+    /// Without `retention`, a store keeps its recorded one, or as much as the size of the disk permits.
     pub(crate) fn open(path: DiskPath, retention: impl Into<Option<Retention>>) -> Result<Arc<Self>> {
         Self::open_with(path, retention.into(), Options::new())
     }
@@ -64,8 +64,10 @@ impl GroupDirectory {
             last = last.max(store_number(&name).unwrap_or(0));
         }
         let room = DiskRoom::of(&path)?;
-        let retention = retention.unwrap_or(Retention::Bytes(room.retained_bytes()));
-        let options = options.retention(retention).segment_bytes(room.segment_bytes());
+        let options = retention.into_iter().fold(options, Options::retention);
+        let options = options
+            .default_retention(Retention::Bytes(room.retained_bytes()))
+            .segment_bytes(room.segment_bytes());
         Ok(Arc::new(Self { path, options, next_store: AtomicU64::new(last + 1), room, ballast }))
     }
 

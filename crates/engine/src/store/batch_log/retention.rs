@@ -27,8 +27,8 @@ const STEPS: usize = 16;
 impl Store {
     /// Changes the retention of the batch log until the store is closed, and returns how many commits this
     /// has dropped. Commits outside the window are dropped permanently, as by [`Store::prune`]: they do not
-    /// return when the window is widened or the store is opened again. The setting itself is not stored; the
-    /// next open uses its own options.
+    /// return when the window is widened or the store is opened again. The store does not record this
+    /// setting; [`Options::retention`](crate::Options::retention) sets a lasting one.
     ///
     /// ```
     /// # use pentad_engine::{Retention, Sequence, Store};

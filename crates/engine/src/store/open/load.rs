@@ -40,6 +40,7 @@ use crate::store::namespaces::Namespaces;
 use crate::store::pins::Pins;
 use crate::store::published::Published;
 use crate::store::scrub::Scrub;
+use crate::store::settings::RECORDING;
 use crate::store::time::StoreTime;
 use crate::store::watch::Wakeups;
 
@@ -169,7 +170,7 @@ pub(super) fn load(
     segments.now().assign_linked();
     let time = StoreTime::new(Arc::clone(&environment.clock), state.time);
     let batches = batches_of(&segments, state.floor.max(Sequence(1)), state.last_sequence.next());
-    if let Retention::Commits(count) = options.retention {
+    if let Some(Retention::Commits(count)) = options.retention {
         batches.keep_newest(count);
     }
     // The index of a checkpoint knows only the state at that moment, without the dead versions before it.
@@ -196,7 +197,7 @@ pub(super) fn load(
     let counters = Counters::default();
     counters.torn_bytes.store(torn_bytes, std::sync::atomic::Ordering::Relaxed);
     counters.opened(tail);
-    let core = Core {
+    let mut core = Core {
         environment,
         dir,
         identity,
@@ -213,7 +214,11 @@ pub(super) fn load(
         index,
         scratch,
         batches,
-        retention: Mutex::new(options.retention),
+        // `load_settings` decides these four.
+        retention: Mutex::new(Retention::All),
+        history_bytes: None,
+        settings: Mutex::default(),
+        clock_offset: Mutex::default(),
         time,
         published: Published::new(state.last_sequence, tail),
         pins: Pins::new(begin),
@@ -242,6 +247,7 @@ pub(super) fn load(
         core.remove_checkpoints(checkpoint.as_ref().map(|file| &file.path))?;
     }
     core.load_namespaces()?;
+    core.load_settings();
     if read_only {
         // A reader frees nothing, and a short-lived one should not wait until all expired entries have been
         // counted.
@@ -251,6 +257,11 @@ pub(super) fn load(
     core.note_expiries();
     core.retain(tail);
     core.index.collect(core.horizon(), &mut |version| core.count_dead(version));
+    // A full disk must not prevent an open, so the maintenance tries again.
+    match core.record_settings() {
+        Err(error) if error.kind() != ErrorKind::DiskFull => return Err(error),
+        recorded => core.upkeep.note(RECORDING, recorded),
+    }
     Ok(core)
 }
 

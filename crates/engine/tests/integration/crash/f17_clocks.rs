@@ -141,3 +141,65 @@ fn f17_clock_at_the_end_of_time_overflows_nothing() {
     store.maintain().unwrap();
     store.close().unwrap();
 }
+
+const YEAR_NS: u64 = 365 * 24 * HOUR_NS;
+
+/// Closes the store, and opens it after `ns` have passed.
+fn reopened_after(world: &World, store: Store, ns: u64) -> Store {
+    store.close().unwrap();
+    world.clock.advance(ns);
+    reopened(world, store)
+}
+
+/// After one write under a clock that was ten years ahead, store time stood still whenever the store was
+/// closed. A time to live of a second lasted for years, and a deadline of tomorrow had passed.
+#[test]
+fn f17_times_to_live_end_on_time_after_a_clock_was_far_ahead() {
+    for is_corrected_while_open in [false, true] {
+        let (world, store) = new_store();
+        let right = wall_ns(&world.clock);
+        world.clock.set_wall(right + 10 * YEAR_NS);
+        put(&store, "ahead", Expiry::Never);
+        if !is_corrected_while_open {
+            store.close().unwrap();
+        }
+        world.clock.set_wall(right);
+        let store = if is_corrected_while_open { store } else { reopened(&world, store) };
+        assert_eq!(store.clock_offset(), Duration::from_nanos(10 * YEAR_NS));
+        let tomorrow = Timestamp(right + 24 * HOUR_NS);
+        put(&store, "second", Expiry::After(Duration::from_secs(1)));
+        put(&store, "day", Expiry::At(store.to_store_time(tomorrow)));
+
+        let store = reopened_after(&world, store, 2 * SECOND_NS);
+        assert!(!is_there(&store, "second") && is_there(&store, "day"));
+        assert_eq!(store.to_wall_time(store.entry_info("day").unwrap().unwrap().deadline.unwrap()), tomorrow);
+        store.close().unwrap();
+        let options = world.options_on(&world.disk);
+        pentad_engine::repair(STORE.as_ref(), "/repaired".as_ref(), &options, &mut |_| ()).unwrap();
+        for (passed_ns, is_live) in [(23 * HOUR_NS, true), (HOUR_NS, false)] {
+            world.clock.advance(passed_ns);
+            for path in [STORE, "/repaired"] {
+                assert_eq!(is_there(&options.open_read_only(path).unwrap(), "day"), is_live, "{path}");
+            }
+        }
+    }
+}
+
+/// A machine without a battery starts in 1970. The correction of its clock is no time that has passed.
+#[test]
+fn f17_the_correction_of_a_clock_that_was_far_behind_ends_no_time_to_live() {
+    for error_ns in [0, HOUR_NS] {
+        let (world, store) = new_store();
+        let right = wall_ns(&world.clock);
+        put(&store, "day", Expiry::After(Duration::from_secs(24 * 3600)));
+        store.close().unwrap();
+        world.clock.set_wall(0);
+        let store = reopened(&world, store);
+        put(&store, "hour", Expiry::After(Duration::from_secs(3600)));
+        store.close().unwrap();
+        world.clock.set_wall(right - error_ns);
+        let store = reopened(&world, store);
+        assert!(is_there(&store, "day") && is_there(&store, "hour"));
+        assert_eq!(store.clock_offset(), Duration::from_nanos(error_ns));
+    }
+}

@@ -1,0 +1,87 @@
+//! Keeps times to live running while the wall clock is behind store time.
+//!
+//! Store time never runs backwards. After one write under a clock that was years ahead, it would stand still
+//! between two opens until the wall clock arrives there. So the store remembers how far it is ahead, and
+//! continues at the wall clock plus that offset.
+//!
+//! The wall clock may also be the wrong one, as on a machine that starts in 1970. Its correction must not count
+//! as time that has passed, or all entries would expire. So an offset ends when the wall clock has covered half
+//! of it. If the wall clock is still behind then, a new offset begins at the recorded store time.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use super::core::Core;
+use super::handle::Store;
+use crate::numbers::Timestamp;
+
+/// A wall clock that is behind by less needs no offset.
+const OFFSET_NS_MIN: u64 = 10_000_000_000;
+/// An offset stays the same within this tolerance, so that a converted deadline comes back exactly.
+const TOLERANCE_NS: u64 = 1_000_000_000;
+
+/// How far store time is ahead of the wall clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ClockOffset {
+    pub(super) ns: u64,
+    /// The wall clock when the offset began.
+    pub(super) since_ns: u64,
+}
+
+impl ClockOffset {
+    fn applies_at(self, wall_ns: u64) -> bool {
+        self.ns > 0 && wall_ns < self.since_ns.saturating_add(self.ns / 2)
+    }
+}
+
+impl Core {
+    /// Continues with the offset of an earlier open, unless it has ended.
+    pub(super) fn resume_clock_offset(&mut self, recorded: ClockOffset) {
+        if recorded.applies_at(self.environment.clock.wall_ns()) {
+            self.clock_offset = recorded.into();
+        }
+        self.follow_wall_clock();
+    }
+
+    /// Advances store time to the wall clock plus the offset, and returns the current offset.
+    pub(super) fn follow_wall_clock(&self) -> ClockOffset {
+        let clock = &self.environment.clock;
+        if !clock.drives_store_time() {
+            return ClockOffset::default();
+        }
+        let mut offset = self.clock_offset.lock().unwrap_or_else(PoisonError::into_inner);
+        let wall_ns = clock.wall_ns();
+        if offset.applies_at(wall_ns) {
+            self.time.raise(Timestamp(wall_ns.saturating_add(offset.ns)));
+        }
+        // The wall clock is read last, so a pause of this thread cannot look like a clock that is behind.
+        let (now, since_ns) = (self.time.now(), clock.wall_ns());
+        let ns = now.0.saturating_sub(since_ns);
+        if ns.abs_diff(offset.ns) > TOLERANCE_NS {
+            *offset = if ns < OFFSET_NS_MIN { ClockOffset::default() } else { ClockOffset { ns, since_ns } };
+        }
+        *offset
+    }
+}
+
+impl Store {
+    /// How far [store time](Store::now) is ahead of the wall clock. It is zero unless the wall clock is at
+    /// least ten seconds behind a time that the store has seen. Times to live still end on time then.
+    pub fn clock_offset(&self) -> Duration {
+        Duration::from_nanos(self.core().follow_wall_clock().ns)
+    }
+
+    /// Converts a deadline of this store to nanoseconds since 1970 on the wall clock.
+    pub fn to_wall_time(&self, deadline: Timestamp) -> Timestamp {
+        if deadline.0 == u64::MAX {
+            // This deadline stands for "never".
+            return deadline;
+        }
+        Timestamp(deadline.0.saturating_sub(self.core().follow_wall_clock().ns))
+    }
+
+    /// Converts nanoseconds since 1970 on the wall clock to a deadline for [`Expiry::At`](crate::Expiry::At).
+    pub fn to_store_time(&self, wall: Timestamp) -> Timestamp {
+        Timestamp(wall.0.saturating_add(self.core().follow_wall_clock().ns))
+    }
+}
