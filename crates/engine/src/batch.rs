@@ -27,7 +27,7 @@ pub enum Expiry {
     Never,
     /// This long after the commit is accepted, in store time. Saturates.
     After(Duration),
-    /// At this store time.
+    /// At this store time. [`Store::to_store_time`](crate::Store::to_store_time) converts a time of day.
     At(Timestamp),
 }
 

@@ -207,8 +207,9 @@ impl NodeBuilder {
     }
 
     /// How much of the batch log this node retains. `StoreEngine::get_batch`, change streams from an older
-    /// sequence, and reads of older commits go back this far. Default: the last 64 MiB, or a 32nd of a disk
-    /// below 2 GiB. Nodes may have different values, and a restart may change them.
+    /// sequence, and reads of older commits go back this far. The store records it. Default: the recorded
+    /// retention, or else the last 64 MiB, or a 32nd of a disk below 2 GiB. Nodes may have different values, and
+    /// a restart may change them.
     pub fn retention(mut self, retention: Retention) -> Self {
         self.retention = Some(retention);
         self

@@ -112,6 +112,19 @@ impl<E: Entries> Index<E> {
         }
     }
 
+    /// Gives up all parts that may lie in a file, for a closed store. Lookups then miss keys; only the counts of
+    /// live keys stay.
+    pub(crate) fn release(&self) {
+        let scratch = self.entries.scratch();
+        self.slots.release();
+        Space::ALL.into_iter().for_each(|space| self.ordered(space).clear());
+        *self.writer() = Garbage::new(scratch);
+        for accounts in [Self::accounts, Self::named_accounts] {
+            let mut accounts = accounts(self);
+            *accounts = Accounts::new(accounts.live(), Slab::default(), scratch);
+        }
+    }
+
     /// Drops the versions that no view at or above `horizon` can see, and calls `dropped` for each. The cost
     /// depends on their number, not on the number of keys.
     pub(crate) fn collect(&self, horizon: View, dropped: &mut dyn FnMut(&Extent)) {

@@ -91,6 +91,11 @@ pub(super) fn mark(kind: VersionKind) -> Mark {
 }
 
 impl Ordered {
+    /// Drops all versions.
+    pub(super) fn clear(&self) {
+        self.runs.clear();
+    }
+
     /// The index of these runs, newest first, when a store opens.
     pub(super) fn of_runs(runs: Vec<Run>) -> Self {
         Self { runs: Runs::of(runs), ..Self::default() }

@@ -13,7 +13,7 @@ use super::preload::Preload;
 use super::proof::Proof;
 use super::touched::{SHORT_BYTES, Touched};
 use crate::address::Address;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::SegmentRecord;
 use crate::format::checkpoint::CoveredSegment;
 use crate::format::checksum::Nonce;
@@ -69,7 +69,13 @@ pub(crate) struct Segment {
 #[derive(Debug)]
 enum Mapping {
     Kept(StoreMap),
-    OnDemand { disk: Arc<dyn Disk>, length: u64, map: Mutex<WeakStoreMap> },
+    OnDemand {
+        disk: Arc<dyn Disk>,
+        length: u64,
+        map: Mutex<WeakStoreMap>,
+    },
+    /// The store was closed.
+    Released,
 }
 
 impl Segment {
@@ -135,6 +141,18 @@ impl Segment {
     /// The same segment with a longer map.
     pub(crate) fn remapped(&self, map: StoreMap) -> Self {
         Self {
+            frame_starts: self.frame_starts.copy(),
+            page_sums: Mutex::new(self.page_sums().clone()),
+            proof: self.proof.clone(),
+            touched: Touched::new(map.length(), SHORT_BYTES),
+            map: Mapping::Kept(map),
+            ..self.released()
+        }
+    }
+
+    /// The same segment without a map, for the statistics of a closed store.
+    pub(crate) fn released(&self) -> Self {
+        Self {
             id: self.id,
             kind: self.kind,
             path: self.path.clone(),
@@ -151,12 +169,12 @@ impl Segment {
             payload_checksum: self.payload_checksum,
             lease: self.lease.clone(),
             slot: OnceLock::new(),
-            frame_starts: self.frame_starts.copy(),
-            page_sums: Mutex::new(self.page_sums().clone()),
-            proof: self.proof.clone(),
+            frame_starts: FrameStarts::default(),
+            page_sums: Mutex::default(),
+            proof: None,
             preload: OnceLock::new(),
-            touched: Touched::new(map.length(), SHORT_BYTES),
-            map: Mapping::Kept(map),
+            touched: Touched::new(0, SHORT_BYTES),
+            map: Mapping::Released,
         }
     }
 
@@ -164,6 +182,9 @@ impl Segment {
     pub(crate) fn map(&self) -> Result<StoreMap> {
         match &self.map {
             Mapping::Kept(map) => Ok(map.clone()),
+            Mapping::Released => {
+                Err(Error::new(ErrorKind::Closed, format!("the store of {} was closed", self.path.display())))
+            }
             Mapping::OnDemand { disk, length, map } => {
                 let mut cached = map.lock().unwrap_or_else(PoisonError::into_inner);
                 if let Some(map) = cached.upgrade() {
@@ -194,7 +215,7 @@ impl Segment {
     pub(crate) fn kept_map(&self) -> Option<&StoreMap> {
         match &self.map {
             Mapping::Kept(map) => Some(map),
-            Mapping::OnDemand { .. } => None,
+            Mapping::OnDemand { .. } | Mapping::Released => None,
         }
     }
 

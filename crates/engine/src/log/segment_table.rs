@@ -162,6 +162,11 @@ impl SegmentTable {
         self.current.store(Arc::new(table));
     }
 
+    /// Gives up the maps of all segments. Values that were read keep theirs.
+    pub(crate) fn release(&self) {
+        self.change(self.all().iter().map(|segment| Arc::new(segment.released())), &[]);
+    }
+
     /// Adds and removes segments in one step.
     pub(crate) fn change(&self, add: impl IntoIterator<Item = Arc<Segment>>, remove: &[SegmentId]) {
         let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);

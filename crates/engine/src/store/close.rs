@@ -40,6 +40,24 @@ impl Core {
         result
     }
 
+    /// Unmaps the files of a closed store whose threads have ended, so that their removal frees their space. If
+    /// a view is in use, the last one does it.
+    pub(super) fn release_files(&self) {
+        self.release_is_due.store(true, Ordering::SeqCst);
+        self.release_files_if_due();
+    }
+
+    /// Reads without a view may be under way. They check for the close once more before they report a missing
+    /// key or an error.
+    #[inline]
+    pub(super) fn release_files_if_due(&self) {
+        let is_due = self.release_is_due.load(Ordering::SeqCst) && self.pins.count() == 0;
+        if is_due && self.release_is_due.swap(false, Ordering::SeqCst) {
+            self.index.release();
+            self.segments.release();
+        }
+    }
+
     fn finish(&self, writer: &mut LogWriter) -> Result<(), Failure> {
         writer.state.floor = writer.state.floor.max(self.batches.oldest_or_next());
         writer.finish(|| self.time.now())?;

@@ -90,6 +90,8 @@ pub(crate) struct Core {
     /// Set first when the store is closed, to stop long work.
     pub(crate) closing: AtomicBool,
     pub(crate) closed: AtomicBool,
+    /// Whether the store is closed and still has its files mapped.
+    pub(super) release_is_due: AtomicBool,
     /// The lock on the directory, released at close.
     pub(crate) lock: Mutex<Option<Box<dyn Lock>>>,
     /// The process that holds the lock.

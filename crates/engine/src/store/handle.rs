@@ -62,6 +62,7 @@ impl Handle {
         self.core.check_process()?;
         let result = self.core.close();
         self.threads.join();
+        self.core.release_files();
         result
     }
 }
@@ -144,7 +145,7 @@ impl Store {
 
     /// Waits for running commits, syncs the log, records its end, and releases the lock. Every later call on
     /// any clone fails with [`ErrorKind::Closed`](crate::ErrorKind::Closed), except another `close`, which
-    /// returns `Ok`.
+    /// returns `Ok`. The files are unmapped, except for values, ranges and snapshots that still exist.
     ///
     /// # Errors
     ///

@@ -154,20 +154,25 @@ impl Core {
 
     /// Whether `key` exists.
     pub(crate) fn contains(&self, keyspace: Keyspace, key: &[u8]) -> Result<bool> {
-        self.check_open()?;
+        let is_found = self.is_found(keyspace, key);
+        // Checked last, because a close may have released the index meanwhile.
+        self.check_open().map(|()| is_found)
+    }
+
+    fn is_found(&self, keyspace: Keyspace, key: &[u8]) -> bool {
         if !keyspace.is_own() {
-            return Ok(self.look_up_now(keyspace, Target::Key(key)).is_some());
+            return self.look_up_now(keyspace, Target::Key(key)).is_some();
         }
         let hash = key_hash(key);
         let hidden = self.index.hidden();
         let newest = match self.index.newest_plain(key, hash, &self.index.glance()) {
-            Newest::Absent => return Ok(false),
+            Newest::Absent => return false,
             Newest::Plain(_, entry) => Some((entry.kind, entry.born)),
             Newest::Unsure => {
                 self.index.see_newest(Space::Keys, key, hash, |_, entry| (entry.kind, entry.born))
             }
         };
-        Ok(match newest {
+        match newest {
             None => false,
             Some((VersionKind::Value { deadline: None }, born))
                 if self.view_without_time().includes(born) && hidden.is_empty() =>
@@ -175,7 +180,7 @@ impl Core {
                 true
             }
             Some(_) => self.look_up_now(keyspace, Target::Key(key)).is_some(),
-        })
+        }
     }
 
     /// Calls `read` with the newest value of `key`.
@@ -190,7 +195,8 @@ impl Core {
         let hash = key_hash(key);
         let hidden = self.index.hidden();
         match self.index.newest_announced(key, hash, look, |address| self.ask_disk_for(address)) {
-            Newest::Absent => return Ok(None),
+            // A close may have released the index meanwhile.
+            Newest::Absent => return self.check_open().map(|()| None),
             Newest::Plain(_, entry) => {
                 // The published state is read only after the entry was found. If it includes the entry, the
                 // entry was published and the newest of its key when it was found.
@@ -239,7 +245,7 @@ impl Core {
             }
         });
         match seen {
-            None => Ok(None),
+            None => self.check_open().map(|()| None),
             Some(ControlFlow::Break(read)) => Ok(read),
             Some(ControlFlow::Continue(())) => {
                 let value = self.read_now(Keyspace::OWN, Target::Key(key), |hit| self.value_of(hit))?;

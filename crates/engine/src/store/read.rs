@@ -104,7 +104,11 @@ impl Core {
         read: impl Fn(&Hit) -> Result<T>,
     ) -> Result<Option<T>> {
         self.check_open()?;
-        read_unmoved(look_up, |hit| self.try_read(hit, &read), &read)
+        match read_unmoved(look_up, |hit| self.try_read(hit, &read), &read) {
+            // A close may have released the index and the segments meanwhile.
+            missed @ (Ok(None) | Err(_)) => self.check_open().and(missed),
+            found => found,
+        }
     }
 
     /// Calls `read`. Returns `Continue` if it failed because compaction has moved the entry since the lookup.

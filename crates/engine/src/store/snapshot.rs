@@ -40,6 +40,7 @@ impl Clone for PinnedView {
 impl Drop for PinnedView {
     fn drop(&mut self) {
         self.core.pins.unpin(self.view);
+        self.core.release_files_if_due();
     }
 }
 

@@ -64,8 +64,9 @@ pub(super) struct SystemKeys {
 
 impl Core {
     fn system_pairs(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>> {
-        self.check_open()?;
         let keys = self.system_keys(prefix);
+        // Checked last, because a close may have released the index meanwhile.
+        self.check_open()?;
         if let Some(lost) = keys.lost {
             return Err(lost);
         }

@@ -101,6 +101,14 @@ impl Runs {
         Self { list: ArcSwap::from_pointee(list), ..Self::default() }
     }
 
+    /// Drops all runs.
+    pub(crate) fn clear(&self) {
+        let _merger = self.merger();
+        let mut writer = self.writer();
+        writer.rotten.clear();
+        self.list.store(Arc::default());
+    }
+
     /// All runs as they are now, newest first.
     pub(crate) fn all(&self) -> Arc<List> {
         self.list.load_full()

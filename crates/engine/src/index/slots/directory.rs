@@ -146,7 +146,7 @@ impl Directory {
         }
         for group in (0..origin.groups()).take_while(|_| goes_on()) {
             if group + GROUPS_AHEAD < origin.groups() {
-                self.unread_group(group + GROUPS_AHEAD, origin.pages()).into_iter().for_each(will_read_now);
+                self.with_unread_group(group + GROUPS_AHEAD, origin.pages(), will_read_now);
             }
             self.make(group * BLOCK_PAGES as u64);
         }
@@ -169,13 +169,24 @@ impl Directory {
         block
     }
 
-    /// A group of so many pages in all as the checkpoint holds it, if it is the same there and nobody has looked at it yet.
-    pub(super) fn unread_group(&self, group: u64, pages: u64) -> Option<&[u8]> {
+    /// Calls `read` with the bytes of a group in the checkpoint, if no lookup has loaded the group and it has as
+    /// many pages there as in a table of `pages` pages.
+    pub(super) fn with_unread_group<T>(
+        &self,
+        group: u64,
+        pages: u64,
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> Option<T> {
         let origin = self.origin.as_ref()?;
         let (leaf, block, _) = split_number(group * BLOCK_PAGES as u64);
         let is_read = self.leaves[leaf].get().is_some_and(|leaf| leaf.blocks[block].get().is_some());
         let is_same = pages_of(group, pages) == pages_of(group, origin.pages());
-        if is_read || !is_same { None } else { Some(origin.group(group)) }
+        if is_read || !is_same { None } else { origin.with_group(group, read) }
+    }
+
+    /// Gives up the checkpoint, and with it the pages that no lookup has loaded.
+    pub(super) fn release(&self) {
+        self.origin.iter().for_each(Origin::release);
     }
 
     /// The bytes of all pages that were made, used or not, and of what is needed to find them.

@@ -8,12 +8,13 @@
 //! built from them. Forged bytes can produce entries that lead nowhere, but no extra pages.
 
 use std::fmt::Debug;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use super::directory::BLOCK_PAGES;
 use super::page::{LAST, LINE_SLOTS, LINES, Words as Line};
 use super::slot::Slot;
 use super::state::State;
+use crate::seams::lock::Mutex;
 use crate::seams::{Helpers, will_read_now};
 
 /// A helper takes this many groups at a time, about 2 MiB.
@@ -41,7 +42,8 @@ pub(in super::super) trait Groups: Debug + Send + Sync {
 #[derive(Debug)]
 pub(super) struct Origin {
     pages: u64,
-    groups: Arc<dyn Groups>,
+    /// `None` after the store was closed.
+    groups: Mutex<Option<Arc<dyn Groups>>>,
     helpers: Helpers,
 }
 
@@ -60,8 +62,8 @@ impl SlotImage {
 impl Origin {
     /// `None` unless every group has as many pages as it should.
     pub(super) fn new(pages: u64, groups: Arc<dyn Groups>, helpers: Helpers) -> Option<Self> {
-        let origin = Self { pages, groups, helpers };
-        origin.all_groups(|group| is_whole(origin.group(group), pages_of(group, pages))).then_some(origin)
+        let origin = Self { pages, groups: Mutex::new(Some(Arc::clone(&groups))), helpers };
+        origin.all_groups(|group| is_whole(groups.group(group), pages_of(group, pages))).then_some(origin)
     }
 
     /// Whether `holds` is true for the number of every group. Several threads may call it.
@@ -81,20 +83,27 @@ impl Origin {
         self.pages.div_ceil(BLOCK_PAGES as u64)
     }
 
-    /// The group as it was written.
-    pub(super) fn group(&self, group: u64) -> &[u8] {
-        self.groups.group(group)
+    /// Calls `read` with the group as it was written. Does nothing after [`Origin::release`].
+    pub(super) fn with_group<T>(&self, group: u64, read: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        let groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        Some(read(if pages_of(group, self.pages) > 0 { groups.group(group) } else { &[] }))
+    }
+
+    /// Gives up the checkpoint. Pages that were not read are empty from now on.
+    pub(super) fn release(&self) {
+        *self.groups.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     /// Shows the pages of a group by their places in it.
     pub(super) fn read(&self, group: u64, mut show: impl FnMut(usize, &Words)) {
-        let mut bytes = if pages_of(group, self.pages) > 0 { self.groups.group(group) } else { &[] };
-        will_read_now(bytes);
-        for place in 0..pages_of(group, self.pages) {
-            let Some((words, rest)) = decode(bytes) else { return };
-            show(place, &words);
-            bytes = rest;
-        }
+        self.with_group(group, |mut bytes| {
+            will_read_now(bytes);
+            for place in 0..pages_of(group, self.pages) {
+                let Some((words, rest)) = decode(bytes) else { return };
+                show(place, &words);
+                bytes = rest;
+            }
+        });
     }
 }
 

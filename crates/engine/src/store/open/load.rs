@@ -228,6 +228,7 @@ pub(super) fn load(
         poisoned,
         closing: AtomicBool::new(false),
         closed: AtomicBool::new(false),
+        release_is_due: AtomicBool::new(false),
         lock: Mutex::new(Some(lock)),
         process,
         expiry_seen: AtomicBool::new(false),

@@ -89,3 +89,55 @@ fn f12_the_file_under_a_value_goes_with_the_last_handle_of_it() {
     }
     store.close().unwrap();
 }
+
+/// A closed store kept its segments and its checkpoint mapped as long as a handle existed. So their removal
+/// freed no space.
+#[cfg(target_os = "linux")]
+#[test]
+fn f12_a_closed_store_keeps_no_file_mapped_after_its_last_view() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().canonicalize().unwrap().join("store");
+    let options = Options::new().segment_bytes(4096).checkpoint_bytes(0);
+    let first = options.open(&dir).unwrap();
+    filled(&first);
+    let mut batch = pentad_engine::Batch::new();
+    batch.put_expiring("expiring", "v", pentad_engine::Expiry::After(std::time::Duration::from_secs(3600)));
+    first.commit(batch).unwrap();
+    first.close().unwrap();
+    let second = options.open(&dir).unwrap();
+    let (snapshot, before) = (second.snapshot().unwrap(), second.stats());
+    assert!(before.checkpoint_bytes > 0);
+    second.close().unwrap();
+    std::fs::remove_dir_all(&dir).unwrap();
+
+    assert!(maps_of_removed_files(&dir) > 0, "a read of the snapshot could be under way");
+    drop(snapshot);
+    assert_eq!(maps_of_removed_files(&dir), 0);
+    let after = second.stats();
+    assert_eq!((after.keys, after.segments, after.live_bytes), (12, before.segments, before.live_bytes));
+}
+
+#[test]
+fn f12_a_read_beside_a_close_finds_its_key_or_says_closed() {
+    let root = tempfile::tempdir().unwrap();
+    let options = Options::new().checkpoint_bytes(0);
+    filled(&options.open(root.path()).unwrap());
+    for _ in 0..50 {
+        let store = options.open_read_only(root.path()).unwrap();
+        let reads: [&(dyn Fn() -> pentad_engine::Result<bool> + Sync); 4] = [
+            &|| Ok(store.get("3")?.is_some()),
+            &|| store.contains_key("4"),
+            &|| Ok(store.entry_info("5")?.is_some()),
+            &|| Ok(store.prefix("").collect::<Result<Vec<_>, _>>()?.len() == 11),
+        ];
+        std::thread::scope(|scope| {
+            for read in reads {
+                scope.spawn(move || {
+                    let end = std::iter::repeat_with(read).find(|found| !matches!(found, Ok(true)));
+                    assert_eq!(end.unwrap().unwrap_err().kind(), ErrorKind::Closed);
+                });
+            }
+            store.close().unwrap();
+        });
+    }
+}

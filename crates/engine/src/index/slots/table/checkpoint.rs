@@ -38,6 +38,11 @@ impl SlotTable {
         self.directory.origin_bytes()
     }
 
+    /// See [`Directory::release`].
+    pub(in crate::index) fn release(&self) {
+        self.directory.release();
+    }
+
     /// See [`Directory::preload`].
     pub(in crate::index) fn preload(&self, park: &dyn Fn() -> bool, goes_on: &dyn Fn() -> bool) {
         self.directory.preload(park, goes_on);
@@ -56,9 +61,9 @@ impl SlotTable {
         let Some(pages) = self.freeze.image().and_then(SlotImage::pages) else { return };
         let first = group * BLOCK_PAGES as u64;
         let end = first + image::pages_of(group, pages) as u64;
-        let held = self.directory.unread_group(group, pages);
-        if let Some(bytes) = held.filter(|_| !self.freeze.has_kept(first..end)) {
-            out.extend_from_slice(bytes);
+        if !self.freeze.has_kept(first..end)
+            && self.directory.with_unread_group(group, pages, |bytes| out.extend_from_slice(bytes)).is_some()
+        {
             self.freeze.skip(end);
             return;
         }
