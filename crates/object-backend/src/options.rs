@@ -73,7 +73,7 @@ pub struct ObjectOptions {
     pub(crate) cache_bytes: usize,
     pub(crate) disk_cache: Option<(PathBuf, usize)>,
     pub(crate) durability: Durability,
-    pub(crate) retention: Retention,
+    pub(crate) retention: Option<Retention>,
     pub(crate) refresh: Duration,
     /// Whether a reader refreshes at all.
     pub(crate) follows: bool,
@@ -117,7 +117,7 @@ impl Default for ObjectOptions {
             cache_bytes: 64 << 20,
             disk_cache: None,
             durability: Durability::default(),
-            retention: Retention::default(),
+            retention: None,
             refresh: Duration::from_secs(1),
             follows: true,
             create: true,
@@ -196,9 +196,10 @@ impl ObjectOptions {
         self
     }
 
-    /// How much of the batch log stays. Default: the last 64 MiB.
+    /// How much of the batch log stays. A writer records this in the store, and later writers without a retention
+    /// keep it. Default: the recorded retention, or else the last 64 MiB.
     pub fn retention(mut self, retention: Retention) -> Self {
-        self.retention = retention;
+        self.retention = Some(retention);
         self
     }
 

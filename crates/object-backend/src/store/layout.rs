@@ -6,6 +6,7 @@
 //! | kind | rest of the key | value |
 //! | --- | --- | --- |
 //! | `s` | | the [`State`] |
+//! | `k` | | the [`Retention`], if a writer has set one |
 //! | `e` | key | the [`Entry`] of the key |
 //! | `n` | key hash | the [`Entry`] that has no key |
 //! | `h` | key hash, [`Position`] | the [`Owner`] of an entry with that hash |
@@ -19,8 +20,10 @@
 use bytes::{BufMut as _, Bytes};
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::options::Retention;
 
 pub(super) const STATE: u8 = b's';
+pub(super) const RETENTION: u8 = b'k';
 pub(super) const ENTRY: u8 = b'e';
 pub(super) const BARE: u8 = b'n';
 pub(super) const HASHED: u8 = b'h';
@@ -162,6 +165,27 @@ impl State {
             time_ns: fields.u64()?,
             next_id: fields.u64()?,
             writes: fields.u64()?,
+        })
+    }
+}
+
+impl Retention {
+    pub(super) fn to_bytes(self) -> Vec<u8> {
+        let (kind, number) = match self {
+            Self::All => (0, 0),
+            Self::Commits(commits) => (1, commits),
+            Self::Bytes(bytes) => (2, bytes),
+        };
+        [&[kind][..], &number.to_le_bytes()].concat()
+    }
+
+    pub(super) fn from_bytes(bytes: Bytes) -> Result<Self> {
+        let mut fields = Fields(bytes);
+        Ok(match fields.u8()? {
+            1 => Self::Commits(fields.u64()?),
+            2 => Self::Bytes(fields.u64()?),
+            // 0, and the kinds of later versions.
+            _ => Self::All,
         })
     }
 }

@@ -11,7 +11,8 @@ use slatedb::{Db, DbSnapshot, DbTransaction, IsolationLevel};
 use tokio::sync::{mpsc, oneshot};
 
 use super::batch::{Batch, Change, Content, Outcome};
-use super::layout::State;
+use super::layout::{self, State};
+use super::reading;
 use super::writer::Writer;
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
@@ -68,6 +69,20 @@ struct Pending {
 }
 
 impl Leader {
+    /// Takes the recorded retention, or records the `wanted` one durably.
+    pub(super) async fn load_retention(&mut self, wanted: Option<Retention>) -> Result<()> {
+        let row = reading::get(&self.db, &[layout::RETENTION]).await?;
+        let recorded = row.map_or_else(|| Ok(Retention::default()), Retention::from_bytes)?;
+        self.retention = wanted.unwrap_or(recorded);
+        if self.retention == recorded {
+            return Ok(());
+        }
+        let rows = self.begin()?;
+        let put = rows.put([layout::RETENTION], self.retention.to_bytes());
+        put.map_err(|error| Error::slate(self.doing(), &error))?;
+        self.settle(rows, self.state, Durability::Disk).await
+    }
+
     /// Serves requests until the store is closed or all handles are gone.
     pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
         let mut next = None;

@@ -29,7 +29,7 @@ use crate::background::{Background, Threads};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
-use crate::options::ObjectOptions;
+use crate::options::{ObjectOptions, Retention};
 
 /// The name of the marker below the store's prefix.
 const MARKER: &str = "pentad-store";
@@ -106,17 +106,18 @@ async fn writing_side(location: &Location, options: &ObjectOptions, background: 
     let clock = Clock::new(Arc::clone(&options.clock), state.time_ns);
     let published = Published { rows: db.snapshot().map_err(failed)?, state };
     let published = Arc::new(RwLock::new(published));
-    let leader = Leader {
+    let mut leader = Leader {
         db: db.clone(),
         name: Arc::clone(name),
         ids: Arc::clone(&ids),
         clock: clock.clone(),
         durability: options.durability,
-        retention: options.retention,
+        retention: Retention::default(),
         state,
         published: Arc::clone(&published),
         failed: None,
     };
+    leader.load_retention(options.retention).await?;
     let (requests, received) = mpsc::unbounded_channel();
     background.spawn(leader.run(received));
     let pieces = Pieces { db, background: background.clone(), ids };

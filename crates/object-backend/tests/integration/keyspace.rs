@@ -80,6 +80,24 @@ fn retention_keeps_a_window_of_the_log() {
     assert!((9..=11).contains(&kept), "{kept} commits of 1 KB are kept within 10 KB");
 }
 
+/// The retention once held for one open only, so a put by the command pruned the batch log of a program.
+#[test]
+fn a_writer_without_a_retention_keeps_the_recorded_one() {
+    let stores = Stores::in_memory();
+    let place = stores.new_place();
+    let oldest_after_puts = |options| {
+        let store = stores.open_with(&options, &place);
+        for _ in 0..5 {
+            store.put_batch(&[("k".into(), "v".into())]).unwrap();
+        }
+        store.oldest_retained_batch().unwrap()
+    };
+    assert_eq!(oldest_after_puts(stores.options().retention(Retention::Commits(2))), Some(4));
+    assert_eq!(oldest_after_puts(stores.options()), Some(9));
+    assert_eq!(oldest_after_puts(stores.options().retention(Retention::All)), Some(9));
+    assert_eq!(oldest_after_puts(stores.options()), Some(9));
+}
+
 #[test]
 fn a_range_is_deleted_in_one_commit() {
     let store = ObjectBackend::open("memory:///").unwrap();
