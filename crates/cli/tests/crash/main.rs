@@ -15,6 +15,7 @@ mod full_node;
 mod health;
 mod kill;
 mod load;
+mod other_user;
 mod random;
 mod settings;
 mod syscalls;
