@@ -176,7 +176,7 @@ impl Range {
                 Err(stop) => self.exhausted = stop == Stop::End,
             }
         }
-        self.take_row(direction).map(|row| self.row(row))
+        self.take_row(direction).map(|row| self.row(row?))
     }
 
     /// Takes up the fast path, unless fetched rows are waiting.
@@ -191,14 +191,22 @@ impl Range {
     }
 
     /// The next row of one end, the long way.
-    fn take_row(&mut self, direction: Direction) -> Option<Row> {
+    fn take_row(&mut self, direction: Direction) -> Option<Result<Row>> {
         self.quick = None;
+        // A closed store may have released its index, which must not look like the end of the range.
+        if !self.exhausted
+            && let Err(closed) = self.pinned.core.check_open()
+        {
+            self.exhausted = true;
+            return Some(Err(closed));
+        }
         self.fetch(direction);
         // If this end has no rows left, the last row that the other end fetched is next.
-        match direction {
+        let row = match direction {
             Direction::Forward => self.front.pop_front().or_else(|| self.back.pop_back()),
             Direction::Backward => self.back.pop_front().or_else(|| self.front.pop_back()),
-        }
+        };
+        row.map(Ok)
     }
 
     /// Fetches the next page, if this end has no rows left.
@@ -345,14 +353,14 @@ impl<T, F: Fn(&Range, Row) -> Result<T>> Iterator for Rows<F> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let row = self.range.take_row(Direction::Forward)?;
-        Some((self.read)(&self.range, row))
+        Some(row.and_then(|row| (self.read)(&self.range, row)))
     }
 }
 
 impl<T, F: Fn(&Range, Row) -> Result<T>> DoubleEndedIterator for Rows<F> {
     fn next_back(&mut self) -> Option<Self::Item> {
         let row = self.range.take_row(Direction::Backward)?;
-        Some((self.read)(&self.range, row))
+        Some(row.and_then(|row| (self.read)(&self.range, row)))
     }
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::answer::Answer;
 use super::core::Core;
 use super::handle::Store;
-use super::settings;
+use super::settings::is_setting;
 use super::verification::OnProgress;
 use super::verify_report::{Damage, Progress};
 use crate::address::Address;
@@ -278,7 +278,7 @@ impl<'a> Copy<'a> {
     }
 
     fn entry(&mut self, entry: &Entry) -> Result<()> {
-        if entry.space == Space::System && entry.key.starts_with(settings::PREFIX) {
+        if entry.space == Space::System && is_setting(&entry.key) {
             // The new store records its settings itself.
             return Ok(());
         }

@@ -15,7 +15,12 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::options::{Durability, Retention};
 
 /// The keys of all settings begin with this.
-pub(super) const PREFIX: &[u8] = b"pentad/settings/";
+const PREFIX: &[u8] = b"pentad/settings/";
+
+/// Whether a system entry holds a setting. Listings and reports leave these entries out.
+pub(super) fn is_setting(key: &[u8]) -> bool {
+    key.starts_with(PREFIX)
+}
 
 /// The name of this work in [`Stats::upkeep_failures`](crate::Stats::upkeep_failures).
 pub(super) const RECORDING: &str = "recording the settings";
@@ -78,8 +83,15 @@ impl Core {
     /// Reads the settings, and applies those that the options leave open.
     pub(super) fn load_settings(&mut self) {
         let mut settings = Settings::default();
+        // The ordered index answers for absent keys without loading pages of the hash index.
+        let keys = self.system_keys(PREFIX);
         for (key, recorded) in settings.entries() {
-            *recorded = self.read_setting(&key).unwrap_or_else(|error| {
+            let found = match &keys.lost {
+                _ if keys.known.iter().any(|known| *known == key) => self.read_setting(&key),
+                Some(lost) => Err(lost.clone()),
+                None => Ok(Recorded::Absent),
+            };
+            *recorded = found.unwrap_or_else(|error| {
                 self.upkeep.note::<()>("reading the settings", Err(error));
                 Recorded::Unreadable
             });

@@ -10,7 +10,7 @@ use super::core::Core;
 use super::handle::Store;
 use super::range::prefix_bounds;
 use super::read::Hit;
-use super::settings;
+use super::settings::is_setting;
 use crate::address::Address;
 use crate::error::{Error, Result};
 use crate::index::Space;
@@ -74,7 +74,7 @@ impl Core {
             let value = self.system_value(&key).transpose()?;
             Some(value.map(|value| (key, Bytes::copy_from_slice(&value))))
         };
-        keys.known.into_iter().filter(|key| !key.starts_with(settings::PREFIX)).filter_map(pair).collect()
+        keys.known.into_iter().filter(|key| !is_setting(key)).filter_map(pair).collect()
     }
 
     pub(super) fn system_keys(&self, prefix: &[u8]) -> SystemKeys {

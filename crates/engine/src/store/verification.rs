@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
+use super::settings::is_setting;
 use super::verify_report::{Damage, Progress, TornTail, VerifyReport};
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
@@ -418,11 +419,11 @@ impl<'a> Verification<'a> {
             self.damage(path, offset, sequence(header), None, what);
         }
         self.report.frames += 1;
-        self.report.entries += u64::from(header.entries);
-        let (mut missing, mut linked) = (Vec::new(), Vec::new());
+        let (mut missing, mut linked, mut settings) = (Vec::new(), Vec::new(), 0);
         if header.kind.has_entries() {
             let streams = &self.streams;
             frames.entries(offset, header, &mut |head, layout| {
+                settings += u64::from(matches!(head.subject, entry::Subject::System(key) if is_setting(key)));
                 if let Place::External { segment, .. } = head.place
                     && !streams.contains(&segment)
                 {
@@ -433,6 +434,7 @@ impl<'a> Verification<'a> {
                 }
             })?;
         }
+        self.report.entries += u64::from(header.entries) - settings;
         for (start, key, place) in linked {
             self.linked_value(place, (path, start), sequence(header), key)?;
         }

@@ -14,7 +14,7 @@ use crate::format::segment_header::{self, SegmentKind};
 use crate::log::announce::News;
 use crate::log::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
 use crate::log::failure::Failure;
-use crate::log::frame_writer::{Buffers, Draft, DraftValue, FrameWriter, PayloadBytes};
+use crate::log::frame_writer::{Buffers, Draft, DraftSubject, DraftValue, FrameWriter, PayloadBytes};
 use crate::log::page_sums::PageSums;
 use crate::log::reserve::Room;
 use crate::log::segment::Segment;
@@ -24,6 +24,7 @@ use crate::planted::{NewerBug, planted};
 use crate::seams::Growing;
 use crate::store::core::Core;
 use crate::store::pace::Pace;
+use crate::store::settings::is_setting;
 
 /// Entries that go into one frame, up to so many bytes.
 const FRAME_BYTES: u64 = 48 << 10;
@@ -94,6 +95,8 @@ pub(crate) struct Output<'a> {
     pub(crate) segments: Vec<(SegmentRecord, Arc<Segment>)>,
     /// The copied entries and their new addresses.
     pub(crate) moved: Growing<MovedEntry>,
+    /// How many of them are not settings.
+    pub(super) reported_entries: u64,
     /// Stream segments that copied entries refer to.
     pub(crate) streams: BTreeSet<SegmentId>,
     current: Option<Current>,
@@ -138,6 +141,7 @@ impl<'a> Output<'a> {
             relief: bytes <= shared.reserve.room_for_relief(),
             segments: Vec::new(),
             moved: Growing::new(&core.scratch),
+            reported_entries: 0,
             streams: BTreeSet::new(),
             current: None,
             pending: Vec::new(),
@@ -243,6 +247,8 @@ impl<'a> Output<'a> {
             if let Origin::Held(from) | Origin::Hiding(from) = *from {
                 let start = u32::try_from(place.start / UNIT).expect("an address has 28 bits for it");
                 self.moved.push(MovedEntry { from: from.get(), segment: number, start: start | mark });
+                let is_setting = matches!(&draft.subject, DraftSubject::System(key) if is_setting(key));
+                self.reported_entries += u64::from(!is_setting);
             }
         }
         self.core.counters.compaction_wrote(frames.position() - current.end);

@@ -86,9 +86,9 @@ impl Core {
             } else if let Some(bytes) = self.index.relocate_entry(entry.from(), to) {
                 segment.count_live(bytes.cast_signed());
             }
-            report.entries += 1;
             pace.rest(ENTRY_BYTES);
         }
+        report.entries += output.reported_entries;
         self.index.moves_are_done();
         // The index must forget the omitted versions below the horizon before their segment is removed.
         // Afterwards it cannot read their keys.

@@ -103,7 +103,7 @@ fn f03_no_flipped_bit_of_a_head_changes_a_get_or_fails_another_page() {
     let changes = vec![
         put(b"neighbour", b"whole", End::Never),
         // The next head ends a page, and its key reaches into the following one.
-        put(b"fill", &[7; 2 * 4096 - 256], End::Never),
+        put(b"fill", &vec![7; 2 * 4096 - 128 - usize::try_from(world.store().tail().0).unwrap()], End::Never),
         put(b"plain", b"value", End::Never),
         put(b"empty", b"", End::Never),
         put(b"expired", b"old", End::AfterNs(1 << 40)),

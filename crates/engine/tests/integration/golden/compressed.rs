@@ -16,7 +16,10 @@ fn rows() -> impl Iterator<Item = (String, String)> {
 /// All rows but the last are packed.
 fn write() -> Image {
     let (store, disk, _) = create(
-        Options::new().retention(Retention::Commits(0)).compression(Compression::Lz4).checkpoint_bytes(0),
+        Options::new()
+            .default_retention(Retention::Commits(0))
+            .compression(Compression::Lz4)
+            .checkpoint_bytes(0),
     );
     for (key, value) in rows() {
         if key == "key 98" {

@@ -58,7 +58,7 @@ pub(crate) fn create(options: Options) -> (Store, SimDisk, SimClock) {
 
 /// A store that was closed properly.
 fn closed() -> BTreeMap<PathBuf, Vec<u8>> {
-    let (store, disk, clock) = create(Options::new().retention(Retention::All));
+    let (store, disk, clock) = create(Options::new().default_retention(Retention::All));
     store.put("alpha", "1").unwrap();
     clock.advance(SECOND_NS);
     let mut batch = Batch::new();
@@ -74,7 +74,7 @@ fn closed() -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// A killed store. Two commits are durable, and no later frame says so for the two after them.
 fn killed() -> BTreeMap<PathBuf, Vec<u8>> {
-    let (store, disk, clock) = create(Options::new().retention(Retention::All));
+    let (store, disk, clock) = create(Options::new().default_retention(Retention::All));
     for (key, durability) in
         [("k1", Durability::Disk), ("k2", Durability::Disk), ("k3", Durability::Os), ("k4", Durability::Os)]
     {
@@ -89,7 +89,7 @@ fn killed() -> BTreeMap<PathBuf, Vec<u8>> {
 /// Several segments, pruned and compacted, with a stream, hash-only entries, deadlines, tombstones and a
 /// retained part of the batch log.
 fn compacted() -> BTreeMap<PathBuf, Vec<u8>> {
-    let (store, disk, clock) = create(Options::new().retention(Retention::All));
+    let (store, disk, clock) = create(Options::new().default_retention(Retention::All));
     let mut stream = store.stream().unwrap();
     stream.write_all(&(0..1500u32).map(|i| u8::try_from(i % 251).unwrap()).collect::<Vec<_>>()).unwrap();
     let mut batch = Batch::new();
@@ -120,7 +120,7 @@ fn compacted() -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// System entries and namespaces, one of which was dropped. Compaction has moved some of the newest versions.
 fn named() -> BTreeMap<PathBuf, Vec<u8>> {
-    let (store, disk, clock) = create(Options::new().retention(Retention::Commits(0)));
+    let (store, disk, clock) = create(Options::new().default_retention(Retention::Commits(0)));
     let (kept, dropped) = (store.namespace("kept").unwrap(), store.namespace("dropped").unwrap());
     let mut batch = Batch::new();
     batch.put("own", "1").put_system("applied", "1").put_system("gone", "soon");
@@ -144,7 +144,8 @@ fn named() -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// Values on multiples of 64 bytes.
 fn aligned() -> BTreeMap<PathBuf, Vec<u8>> {
-    let (store, disk, _) = create(Options::new().alignment(Alignment::CacheLine).retention(Retention::All));
+    let (store, disk, _) =
+        create(Options::new().alignment(Alignment::CacheLine).default_retention(Retention::All));
     let mut batch = Batch::new();
     batch.put("odd", "1").put("an odd length", vec![7; 67]).put("none", "").delete("none");
     store.commit(batch).unwrap();

@@ -11,7 +11,7 @@ const VERSION: u32 = 3;
 
 /// Deletes ranges of the store's own keyspace and of a namespace, one of them in the middle of a batch.
 fn write() -> Image {
-    let (store, disk, _) = create(Options::new().retention(Retention::All).range_tombstone_keys(2));
+    let (store, disk, _) = create(Options::new().default_retention(Retention::All).range_tombstone_keys(2));
     let logs = store.namespace("logs").unwrap();
     let mut batch = Batch::new();
     for n in 8..12 {
