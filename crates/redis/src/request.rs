@@ -16,6 +16,10 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 const STRANGER_ARGUMENTS_MAX: usize = 10;
 const STRANGER_BYTES_MAX: usize = 16 << 10;
 
+/// The protocol error for an HTTP request. Any web page can send one to a local port, with commands in its
+/// body.
+pub(crate) const HTTP_REFUSAL: &str = "Protocol error: this port takes commands of Redis, not HTTP requests";
+
 /// The name of a command, and its arguments.
 pub(crate) type Request = Vec<Bytes>;
 
@@ -48,6 +52,9 @@ impl Requests {
             if self.missing == 0 {
                 let Some(line) = self.line(buffer)? else { return Ok(None) };
                 let Some(count) = line.strip_prefix(b"*") else {
+                    if is_http(&line) {
+                        return Err(HTTP_REFUSAL.to_owned());
+                    }
                     let arguments = words(&line)?;
                     if arguments.is_empty() {
                         continue;
@@ -119,6 +126,19 @@ impl Requests {
             line.truncate(line.len() - 1);
         }
         Ok(Some(line.freeze()))
+    }
+}
+
+/// Whether a line is the first one of an HTTP request, or the header that every such request has.
+fn is_http(line: &[u8]) -> bool {
+    let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+    match (words.next(), words.next(), words.next(), words.next()) {
+        (Some(first), ..) if first.get(..5).is_some_and(|name| name.eq_ignore_ascii_case(b"host:")) => true,
+        (Some(method), ..) if method.eq_ignore_ascii_case(b"post") => true,
+        (_, Some(target), Some(version), None) => {
+            version.starts_with(b"HTTP/") && (target == b"*" || target.contains(&b'/'))
+        }
+        _ => false,
     }
 }
 
