@@ -177,9 +177,28 @@ impl Guest {
         self.access.check(call)
     }
 
-    /// The node as it sees itself and its cluster now.
+    /// The same client for a protocol that looks at keys before it writes them, for example to count the keys
+    /// that a delete finds. The scope write then suffices for describing a key, and for conditions on its
+    /// existence and its version. Values stay closed.
+    ///
+    /// The protocol first checks each request with [`Guest::permits`] of the ordinary guest.
+    #[must_use]
+    pub fn preparing_writes(&self) -> Self {
+        let access = self.access.preparing_writes();
+        let answers = Admitted::with_access(&self.shared, access.clone());
+        Self { shared: Arc::clone(&self.shared), access, answers, limits: self.limits }
+    }
+
+    /// Whether the client may see figures of the whole store, such as its size. False for a token that is
+    /// limited to a namespace or to a prefix.
+    pub fn covers_all_keys(&self) -> bool {
+        self.access.covers_all_keys()
+    }
+
+    /// The node as it sees itself and its cluster now. It has the number of keys and the free space only for
+    /// a client that [covers all keys](Self::covers_all_keys).
     pub fn status(&self) -> wire::StatusResponse {
-        self.shared.status()
+        self.access.restrict_status(self.shared.status())
     }
 
     /// The changes of a namespace; an empty name is the store's own keyspace.

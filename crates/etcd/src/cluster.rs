@@ -57,7 +57,8 @@ impl Maintenance for Session {
         let status = guest.status();
         let store = replica(&guest).await?;
         let stats = store.stats();
-        let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+        let shows_sizes = guest.covers_all_keys();
+        let bytes = |bytes: u64| if shows_sizes { i64::try_from(bytes).unwrap_or(i64::MAX) } else { 0 };
         let errors = (!status.puts_refused.is_empty()).then(|| status.puts_refused.clone());
         Ok(Response::new(StatusResponse {
             header: header_now(&guest),

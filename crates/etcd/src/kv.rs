@@ -1,6 +1,6 @@
 //! The service of keys.
 
-use pentad_client::wire::{RangeRequest as Wanted, call};
+use pentad_client::wire::{PruneBatchesRequest, RangeRequest as Wanted, call};
 use pentad_client::{Consistency, Keys};
 use tonic::{Request, Response, Status};
 
@@ -63,6 +63,7 @@ impl Kv for Session {
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
         let guest = self.guest(&request).await?;
+        guest.permits(&call::Kind::PruneBatches(PruneBatchesRequest::default())).map_err(fault::of)?;
         let wanted = request.get_ref().revision;
         let store = newest(&guest).await?;
         if wanted > revision(store.sequence().0) {

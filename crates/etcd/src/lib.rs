@@ -21,6 +21,7 @@ mod fault;
 mod keeper;
 mod kv;
 mod leases;
+mod permission;
 mod rows;
 mod server;
 mod session;

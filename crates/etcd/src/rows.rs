@@ -37,10 +37,6 @@ impl Span {
         Ok(Self { start, end, is_one })
     }
 
-    pub(crate) fn one(key: &Bytes) -> Self {
-        Self { start: key.clone(), end: Some([&key[..], &[0]].concat().into()), is_one: true }
-    }
-
     /// The key, if there can only be one.
     pub(crate) fn only(&self) -> Option<&Bytes> {
         self.is_one.then_some(&self.start)

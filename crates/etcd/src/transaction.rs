@@ -11,7 +11,7 @@ use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::wire::{Bounds, RangeRequest as Wanted, call};
+use pentad_client::wire::call;
 use pentad_client::{Batch, Expect};
 use pentad_cluster_backend::Guest;
 use pentad_engine::Store;
@@ -20,6 +20,7 @@ use tonic::Status;
 use crate::fault;
 use crate::kv;
 use crate::leases;
+use crate::permission;
 use crate::rows::{Span, View};
 use crate::session::{header, newest, replica, revision, sequence};
 use crate::wire::{
@@ -63,6 +64,9 @@ struct Committed {
 /// Carries out a transaction.
 pub(crate) async fn perform(guest: &Guest, request: &TxnRequest) -> Result<TxnResponse, Status> {
     check(request)?;
+    permission::check(guest, request)?;
+    // A delete depends on the keys that it counts, also for a client that may only write.
+    let guest = &guest.preparing_writes();
     for attempt in 0..ATTEMPTS_MAX {
         let store = if is_blind(request) { replica(guest).await? } else { newest(guest).await? };
         let view = View::now(&store)?;
@@ -145,7 +149,6 @@ impl<'a> Attempt<'a> {
             let answer = match &operation.request {
                 Some(Op::RequestRange(range)) => {
                     let span = Span::new(&range.key, &range.range_end)?;
-                    self.permits(span.bounds())?;
                     let found = match range.revision {
                         ..=0 => self.rows(&span)?,
                         older => View::at(self.store, older)?.rows(&span, usize::MAX, true)?,
@@ -160,12 +163,6 @@ impl<'a> Attempt<'a> {
             responses.push(ResponseOp { response: Some(answer) });
         }
         Ok(TxnResponse { header: None, succeeded, responses })
-    }
-
-    /// Checks the token for a read. The commit checks it for the writes.
-    fn permits(&self, bounds: Bounds) -> Result<(), Status> {
-        let wanted = Wanted { bounds: Some(bounds), ..Wanted::default() };
-        self.guest.permits(&call::Kind::Range(wanted)).map_err(fault::of)
     }
 
     fn entry(&mut self, key: &Bytes) -> Result<Option<KeyValue>, Status> {
@@ -200,7 +197,6 @@ impl<'a> Attempt<'a> {
 
     fn compare(&mut self, compare: &Compare) -> Result<bool, Status> {
         let span = Span::new(&compare.key, &compare.range_end)?;
-        self.permits(span.bounds())?;
         let rows = self.rows(&span)?;
         if rows.is_empty() {
             // An absent key, and a range without keys, has no value and 0 for all numbers.
@@ -222,7 +218,6 @@ impl<'a> Attempt<'a> {
         }
         let mut before = None;
         if put.prev_kv || put.ignore_value || put.ignore_lease {
-            self.permits(Span::one(&put.key).bounds())?;
             before = self.entry(&put.key)?;
         }
         let kept = |is_kept: bool| {
@@ -249,9 +244,6 @@ impl<'a> Attempt<'a> {
 
     fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse, Status> {
         let span = Span::new(&delete.key, &delete.range_end)?;
-        if delete.prev_kv {
-            self.permits(span.bounds())?;
-        }
         if self.is_single && !delete.prev_kv {
             // The commit counts them, however many there are.
             match span.only() {

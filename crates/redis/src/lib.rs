@@ -21,6 +21,7 @@ mod commands;
 mod cursors;
 mod notifications;
 mod pattern;
+mod permission;
 mod random;
 mod refusal;
 mod reply;

@@ -49,7 +49,7 @@ impl Shared {
             return rounds;
         }
         all.retain(|_, rounds| rounds.strong_count() > 0);
-        let rounds = Arc::new(Rounds::start(guest.clone(), Arc::clone(namespace)));
+        let rounds = Arc::new(Rounds::start(guest.preparing_writes(), Arc::clone(namespace)));
         all.insert(name, Arc::downgrade(&rounds));
         rounds
     }

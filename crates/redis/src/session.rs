@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use crate::commands::{Needs, answer_alone, find, set_depends};
 use crate::notifications::Subscriptions;
+use crate::permission;
 use crate::refusal::text_of;
 use crate::reply::{Reply, Version};
 use crate::request::{Request, Requests};
@@ -167,10 +168,12 @@ impl Session {
             match asked.command.needs {
                 Needs::Connection => {
                     self.settle(&mut group, sink).await?;
-                    for reply in self.connection_command(&asked).await {
+                    let replies = self.connection_command(&asked).await;
+                    // The reply to HELLO already has the version that it selects.
+                    sink.version = self.version;
+                    for reply in replies {
                         sink.add(&reply).await?;
                     }
-                    sink.version = self.version;
                 }
                 Needs::Whole => {
                     self.settle(&mut group, sink).await?;
@@ -215,7 +218,11 @@ impl Session {
                 command.name
             ));
         }
-        Ok(Asked { command, arguments })
+        let asked = Asked { command, arguments };
+        if let Some(guest) = self.guest.as_ref().filter(|_| self.gateway.needs_token()) {
+            permission::check(guest, &self.namespace, &asked)?;
+        }
+        Ok(asked)
     }
 
     /// Carries out the commands that wait, and adds their replies.

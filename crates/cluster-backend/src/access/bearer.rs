@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pentad_client::security::{Scope, TOKENS, Token, TokenRecord, date};
+use pentad_client::wire::latest::StatusResponse;
 use pentad_client::wire::{NamespacesResponse, call};
 use pentad_client::{Failure, FailureKind};
 
@@ -36,6 +37,8 @@ pub(crate) struct Bearer {
     store: Arc<dyn TokenStore>,
     /// `None` without a limit.
     rate: Option<Arc<Rate>>,
+    /// See [`Access::preparing_writes`].
+    prepares_writes: bool,
 }
 
 /// The rights of a request.
@@ -56,7 +59,7 @@ impl fmt::Debug for Bearer {
 
 impl Bearer {
     pub(crate) fn new(token: &Token, store: Arc<dyn TokenStore>) -> Self {
-        Self { id: token.id(), secret_hash: token.secret_hash(), store, rate: None }
+        Self { id: token.id(), secret_hash: token.secret_hash(), store, rate: None, prepares_writes: false }
     }
 
     /// The same token with the rate that it has on this node. Only for a token that was found good.
@@ -118,7 +121,41 @@ impl Access {
 
     /// Refuses a call that the token does not permit.
     pub(crate) fn check(&self, call: &call::Kind) -> Result<(), Failure> {
-        self.judge(|record| scope::allows(record, call))
+        match self {
+            Self::Limited(bearer) if bearer.prepares_writes => {
+                bearer.judge(|record| scope::allows_for_write(record, call))
+            }
+            _ => self.judge(|record| scope::allows(record, call)),
+        }
+    }
+
+    /// The same rights, and access to the metadata of the keys that the token may write.
+    pub(crate) fn preparing_writes(&self) -> Self {
+        match self {
+            Self::Full => Self::Full,
+            Self::Limited(bearer) => Self::Limited(Bearer { prepares_writes: true, ..bearer.clone() }),
+        }
+    }
+
+    /// The prefix, possibly empty, of a token that is limited to a namespace or to a prefix; `None` for
+    /// other tokens.
+    pub(crate) fn restriction(&self) -> Result<Option<Bytes>, Failure> {
+        let Self::Limited(bearer) = self else { return Ok(None) };
+        let record = bearer.record()?;
+        Ok(scope::is_restricted(&record).then_some(record.prefix))
+    }
+
+    /// Whether figures of the whole store describe only keys that the token covers.
+    pub(crate) fn covers_all_keys(&self) -> bool {
+        matches!(self.restriction(), Ok(None))
+    }
+
+    /// Removes the figures of the whole store, unless the token covers all keys.
+    pub(crate) fn restrict_status(&self, status: StatusResponse) -> StatusResponse {
+        match self.covers_all_keys() {
+            true => status,
+            false => StatusResponse { live_keys: 0, disk_free_bytes: None, ..status },
+        }
     }
 
     /// Refuses a stream of the keys with `prefix` in a namespace, unless the token permits reading all of

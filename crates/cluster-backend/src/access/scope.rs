@@ -1,7 +1,7 @@
 //! Decides which calls the record of a token permits.
 //!
 //! Invariant: this file checks every key that a call reads, writes or depends on, in the namespace of that
-//! key. The matches are exhaustive, so a new kind of call or operation does not compile until it is checked
+//! key, and every namespace that the call names. The matches are exhaustive, so a new kind of call or operation does not compile until it is checked
 //! here.
 
 use pentad_client::security::{Scope, TokenRecord};
@@ -29,21 +29,38 @@ pub(super) fn reaches(record: &TokenRecord, namespace: &str) -> bool {
     record.has(Scope::Admin) || (is_named && !is_closed(namespace))
 }
 
+/// Whether the token is limited to a namespace or to a prefix.
+pub(super) fn is_restricted(record: &TokenRecord) -> bool {
+    !record.has(Scope::Admin) && (record.namespace.is_some() || !record.prefix.is_empty())
+}
+
 /// Whether the token permits a call.
 pub(super) fn allows(record: &TokenRecord, call: &call::Kind) -> Verdict {
+    allows_with(record, call, Scope::Read)
+}
+
+/// The same for a call that prepares a write. The scope write then suffices for the metadata of a key.
+pub(super) fn allows_for_write(record: &TokenRecord, call: &call::Kind) -> Verdict {
+    allows_with(record, call, if record.has(Scope::Read) { Scope::Read } else { Scope::Write })
+}
+
+/// `metadata` is the scope for reading whether a key exists, and its version.
+fn allows_with(record: &TokenRecord, call: &call::Kind, metadata: Scope) -> Verdict {
     if record.has(Scope::Admin) {
         return Ok(());
     }
     let own = Space { record, namespace: "" };
     match call {
         call::Kind::Write(request) => {
-            request.write.as_ref().map_or(Ok(()), |write| allows_write(record, write))
+            has(record, Scope::Write)?;
+            request.write.as_ref().map_or(Ok(()), |write| allows_write(record, write, metadata))
         }
         call::Kind::Get(get) => own.read(&get.key),
         call::Kind::GetMulti(get) => get.keys.iter().try_for_each(|key| own.read(key)),
         call::Kind::Range(range) => own.read_bounds(range.bounds.as_ref()),
-        call::Kind::Describe(describe) => own.read(&describe.key),
-        // The extent of the store is also open to clients that only write, because they need it too.
+        call::Kind::Describe(describe) => own.key_with(metadata, &describe.key),
+        // The extent of the store is also open to clients that only write, because they need it too. The
+        // reply counts only the keys that the token covers.
         call::Kind::Extent(_) => own.reached(),
         call::Kind::Batch(_) => own.read_bounds(None),
         call::Kind::PruneBatches(_) => has(record, Scope::Admin),
@@ -51,12 +68,14 @@ pub(super) fn allows(record: &TokenRecord, call: &call::Kind) -> Verdict {
         call::Kind::Namespaces(_) => Ok(()),
         call::Kind::Within(within) => {
             let space = Space { record, namespace: &within.namespace };
+            // Even a read of no key reveals whether its namespace exists.
+            space.reached()?;
             match &within.kind {
                 Some(Read::Get(get)) => space.read(&get.key),
                 Some(Read::GetMulti(get)) => get.keys.iter().try_for_each(|key| space.read(key)),
                 Some(Read::Range(range)) => space.read_bounds(range.bounds.as_ref()),
-                Some(Read::Describe(describe)) => space.read(&describe.key),
-                Some(Read::Extent(_)) => space.reached(),
+                Some(Read::Describe(describe)) => space.key_with(metadata, &describe.key),
+                Some(Read::Extent(_)) => Ok(()),
                 Some(Read::Batch(_)) => space.read_bounds(None),
                 // A call of an unknown kind is refused for that reason.
                 None => Ok(()),
@@ -74,17 +93,23 @@ pub(super) fn allows_telling(record: &TokenRecord, namespace: &str, prefix: &[u8
     Space { record, namespace }.read_bounds(Some(&bounds))
 }
 
-fn allows_write(record: &TokenRecord, write: &Write) -> Verdict {
-    has(record, Scope::Write)?;
+fn allows_write(record: &TokenRecord, write: &Write, metadata: Scope) -> Verdict {
     if write.previous {
         has(record, Scope::Read)?;
     }
     let mut space = Space { record, namespace: "" };
+    // The outcome of this limit reveals the number of all keys outside of namespaces.
+    if write.keys_max.is_some() && reaches(record, "") {
+        space.bounds(None)?;
+    }
     for condition in &write.conditions {
+        // The outcome of a condition reveals the state of its key.
         match &condition.expect {
-            Some(Expect::Within(namespace)) => space.namespace = &namespace.name,
-            // The outcome of a condition reveals the state of its key.
-            _ => space.read(&condition.key)?,
+            Some(Expect::Within(namespace)) => space.select(&namespace.name)?,
+            Some(Expect::Absent(_) | Expect::Present(_) | Expect::UnmodifiedSince(_)) => {
+                space.key_with(metadata, &condition.key)?;
+            }
+            Some(Expect::Value(_)) | None => space.read(&condition.key)?,
         }
     }
     space.namespace = "";
@@ -100,7 +125,7 @@ fn allows_write(record: &TokenRecord, write: &Write) -> Verdict {
                 space.key(&rename.from)?;
                 space.key(&rename.to)?;
             }
-            Some(Change::Within(namespace)) => space.namespace = &namespace.name,
+            Some(Change::Within(namespace)) => space.select(&namespace.name)?,
             Some(Change::MakeNamespace(namespace)) => {
                 Space { record, namespace: &namespace.name }.reached()?;
             }
@@ -121,7 +146,13 @@ struct Space<'a> {
     namespace: &'a str,
 }
 
-impl Space<'_> {
+impl<'a> Space<'a> {
+    /// Changes to another namespace. A write fails if that does not exist, which reveals its existence.
+    fn select(&mut self, namespace: &'a str) -> Verdict {
+        self.namespace = namespace;
+        if namespace.is_empty() { Ok(()) } else { self.reached() }
+    }
+
     fn reached(self) -> Verdict {
         match reaches(self.record, self.namespace) {
             true => Ok(()),
@@ -130,7 +161,11 @@ impl Space<'_> {
     }
 
     fn read(self, key: &[u8]) -> Verdict {
-        has(self.record, Scope::Read)?;
+        self.key_with(Scope::Read, key)
+    }
+
+    fn key_with(self, scope: Scope, key: &[u8]) -> Verdict {
+        has(self.record, scope)?;
         self.key(key)
     }
 

@@ -97,7 +97,7 @@ fn a_prefix_holds_for_every_operation_and_condition() {
     }
     let all = Operation { kind: Some(operation::Kind::DeleteRange(DeleteRange { bounds: None })) };
     let all = Write { operations: vec![all], ..Write::default() };
-    assert!(allows_write(&token, &all).is_err(), "no bounds are all keys");
+    assert!(allows_write(&token, &all, Scope::Read).is_err(), "no bounds are all keys");
 }
 
 #[test]
@@ -176,5 +176,33 @@ fn tokens_and_history_are_for_administrators() {
     let operation = Operation { kind: Some(operation::Kind::Within(Namespace { name: TOKENS.to_owned() })) };
     let put = Operation { kind: Some(operation::Kind::Delete(pentad_client::wire::Delete::default())) };
     let hidden = Write { operations: vec![operation, put], ..Write::default() };
-    assert!(allows_write(&token(&everything, None, ""), &hidden).is_err());
+    assert!(allows_write(&token(&everything, None, ""), &hidden, Scope::Read).is_err());
+}
+
+/// Regression: a call without contents passed as a write of any token, and so made entries in the log.
+#[test]
+fn an_empty_write_needs_the_scope_write() {
+    let empty = call::Kind::Write(WriteRequest::default());
+    assert_eq!(allows(&token(&[Scope::Read], None, ""), &empty).unwrap_err(), "lacks the scope write");
+}
+
+#[test]
+fn a_write_may_be_prepared_with_versions_but_not_with_values() {
+    let writer = token(&[Scope::Write], Some(""), "user:");
+    let describe = |key: &'static str| {
+        call::Kind::Describe(pentad_client::wire::DescribeRequest { key: key.into(), ..Default::default() })
+    };
+    let guarded = write(|batch| batch.require("user:1", Expect::Unmodified(1)).delete("user:1"));
+    for call in [describe("user:1"), guarded] {
+        allows_for_write(&writer, &call).unwrap();
+        assert_eq!(allows(&writer, &call).unwrap_err(), "lacks the scope read");
+    }
+    for call in [
+        describe("other"),
+        call::Kind::Get(get("user:1")),
+        write(|batch| batch.require("user:1", Expect::Value("1".into()))),
+        write(|batch| batch.delete("user:1").with_previous()),
+    ] {
+        assert!(allows_for_write(&writer, &call).is_err(), "{call:?}");
+    }
 }

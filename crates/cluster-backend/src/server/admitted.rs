@@ -6,6 +6,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use futures_util::future::Either;
 use futures_util::{Stream, StreamExt as _};
 use pentad_client::Failure;
 use pentad_client::wire::{
@@ -16,7 +17,13 @@ use tonic::Request;
 use super::Answers;
 use super::answers::reply;
 use super::limits::ServiceLimits;
+use super::summaries::Summary;
 use crate::access::Access;
+
+/// The rights that the guard has found for a request. Only tests run without a guard, with full access.
+pub(super) fn access_of<T>(request: &Request<T>) -> Access {
+    request.extensions().get::<Access>().cloned().unwrap_or_default()
+}
 
 /// A service, and the rights of one client.
 #[derive(Clone)]
@@ -28,9 +35,7 @@ pub(crate) struct Admitted<A> {
 impl<A: Answers> Admitted<A> {
     /// Limits `answers` to the rights of this request.
     pub(super) fn new<T>(answers: &A, request: &Request<T>) -> Self {
-        // The guard has set the access. Only tests run without a guard, with full access.
-        let access = request.extensions().get::<Access>().cloned().unwrap_or_default();
-        Self::with_access(answers, access)
+        Self::with_access(answers, access_of(request))
     }
 
     /// The answers of `answers` that `access` permits.
@@ -47,7 +52,11 @@ impl<A: Answers> Answers for Admitted<A> {
         let number = call.number;
         let judged = call.kind.as_ref().map_or(Ok(()), |kind| self.access.check(kind));
         let judged = judged.and_then(|()| self.access.count());
-        let answering = judged.map(|()| self.answers.call(call));
+        let answering = judged.and_then(|()| Summary::of(&call, &self.access)).map(|summary| match summary {
+            // Boxed, because the future of every call is as large as its largest path.
+            Some(summary) => Either::Left(Box::pin(summary.answer(self.answers.clone()))),
+            None => Either::Right(self.answers.call(call)),
+        });
         let access = self.access.clone();
         async move {
             let mut answer = match answering {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pentad_client::wire::latest::{self as wire, cluster_server::Cluster};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::admitted::access_of;
 use super::asked::PASSED_ON;
 use super::backing_up::{self, Pieces};
 use super::status::status_of;
@@ -28,9 +29,9 @@ fn respond<T>(answer: Result<T>) -> Result<Response<T>, Status> {
 impl Cluster for ClusterService {
     async fn status(
         &self,
-        _: Request<wire::StatusRequest>,
+        request: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::StatusResponse>, Status> {
-        Ok(Response::new(self.shared.status()))
+        Ok(Response::new(access_of(&request).restrict_status(self.shared.status())))
     }
 
     async fn members(

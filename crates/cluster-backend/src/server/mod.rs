@@ -19,6 +19,7 @@ mod serve;
 #[cfg(test)]
 pub(crate) mod simulated;
 mod status;
+mod summaries;
 #[cfg(test)]
 mod tests;
 mod transport;

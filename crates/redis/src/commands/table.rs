@@ -1,5 +1,7 @@
 //! Every command that a client may send.
 
+use bytes::Bytes;
+
 use crate::arguments::is;
 
 /// The needs of a command, which decide how it runs together with others.
@@ -33,6 +35,13 @@ impl Command {
     pub(crate) fn takes(&self, words: usize) -> bool {
         let words = i64::try_from(words).unwrap_or(i64::MAX);
         if self.arity < 0 { words >= -self.arity } else { words == self.arity }
+    }
+
+    /// The keys among the arguments, which follow the name.
+    pub(crate) fn keys_in<'a>(&self, arguments: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> {
+        // Keys always begin with the first argument. A negative place is that of the last one.
+        let [_, last, step] = self.keys.map(|place| usize::try_from(place).unwrap_or(usize::MAX));
+        arguments.iter().take(last).step_by(step.max(1))
     }
 }
 

@@ -9,6 +9,7 @@ use super::{Block, Session};
 use crate::arguments::is;
 use crate::commands::{COMMANDS, Command, Needs, find};
 use crate::notifications::is_channel;
+use crate::permission::check_subscription;
 use crate::refusal::text_of;
 use crate::reply::{Reply, Version};
 use crate::rounds::Asked;
@@ -202,6 +203,9 @@ impl Session {
             let other = String::from_utf8_lossy(other);
             let text = "there are notifications of keys alone: __keyspace@0__:KEY and __keyevent@0__:EVENT";
             return vec![Reply::error(format!("no channel '{other}'; {text}"))];
+        }
+        if let Err(text) = check_subscription(&guest, &self.namespace) {
+            return vec![Reply::Error(text)];
         }
         let kind = if are_patterns { "psubscribe" } else { "subscribe" };
         let mut replies = Vec::with_capacity(channels.len());

@@ -155,6 +155,45 @@ async fn other_interfaces_read_the_same_keys() {
     served.node.shutdown().await;
 }
 
+/// Regression: the reply to `HELLO 3` was an array of version 2, so current clients could not connect.
+#[tokio::test]
+async fn hello_is_answered_in_the_version_that_it_selects() {
+    let served = Served::start().await;
+    let mut client = served.client().await;
+    for (command, mark) in [("HELLO 3", '{'), ("HELLO", '{'), ("HELLO 2", '['), ("HELLO", '[')] {
+        let reply = client.ask(command).await;
+        assert!(reply.starts_with(mark), "{command}: {reply}");
+    }
+    served.node.shutdown().await;
+}
+
+/// Regression: each line of an HTTP request counted as a command, so a web page could write keys.
+#[tokio::test]
+async fn f24_no_line_of_an_http_request_is_executed() {
+    let served = Served::start().await;
+    let mut client = served.client().await;
+    client.ask("SET /key v").await;
+    for head in [
+        "POST / HTTP/1.1\r\nHost: localhost",
+        "PUT /a HTTP/1.0",
+        "GET http://localhost/ HTTP/1.1",
+        "OPTIONS * HTTP/1.1",
+        // A method of WebDAV, and a valid command.
+        "COPY /key HTTP/1.1",
+        "host:localhost",
+    ] {
+        let mut browser = served.client().await;
+        browser.send_bytes(format!("{head}\r\n\r\nSET web 1\r\n").as_bytes()).await;
+        assert!(browser.reply().await.ends_with("not HTTP requests"), "{head}");
+        assert_eq!(browser.reply().await, "closed", "{head}");
+        assert_eq!(client.ask("DBSIZE").await, "(1)", "{head}");
+    }
+    client.send_bytes(b"SET version HTTP/1.1\r\n").await;
+    assert_eq!(client.reply().await, "OK");
+    assert_eq!(client.ask("SET /path HTTP/1.1").await, "OK", "only typed commands can be mistaken");
+    served.node.shutdown().await;
+}
+
 #[tokio::test]
 async fn clients_choose_the_version_of_the_protocol() {
     let served = Served::start().await;
