@@ -74,6 +74,13 @@ fn part(
     bytes_max: usize,
 ) -> Result<(Part, Option<Bytes>)> {
     let view = keyspace(store, namespace)?.at(Sequence(sequence))?;
+    // Before the history, the time of a view depends on the replica, and so do its expired keys.
+    if store.oldest_readable().is_none_or(|oldest| oldest > view.sequence()) {
+        return Err(Error::new(
+            ErrorKind::Unavailable,
+            "the history of this replica begins after that commit",
+        ));
+    }
     let until = end.map_or(Bound::Unbounded, |end| Bound::Excluded(end.clone()));
     let mut hasher = crc32fast::Hasher::new();
     let (mut rows, mut bytes) = (0, 0);

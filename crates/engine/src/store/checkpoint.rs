@@ -202,7 +202,7 @@ impl Core {
         self.index.set_past_apart(self.view());
         if self.checkpoint_is_wanted(writer.tail()) || self.index_has_shrunk() {
             // The next open does not need the versions that only older views see.
-            self.pins.end_history(self.published.sequence().next());
+            self.end_history();
             self.index.collect(self.horizon(), &mut |version| self.count_dead(version));
             // The store can be closed properly without a checkpoint. The statistics report the failure.
             drop(self.note_checkpoint(self.freeze(writer), false, || Ok(())));

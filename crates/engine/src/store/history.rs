@@ -4,6 +4,8 @@
 //! - The history begins with a commit that the batch log retains, and its beginning never moves back.
 //! - Versions that a view within the history sees, and versions that its first commit replaced, are not
 //!   dropped: the horizon treats the view before that commit as one in use (`pins.rs`).
+//! - The newest commit is always readable. When a history ends, that commit becomes the base of the next one,
+//!   and stays readable until retention or the limit on the size passes it.
 //! - The beginning of the history is in the catalog before anything older is removed from the disk.
 
 use std::sync::Arc;
@@ -29,8 +31,11 @@ impl Store {
     ///
     /// A sequence is readable while the batch log retains its commit and the entries that were replaced since
     /// take no more than [`Options::history_bytes`](crate::Options::history_bytes);
-    /// [`Store::oldest_readable`] returns the first readable one. An open view stays readable, like any
-    /// snapshot.
+    /// [`Store::oldest_view`] returns the first readable one. An open view stays readable, like any snapshot.
+    ///
+    /// The newest commit is always readable, even if the store has no history: when it is empty, after an open
+    /// from a checkpoint, or after a prune of everything. That commit stays readable while later ones arrive,
+    /// within the same limits. Its view judges deadlines at the time of the next commit, or now if there is none.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
@@ -53,13 +58,20 @@ impl Store {
         Ok(Snapshot { pinned: PinnedView::at(core, self.keyspace(), sequence)? })
     }
 
-    /// The oldest sequence that [`Store::at`] can read; `None` if there is none.
+    /// The first commit of the history; `None` if the history is empty. From this commit on, [`Store::at`] reads
+    /// every commit at its own time, and a watch can report previous values.
     pub fn oldest_readable(&self) -> Option<Sequence> {
         self.core().oldest_readable()
     }
 
-    /// Gives up the older sequences, so that compaction can free the entries that only they see. Later commits
-    /// are readable as usual. The batch log and open snapshots stay.
+    /// The oldest sequence that [`Store::at`] accepts: [`Store::oldest_readable`], or the commit that was the
+    /// newest one before the history began. Sequence 0 is the empty store.
+    pub fn oldest_view(&self) -> Sequence {
+        self.core().oldest_view()
+    }
+
+    /// Gives up the older sequences, so that compaction can free the entries that only they see. The newest commit
+    /// and later ones are readable as usual. The batch log and open snapshots stay.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
@@ -72,8 +84,7 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn forget_history(&self) {
-        let core = self.core();
-        core.pins.end_history(core.published.sequence().next());
+        self.core().end_history();
     }
 }
 
@@ -85,11 +96,11 @@ impl PinnedView {
             let text = format!("commit {sequence} is not there yet; the newest is {newest}");
             return Err(Error::new(ErrorKind::NotRetained, text));
         }
-        if sequence < core.pins.history_begin() {
-            return Err(core.not_readable(sequence));
-        }
-        let view = core.view_at(sequence)?.filter(|view| core.pins.pin_within(*view, core.time.now()));
-        view.map(|view| Self { core: Arc::clone(core), view, keyspace })
+        let commit = if sequence < core.pins.history_begin() { None } else { core.view_at(sequence)? };
+        commit
+            .filter(|view| core.pins.pin_within(*view, core.time.now()))
+            .or_else(|| core.pins.pin_newest_or_base(sequence, core.batches.oldest_or_next(), || core.view()))
+            .map(|view| Self { core: Arc::clone(core), view, keyspace })
             .ok_or_else(|| core.not_readable(sequence))
     }
 }
@@ -115,12 +126,8 @@ impl Core {
     }
 
     fn not_readable(&self, sequence: Sequence) -> Error {
-        let oldest = self.oldest_readable();
-        let retained = oldest.map_or_else(
-            || "no older sequence can be read".to_owned(),
-            |oldest| format!("retained from {oldest}"),
-        );
-        let text = format!("the store as of commit {sequence} is not kept: {retained}");
+        let oldest = self.oldest_view();
+        let text = format!("the store as of commit {sequence} is not kept: retained from {oldest}");
         // The log may still hold the commit if this open read a checkpoint instead of the log.
         let may_be_found = !self.options.whole_history && self.options.history_bytes != Some(0);
         let listed = self.batches.oldest(self.published.sequence()).is_some_and(|oldest| sequence >= oldest);
@@ -139,13 +146,38 @@ impl Core {
         (oldest <= newest).then_some(oldest)
     }
 
+    fn oldest_view(&self) -> Sequence {
+        let base = self.pins.base(self.batches.oldest_or_next());
+        base.or_else(|| self.oldest_readable()).unwrap_or_else(|| self.published.sequence())
+    }
+
+    /// The oldest commit that an open with the whole history can read; `None` if there is no commit.
+    pub(super) fn oldest_on_disk(&self) -> Option<Sequence> {
+        let newest = self.published.sequence();
+        // A catalog from before the history records none.
+        let recorded = Some(self.catalog.current().history).filter(|history| history.0 > 0);
+        let oldest = recorded.map_or(newest, |history| history.max(self.batches.oldest_or_next()));
+        (newest.0 > 0).then_some(oldest.min(newest))
+    }
+
+    /// Ends the history. Only the newest commit stays readable.
+    pub(super) fn end_history(&self) {
+        self.pins.end_history(self.batches.oldest_or_next(), || Some(self.view()));
+    }
+
+    /// The same, unless a commit after `newest` is visible by now. The leader of that commit then decides anew.
+    fn end_history_at(&self, newest: Sequence) {
+        let now = || Some(self.view()).filter(|view| view.sequence == newest);
+        self.pins.end_history(self.batches.oldest_or_next(), now);
+    }
+
     /// Moves the beginning of the history as far as retention and the limit on its size require.
     pub(crate) fn keep_history(&self) -> Result<()> {
         let newest = self.published.sequence();
         let before = self.pins.history_begin();
         let mut begin = self.batches.oldest_or_next().max(before);
         if begin > newest || self.history_limit() == Some(0) {
-            self.pins.end_history(newest.next());
+            self.end_history_at(newest);
             return Ok(());
         }
         let surplus = self.history_surplus();
@@ -163,9 +195,15 @@ impl Core {
         // Before the history began, only present views were in use, and entries that expired for them may be
         // gone.
         let expired = self.index.horizon().time;
-        match self.view_before(begin)?.filter(|view| view.time >= expired) {
+        let view = self.view_before(begin).inspect_err(|_| {
+            // Otherwise the base would hold every replaced version for as long as the frame is unreadable.
+            if self.pins.history().is_none() {
+                self.end_history_at(newest);
+            }
+        })?;
+        match view.filter(|view| view.time >= expired) {
             Some(view) => self.pins.begin_history(view),
-            None => self.pins.end_history(newest.next()),
+            None => self.end_history_at(newest),
         }
         Ok(())
     }

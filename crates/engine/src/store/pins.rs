@@ -30,9 +30,31 @@ struct Held {
     begin: Sequence,
     /// The view before that commit; `None` while there is no history.
     before: Option<View>,
+    /// The commit that was the newest one when the last history ended; `None` once the next history has moved
+    /// its beginning.
+    base: Option<Base>,
+}
+
+/// The state on which a history builds. Readers may have learned its sequence while it was the present one.
+#[derive(Clone, Copy, Debug)]
+struct Base {
+    sequence: Sequence,
+    tail: LogOffset,
+    /// The base is readable until the floor of the batch log passes this commit.
+    floor_max: Sequence,
+}
+
+impl Base {
+    fn view(self, time: Timestamp) -> View {
+        View { sequence: self.sequence, tail: self.tail, time }
+    }
 }
 
 impl Held {
+    fn readable_base(&self, floor: Sequence) -> Option<Base> {
+        self.base.filter(|base| floor <= base.floor_max)
+    }
+
     fn pin(&mut self, view: View, now: Timestamp) {
         self.views.entry((view.sequence, view.tail, view.time)).or_insert((0, now)).0 += 1;
         self.count += 1;
@@ -42,7 +64,7 @@ impl Held {
 impl Pins {
     /// Begins without pins, and without a history before the commit `begin`.
     pub(crate) fn new(begin: Sequence) -> Self {
-        Self { held: Mutex::new(Held { views: BTreeMap::new(), count: 0, begin, before: None }) }
+        Self { held: Mutex::new(Held { views: BTreeMap::new(), count: 0, begin, before: None, base: None }) }
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
@@ -69,6 +91,34 @@ impl Pins {
         is_within
     }
 
+    /// Pins the view at `sequence` if that is the newest commit or the base of the history. `floor` is the floor
+    /// of the batch log, and `now` returns the present view.
+    ///
+    /// Entries that expired soon after the commit may be gone. So the view has the time of the next commit, or
+    /// the present time while there is no history.
+    pub(crate) fn pin_newest_or_base(
+        &self,
+        sequence: Sequence,
+        floor: Sequence,
+        now: impl FnOnce() -> View,
+    ) -> Option<View> {
+        let mut held = self.held();
+        let now = now();
+        let view = if sequence == now.sequence {
+            now
+        } else {
+            let base = held.readable_base(floor).filter(|base| base.sequence == sequence)?;
+            held.before.unwrap_or(base.view(now.time))
+        };
+        held.pin(view, now.time);
+        Some(view)
+    }
+
+    /// The base of the history, if it is readable with this floor of the batch log.
+    pub(crate) fn base(&self, floor: Sequence) -> Option<Sequence> {
+        self.held().readable_base(floor).map(|base| base.sequence)
+    }
+
     /// Pins an already pinned view once more.
     pub(crate) fn repeat(&self, view: View) {
         self.held().pin(view, view.time);
@@ -81,14 +131,18 @@ impl Pins {
         if begin >= held.begin {
             held.begin = begin;
             held.before = Some(before);
+            held.base = held.base.filter(|base| base.sequence == before.sequence);
         }
     }
 
-    /// Ends the history. The next one may begin with the commit `next`.
-    pub(crate) fn end_history(&self, next: Sequence) {
+    /// Ends the history, and makes the present view the base of the next one. `floor` is the floor of the batch
+    /// log. Does nothing if `now` returns no view.
+    pub(crate) fn end_history(&self, floor: Sequence, now: impl FnOnce() -> Option<View>) {
         let mut held = self.held();
-        held.begin = held.begin.max(next);
+        let Some(View { sequence, tail, .. }) = now() else { return };
+        held.begin = held.begin.max(sequence.next());
         held.before = None;
+        held.base = Some(Base { sequence, tail, floor_max: floor.max(sequence) });
     }
 
     /// The first commit of the history. If there is none, the first commit with which the next one may begin.
@@ -120,7 +174,9 @@ impl Pins {
         // pinned late.
         let oldest = held.views.keys().next().map(view);
         let time = held.views.keys().map(|(.., time)| *time).min().map(|time| View { time, ..now });
-        let before = held.before.filter(|_| !planted(Bug::HistoryNotHeld));
+        // The base keeps replaced versions until the history begins, but no expired ones.
+        let before = held.before.or(held.base.map(|base| base.view(now.time)));
+        let before = before.filter(|_| !planted(Bug::HistoryNotHeld));
         [oldest, time, before].into_iter().flatten().fold(now, |least, view| View {
             sequence: least.sequence.min(view.sequence),
             tail: least.tail.min(view.tail),

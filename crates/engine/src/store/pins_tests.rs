@@ -82,7 +82,7 @@ fn loom_f12_a_view_of_the_past_is_had_whole_or_not_at_all() {
                 store.commit(2);
                 store.pins.begin_history(store.view());
                 store.commit(3);
-                store.pins.end_history(Sequence(4));
+                store.pins.end_history(Sequence(0), || Some(store.view()));
                 store.commit(4);
             })
         };
@@ -97,7 +97,7 @@ fn loom_f12_a_view_of_the_past_is_had_whole_or_not_at_all() {
         }
         assert!(!store.pins.pin_within(past, Timestamp(0)) && store.pins.count() == 0);
         store.commit(5);
-        assert_eq!(store.oldest.load(Ordering::Relaxed), 5, "there is no history any more");
+        assert_eq!(store.oldest.load(Ordering::Relaxed), 3, "only the base of the next history is held");
     });
 }
 

@@ -22,8 +22,12 @@ pub struct Stats {
     pub sequence: Sequence,
     /// The oldest commit in the batch log.
     pub oldest_batch: Option<Sequence>,
-    /// The oldest sequence that [`Store::at`] can read.
+    /// The first commit of the history of this handle; see [`Store::oldest_readable`].
     pub oldest_readable: Option<Sequence>,
+    /// The oldest commit that [`Store::at`] can read after an open with
+    /// [`Options::whole_history`](crate::Options::whole_history) and no limit on
+    /// [`Options::history_bytes`](crate::Options::history_bytes); `None` if the store has no commit.
+    pub oldest_on_disk: Option<Sequence>,
     /// The end of the log.
     pub tail: LogOffset,
     /// Bytes on disk: everything written to the store's files that still exists, and the reserve.
@@ -140,6 +144,7 @@ impl Store {
             sequence: self.sequence(),
             oldest_batch: self.oldest_batch(),
             oldest_readable: self.oldest_readable(),
+            oldest_on_disk: core.oldest_on_disk(),
             tail: self.tail(),
             disk_bytes: self.disk_bytes(),
             reserve_bytes: core.reserve.bytes(),

@@ -72,7 +72,7 @@ fn f12_every_retained_sequence_reads_as_it_was_over_compaction_and_reopening() {
     check(&store, 60);
     assert_eq!(store.get("key").unwrap().as_deref(), None);
     store.prune(Sequence(u64::MAX)).unwrap();
-    assert_eq!(refusal(&store, 101), "the store as of commit 101 is not kept: no older sequence can be read");
+    assert_eq!(refusal(&store, 100), "the store as of commit 100 is not kept: retained from 101");
     store.compact().unwrap();
     assert_eq!(store.stats().held_bytes, 0, "nothing is held that nobody can ask for");
 }
@@ -260,4 +260,94 @@ fn f12_the_refusal_of_an_older_sequence_names_the_option_that_reads_it() {
     assert_eq!(value_at(&store, first, "key").as_deref(), Some("1"));
     store.prune(Sequence(2)).unwrap();
     assert!(!refusal(&store, first.0).contains("whole_history"), "it cannot help any more");
+}
+
+/// Checks that the newest commit is readable, and stays so while its key is overwritten and compacted.
+fn check_newest_stays_readable(store: &Store) {
+    let newest = store.sequence();
+    let then = store.get("key").unwrap().map(|value| String::from_utf8(value.to_vec()).unwrap());
+    assert_eq!(value_at(store, newest, "key"), then);
+    for round in 0..100 {
+        put(store, "key", &format!("later {round}"));
+    }
+    store.compact().unwrap();
+    assert_eq!(value_at(store, newest, "key"), then);
+    assert_eq!(store.at(newest).unwrap().range::<&str>(..).count(), usize::from(then.is_some()));
+    assert_eq!((store.oldest_view(), store.oldest_readable()), (newest, Some(newest.next())));
+}
+
+/// `Store::at` refused the newest commit whenever the history was empty. Nodes continue a listing at the
+/// sequence of its first page, so a restarted node could not list its keys.
+#[test]
+fn f12_the_newest_commit_is_readable_without_a_history_and_stays_so() {
+    let options = simulated().0.checkpoint_bytes(0).whole_history(false);
+    let store = options.open("/store").unwrap();
+    check_newest_stays_readable(&store);
+    store.close().unwrap();
+    let store = options.open("/store").unwrap();
+    assert_eq!(store.oldest_readable(), None, "the open has read a checkpoint");
+    check_newest_stays_readable(&store);
+    store.prune(Sequence(u64::MAX)).unwrap();
+    check_newest_stays_readable(&store);
+    store.forget_history();
+    check_newest_stays_readable(&store);
+    let base = store.oldest_view();
+    store.prune(base.next()).unwrap();
+    assert!(refusal(&store, base.0).ends_with(&format!("retained from {}", base.next())));
+}
+
+/// Without a history nothing keeps expired entries, so the view must not claim a time at which they were live.
+#[test]
+fn f17_the_newest_commit_without_a_history_judges_deadlines_later() {
+    let (options, clock) = simulated();
+    let store = options.open("/store").unwrap();
+    let mut batch = Batch::new();
+    for (key, seconds) in [("short", 10), ("long", 30)] {
+        batch.put_expiring(key, "v", Expiry::After(std::time::Duration::from_secs(seconds)));
+    }
+    let newest = store.commit(batch).unwrap().sequence.unwrap();
+    store.forget_history();
+    clock.advance(20_000_000_000);
+    store.compact().unwrap();
+    let seen = || ["short", "long"].map(|key| value_at(&store, newest, key).is_some());
+    let time = store.now();
+    assert_eq!((seen(), store.at(newest).unwrap().time()), ([false, true], time));
+    put(&store, "other", "v");
+    clock.advance(20_000_000_000);
+    store.compact().unwrap();
+    assert_eq!((seen(), store.at(newest).unwrap().time()), ([false, true], time));
+}
+
+/// After an open from a checkpoint the statistics knew only the empty history of that handle, although an open
+/// with the whole history read older commits.
+#[test]
+fn f12_the_statistics_name_the_oldest_commit_that_the_whole_history_reads() {
+    let options = simulated().0.checkpoint_bytes(0);
+    let check = |oldest: u64| {
+        let quick = options.clone().whole_history(false).open_read_only("/store").unwrap();
+        assert_eq!(quick.stats().oldest_on_disk, Some(Sequence(oldest)));
+        let whole = options.clone().history_bytes(u64::MAX).open_read_only("/store").unwrap();
+        assert!(value_at(&whole, Sequence(oldest), "key").is_some());
+        refusal(&whole, oldest - 1);
+    };
+    let change = |work: &dyn Fn(&Store)| {
+        let store = options.open("/store").unwrap();
+        work(&store);
+        store.close().unwrap();
+    };
+    change(&|store| {
+        assert_eq!(store.stats().oldest_on_disk, None);
+        for _ in 0..100 {
+            put(store, "key", &"v".repeat(200));
+        }
+    });
+    check(1);
+    change(&|store| assert_eq!(store.prune(Sequence(60)).unwrap(), 59));
+    check(60);
+    change(&|store| {
+        store.forget_history();
+        store.compact().unwrap();
+        assert_eq!(store.oldest_batch(), Some(Sequence(60)));
+    });
+    check(100);
 }

@@ -19,7 +19,12 @@ pub(crate) fn check_older(store: &Store, past: &History, context: &str) {
     let [from, kept] = [oldest, store.oldest_batch()].map(|oldest| oldest.unwrap_or(next));
     assert!(from >= kept, "{context}: {from} can be read, {kept} is kept");
     let begin = oldest.map_or(newest + 1, |oldest| oldest.0);
-    for sequence in [begin - 1, newest + 1] {
+    let first = store.oldest_view().0;
+    assert!(first <= newest && (begin - 1..=begin).contains(&first), "{context}: {first} before {begin}");
+    if first > 0 {
+        check_at(store, first, state_at(past, first), context);
+    }
+    for sequence in first.checked_sub(1).into_iter().chain([newest + 1]) {
         let error = store.at(Sequence(sequence)).expect_err("not within the history");
         assert_eq!(error.kind(), ErrorKind::NotRetained, "{context}: at {sequence}: {error}");
     }
@@ -27,7 +32,7 @@ pub(crate) fn check_older(store: &Store, past: &History, context: &str) {
     for sequence in (begin..=newest).rev().step_by(usize::try_from(step).expect("few commits")) {
         check_at(store, sequence, state_at(past, sequence), context);
     }
-    if begin <= newest {
+    if first < begin && begin <= newest {
         check_at(store, begin, state_at(past, begin), context);
     }
 }
