@@ -137,7 +137,8 @@ pub(crate) fn read_view<T>(
 
 /// Runs `work` on an existing store with its whole history.
 pub(crate) fn read_whole<T>(global: &Global, work: impl FnOnce(&Store) -> Result<T>) -> Result<T> {
-    read_with(global, &global.options().whole_history(true), work)
+    // Such an open indexes every version anyway, and a limit would refuse commits that `stats` calls readable.
+    read_with(global, &global.options().whole_history(true).history_bytes(u64::MAX), work)
 }
 
 /// Runs `work` on an existing store that is opened for reading with `options`.

@@ -103,7 +103,7 @@ key did not exist. \"key_base64\", \"value_base64\" and \"previous_base64\" repl
 
 pub(super) const STATS: &str = "\
 With --json, one object: {\"keys\", \"sequence\", \"oldest_batch\" (null if no commit is retained),
-\"oldest_readable\" (the oldest sequence that an open store can read; null if there is none), \"tail\", \"disk_bytes\", \"reserve_bytes\",
+\"oldest_readable\" (the oldest commit that --at can read; null if there is no commit), \"tail\", \"disk_bytes\", \"reserve_bytes\",
 \"live_bytes\", \"held_bytes\" (of these, entries that only older commits see), \"dead_bytes\", \"segments\", \"stream_segments\",
 \"index_bytes\", \"checkpoint_bytes\" (0 without a checkpoint), \"checkpoint_age_bytes\", \"checkpoint_failure\" (or null),
 \"unfinished_tail_bytes\", \"namespaces_fault\" (why some namespaces are unknown, or null), \"scrub\": null without a scrub, or
