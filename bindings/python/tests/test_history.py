@@ -2,10 +2,12 @@
 
 import threading
 import time
+from pathlib import Path
 
 import pytest
 
 import pentad
+from conftest import free_port, start_node, stop_node, the_command
 
 
 def test_a_snapshot_stays_as_it_was(db: pentad.Store) -> None:
@@ -22,6 +24,41 @@ def test_a_snapshot_stays_as_it_was(db: pentad.Store) -> None:
     assert snapshot.closed
     with pytest.raises(pentad.ClosedError):
         snapshot["a"]
+
+
+def test_snapshots_and_transactions_show_no_expired_key(db: pentad.Store) -> None:
+    """On a cluster they read the last commit at its own time, so they saw keys that had expired since."""
+    db["stays"] = b"1"
+    db.put("gone", b"2", ttl=0.2)
+    deadline = time.monotonic() + 30
+    while "gone" in db:
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+    with db.snapshot() as snapshot:
+        assert dict(snapshot) == {b"stays": b"1"}
+        assert len(snapshot) == 1
+        assert "gone" not in snapshot
+        assert snapshot.get("gone") is None
+        assert snapshot.get_many(["gone", "stays"]) == [None, b"1"]
+    with db.transaction() as transaction:
+        transaction["gone"] = transaction.get("gone") or b"anew"
+    assert db["gone"] == b"anew"
+
+
+def test_a_new_or_restarted_node_serves_snapshots_and_transactions(tmp_path: Path) -> None:
+    """A node without a history refused to read its newest commit, until someone wrote."""
+    command, address = the_command(), f"127.0.0.1:{free_port()}"
+    for count in (b"", b"x"):
+        node = start_node(command, tmp_path / "n1", address, "--insecure")
+        try:
+            with pentad.connect(address) as db, db.snapshot() as snapshot:
+                with db.transaction() as transaction:
+                    transaction["count"] = (transaction.get("count") or b"") + b"x"
+                assert (snapshot.get("count") or b"", db["count"]) == (count, count + b"x")
+                # Enough for a checkpoint when the node stops.
+                db.update({f"filler:{number}": b"v" * 1000 for number in range(4000)})
+        finally:
+            stop_node(node)
 
 
 def test_older_commits_can_be_read(db: pentad.Store) -> None:

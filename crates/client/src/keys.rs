@@ -1,14 +1,14 @@
 //! `Keys`: typed methods for the calls that `ClientApi` and `KvBackend` lack.
 //!
-//! Invariant: one method is one call and therefore one consistent view. Only [`Keys::rows`] makes several
-//! calls.
+//! Invariant: one method reads one consistent view. Only [`Keys::rows`] may read several.
 
 use bytes::Bytes;
-use futures_util::Stream;
-use futures_util::stream;
+use futures_util::future::try_join;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 
 use crate::batch::{Batch, bytes};
 use crate::caller::Caller;
+use crate::view::View;
 use crate::wire::{
     BatchRequest, Bounds, Consistency, DescribeRequest, DescribeResponse, Estimate, ExtentRequest,
     ExtentResponse, Failure, FailureKind, GetMultiRequest, GetRequest, NamespacesRequest, NamespacesResponse,
@@ -17,10 +17,13 @@ use crate::wire::{
 };
 use crate::within::Within;
 
+/// How many calls for deadlines are in flight at a time.
+const DESCRIBES_MAX: usize = 256;
+
 /// Reads and writes of keys over a [`Caller`].
 ///
-/// Reads are linearizable and see the latest commit, unless [`Keys::reading`] or [`Keys::at`] change that.
-/// Writes are durable on a majority when they return.
+/// Reads are linearizable and see the latest commit, unless [`Keys::reading`], [`Keys::at`] or
+/// [`Keys::in_view`] change that. Writes are durable on a majority when they return.
 ///
 /// ```no_run
 /// use pentad_client::{Batch, Client, Expect};
@@ -37,7 +40,7 @@ use crate::within::Within;
 pub struct Keys<C> {
     caller: C,
     consistency: Consistency,
-    at: Option<u64>,
+    view: Option<View>,
 }
 
 /// A request for one page. [`PageRequest::new`] asks for the first page in ascending order, with as many rows
@@ -82,7 +85,7 @@ pub struct Page {
 impl<C: Caller> Keys<C> {
     /// Keys over `caller`.
     pub fn new(caller: C) -> Self {
-        Self { caller, consistency: Consistency::Linearizable, at: None }
+        Self { caller, consistency: Consistency::Linearizable, view: None }
     }
 
     /// Reads with `consistency` from here on.
@@ -93,10 +96,36 @@ impl<C: Caller> Keys<C> {
     }
 
     /// Reads the store as of the commit `sequence`, as long as it is retained. Keys that had not expired at
-    /// the time of that commit are present.
+    /// the time of that commit are present. To hold the present state, use [`Keys::view`].
     #[must_use]
-    pub fn at(mut self, sequence: u64) -> Self {
-        self.at = Some(sequence);
+    pub fn at(self, sequence: u64) -> Self {
+        self.in_view(View::of_commit(sequence))
+    }
+
+    /// The present state, for [`Keys::in_view`].
+    ///
+    /// ```no_run
+    /// # async fn example(client: pentad_client::Client) -> Result<(), pentad_client::Failure> {
+    /// let snapshot = client.keys().in_view(client.keys().view().await?);
+    /// let (debit, credit) = (snapshot.get("debit").await?, snapshot.get("credit").await?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::get`].
+    pub async fn view(&self) -> Result<View, Failure> {
+        Ok(View::of_extent(&self.extent().await?))
+    }
+
+    /// Reads in `view` from here on. Reads fail with `PRUNED` when its commit is no longer retained.
+    ///
+    /// If the store time has moved since that commit, [`Keys::count`] has to list the keys, and
+    /// [`Keys::get_many`] has to ask for the deadline of each.
+    #[must_use]
+    pub fn in_view(mut self, view: View) -> Self {
+        self.view = Some(view);
         self
     }
 
@@ -115,8 +144,8 @@ impl<C: Caller> Keys<C> {
     /// # }
     /// ```
     pub fn in_namespace(self, name: &str) -> Keys<Within<'_, C>> {
-        let Self { caller, consistency, at } = self;
-        Keys { caller: Within::new(caller, name), consistency, at }
+        let Self { caller, consistency, view } = self;
+        Keys { caller: Within::new(caller, name), consistency, view }
     }
 
     /// Creates a namespace if it does not exist.
@@ -161,8 +190,16 @@ impl<C: Caller> Keys<C> {
     ///
     /// The failure of the caller, as for all methods here.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Failure> {
-        let consistency = self.consistency.into();
-        let get = GetRequest { key: bytes(key), consistency, at_sequence: self.at };
+        let key = bytes(key);
+        if !self.view.is_some_and(View::has_own_time) {
+            return self.get_at_commit(key).await;
+        }
+        let (value, live) = try_join(self.get_at_commit(key.clone()), self.describe(key)).await?;
+        Ok(live.and(value))
+    }
+
+    async fn get_at_commit(&self, key: Bytes) -> Result<Option<Bytes>, Failure> {
+        let get = GetRequest { key, consistency: self.consistency.into(), at_sequence: self.sequence() };
         match self.caller.call(call::Kind::Get(get)).await? {
             reply::Kind::Get(answer) => Ok(answer.value),
             other => Err(unfit(&other)),
@@ -175,9 +212,26 @@ impl<C: Caller> Keys<C> {
     ///
     /// As [`Keys::get`].
     pub async fn get_many(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>, Failure> {
+        match keys.first() {
+            Some(first) if self.may_have_expired(first.clone()).await? => {}
+            _ => return self.get_many_at_commit(keys).await,
+        }
+        let values = self.get_many_at_commit(keys.clone()).await?;
+        let live = keys.into_iter().zip(values).map(|(key, value)| self.unless_expired(key, value));
+        stream::iter(live.collect::<Vec<_>>()).buffered(DESCRIBES_MAX).try_collect().await
+    }
+
+    async fn unless_expired(&self, key: Bytes, value: Option<Bytes>) -> Result<Option<Bytes>, Failure> {
+        match value {
+            Some(value) => Ok(self.describe(key).await?.map(|_| value)),
+            None => Ok(None),
+        }
+    }
+
+    async fn get_many_at_commit(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>, Failure> {
         let asked = keys.len();
-        let consistency = self.consistency.into();
-        let get = GetMultiRequest { keys, consistency, at_sequence: self.at };
+        let get =
+            GetMultiRequest { keys, consistency: self.consistency.into(), at_sequence: self.sequence() };
         match self.caller.call(call::Kind::GetMulti(get)).await? {
             reply::Kind::GetMulti(answer) if answer.values.len() == asked => {
                 Ok(answer.values.into_iter().map(|value| value.value).collect())
@@ -203,7 +257,8 @@ impl<C: Caller> Keys<C> {
         }
     }
 
-    /// One page of rows.
+    /// One page of rows. In a view, a page may have fewer rows than the limit, or none, and still have a
+    /// successor.
     ///
     /// # Errors
     ///
@@ -215,12 +270,18 @@ impl<C: Caller> Keys<C> {
             limit,
             descending,
             keys_only,
-            deadlines,
+            deadlines: deadlines || self.view.is_some_and(View::has_own_time),
             token: token.unwrap_or_default(),
             one_view,
             ..self.range_request()
         };
-        let answer = self.range(range).await?;
+        let mut answer = self.range(range).await?;
+        if let Some(view) = self.view {
+            answer.rows.retain(|row| view.is_live(row.deadline_ns));
+            if !deadlines {
+                answer.rows.iter_mut().for_each(|row| row.deadline_ns = None);
+            }
+        }
         let next = (!answer.token.is_empty()).then_some(answer.token);
         Ok(Page { rows: answer.rows, next, sequence: answer.applied_sequence })
     }
@@ -234,7 +295,7 @@ impl<C: Caller> Keys<C> {
             let next = page.next.map(|token| PageRequest { token: Some(token), ..request });
             Ok(Some((stream::iter(page.rows.into_iter().map(Ok)), next)))
         });
-        futures_util::TryStreamExt::try_flatten(pages)
+        pages.try_flatten()
     }
 
     /// The number of keys in `bounds`.
@@ -243,6 +304,10 @@ impl<C: Caller> Keys<C> {
     ///
     /// As [`Keys::get`].
     pub async fn count(&self, bounds: Bounds) -> Result<u64, Failure> {
+        if self.may_have_expired(bounds.start.clone()).await? {
+            let rows = self.rows(PageRequest { keys_only: true, ..PageRequest::new(bounds) });
+            return rows.try_fold(0, |count, _| std::future::ready(Ok(count + 1))).await;
+        }
         let range = RangeRequest { bounds: Some(bounds), count_only: true, ..self.range_request() };
         Ok(self.range(range).await?.count)
     }
@@ -268,11 +333,29 @@ impl<C: Caller> Keys<C> {
     ///
     /// As [`Keys::get`].
     pub async fn describe(&self, key: impl AsRef<[u8]>) -> Result<Option<DescribeResponse>, Failure> {
+        let mut answer = self.describe_at_commit(bytes(key)).await?;
+        if let Some(view) = self.view {
+            answer.found &= view.is_live(answer.deadline_ns);
+            answer.now_ns = answer.now_ns.max(view.time_ns());
+        }
+        Ok(answer.found.then_some(answer))
+    }
+
+    async fn describe_at_commit(&self, key: Bytes) -> Result<DescribeResponse, Failure> {
         let consistency = self.consistency.into();
-        let describe = DescribeRequest { key: bytes(key), consistency, at_sequence: self.at };
+        let describe = DescribeRequest { key, consistency, at_sequence: self.sequence() };
         match self.caller.call(call::Kind::Describe(describe)).await? {
-            reply::Kind::Describe(answer) => Ok(answer.found.then_some(answer)),
+            reply::Kind::Describe(answer) => Ok(answer),
             other => Err(unfit(&other)),
+        }
+    }
+
+    /// Whether the view is later than the time at which the nodes read its commit. `key` is any key that the
+    /// caller may read.
+    async fn may_have_expired(&self, key: Bytes) -> Result<bool, Failure> {
+        match self.view.filter(|view| view.has_own_time()) {
+            Some(view) => Ok(self.describe_at_commit(key).await?.now_ns < view.time_ns()),
+            None => Ok(false),
         }
     }
 
@@ -318,8 +401,14 @@ impl<C: Caller> Keys<C> {
         }
     }
 
+    /// The commit that reads name; `None` for the newest one.
+    fn sequence(&self) -> Option<u64> {
+        self.view.map(View::sequence)
+    }
+
     fn range_request(&self) -> RangeRequest {
-        RangeRequest { consistency: self.consistency.into(), at_sequence: self.at, ..RangeRequest::default() }
+        let consistency = self.consistency.into();
+        RangeRequest { consistency, at_sequence: self.sequence(), ..RangeRequest::default() }
     }
 
     async fn range(&self, range: RangeRequest) -> Result<RangeResponse, Failure> {

@@ -30,6 +30,7 @@ mod kv_backend;
 mod limits;
 pub mod security;
 mod tokens;
+mod view;
 pub mod wire;
 mod within;
 
@@ -47,6 +48,7 @@ pub use limits::{
 };
 pub use security::Security;
 pub use tokens::Tokens;
+pub use view::View;
 pub use wire::{Consistency, Failure, FailureKind};
 pub use within::Within;
 

@@ -126,7 +126,8 @@ impl View {
     pub(crate) fn has_lease(&self, id: i64) -> Result<bool, Status> {
         let Some(leases) = &self.leases else { return Ok(false) };
         let found = leases.entry_info(leases::record(id)).map_err(|error| fault::of_store(&error))?;
-        Ok(found.is_some())
+        // The leases are read at the time of the commit, which may be long before the time of this view.
+        Ok(found.is_some_and(|lease| lease.deadline.is_none_or(|deadline| deadline > self.snapshot.time())))
     }
 
     /// One key.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use pentad_client::wire::DescribeResponse;
-use pentad_client::{Client, Failure, Keys, Within};
+use pentad_client::{Client, Failure, Keys, View, Within};
 use pyo3::PyResult;
 
 use super::backup;
@@ -29,8 +29,8 @@ pub(crate) struct ClusterKeyspace {
     connection: Arc<OfProcess<Connection>>,
     /// Empty for the default keyspace.
     namespace: String,
-    /// The commit whose state is read; `None` for the present one.
-    at: Option<u64>,
+    /// The state that is read; `None` for the present one.
+    at: Option<View>,
     /// Whether this view of an older state was closed.
     is_closed: Arc<AtomicBool>,
 }
@@ -70,15 +70,20 @@ impl ClusterKeyspace {
     {
         let connection = self.connection()?;
         let mut keys = connection.client().keys();
-        if let Some(sequence) = self.at {
-            keys = keys.at(sequence);
+        if let Some(view) = self.at {
+            keys = keys.in_view(view);
         }
         connection.wait(call(keys.in_namespace(&self.namespace)))
     }
 
-    /// The same keyspace as of a commit.
-    pub(super) fn as_of(&self, sequence: u64) -> Self {
-        Self { at: Some(sequence), is_closed: Arc::default(), ..self.clone() }
+    /// The same keyspace in a fixed state.
+    fn in_view(&self, view: View) -> Self {
+        Self { at: Some(view), is_closed: Arc::default(), ..self.clone() }
+    }
+
+    /// The same keyspace, fixed in its present state.
+    fn snapshot(&self) -> PyResult<Self> {
+        Ok(self.in_view(self.call(async |keys| keys.view().await)?))
     }
 }
 
@@ -129,7 +134,7 @@ impl Reading for ClusterKeyspace {
 
     fn sequence(&self) -> PyResult<u64> {
         match self.at {
-            Some(sequence) => Ok(sequence),
+            Some(view) => Ok(view.sequence()),
             None => Ok(self.call(async |keys| keys.extent().await)?.sequence),
         }
     }
@@ -178,14 +183,15 @@ impl Writing for ClusterKeyspace {
     }
 
     fn view(&self, sequence: Option<u64>) -> PyResult<Arc<dyn Reading>> {
-        let view = self.as_of(sequence.map_or_else(|| self.sequence(), Ok)?);
+        let Some(sequence) = sequence else { return Ok(Arc::new(self.snapshot()?)) };
+        let view = self.in_view(View::of_commit(sequence));
         // A commit that is not retained is refused now, and not at the first read.
         view.contains(b"")?;
         Ok(Arc::new(view))
     }
 
     fn transaction(&self) -> PyResult<Box<dyn Transacting>> {
-        Ok(Box::new(ClusterTransaction::new(self.as_of(self.sequence()?))))
+        Ok(Box::new(ClusterTransaction::new(self.snapshot()?)))
     }
 
     fn watch(&self, request: WatchRequest) -> PyResult<Box<dyn Watching>> {

@@ -42,8 +42,10 @@ impl Transacting for ClusterTransaction {
             return Ok(write.as_ref().map(|(value, _)| Data::Sent(value.clone())));
         }
         let (value, info) = self.view.call(async |keys| try_join(keys.get(key), keys.describe(key)).await)?;
-        self.reads.insert(key.to_vec(), info.map(|info| info.modified_sequence));
-        Ok(value.map(Data::Sent))
+        let modified = info.map(|info| info.modified_sequence);
+        self.reads.insert(key.to_vec(), modified);
+        // The key may have expired between the two calls.
+        Ok(modified.and(value).map(Data::Sent))
     }
 
     fn put(&mut self, key: &[u8], value: Value, ttl: Option<Duration>) -> PyResult<()> {

@@ -1,7 +1,7 @@
 //! A place that is a cluster, reached through the network client.
 //!
-//! Invariant: the client's runtime runs only while the verb's thread waits for it. Rows arrive page by page,
-//! all from the view of the first page.
+//! Invariants: the client's runtime has its own thread, so it answers the keep-alive pings of the nodes while
+//! the verb waits for a slow pipe. Rows arrive page by page, all from the view of the first page.
 
 use std::cell::Cell;
 use std::fmt;
@@ -14,8 +14,8 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use pentad_client::wire::{self, NewestFirstRequest, NewestRow, Row, WatchedCommit, WriteResult};
 use pentad_client::{
-    Batch, Client, ClientBuilder, Consistency, FailureKind, Keys, PageRequest, VALUE_BYTES_MAX, WatchEvent,
-    WatchFilter, WatchFrom, Within,
+    Batch, Client, ClientBuilder, Consistency, FailureKind, Keys, PageRequest, VALUE_BYTES_MAX, View,
+    WatchEvent, WatchFilter, WatchFrom, Within,
 };
 use pentad_engine::{Expect, Expiry, Timestamp, escape_key};
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ use crate::error::{Failure, Result};
 use crate::human;
 use crate::payload::Staged;
 
-/// How long to wait for nodes that have not applied all commits yet.
+/// How long to wait for the next commit from nodes that have not applied it yet.
 const BEHIND_MAX: Duration = Duration::from_secs(10);
 /// The pause before asking them again.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -40,8 +40,8 @@ pub(crate) struct Remote {
     // Declared before the runtime, so that it is dropped before it.
     client: Client,
     runtime: Runtime,
-    /// The commit as of which to read.
-    at: Cell<Option<u64>>,
+    /// The view in which to read; `None` for the newest commit.
+    view: Cell<Option<View>>,
     consistency: Consistency,
     /// The namespace that the verb works on. Empty for the store's own keyspace.
     namespace: String,
@@ -58,11 +58,12 @@ impl Remote {
     /// Connects to the cluster of the nodes at `endpoints`, to read as of a commit or now.
     pub(crate) fn connect(builder: ClientBuilder, endpoints: &[String], at: Option<u64>) -> Result<Self> {
         let refused = |error| Failure::Io { doing: "cannot wait for the network".to_owned(), error };
-        let runtime = Builder::new_current_thread().enable_all().build().map_err(refused)?;
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().map_err(refused)?;
         let client = runtime.block_on(builder.connect(endpoints.iter().cloned()))?;
         let name = endpoints.join(",");
         let consistency = Consistency::Linearizable;
-        Ok(Self { client, runtime, at: Cell::new(at), consistency, namespace: String::new(), name })
+        let view = Cell::new(at.map(View::of_commit));
+        Ok(Self { client, runtime, view, consistency, namespace: String::new(), name })
     }
 
     /// Sets the consistency of reads, if the user chose one.
@@ -94,8 +95,8 @@ impl Remote {
 
     fn keys(&self) -> Keys<Within<'_, &Client>> {
         let keys = self.client.keys().reading(self.consistency).in_namespace(&self.namespace);
-        match self.at.get() {
-            Some(sequence) => keys.at(sequence),
+        match self.view.get() {
+            Some(view) => keys.in_view(view),
             None => keys,
         }
     }
@@ -115,8 +116,8 @@ impl Look for Remote {
     }
 
     fn sequence(&self) -> Result<u64> {
-        match self.at.get() {
-            Some(sequence) => Ok(sequence),
+        match self.view.get() {
+            Some(view) => Ok(view.sequence()),
             None => Ok(self.wait(self.keys().extent())?.sequence),
         }
     }
@@ -247,8 +248,12 @@ impl Look for Remote {
     fn log(&self, from: u64, each: &mut dyn FnMut(Commit) -> Result<()>) -> Result<()> {
         let end = self.wait(self.keys().extent())?.sequence;
         let mut from = WatchFrom { until_now: true, whole_log: true, ..WatchFrom::sequence(from) };
-        let given_up_at = Instant::now() + BEHIND_MAX;
+        let mut advanced_at = Instant::now();
         while from.sequence.is_some_and(|next| next <= end) {
+            if advanced_at.elapsed() >= BEHIND_MAX {
+                let text = format!("no node has sent the commits up to {end}; run the command again");
+                return Err(Failure::Cluster(text));
+            }
             let mut watch = self.client.watch_in_namespace(&self.namespace, WatchFilter::All, from);
             while let Some(event) = self.runtime.block_on(watch.next()) {
                 match event? {
@@ -257,23 +262,21 @@ impl Look for Remote {
                     _ => {}
                 }
             }
-            // The node may not have applied all of these commits yet.
-            from.sequence = watch.resume_at();
-            if Instant::now() >= given_up_at {
-                let text = format!("the nodes do not tell the commits up to {end}; run the command again");
-                return Err(Failure::Cluster(text));
-            }
-            if from.sequence.is_some_and(|next| next <= end) {
-                self.runtime.block_on(tokio::time::sleep(AGAIN));
+            // The node may not have applied all of these commits yet. The next watch asks another node.
+            if watch.resume_at() > from.sequence {
+                (from.sequence, advanced_at) = (watch.resume_at(), Instant::now());
+            } else {
+                std::thread::sleep(AGAIN);
             }
         }
         Ok(())
     }
 
     fn pin(&self) -> Result<()> {
-        // In an empty store there is no commit to read as of.
-        let sequence = self.sequence()?;
-        self.at.set(Some(sequence).filter(|sequence| *sequence > 0));
+        if self.view.get().is_none() {
+            // Older nodes refuse to read sequence 0. A listing then takes the view of its first page.
+            self.view.set(Some(self.wait(self.keys().view())?).filter(|view| view.sequence() > 0));
+        }
         Ok(())
     }
 

@@ -49,7 +49,14 @@ impl Client {
                 });
             if let Some(answer) = attempts.judge(answered) {
                 drop(open);
-                return answer;
+                return match answer {
+                    Err(failure)
+                        if failure.kind() == FailureKind::Pruned && (is_eventual || continues(&kind)) =>
+                    {
+                        self.read_elsewhere(&link, &kind, bytes, until).await.ok_or(failure)
+                    }
+                    answer => answer,
+                };
             }
             let pause = self.learn(&mut attempts, &link);
             if Instant::now() + pause >= until {
@@ -57,6 +64,27 @@ impl Client {
             }
             sleep(pause).await;
         }
+    }
+
+    /// Asks each other node once for a commit that the node `lacking` cannot read. That node may lag behind, or
+    /// may have restarted since another node named the commit.
+    async fn read_elsewhere(
+        &self,
+        lacking: &Link,
+        kind: &call::Kind,
+        bytes: usize,
+        until: Instant,
+    ) -> Option<reply::Kind> {
+        let mut others = self.inner.directory.links();
+        others.retain(|link| link.address() != lacking.address());
+        others.sort_by_cached_key(|link| link.is_resting());
+        for link in others {
+            match self.attempt(&link, kind, bytes, until).await.and_then(|reply| fitting(kind, reply)) {
+                Ok(reply::Kind::Failure(_)) | Err(_) => {}
+                Ok(reply) => return Some(reply),
+            }
+        }
+        None
     }
 
     /// Gives a write its number, unless the caller already did.
@@ -175,6 +203,17 @@ fn consistency(kind: &call::Kind) -> Option<Consistency> {
     match kind {
         call::Kind::Write(_) | call::Kind::PruneBatches(_) => None,
         read => Some(read.consistency()),
+    }
+}
+
+/// Whether a call asks for a further page of a listing.
+fn continues(kind: &call::Kind) -> bool {
+    match kind {
+        call::Kind::Range(range)
+        | call::Kind::Within(WithinRequest { kind: Some(within_request::Kind::Range(range)), .. }) => {
+            !range.token.is_empty()
+        }
+        _ => false,
     }
 }
 

@@ -18,12 +18,15 @@ pub(super) fn batch(store: &Store, request: &BatchRequest) -> Result<BatchRespon
 }
 
 pub(super) fn extent(store: &Store) -> ExtentResponse {
+    // Clients read this sequence at this time. A time after a later commit would expire keys that it renewed.
+    let now_ns = store.now().0;
+    let sequence = store.sequence().0;
     ExtentResponse {
-        sequence: store.sequence().0,
+        sequence,
         oldest_batch: store.oldest_batch().map(u64::from),
         live_keys: store.len(),
-        now_ns: store.now().0,
-        oldest_readable: store.oldest_readable().map(u64::from),
+        now_ns,
+        oldest_readable: (sequence > 0).then(|| store.oldest_view().0.max(1)),
         namespaces_fault: store.stats().namespaces_fault,
     }
 }

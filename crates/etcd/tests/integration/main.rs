@@ -3,3 +3,4 @@
 mod beside_etcd;
 mod calls;
 mod support;
+mod views;

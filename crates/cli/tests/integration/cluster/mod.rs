@@ -7,3 +7,4 @@ mod getting_back;
 mod processes;
 mod scenarios;
 mod secure;
+mod views;
