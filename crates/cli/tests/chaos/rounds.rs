@@ -1,5 +1,8 @@
 //! Rounds of faults under load, and the checks after them.
 
+#[path = "../../../traits/tests/support/skip.rs"]
+mod skip;
+
 use std::collections::BTreeMap;
 use std::env;
 use std::path::Path;
@@ -28,7 +31,7 @@ fn f19_f20_f21_f23_clients_see_a_linearizable_history_amid_faults() {
             assert!(directory.path().join("ca").exists(), "the test in the namespaces did not run");
         }
         Err(why) => {
-            println!("\nskipped: faults of links, disks and clocks: {why}");
+            skip::skip("faults of links, disks and clocks", &why);
             run(directory.path(), false);
         }
     }

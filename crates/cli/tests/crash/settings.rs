@@ -1,9 +1,13 @@
 //! The length and the seed of a run, and the message of a test that cannot run.
 
+#[path = "../../../traits/tests/support/skip.rs"]
+mod skip;
+
 use std::env;
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 
 use crate::random::Random;
+pub(crate) use skip::skip;
 
 /// The number of kills per load. If set, every system call is made to fail instead of a sample.
 const ROUNDS: &str = "PENTAD_CRASH_ROUNDS";
@@ -32,9 +36,4 @@ pub(crate) fn random(name: &str) -> (u64, Random) {
     println!("\n{name}: seed {seed}");
     let name = name.bytes().fold(0, |sum: u64, byte| sum.wrapping_mul(31).wrapping_add(byte.into()));
     (seed, Random::of(&[seed, name]))
-}
-
-/// Reports that the test `name` cannot run here, in the form that `cargo xtask crash` counts.
-pub(crate) fn skip(name: &str, why: &str) {
-    println!("\nskipped: {name}: {}", why.trim().replace('\n', "; "));
 }

@@ -1,6 +1,8 @@
 //! The same random calls to a real etcd, where there is one: every answer has to be the same, revisions included.
 
-use std::io::Write as _;
+#[path = "../../../traits/tests/support/skip.rs"]
+mod skip;
+
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -218,9 +220,7 @@ async fn ask(kv: &mut KvClient<Channel>, call: &Request) -> String {
 #[tokio::test]
 async fn answers_are_those_of_etcd() {
     let Some(etcd) = Etcd::start().await else {
-        // Not `println!`, whose output the test runner hides.
-        std::io::stdout().write_all(b"\nskipped: etcd is not installed\n").unwrap();
-        return;
+        return skip::skip("answers_are_those_of_etcd", "etcd is not installed");
     };
     let served = Served::start().await;
     let (mut theirs, mut ours) = (KvClient::new(connect(&etcd.address).await), served.kv());

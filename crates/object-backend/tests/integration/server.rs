@@ -2,6 +2,9 @@
 //!
 //! Invariant: the server and its clients use loopback addresses only, and the server ends with the test.
 
+#[path = "../../../traits/tests/support/skip.rs"]
+mod skip;
+
 use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -36,10 +39,7 @@ impl Server {
         let installed =
             Command::new(PROGRAM).arg("version").stdout(Stdio::null()).stderr(Stdio::null()).status();
         if !installed.is_ok_and(|status| status.success()) {
-            // Not `println`, which the test runner holds back if the test passes.
-            let why = format!("there is no `{PROGRAM}`; install SeaweedFS");
-            let mut output = io::stdout();
-            writeln!(output, "\nskipped: {test}: {why}").unwrap();
+            skip::skip(test, &format!("there is no `{PROGRAM}`; install SeaweedFS"));
             return None;
         }
         let directory = tempfile::tempdir().unwrap();

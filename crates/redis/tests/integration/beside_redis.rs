@@ -1,6 +1,8 @@
 //! The same random commands on a real Redis, where there is one: every reply has to be the same.
 
-use std::io::Write as _;
+#[path = "../../../traits/tests/support/skip.rs"]
+mod skip;
+
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -108,9 +110,7 @@ fn rounded(reply: &str) -> String {
 #[tokio::test]
 async fn replies_are_those_of_redis() {
     let Some(redis) = Redis::start().await else {
-        // Not `println!`, whose output the test runner hides.
-        std::io::stdout().write_all(b"\nskipped: redis-server is not installed\n").unwrap();
-        return;
+        return skip::skip("replies_are_those_of_redis", "redis-server is not installed");
     };
     let served = Served::start().await;
     let (mut theirs, mut ours) = (Client::connect(&redis.address).await, served.client().await);
