@@ -106,7 +106,7 @@ def test_an_interpreter_may_end_with_an_open_store(tmp_path: Path) -> None:
     program = """
         import sys, threading, pentad
         store = pentad.open(sys.argv[1], durability="os")
-        threading.Thread(target=lambda: list(store.watch()), daemon=True).start()
+        threading.Thread(target=list, args=[store.watch()], daemon=True).start()
         store["a"] = b"1"
     """
     running = python(program, str(tmp_path / "store"))
