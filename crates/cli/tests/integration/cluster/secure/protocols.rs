@@ -1,0 +1,166 @@
+//! An encrypted node that speaks all protocols, and a client for each of them.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use pentad_client::security::{Connector, Credentials, Role};
+use pentad_client::{Client, Security};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
+
+use super::certs::{Certs, done};
+use crate::cluster::processes::{Processes, SOON, free_address};
+
+/// A cluster of one.
+pub(super) struct Served {
+    pub(super) cluster: Processes,
+    pub(super) certs: Certs,
+    pub(super) redis: String,
+    pub(super) etcd: String,
+    pub(super) d_engine: String,
+}
+
+impl Served {
+    pub(super) fn start() -> Self {
+        let certs = Certs::new();
+        let mut cluster = Processes::with_certs(certs.path("node"));
+        let [redis, etcd, d_engine] = [(); 3].map(|()| free_address());
+        cluster.add(&["--new-cluster", "--redis", &redis, "--etcd", &etcd, "--d-engine", &d_engine]);
+        Self { cluster, certs, redis, etcd, d_engine }
+    }
+
+    /// A new token; `arguments` are those of `token create`.
+    pub(super) fn token(&self, arguments: &[&str]) -> String {
+        done(&self.cluster.pentad(&[&["token", "create"], arguments].concat())).trim().to_owned()
+    }
+
+    /// A client of the native protocol.
+    pub(super) async fn client(&self, token: &str) -> Client {
+        let security = Security::new().certs(self.certs.client()).token(token);
+        Client::builder().security(security).connect([self.cluster.endpoints()]).await.unwrap()
+    }
+
+    /// An encrypted connection for gRPC.
+    pub(super) async fn channel(&self, address: &str) -> Channel {
+        let credentials = Credentials::load(&Security::new().certs(self.certs.client()), Role::Client);
+        let connector = Connector::new(credentials.unwrap().unwrap(), None, SOON);
+        Endpoint::from_shared(format!("http://{address}"))
+            .unwrap()
+            .connect_with_connector(connector)
+            .await
+            .unwrap()
+    }
+
+    /// A client of Redis that has not authenticated yet.
+    pub(super) fn redis(&self) -> Redis {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(self.certs.path("client/ca.crt")).unwrap()).unwrap();
+        #[expect(deprecated, reason = "the build has no other provider")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config =
+            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        let config = config.with_root_certificates(roots).with_no_client_auth();
+        let tls = ClientConnection::new(Arc::new(config), "127.0.0.1".try_into().unwrap()).unwrap();
+        let tcp = TcpStream::connect(&self.redis).unwrap();
+        tcp.set_read_timeout(Some(SOON)).unwrap();
+        Redis(BufReader::new(StreamOwned::new(tls, tcp)))
+    }
+
+    /// Calls a method of d-engine with an encoded message, and returns the first message of the response.
+    pub(super) async fn d_engine(
+        &self,
+        token: &str,
+        method: &str,
+        message: Vec<u8>,
+    ) -> Result<Bytes, Status> {
+        let mut grpc = tonic::client::Grpc::new(self.channel(&self.d_engine).await);
+        grpc.ready().await.unwrap();
+        let path = format!("/d_engine.client.RaftClientService/{method}").parse().unwrap();
+        let request = with_header(message, "authorization", &format!("Bearer {token}"));
+        Ok(grpc.server_streaming(request, path, Encoded).await?.into_inner().message().await?.unwrap())
+    }
+}
+
+/// A request with one header.
+pub(super) fn with_header<T>(message: T, name: &'static str, value: &str) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert(name, value.parse().unwrap());
+    request
+}
+
+/// A field of a protobuf message with up to 127 bytes.
+pub(super) fn field(number: u8, contents: impl AsRef<[u8]>) -> Vec<u8> {
+    let contents = contents.as_ref();
+    [&[number << 3 | 2, u8::try_from(contents.len()).unwrap()], contents].concat()
+}
+
+/// A connection to the Redis port.
+pub(super) struct Redis(BufReader<StreamOwned<ClientConnection, TcpStream>>);
+
+impl Redis {
+    /// Sends the lines together, each as a command, and returns the replies without lengths.
+    pub(super) fn ask(&mut self, lines: &str) -> String {
+        self.0.get_mut().write_all(format!("{lines}\n").as_bytes()).unwrap();
+        lines.lines().map(|_| self.reply()).collect::<Vec<_>>().join("\n")
+    }
+
+    fn reply(&mut self) -> String {
+        let mut line = String::new();
+        self.0.read_line(&mut line).unwrap();
+        let line = line.trim_end();
+        match (&line[..1], line[1..].parse::<usize>()) {
+            ("*", Ok(count)) => {
+                format!("[{}]", (0..count).map(|_| self.reply()).collect::<Vec<_>>().join(" "))
+            }
+            ("$", Ok(length)) => {
+                let mut bytes = vec![0; length + 2];
+                self.0.read_exact(&mut bytes).unwrap();
+                String::from_utf8_lossy(&bytes[..length]).into_owned()
+            }
+            _ => line.to_owned(),
+        }
+    }
+}
+
+/// Passes encoded messages on unchanged.
+struct Encoded;
+
+impl Codec for Encoded {
+    type Encode = Vec<u8>;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Encoded {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn encode(&mut self, message: Vec<u8>, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        out.put_slice(&message);
+        Ok(())
+    }
+}
+
+impl Decoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(message.copy_to_bytes(message.remaining())))
+    }
+}
