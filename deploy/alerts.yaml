@@ -15,6 +15,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A node does not answer: {{ $labels.instance }} {{ $labels.member }}"
+      - alert: PentadMemberLags
+        expr: pentad_raft_member_lag_seconds > 30 unless pentad_raft_member_is_reachable == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: Node {{ $labels.member }} answers, but lags more than 30 seconds behind.
+          description: Run `pentad cluster members`; its first line says why.
+      - alert: PentadMemberLostLog
+        expr: increase(pentad_raft_member_log_losses_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Node {{ $labels.member }} has lost log entries that it had acknowledged.
+          description: It was started from an older image of its disk, or its disk ignores syncs.
       - alert: PentadDiskFillsUp
         expr: pentad_disk_free_bytes < 2 * pentad_disk_kept_bytes
         for: 1m

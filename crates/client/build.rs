@@ -13,14 +13,25 @@ const FILES: [&str; 4] =
 /// The fields and calls that messages and services have gained since 0.1.0. A message is also listed if it
 /// contains a listed one.
 const ADDITIONS: &[(&str, &[&str])] = &[
-    ("AppendRequest", &["time_ns"]),
-    ("AppendResponse", &["is_full"]),
+    ("AppendRequest", &["time_ns", "acknowledged", "former_cluster_ids"]),
+    ("AppendResponse", &["is_full", "applied_index", "version"]),
     ("Cluster", &["Backup"]),
     ("Command", &["large_write"]),
-    ("MembersResponse", &["writability"]),
+    ("MembersResponse", &["writability", "health"]),
     ("Peer", &["Digest"]),
     ("RaftEntry", &[]),
-    ("StatusResponse", &["puts_refused", "disk_free_bytes", "replica", "differing"]),
+    (
+        "StatusResponse",
+        &[
+            "puts_refused",
+            "disk_free_bytes",
+            "replica",
+            "differing",
+            "health",
+            "why_no_commits",
+            "former_cluster_ids",
+        ],
+    ),
     ("VoteResponse", &["time_ns", "is_time_of_leader"]),
 ];
 

@@ -69,6 +69,16 @@ pub(crate) enum Bug {
     IdFromLaggingStore,
     /// A follower installs a snapshot although its log reaches further.
     SnapshotBelowLogInstalled,
+    /// A leader never sends entries again that a follower has acknowledged and lost.
+    LostEntriesNotResent,
+    /// A node that has lost acknowledged entries votes by the log that it has left.
+    VoteIgnoresLostEntries,
+    /// A leader sends a refused snapshot again without a pause.
+    SnapshotResentAtOnce,
+    /// A learner becomes a voter when it has the log, whether it has applied it or not.
+    PromotedBeforeApply,
+    /// A leader counts as working while a majority answers it, whether it commits or not.
+    AnswersCountAsCommits,
 }
 
 #[cfg(test)]

@@ -36,9 +36,10 @@ With --json:
   status    one object: {\"id\", \"address\", \"role\", \"term\", \"leader\", \"leader_address\", \"last_log\", \"committed\", \"applied\",
             \"snapshot\", \"purged\", \"snapshots_installed\" (from other nodes since the start), \"sequence\", \"keys\", \"version\", \"member\",
             \"cluster\", \"differing\" (members whose replicas hold other entries),
-            \"writable\": whether the cluster accepts writes, \"why_not\"}; null is not known
+            \"writable\": whether the cluster accepts writes, \"why_not\", \"warning\", \"versions\": {ID: the version of
+            that member}}; null is not known
   members, and every change of them: a list of {\"id\", \"address\", \"role\": leader, follower, candidate or learner, \"status\": active,
-            promotable or read-only, \"applied\", \"matched\", \"reachable\"}
+            promotable or read-only, \"applied\", \"matched\", \"reachable\", \"version\", \"lag_ms\", \"problem\"}
   transfer  {\"leader\", \"address\"}
   snapshot  {\"index\"}
   recover   {\"node\", \"term\", \"last_log\", \"members\": [{\"id\", \"address\", \"voter\"}], \"recovered\"}";
@@ -46,7 +47,8 @@ With --json:
 const RECOVER_AFTER_HELP: &str = "\
 Without --yes it says what the node has and what can be missing, and changes nothing. Run it on every node that is left, and recover the one
 with the highest term, and of these the highest entry. The node keeps its id and everything that it has, and becomes a cluster of one with an id
-of its own; the others join it with empty directories. A recovery that was broken off can be run again.
+of its own; the others join it with empty directories. Its backups may go on in the same directory.
+A recovery that was broken off can be run again.
 
   pentad --store n3 cluster recover
   pentad --store n3 cluster recover --yes

@@ -51,7 +51,8 @@ fn lives(shared: &Shared) -> Result<()> {
 }
 
 /// Whether a linearizable read would succeed now: a majority confirms the leader, and this node has applied
-/// all earlier writes.
+/// all earlier writes. The leader must also commit writes, but a full disk does not count: clients have to reach
+/// a node to delete.
 async fn ready(shared: &Shared) -> Result<()> {
     if shared.is_closing() {
         return Err(Error::new(ErrorKind::Stopped, "the node is shutting down"));
@@ -59,7 +60,8 @@ async fn ready(shared: &Shared) -> Result<()> {
     shared.check_belongs()?;
     let group = shared.group()?;
     let until = Instant::now() + READY_MAX;
-    shared.catch_up(&group, Certainty::Confirmed, until).await
+    shared.catch_up(&group, Certainty::Confirmed, until).await?;
+    shared.check_commits().await
 }
 
 async fn status_page(shared: &Arc<Shared>) -> Response<Full<Bytes>> {

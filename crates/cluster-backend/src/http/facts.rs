@@ -35,6 +35,7 @@ pub(super) struct Facts {
 pub(super) struct Member {
     pub(super) member: wire::Member,
     pub(super) status: Option<wire::StatusResponse>,
+    pub(super) health: wire::MemberHealth,
 }
 
 impl Facts {
@@ -43,8 +44,9 @@ impl Facts {
         let refuses = |why_not: String| Writability { why_not, ..Writability::default() };
         let (members, mut writability) = match shared.members_and_answers().await {
             Ok((told, answers)) => {
-                let members = told.members.into_iter().zip(answers);
-                let members = members.map(|(member, status)| Member { member, status }).collect();
+                let members = told.members.into_iter().zip(answers).zip(told.health);
+                let members =
+                    members.map(|((member, status), health)| Member { member, status, health }).collect();
                 (members, told.writability.unwrap_or_default())
             }
             Err(error) => (Vec::new(), refuses(error.to_string())),

@@ -106,10 +106,31 @@ fn members(out: &mut Exposition, shared: &Shared, state: &State) {
     let mut family = out.gauges("pentad_raft_members", "Members of the cluster.");
     family.sample(&[("kind", "voter")], voters);
     family.sample(&[("kind", "learner")], state.members.len() - voters);
+    let me = shared.me.now().node_id;
+    let known = || state.members.iter().filter(|member| state.is_leader() || member.info.id == me);
+    let mut family = out.counters(
+        "pentad_raft_member_log_losses_total",
+        "Times that a member had lost acknowledged entries, for example to an older image of its disk.",
+    );
+    for member in known() {
+        family.sample(&[("member", &member.info.id.to_string())], member.replication.log_losses);
+    }
     if !state.is_leader() {
         return;
     }
-    let me = shared.me.now().node_id;
+    let mut family =
+        out.gauges("pentad_raft_member_info", "The version of a member; empty if it reports none.");
+    for member in known() {
+        family
+            .sample(&[("member", &member.info.id.to_string()), ("version", &member.replication.version)], 1);
+    }
+    let mut family = out.gauges(
+        "pentad_raft_member_lag_seconds",
+        "Age of the oldest committed entry that a member has not applied.",
+    );
+    for member in known() {
+        family.sample(&[("member", &member.info.id.to_string())], member.replication.lag.as_secs_f64());
+    }
     let silent_max = shared.silent_max();
     let others = || state.members.iter().filter(|member| member.info.id != me);
     let mut family = out.gauges("pentad_raft_member_is_reachable", "Whether a member answers the leader.");

@@ -75,8 +75,8 @@ fn members(page: &mut Markup, facts: &Facts) {
     }
     page.raw("<section>\n<h2>Members</h2>\n<div class=\"wide\"><table>\n<thead><tr><th scope=\"col\">Node<th scope=\"col\">Address");
     page.raw("<th scope=\"col\">Role<th scope=\"col\">State<th scope=\"col\" class=\"n\">Entries behind");
-    page.raw("<th scope=\"col\" class=\"n\">Free on disk</tr></thead>\n<tbody>\n");
-    for Member { member, status } in &facts.members {
+    page.raw("<th scope=\"col\" class=\"n\">Free on disk<th scope=\"col\">Version</tr></thead>\n<tbody>\n");
+    for Member { member, status, health } in &facts.members {
         let role = match member.role() {
             Role::Leader => "leader",
             Role::Follower => "follower",
@@ -85,7 +85,11 @@ fn members(page: &mut Markup, facts: &Facts) {
             Role::Unspecified => "not known",
         };
         let differs = facts.differing.contains(&member.id);
-        page.raw(if status.is_some() && !differs { "<tr>" } else { "<tr class=\"ill\">" });
+        page.raw(if status.is_some() && !differs && health.problem.is_empty() {
+            "<tr>"
+        } else {
+            "<tr class=\"ill\">"
+        });
         page.raw("<th scope=\"row\">").text(&member.id.to_string());
         page.raw(if member.id == facts.me.node_id { " <small>this one</small>" } else { "" });
         page.raw("<td>").text(&member.address);
@@ -97,13 +101,17 @@ fn members(page: &mut Markup, facts: &Facts) {
             Some(status) => {
                 let behind = facts.last_log.saturating_sub(status.applied_index.unwrap_or(0));
                 let free = status.disk_free_bytes.map_or_else(|| "not known".to_owned(), bytes);
-                let condition = if differs { "holds other data than the others" } else { "answers" };
+                let condition = match health.problem.as_str() {
+                    _ if differs => "holds other data than the others",
+                    "" => "answers",
+                    problem => problem,
+                };
                 page.raw("<td>").text(role).raw("<td>").text(condition);
                 page.raw("<td class=\"n\">").text(&count(behind));
                 page.raw("<td class=\"n\">").text(&free);
             }
         }
-        page.raw("</tr>\n");
+        page.raw("<td>").text(if health.version.is_empty() { "–" } else { &health.version }).raw("</tr>\n");
     }
     page.raw("</tbody>\n</table></div>\n</section>\n");
 }

@@ -18,6 +18,7 @@ fn facts() -> Facts {
             ..Default::default()
         },
         status: (id != 3).then(|| wire::StatusResponse { applied_index: Some(1_000), ..Default::default() }),
+        health: wire::MemberHealth { version: EVIL.into(), ..Default::default() },
     };
     Facts {
         now: SystemTime::UNIX_EPOCH,
@@ -54,6 +55,18 @@ fn the_page_marks_a_replica_that_differs() {
     assert!(!page.contains("other data"));
     let page = render(&Facts { differing: vec![2], ..facts() }, "");
     assert_eq!(page.matches("<td>holds other data than the others").count(), 1, "{page}");
+}
+
+#[test]
+fn f28_the_page_shows_the_version_and_the_problem_of_a_member() {
+    let mut facts = facts();
+    facts.members[1].health = wire::MemberHealth {
+        version: "7.8.9".into(),
+        problem: "lags 12 s behind".into(),
+        ..Default::default()
+    };
+    let page = render(&facts, "");
+    assert!(page.contains("<td>lags 12 s behind<td") && page.contains("<td>7.8.9</tr>"), "{page}");
 }
 
 #[test]

@@ -349,9 +349,10 @@ fn member(state: &State, id: u32) -> Result<&MemberState> {
 fn has_caught_up(state: &State, id: u32) -> bool {
     let matched = state.member(id).and_then(|member| member.matched);
     matched.is_some_and(|matched| matched + BEHIND_MAX >= state.last_log.unwrap_or(0))
+        && state.has_applied_log(id)
 }
 
-/// Checks whether a learner may become a voter: it has the log, it responds, and a majority of the new set of
+/// Checks whether a learner may become a voter: it has applied the log, it responds, and a majority of the new set of
 /// voters responds. If a cluster promotes a dead node to its second or fourth voter, it can lose its majority
 /// for good.
 pub(super) fn may_be_promoted(state: &State, id: u32, me: u32, silent_max: Duration) -> Result<()> {

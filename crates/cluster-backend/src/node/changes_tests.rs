@@ -12,6 +12,7 @@ fn member(id: u32, is_voter: bool, matched: u64, heard_s: Option<u64>) -> Member
         is_voter,
         matched: Some(matched),
         heard: heard_s.map(Duration::from_secs),
+        ..MemberState::default()
     }
 }
 
@@ -25,12 +26,7 @@ fn state(members: Vec<MemberState>) -> State {
         last_log: Some(5_000),
         committed: Some(5_000),
         applied: Some(5_000),
-        snapshot: None,
-        purged: None,
-        confirmed: None,
-        is_changing: false,
-        is_half_changed: false,
-        stopped: None,
+        ..State::default()
     }
 }
 
@@ -56,6 +52,22 @@ fn f21_f23_a_learner_is_promoted_when_it_has_the_log_and_answers_and_a_majority_
     may(vec![me(), member(2, true, 5_000, Some(0)), member(3, true, 9, Some(60)), learner()]).unwrap();
     let two_dead = vec![me(), member(2, true, 9, Some(60)), member(3, true, 9, None), learner()];
     refused(two_dead, "4 voters, of which 2 answer");
+}
+
+/// Regression: a learner became a voter while it still had minutes of log to apply.
+#[test]
+fn f28_a_learner_is_promoted_when_it_has_applied_its_log() {
+    let may = |applied, lag_s| {
+        let mut learner = member(9, false, 5_000, Some(0));
+        (learner.replication.applied, learner.replication.lag) = (applied, Duration::from_secs(lag_s));
+        let state =
+            State { members_index: Some(4_900), ..state(vec![member(1, true, 5_000, None), learner]) };
+        may_be_promoted(&state, 9, 1, SILENT_MAX).is_ok()
+    };
+    assert!(may(Some(4_950), 0));
+    assert!(!may(Some(4_899), 0), "it has not reached the entry that added it");
+    assert!(!may(Some(4_950), 5), "few entries can be much work");
+    assert!(may(None, 0), "an older version does not report it");
 }
 
 async fn until(what: &str, mut done: impl FnMut() -> bool) {

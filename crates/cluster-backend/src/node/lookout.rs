@@ -1,4 +1,5 @@
-//! Reports events of the cluster: new leaders, lost and returning members, a slow disk, a disk that fills up.
+//! Reports events of the cluster: new leaders, lost, lagging and returning members, stalled commits, a slow
+//! disk, a disk that fills up.
 //!
 //! Invariant: each event is reported when it begins and when it ends, not while it lasts. Only the leader
 //! reports members that do not respond, because no other node hears from all of them.
@@ -11,7 +12,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::changes::is_there;
+use super::member_health::LAG_MAX;
 use super::shared::Shared;
+use super::writability::stall;
 use crate::raft::{Group, State};
 use crate::seams;
 use crate::telemetry::{Counted, Severity};
@@ -42,17 +45,25 @@ struct Sight {
     is_leaderless: bool,
     /// Whether this node is the leader but no majority responds.
     is_cut_off: bool,
+    /// The reason why this leader commits nothing, although a majority responds.
+    stall: Option<String>,
     is_slow: bool,
     /// The reason why puts will soon be refused.
     scarce: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Seen {
     address: String,
     is_voter: bool,
     /// `None` if this node does not know.
     answers: Option<bool>,
+    /// How often the member has lost acknowledged entries, and whether it still lacks them.
+    log_losses: u64,
+    is_set_back: bool,
+    /// The reason why the member refuses a snapshot.
+    refusal: Option<String>,
+    is_lagging: bool,
 }
 
 /// The previous state, and the start of conditions that have to last before they are reported.
@@ -77,6 +88,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         if state.stopped.is_some() || shared.is_closing() {
             continue;
         }
+        group.sample_lag(&state);
         let sight = lookout.look(&shared, &group, &state);
         lookout.count(&shared, &state, &sight);
         for (severity, text) in differences(lookout.last.as_ref(), &sight) {
@@ -97,8 +109,23 @@ impl Lookout {
                 true => Some(true),
                 false => is_known.then_some(false),
             };
-            let address = member.info.address.clone();
-            (member.info.id, Seen { address, is_voter: member.is_voter, answers })
+            let (id, replication) = (member.info.id, &member.replication);
+            let was_lagging =
+                self.last.as_ref().and_then(|last| last.members.get(&id)).is_some_and(|was| was.is_lagging);
+            let seen = Seen {
+                address: member.info.address.clone(),
+                is_voter: member.is_voter,
+                answers,
+                log_losses: replication.log_losses,
+                is_set_back: replication.is_set_back,
+                refusal: replication.snapshot_refusal.as_ref().map(|refusal| refusal.why.clone()),
+                // Two thresholds, so that a lag near the limit is reported once.
+                is_lagging: match was_lagging {
+                    true => replication.lag > LAG_MAX / 2,
+                    false => replication.lag > LAG_MAX && answers != Some(false),
+                },
+            };
+            (id, seen)
         });
         let leaderless_for = since(&mut self.leaderless_since, state.leader.is_none());
 
@@ -115,15 +142,16 @@ impl Lookout {
                 "the disk fills up: {free} MiB are free, and puts are refused when there are less than {kept}"
             )
         });
+        let is_cut_off =
+            state.is_leader() && !group.is_alone() && state.confirmed.is_some_and(|ago| ago > silent_max);
         Sight {
             me,
             term: state.term,
             leader: state.leader,
             members: members.collect(),
             is_leaderless: leaderless_for.is_some_and(|time| time > LEADERLESS),
-            is_cut_off: state.is_leader()
-                && !group.is_alone()
-                && state.confirmed.is_some_and(|ago| ago > silent_max),
+            is_cut_off,
+            stall: if state.is_leader() && !is_cut_off { stall(state, silent_max) } else { None },
             is_slow: self.slow_at.is_some_and(|at| seams::now() - at < FAST_AGAIN),
             scarce,
         }
@@ -171,6 +199,13 @@ fn differences(before: Option<&Sight>, now: &Sight) -> Told {
         ),
         (true, false) if now.leader == Some(now.me) => {
             say(Severity::Info, "a majority of the voters answers this leader again")
+        }
+        _ => {}
+    }
+    match (&before.stall, &now.stall) {
+        (None, Some(why)) => say(Severity::Warning, &format!("the cluster accepts no writes: {why}")),
+        (Some(_), None) if now.leader == Some(now.me) && !now.is_cut_off => {
+            say(Severity::Info, "the cluster commits writes again")
         }
         _ => {}
     }
@@ -229,9 +264,42 @@ fn members(before: &Sight, now: &Sight, is_first: bool, told: &mut Told) {
             (Some(false), Some(true)) => told.push((Severity::Info, format!("{name} answers again"))),
             _ => {}
         }
+        // A node knows this of the others only while it leads, and keeps its counts from one term to the next.
+        if *id == now.me || now.leader == Some(now.me) {
+            let is_known = *id == now.me || before.leader == now.leader;
+            let unknown = Seen { log_losses: if is_known { 0 } else { seen.log_losses }, ..Seen::default() };
+            replication(&name, was.filter(|_| is_known).unwrap_or(&unknown), seen, told);
+        }
     }
     let gone = before.members.keys().filter(|id| !now.members.contains_key(id) && !now.members.is_empty());
     told.extend(gone.map(|id| (Severity::Info, format!("{} is no member any more", named(before, *id)))));
+}
+
+fn replication(name: &str, was: &Seen, seen: &Seen, told: &mut Told) {
+    let is_loss = seen.log_losses > was.log_losses || (seen.is_set_back && !was.is_set_back);
+    if is_loss {
+        let text = format!(
+            "{name} has lost log entries that it had acknowledged: was it started from an older image of its disk? It gets them again \
+             from the leader"
+        );
+        told.push((Severity::Warning, text));
+    }
+    if (is_loss || was.is_set_back) && !seen.is_set_back {
+        told.push((Severity::Info, format!("{name} has its lost entries back")));
+    }
+    if let (None, Some(why)) = (&was.refusal, &seen.refusal) {
+        let text = format!(
+            "{name} refuses the snapshot that it needs, and stays behind: {why}. The leader sends it again after longer and longer pauses"
+        );
+        told.push((Severity::Warning, text));
+    }
+    match (was.is_lagging, seen.is_lagging) {
+        (false, true) => {
+            told.push((Severity::Warning, format!("{name} lags more than {} s behind", LAG_MAX.as_secs())))
+        }
+        (true, false) => told.push((Severity::Info, format!("{name} no longer lags"))),
+        _ => {}
+    }
 }
 
 fn named(sight: &Sight, id: u32) -> String {

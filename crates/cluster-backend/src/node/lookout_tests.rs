@@ -3,9 +3,9 @@
 use super::*;
 
 fn sight(leader: Option<u32>, term: u64, answers: [Option<bool>; 3]) -> Sight {
-    let members = (1..)
-        .zip(answers)
-        .map(|(id, answers)| (id, Seen { address: format!("10.0.0.{id}:7420"), is_voter: true, answers }));
+    let members = (1..).zip(answers).map(|(id, answers)| {
+        (id, Seen { address: format!("10.0.0.{id}:7420"), is_voter: true, answers, ..Seen::default() })
+    });
     Sight { me: 1, term, leader, members: members.collect(), ..Sight::default() }
 }
 
@@ -65,4 +65,30 @@ fn f21_a_leader_without_a_majority_says_so_once() {
     assert!(texts(Some(&well), &cut_off)[0].starts_with("no majority of the voters answers"));
     assert_eq!(texts(Some(&cut_off), &cut_off), [""; 0]);
     assert_eq!(texts(Some(&cut_off), &well), ["a majority of the voters answers this leader again"]);
+}
+
+/// Regression: the log said nothing about a follower that answered and stayed behind.
+#[test]
+fn f28_a_member_that_stays_behind_is_reported_once() {
+    let well = sight(Some(1), 3, [None; 3]);
+    let with = |change: fn(&mut Seen)| {
+        let mut sight = well.clone();
+        change(sight.members.get_mut(&3).unwrap());
+        sight
+    };
+    let lagging = with(|seen| seen.is_lagging = true);
+    assert_eq!(texts(Some(&well), &lagging), ["node 3 at 10.0.0.3:7420 lags more than 10 s behind"]);
+    assert_eq!(texts(Some(&lagging), &well), ["node 3 at 10.0.0.3:7420 no longer lags"]);
+    let refusing = with(|seen| seen.refusal = Some("no room".into()));
+    let set_back = with(|seen| (seen.log_losses, seen.is_set_back) = (1, true));
+    let stalled = Sight { stall: Some("writes wait".into()), ..well.clone() };
+    for ill in [&lagging, &refusing, &set_back, &stalled] {
+        let severities = differences(Some(&well), ill).into_iter().map(|(severity, _)| severity);
+        assert_eq!(Vec::from_iter(severities), [Severity::Warning]);
+        assert_eq!(texts(Some(ill), ill), [""; 0]);
+    }
+    let healed = with(|seen| seen.log_losses = 1);
+    assert_eq!(texts(Some(&set_back), &healed), ["node 3 at 10.0.0.3:7420 has its lost entries back"]);
+    assert_eq!(texts(Some(&well), &healed).len(), 2, "a loss that heals between two checks");
+    assert_eq!(texts(Some(&sight(Some(2), 2, [None; 3])), &healed), ["this node leads, in term 3"]);
 }

@@ -21,6 +21,7 @@
 //! | `comparing` | background task: finds replicas that differ |
 //! | `lookout` | background task: reports elections, lost members and slow disks |
 //! | `writability` | decides whether the cluster accepts writes |
+//! | `member_health` | describes the version, the lag and the problem of each member |
 //! | `backing_up` | takes the snapshot for a backup |
 
 mod backing_up;
@@ -34,6 +35,7 @@ mod disk_keeper;
 mod handle;
 mod identity;
 mod lookout;
+mod member_health;
 mod membership;
 mod moving;
 mod outgoing;
@@ -49,6 +51,7 @@ pub use builder::NodeBuilder;
 pub(crate) use builder::listen_on;
 pub use handle::Node;
 pub(crate) use identity::Me;
+pub(crate) use member_health::combine_health;
 pub(crate) use membership::VERSIONS;
 pub(crate) use shared::Shared;
 pub use survivor::Survivor;

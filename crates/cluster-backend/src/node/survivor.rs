@@ -89,7 +89,7 @@ impl Survivor {
     /// Founds a new cluster with this node as its only member. The change is durable when this returns.
     ///
     /// The new cluster has every entry of this node. Writes that only the lost nodes had are missing. Writes
-    /// that no majority had may appear.
+    /// that no majority had may appear. The new cluster may continue the backups of the old one.
     ///
     /// The other nodes remain members of the old cluster. If a majority of them starts again, it serves the
     /// old cluster.
@@ -100,6 +100,7 @@ impl Survivor {
     pub fn recover(self) -> Result<()> {
         let me = self.me.change(|me| {
             if me.stage != Stage::Recovering {
+                self.group.add_former_cluster(me.cluster_id.clone())?;
                 me.cluster_id = random::id()?.to_vec().into();
                 me.stage = Stage::Recovering;
             }

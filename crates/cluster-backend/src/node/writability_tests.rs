@@ -6,23 +6,14 @@ fn state(leader: Option<u32>) -> State {
     let member = |id: u32| MemberState {
         info: wire::MemberInfo { id, address: format!("10.0.0.{id}:7420"), ..Default::default() },
         is_voter: id < 4,
-        matched: None,
-        heard: None,
+        ..MemberState::default()
     };
     State {
         role: wire::Role::Follower,
         term: 1,
         leader,
         members: (1..=4).map(member).collect(),
-        last_log: None,
-        committed: None,
-        applied: None,
-        snapshot: None,
-        purged: None,
-        confirmed: None,
-        is_changing: false,
-        is_half_changed: false,
-        stopped: None,
+        ..State::default()
     }
 }
 
@@ -57,4 +48,31 @@ fn f09_the_leader_says_that_its_disk_is_full() {
     answers[1].as_mut().unwrap().puts_refused = "the disk is nearly full".into();
     assert!(judge(&state(Some(1)), &answers).is_writable, "it does not lead");
     assert_eq!(judge(&state(Some(2)), &answers).why_not, "the disk is nearly full");
+}
+
+/// Regression: a follower answered but took no entries. When another one died, puts hung while the status said
+/// that the cluster accepts writes.
+#[test]
+fn f28_a_voter_that_is_behind_counts_for_no_majority() {
+    let judged = |which| {
+        let mut answers = answers(which);
+        let health = wire::MemberHealth {
+            id: 2,
+            problem: "lags 12 s behind".into(),
+            is_behind: true,
+            ..Default::default()
+        };
+        answers[0].as_mut().unwrap().health = vec![health];
+        judge(&state(Some(1)), &answers)
+    };
+    let warned = judged([true; 4]);
+    assert!(warned.is_writable);
+    assert_eq!(
+        warned.warning,
+        "node 2 at 10.0.0.2:7420 lags 12 s behind; writes stop when another voter is lost"
+    );
+    assert_eq!(
+        judged([true, true, false, true]).why_not,
+        "1 of 3 voters can store a write, and 2 are needed; no answer from node 3 at 10.0.0.3:7420; node 2 at 10.0.0.2:7420 lags 12 s behind"
+    );
 }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use openraft::EntryPayload;
 use pentad_client::wire;
 
@@ -97,6 +98,11 @@ impl StoppedGroup {
     /// The highest id that a member ever had.
     pub(crate) fn highest_id(&self) -> u64 {
         self.highest_id
+    }
+
+    /// Records the id that the cluster is about to give up. The record is durable when this returns.
+    pub(crate) fn add_former_cluster(&self, id: Bytes) -> Result<()> {
+        self.log.add_former_clusters(&[id]).and_then(|()| self.log.sync_now()).map_err(unwritten)
     }
 
     /// Makes `member` the only member of the group. The change is durable when this returns, and can be

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
@@ -21,9 +22,11 @@ use super::addresses::Addresses;
 use super::cause::{kind_of, start_error};
 use super::changing::is_too_early;
 use super::convert::{member_from_wire, member_to_wire};
-use super::full_disks::FullDisks;
-use super::group_state::{MemberState, State};
+use super::followers::Followers;
+use super::group_state::{MemberState, Replication, State};
+use super::lag::Lag;
 use super::log_store::LogStore;
+use super::lost_entries::LostEntries;
 use super::network::Network;
 use super::proposals::Proposals;
 use super::replica::{Applier, GroupDirectory, Saver, SnapshotFiles, View};
@@ -41,6 +44,9 @@ use crate::troubles::Troubles;
 
 /// How long the store may take to close.
 const CLOSE_MAX: Duration = Duration::from_secs(30);
+
+/// The version of this program.
+pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(super) type RaftHandle = Raft<Types, Applier>;
 type WriteError = RaftError<Types, ClientWriteError<Types>>;
@@ -84,7 +90,7 @@ impl Deref for Group {
 pub(crate) struct Parts {
     pub(super) raft: RaftHandle,
     proposals: Proposals<Command, Result<wire::CommandResult, Box<WriteError>>>,
-    log: LogStore,
+    pub(super) log: LogStore,
     log_settings: LogSettings,
     pub(super) view: Arc<View>,
     saver: Arc<Saver>,
@@ -96,7 +102,11 @@ pub(crate) struct Parts {
     pub(super) silent_until: Instant,
     pub(super) time: Arc<ClusterTime>,
     pub(super) troubles: Arc<Troubles>,
-    full_disks: Arc<FullDisks>,
+    followers: Arc<Followers>,
+    lag: Mutex<Lag>,
+    pub(super) lost_entries: Arc<LostEntries>,
+    /// Set when the log of the leader contradicts the entries that this node has applied.
+    pub(super) contradiction: OnceLock<String>,
     pub(super) addresses: Arc<Addresses>,
     sleep: Sleep,
 }
@@ -154,9 +164,19 @@ impl Group {
             }
             let id = NodeId(me.now().node_id);
             let time = Arc::new(ClusterTime::new(Arc::clone(&view)));
-            let (full_disks, troubles, addresses) = (Arc::default(), Arc::default(), Arc::default());
-            let network = Network::new(&me, &time, &full_disks, &troubles, &addresses, &log.announcements);
-            let raft = Raft::new(id, config, network, log.clone(), applier).await;
+            let lost_entries = LostEntries::load(log.clone())
+                .map_err(|error| Error::new(kind_of(&error), format!("cannot read the Raft log: {error}")))?;
+            let network = Network {
+                me,
+                time,
+                followers: Arc::default(),
+                lost_entries: Arc::new(lost_entries),
+                troubles: Arc::default(),
+                addresses: Arc::default(),
+                log: log.clone(),
+            };
+            let raft = Raft::new(id, config, network.clone(), log, applier).await;
+            let Network { me, time, followers, lost_entries, troubles, addresses, log } = network;
             let raft = raft.map_err(|error| start_error(&error))?;
             let silent_until = if had_log { seams::now() + timing.election_min } else { seams::now() };
             let sleep = Sleep::new(Reading::now());
@@ -178,7 +198,10 @@ impl Group {
                 silent_until,
                 time,
                 troubles,
-                full_disks,
+                followers,
+                lag: Mutex::default(),
+                lost_entries,
+                contradiction: OnceLock::new(),
                 addresses,
                 sleep,
             })))
@@ -206,7 +229,17 @@ impl Group {
 
     /// Whether a member has reported a full disk.
     pub(crate) fn is_disk_full(&self, node: u32) -> bool {
-        self.full_disks.has(node)
+        self.followers.is_full(node)
+    }
+
+    /// The ids that the cluster had before its recoveries, oldest first.
+    pub(crate) fn former_clusters(&self) -> Vec<Bytes> {
+        self.log.former_clusters()
+    }
+
+    /// Takes a sample for the lag of the members. Call this several times per second.
+    pub(crate) fn sample_lag(&self, state: &State) {
+        self.lag.lock().unwrap_or_else(PoisonError::into_inner).sample(state, seams::now());
     }
 
     /// Whether the group has a log or members.
@@ -383,7 +416,18 @@ impl Group {
     pub(crate) fn state(&self) -> State {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
+        let applied = self.view.progress().applied;
+        let replication = |id: NodeId| match (id == metrics.id, metrics.state) {
+            (true, _) => {
+                let (log_losses, is_set_back) = self.lost_entries.losses(applied);
+                let (version, applied) = (VERSION.to_owned(), applied.map(|id| id.index));
+                Replication { version, applied, log_losses, is_set_back, ..Replication::default() }
+            }
+            (false, ServerState::Leader) => self.followers.replication(id.0),
+            (false, _) => Replication::default(),
+        };
         let member = |(id, member): (&NodeId, &Member)| MemberState {
+            replication: replication(*id),
             info: member_to_wire(*id, member),
             is_voter: voters.contains(id),
             matched: metrics.replication.as_ref().and_then(|all| Some(all.get(id)?.as_ref()?.index)),
@@ -391,7 +435,7 @@ impl Group {
         };
         let is_decided = metrics.membership_config.log_id() == metrics.committed_membership_config.log_id();
         let is_joint = metrics.membership_config.get_joint_config().len() > 1;
-        State {
+        let mut state = State {
             role: match metrics.state {
                 ServerState::Learner => wire::Role::Learner,
                 ServerState::Follower => wire::Role::Follower,
@@ -404,14 +448,23 @@ impl Group {
             members: metrics.membership_config.nodes().map(member).collect(),
             last_log: metrics.last_log_index,
             committed: metrics.local_committed.map(|id| id.index),
-            applied: self.view.progress().applied.map(|id| id.index),
+            applied: applied.map(|id| id.index),
             snapshot: metrics.snapshot.map(|id| id.index),
             purged: metrics.purged.map(|id| id.index),
             confirmed: metrics.last_quorum_acked.as_ref().map(|at| at.elapsed()),
+            stalled: Duration::ZERO,
+            members_index: metrics.membership_config.log_id().map(|id| id.index),
             is_changing: !is_decided || is_joint,
             is_half_changed: is_decided && is_joint,
-            stopped: metrics.running_state.as_ref().err().map(ToString::to_string),
-        }
+            stopped: metrics
+                .running_state
+                .as_ref()
+                .err()
+                .map(ToString::to_string)
+                .or_else(|| self.contradiction.get().cloned()),
+        };
+        self.lag.lock().unwrap_or_else(PoisonError::into_inner).measure(&mut state, seams::now());
+        state
     }
 
     /// Waits until `fits` accepts the state. `None` after `limit`, or if the group has stopped.

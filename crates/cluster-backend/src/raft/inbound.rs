@@ -4,7 +4,7 @@
 //! the identity of the sender as a member. All others are refused and logged.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
@@ -16,7 +16,8 @@ use openraft::raft::{
 use pentad_client::wire::latest::{self as wire, append_response, snapshot_chunk::Part};
 
 use super::convert::{Malformed, Wire};
-use super::group::Group;
+use super::group::{Group, VERSION, stopped};
+use super::lost_entries::{contradict, shows_loss};
 use super::network::Snapshot;
 use super::snapshot_in::Incoming;
 use super::types::{Entry, LogId, NodeId, Types, Vote};
@@ -115,34 +116,73 @@ impl Group {
         let group = self.clone();
         // An error that ends the stream of requests is reported after the responses to the earlier ones.
         let (failed, failure) = tokio::sync::watch::channel(None::<Error>);
-        let mut is_checked = false;
-        let time = Arc::clone(&self.time);
+        // Set by the first message: the leader, and the last entry that this node has acknowledged to it.
+        let opening = Arc::new(OnceLock::new());
+        let opened = Arc::clone(&opening);
         let requests = messages
             .map(move |message| {
                 let message = message?;
-                if !is_checked {
+                if opening.get().is_none() {
                     group.check(message.header.as_ref())?;
-                    is_checked = true;
+                    let leader = Vote::required(message.vote, "an append has no vote")?.leader_id;
+                    let acknowledged = LogId::optional(message.acknowledged)?;
+                    opening.get_or_init(|| (leader, acknowledged));
+                    group.log.add_former_clusters(&message.former_cluster_ids).map_err(unwritten)?;
                 }
-                time.hear_leader(message.time_ns);
-                append_request(message)
+                group.time.hear_leader(message.time_ns);
+                let request = append_request(message)?;
+                group.check_history(&request)?;
+                group.lost_entries.note_commit(request.leader_commit);
+                Ok(request)
             })
             .scan((), move |(), request: Result<AppendEntriesRequest<Types>>| {
                 let request = request.map_err(|error| failed.send_replace(Some(error))).ok();
                 futures_util::future::ready(request)
             });
-        let directory = Arc::clone(&self.directory);
+        let (group, mut version) = (self.clone(), VERSION.to_owned());
         let answers = self.raft.stream_append(Box::pin(requests)).map(move |answer| {
+            if let Ok(Err(StreamAppendError::Conflict(at))) = &answer
+                && let Some(&(leader, Some(acknowledged))) = opened.get()
+                && shows_loss(at.index, Some(acknowledged))
+            {
+                group.lost_entries.note_loss(leader, acknowledged).map_err(unwritten)?;
+            }
             Ok(match answer {
-                Ok(result) => {
-                    wire::AppendResponse { is_full: directory.room().is_full(), ..append_answer(result) }
-                }
+                Ok(result) => wire::AppendResponse {
+                    is_full: group.room().is_full(),
+                    applied_index: Some(group.view.progress().applied.map_or(0, |id| id.index)),
+                    version: std::mem::take(&mut version),
+                    ..append_answer(result)
+                },
                 Err(error) => append_failure(Error::new(ErrorKind::Stopped, error.to_string())),
             })
         });
         let last = futures_util::stream::once(async move { failure.borrow().clone() })
             .filter_map(|error| futures_util::future::ready(error.map(|error| Ok(append_failure(error)))));
         Box::pin(answers.chain(last))
+    }
+
+    /// Ends the group if the leader's log contradicts the applied entries. This happens when a node was set back
+    /// and voted before anybody could notice. openraft would take the two logs for equal.
+    fn check_history(&self, request: &AppendEntriesRequest<Types>) -> Result<()> {
+        let Some(applied) = self.view.progress().applied else { return Ok(()) };
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        let mut named = entries.chain(request.prev_log_id).chain(request.leader_commit);
+        if named.any(|id| contradict(id, applied)) {
+            let vote = self.log.last_vote().map_err(|error| Error::io("read the Raft log", &error))?;
+            // A deposed leader may have other entries, and openraft refuses it.
+            if vote.is_none_or(|vote| vote.leader_id <= request.vote.leader_id) {
+                self.contradiction.get_or_init(|| {
+                    format!(
+                        "it has applied entries that its leader, node {}, does not have. Was a member started from an older \
+                         image of its disk? This directory may hold acknowledged writes that the cluster has lost: save them \
+                         with `pentad export`, then remove the node from the cluster and add an empty directory",
+                        request.vote.leader_id.node_id
+                    )
+                });
+            }
+        }
+        self.contradiction.get().map_or(Ok(()), |why| Err(stopped(why)))
     }
 
     /// Handles a vote request. The vote is durable when this returns.
@@ -190,9 +230,14 @@ impl Group {
             let text = "the node was started just now, and may have promised a leader not to vote yet";
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
+        let last_log_id = LogId::optional(message.last_log_id)?;
+        if !self.lost_entries.allow(last_log_id) {
+            let text = "the candidate lacks entries that are committed, or that this node has acknowledged";
+            return Err(Error::new(ErrorKind::Unavailable, text));
+        }
         Ok(VoteRequest {
             vote: Vote::required(message.vote, "a request for a vote has none")?,
-            last_log_id: LogId::optional(message.last_log_id)?,
+            last_log_id,
             leadership_transfer: message.leadership_transfer || planted(Bug::LeaseWithoutVoteRefusal),
         })
     }
@@ -281,6 +326,10 @@ async fn next(chunks: &mut Inbound<wire::SnapshotChunk>) -> Result<Option<Part>>
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let done = seams::spawn_blocking(work).await;
     done.unwrap_or_else(|_| Err(Error::new(ErrorKind::Stopped, "the node is shutting down")))
+}
+
+fn unwritten(error: std::io::Error) -> Error {
+    Error::io("write to the Raft log", &error)
 }
 
 fn append_request(message: wire::AppendRequest) -> Result<AppendEntriesRequest<Types>> {

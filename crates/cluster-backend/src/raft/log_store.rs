@@ -47,6 +47,11 @@ pub(crate) use durable::DurableLog;
 const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
+const LOST: &str = "lost";
+const FORMER_CLUSTERS: &str = "former-clusters";
+
+/// The length of the id of a cluster.
+const CLUSTER_ID_BYTES: usize = 16;
 
 /// Maximum bytes of entries in one read, if fewer entries than requested are acceptable.
 const READ_BYTES_MAX: u64 = 1 << 20;
@@ -122,6 +127,35 @@ impl LogStore {
     /// Whether this entry is neither in the log nor purged from it.
     pub(super) fn lacks(&self, id: LogId) -> io::Result<bool> {
         Ok(self.purged() < Some(id.index) && !self.has(id)?)
+    }
+
+    /// The end of the entries that this node has acknowledged and then lost, if that ever happened.
+    pub(super) fn lost(&self) -> io::Result<Option<LogId>> {
+        self.id(LOST)
+    }
+
+    /// Records [`LogStore::lost`]. The record is durable before any later entry.
+    pub(super) fn save_lost(&self, lost: Option<LogId>) -> io::Result<()> {
+        // A failure ends the log, so the next write reports it.
+        Ok(self.queue().put_small(LOST, stored_entry::encode_id(lost), drop)?)
+    }
+
+    /// The ids that the cluster had before its recoveries, oldest first.
+    pub(super) fn former_clusters(&self) -> Vec<Bytes> {
+        let ids = self.log.small(FORMER_CLUSTERS.as_bytes()).unwrap_or_default();
+        ids.chunks_exact(CLUSTER_ID_BYTES).map(|id| ids.slice_ref(id)).collect()
+    }
+
+    /// Adds the unknown ones of `ids` to [`LogStore::former_clusters`]. They are durable before any later entry.
+    pub(super) fn add_former_clusters(&self, ids: &[Bytes]) -> io::Result<()> {
+        for id in ids.iter().filter(|id| id.len() == CLUSTER_ID_BYTES) {
+            let mut known = self.former_clusters();
+            if !known.contains(id) {
+                known.push(id.clone());
+                self.queue().put_small(FORMER_CLUSTERS, known.concat(), drop)?;
+            }
+        }
+        Ok(())
     }
 
     /// Waits until all earlier calls are durable.

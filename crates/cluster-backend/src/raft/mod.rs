@@ -22,7 +22,9 @@
 //! | `alone` | recovery of a stopped group with a single member |
 //! | `timing` | timeouts, and the configuration of openraft |
 //! | `time` | the time of the cluster, which decides about deadlines |
-//! | `full_disks` | the nodes without room for puts |
+//! | `followers` | the leader's record of the answers of the other members |
+//! | `lag` | measures in time how far members are behind |
+//! | `lost_entries` | protects elections from a node that has lost acknowledged entries |
 //! | `cause` | the causes of storage errors |
 
 mod addresses;
@@ -31,11 +33,13 @@ mod announcements;
 mod cause;
 mod changing;
 pub(crate) mod convert;
-mod full_disks;
+mod followers;
 mod group;
 mod group_state;
 mod inbound;
+mod lag;
 mod log_store;
+mod lost_entries;
 mod network;
 mod pipeline;
 mod proposals;
@@ -48,6 +52,8 @@ pub(crate) mod types;
 
 pub(crate) use alone::StoppedGroup;
 pub(crate) use group::{Certainty, Group, LogSettings};
+#[cfg(test)]
+pub(crate) use group_state::Replication;
 pub(crate) use group_state::{MemberState, State};
 pub(crate) use inbound::Inbound;
 #[cfg(test)]

@@ -22,12 +22,14 @@ use pentad_client::wire::latest::{self as wire, peer_client::PeerClient};
 use tonic::Code;
 
 use super::addresses::Addresses;
-use super::announcements::{self, Announcements};
+use super::announcements;
 use super::convert::{Malformed, Wire};
-use super::full_disks::FullDisks;
+use super::followers::Followers;
+use super::log_store::LogStore;
+use super::lost_entries::LostEntries;
 use super::pipeline::Pipeline;
 use super::replica::SnapshotData;
-use super::snapshot_out;
+use super::snapshot_out::{self, Unsent};
 use super::time::ClusterTime;
 use super::types::{LeaderId, LogId, Member, NodeId, Types, Vote};
 use crate::node::Me;
@@ -40,6 +42,9 @@ use crate::troubles::Troubles;
 /// that needs no disk access. After that its disk is slow or the node is gone. With the default timeouts this
 /// is 4.8 s.
 const ANSWER_TIMES: u32 = 32;
+/// The pause after the first refusal of a snapshot. Each further refusal doubles it, up to the maximum.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
+const REFUSAL_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) type Snapshot = openraft::Snapshot<LeaderId, NodeId, Member, SnapshotData>;
 type Answer = Result<StreamAppendResult<Types>, RPCError<Types>>;
@@ -47,34 +52,13 @@ type Answer = Result<StreamAppendResult<Types>, RPCError<Types>>;
 /// Creates connections to other nodes.
 #[derive(Clone)]
 pub(crate) struct Network {
-    me: Arc<Me>,
-    time: Arc<ClusterTime>,
-    full_disks: Arc<FullDisks>,
-    troubles: Arc<Troubles>,
-    addresses: Arc<Addresses>,
-    announcements: Announcements,
-}
-
-impl Network {
-    pub(super) fn new(
-        me: &Arc<Me>,
-        time: &Arc<ClusterTime>,
-        full_disks: &Arc<FullDisks>,
-        troubles: &Arc<Troubles>,
-        addresses: &Arc<Addresses>,
-        announcements: &Announcements,
-    ) -> Self {
-        let (me, time) = (Arc::clone(me), Arc::clone(time));
-        let (full_disks, troubles) = (Arc::clone(full_disks), Arc::clone(troubles));
-        Self {
-            me,
-            time,
-            full_disks,
-            troubles,
-            addresses: Arc::clone(addresses),
-            announcements: announcements.clone(),
-        }
-    }
+    pub(super) me: Arc<Me>,
+    pub(super) time: Arc<ClusterTime>,
+    pub(super) followers: Arc<Followers>,
+    pub(super) lost_entries: Arc<LostEntries>,
+    pub(super) troubles: Arc<Troubles>,
+    pub(super) addresses: Arc<Addresses>,
+    pub(super) log: LogStore,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -128,6 +112,10 @@ impl PeerLink {
                 tracing::warn!(node = self.target.0, address = %self.address, %why, "cannot connect to another node");
             }
         }
+        if status.code() == Code::Unavailable {
+            // The node may return as a newer version, or with room on its disk.
+            self.network.followers.forget_refusal(self.target.0);
+        }
         match status.code() {
             Code::Unavailable | Code::FailedPrecondition => {
                 RPCError::Unreachable(Unreachable::from_string(text))
@@ -156,6 +144,31 @@ impl PeerLink {
             Ok(answer) => Ok(answer.map_err(|status| self.failed(&status))?.into_inner()),
             Err(_) => Err(self.late(action, timeout)),
         }
+    }
+
+    /// Waits before a refused snapshot is sent again. A restart of the node ends the pause.
+    async fn pause_after_refusal(&self, why: &str) {
+        let (followers, node) = (&self.network.followers, self.target.0);
+        let doubled = 2_u32.saturating_pow(followers.note_refusal(node, why) - 1);
+        let until = seams::now() + REFUSAL_PAUSE.saturating_mul(doubled).min(REFUSAL_PAUSE_MAX);
+        while seams::now() < until
+            && followers.replication(node).snapshot_refusal.is_some()
+            && !planted(Bug::SnapshotResentAtOnce)
+        {
+            seams::sleep(REFUSAL_PAUSE / 4).await;
+        }
+    }
+
+    /// Converts the answer to a request for a vote. A candidate votes for itself, so it declines other votes
+    /// while it would not vote for its own log.
+    fn vote_answer(
+        &self,
+        rpc: &VoteRequest<Types>,
+        mut answer: wire::VoteResponse,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.network.time.hear_voter(self.target.0, &answer);
+        answer.granted &= self.network.lost_entries.allow(rpc.last_log_id);
+        vote_answer(answer).map_err(|error| malformed(&error))
     }
 
     fn vote_message(&self, rpc: &VoteRequest<Types>) -> wire::VoteRequest {
@@ -204,21 +217,30 @@ impl RaftNetworkV2<Types> for PeerLink {
             let answer_max = option.soft_ttl() * ANSWER_TIMES;
             let mut input = input;
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
+            let record = self.network.followers.begin_stream(self.target.0, first.vote.leader_id);
             let input = futures_util::stream::once(std::future::ready(first)).chain(input);
-            let input = Box::pin(self.network.announcements.pace(input, told_by));
+            let input = Box::pin(self.network.log.announcements.pace(input, told_by));
             let mut client = self.client()?;
-            let (pipeline, mut header) = (Pipeline::default(), Some(self.header()));
+            let mut opening = wire::AppendRequest {
+                header: Some(self.header()),
+                acknowledged: record.acknowledged.as_ref().map(Wire::to_wire),
+                former_cluster_ids: self.network.log.former_clusters(),
+                ..Default::default()
+            };
+            let pipeline = Pipeline::default();
             let time = Arc::clone(&self.network.time);
             let requests = pipeline.clone().send(input, |request| request.entries.is_empty());
-            let messages = requests.map(move |request| append_message(header.take(), &request, time.lead()));
+            let messages = requests
+                .map(move |request| append_message(std::mem::take(&mut opening), &request, time.lead()));
             let answers = match seams::timeout(answer_max, client.append(messages)).await {
                 Ok(answers) => answers.map_err(|status| self.failed(&status))?.into_inner(),
                 Err(_) => return Err(self.late(RPCTypes::AppendEntries, answer_max)),
             };
             let way: &'s Self = self;
-            let stream =
-                futures_util::stream::unfold(Some((answers, pipeline, None)), move |state| async move {
-                    let (mut answers, pipeline, hold) = state?;
+            let stream = futures_util::stream::unfold(
+                Some((answers, pipeline, record, None)),
+                move |state| async move {
+                    let (mut answers, pipeline, mut record, hold) = state?;
                     drop(hold);
                     loop {
                         let message = match seams::timeout(answer_max, answers.message()).await {
@@ -230,7 +252,7 @@ impl RaftNetworkV2<Types> for PeerLink {
                                 return Some((Err(way.late(RPCTypes::AppendEntries, answer_max)), None));
                             }
                         };
-                        way.network.full_disks.note(way.target.0, message.is_full);
+                        way.network.followers.note_answer(&mut record, &message);
                         if let Some(wire::append_response::Result::Failure(failure)) = &message.result {
                             way.network.me.hear_refusal(&failure.message);
                         }
@@ -239,10 +261,11 @@ impl RaftNetworkV2<Types> for PeerLink {
                             return Some((answer, None));
                         }
                         if let Some(hold) = pipeline.acknowledge() {
-                            return Some((answer, Some((answers, pipeline, Some(hold)))));
+                            return Some((answer, Some((answers, pipeline, record, Some(hold)))));
                         }
                     }
-                });
+                },
+            );
             Ok(Box::pin(stream) as BoxStream<'s, Answer>)
         })
     }
@@ -254,8 +277,7 @@ impl RaftNetworkV2<Types> for PeerLink {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let (mut client, message) = (self.client()?, self.vote_message(&rpc));
         let answer = self.ask(RPCTypes::Vote, &option, client.vote(message)).await?;
-        self.network.time.hear_voter(self.target.0, &answer);
-        vote_answer(answer).map_err(|error| malformed(&error))
+        self.vote_answer(&rpc, answer)
     }
 
     async fn pre_vote(
@@ -265,8 +287,7 @@ impl RaftNetworkV2<Types> for PeerLink {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let (mut client, message) = (self.client()?, self.vote_message(&rpc));
         let answer = self.ask(RPCTypes::Vote, &option, client.pre_vote(message)).await?;
-        self.network.time.hear_voter(self.target.0, &answer);
-        vote_answer(answer).map_err(|error| malformed(&error))
+        self.vote_answer(&rpc, answer)
     }
 
     async fn full_snapshot(
@@ -278,19 +299,34 @@ impl RaftNetworkV2<Types> for PeerLink {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let client = self.client()?;
         let sent = snapshot_out::send(client, self.header(), &vote, &snapshot.snapshot.files);
+        let mut cancel = std::pin::pin!(cancel);
         let answer = tokio::select! {
             biased;
             answer = sent => answer,
-            closed = cancel => return Err(StreamingError::Closed(closed)),
+            closed = &mut cancel => return Err(StreamingError::Closed(closed)),
         };
         let about = format!("snapshot for node {}", self.target);
-        let vote = answer.map_err(|status| {
-            if self.network.troubles.is_news(&about, "it did not arrive") {
-                let (node, error) = (self.target.0, status.message());
-                tracing::warn!(node, error, "a snapshot did not arrive; it is sent again until it does");
+        let vote = match answer {
+            Ok(vote) => vote,
+            Err(Unsent::Refused(why)) => {
+                // The files may be removed during the pause.
+                drop(snapshot);
+                tokio::select! {
+                    biased;
+                    () = self.pause_after_refusal(&why) => {}
+                    closed = cancel => return Err(StreamingError::Closed(closed)),
+                }
+                return Err(Unreachable::from_string(why).into());
             }
-            self.failed(&status)
-        })?;
+            Err(Unsent::Failed(status)) => {
+                if self.network.troubles.is_news(&about, "it did not arrive") {
+                    let (node, error) = (self.target.0, status.message());
+                    tracing::warn!(node, error, "a snapshot did not arrive; it is sent again until it does");
+                }
+                return Err(self.failed(&status).into());
+            }
+        };
+        self.network.followers.forget_refusal(self.target.0);
         if self.network.troubles.is_over(&about) {
             tracing::info!(node = self.target.0, "the snapshot has arrived");
         }
@@ -322,18 +358,19 @@ impl RaftNetworkV2<Types> for PeerLink {
     }
 }
 
+/// `opening` has the fields that only the first message of a stream carries.
 fn append_message(
-    header: Option<wire::PeerHeader>,
+    opening: wire::AppendRequest,
     request: &AppendEntriesRequest<Types>,
     time_ns: u64,
 ) -> wire::AppendRequest {
     wire::AppendRequest {
-        header,
         vote: Some(request.vote.to_wire()),
         previous: request.prev_log_id.as_ref().map(Wire::to_wire),
         entries: request.entries.iter().map(Wire::to_wire).collect(),
         leader_commit: request.leader_commit.as_ref().map(Wire::to_wire),
         time_ns,
+        ..opening
     }
 }
 

@@ -25,13 +25,33 @@ const CHUNKS_AHEAD: usize = 4;
 /// How long the receiver may take to report its state.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
+/// The reason why a snapshot was not installed.
+pub(super) enum Unsent {
+    /// The receiver has refused it, and will probably do so again.
+    Refused(String),
+    /// The transfer failed.
+    Failed(Status),
+}
+
+impl From<Status> for Unsent {
+    fn from(status: Status) -> Self {
+        // Only the statuses of a node have details. The two codes are about the node, not about the snapshot.
+        match status.details().is_empty()
+            || matches!(status.code(), Code::Unavailable | Code::FailedPrecondition)
+        {
+            true => Self::Failed(status),
+            false => Self::Refused(status.message().to_owned()),
+        }
+    }
+}
+
 /// Sends `snapshot`. Returns the vote of the receiver after it has installed the snapshot.
 pub(super) async fn send(
     mut client: PeerClient<Channel>,
     header: wire::PeerHeader,
     vote: &Vote,
     snapshot: &Arc<SnapshotFiles>,
-) -> Result<Vote, Status> {
+) -> Result<Vote, Unsent> {
     let files = snapshot.files().map_err(|error| Status::internal(error.to_string()))?;
     let meta = wire::SnapshotMeta { snapshot_id: snapshot.name.clone(), ..snapshot.meta.to_wire() };
     let question = wire::SnapshotStateRequest {
@@ -63,9 +83,10 @@ pub(super) async fn send(
     });
     let receipt = client.snapshot(ReceiverStream::new(receiver)).await?.into_inner();
     if let Some(failure) = receipt.failure {
-        return Err(Status::new(Code::Unavailable, failure.message));
+        return Err(Unsent::Refused(failure.message));
     }
-    Vote::required(receipt.vote, "a receipt has no vote").map_err(|error| Status::internal(error.to_string()))
+    Vote::required(receipt.vote, "a receipt has no vote")
+        .map_err(|error| Status::internal(error.to_string()).into())
 }
 
 struct Reading {

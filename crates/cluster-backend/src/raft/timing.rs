@@ -71,6 +71,9 @@ impl Timing {
             // A restarted leader needs a new election, because it does not know what has happened since.
             enable_leader_restore: Some(false),
             enable_pre_vote: Some(!planted(Bug::LeaseWithoutVoteRefusal)),
+            // The leader no longer counts the acknowledgements of a follower that has lost entries, and sends them
+            // again. The danger of such a follower lies in its vote, which `lost_entries` restricts.
+            allow_log_reversion: Some(!planted(Bug::LostEntriesNotResent)),
             ..Config::default()
         };
         let refused =

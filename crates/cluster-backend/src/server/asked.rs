@@ -8,8 +8,9 @@ use pentad_client::{Failure, wire::latest as wire};
 use tonic::{Request, Status};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::node::{Shared, VERSIONS, judge};
+use crate::node::{Shared, VERSIONS, combine_health, judge};
 use crate::peers;
+use crate::raft::Group;
 use crate::seams;
 
 /// The header that marks a change forwarded by another node.
@@ -157,8 +158,27 @@ impl Shared {
             disk_free_bytes: Some(group.room().free_bytes()),
             replica: store.incarnation().to_vec().into(),
             differing: self.differences.nodes(),
+            health: self.member_health(&state),
+            why_no_commits: self.why_no_commits(&state).unwrap_or_default(),
+            former_cluster_ids: group.former_clusters(),
             ..status
         }
+    }
+
+    /// The status of a member; `None` if it does not answer in time.
+    pub(crate) async fn status_of(
+        &self,
+        group: &Group,
+        info: &wire::MemberInfo,
+    ) -> Option<wire::StatusResponse> {
+        if info.id == self.me.now().node_id {
+            return Some(self.status());
+        }
+        let address = group.addresses().now(info.id, &info.address);
+        let mut client = peers::cluster_client(self.channel(&address).ok()?);
+        let status =
+            seams::timeout(STATUS_MAX, client.status(wire::StatusRequest {})).await.ok()?.ok()?.into_inner();
+        status.node.as_ref().is_some_and(|node| node.store_id == info.store_id).then_some(status)
     }
 
     /// The present members. Asks each of the others for its status.
@@ -173,20 +193,7 @@ impl Shared {
         let group = self.group()?;
         let state = group.state();
         let me = self.me.now();
-        let asked = state.members.iter().map(|member| async {
-            let info = &member.info;
-            if info.id == me.node_id {
-                return Some(self.status());
-            }
-            let address = group.addresses().now(info.id, &info.address);
-            let mut client = peers::cluster_client(self.channel(&address).ok()?);
-            let status = seams::timeout(STATUS_MAX, client.status(wire::StatusRequest {}))
-                .await
-                .ok()?
-                .ok()?
-                .into_inner();
-            status.node.as_ref().is_some_and(|node| node.store_id == info.store_id).then_some(status)
-        });
+        let asked = state.members.iter().map(|member| self.status_of(&group, &member.info));
         let told = join_all(asked).await;
         let writability = judge(&state, &told);
         let members = state.members.iter().zip(&told).map(|(member, status)| {
@@ -216,6 +223,7 @@ impl Shared {
             leader_id: state.leader,
             cluster_id: me.cluster_id.clone(),
             writability: Some(writability),
+            health: combine_health(&state, &told),
         };
         Ok((members, told))
     }

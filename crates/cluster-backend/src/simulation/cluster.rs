@@ -3,6 +3,7 @@
 //! Invariant: a node fails only after an injected error of its disk, and then starts again.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +38,10 @@ pub(super) struct Cluster {
     pub(super) ledger: RefCell<Ledger>,
     /// Whether the phase with faults is over.
     pub(super) is_calm: Cell<bool>,
+    /// The older disks with which machines start the next time.
+    pub(super) images: RefCell<BTreeMap<usize, SimDisk>>,
+    /// Whether a machine has started with such a disk.
+    is_set_back: Cell<bool>,
     /// The newest process of each machine. Machines count from 1.
     processes: RefCell<Vec<Rc<Process>>>,
 }
@@ -57,8 +62,8 @@ pub(super) fn machine_at(address: &str) -> usize {
 impl Cluster {
     /// Makes an empty cluster the one of this thread, for the duration of `run`.
     pub(super) fn with<T>(plan: Plan, run: impl FnOnce() -> T) -> T {
-        let (links, ledger, is_calm, processes) = Default::default();
-        CLUSTER.set(Some(Rc::new(Self { plan, links, ledger, is_calm, processes })));
+        let (links, ledger, is_calm, images, is_set_back, processes) = Default::default();
+        CLUSTER.set(Some(Rc::new(Self { plan, links, ledger, is_calm, images, is_set_back, processes })));
         let result = run();
         CLUSTER.take();
         result
@@ -95,9 +100,13 @@ impl Cluster {
 
     /// Starts the node of a machine again, after a power cut or after the death of its process alone.
     fn restart(&self, old: &Process) {
-        let (event, disk) = match chance(600) {
-            true => ("starts after a power cut", old.storage.disk.crash(below(u64::MAX))),
-            false => ("starts after a kill", old.storage.disk.kill()),
+        let (event, disk) = match self.images.borrow_mut().remove(&old.machine) {
+            Some(image) => {
+                self.is_set_back.set(true);
+                ("starts from an older image", image)
+            }
+            None if chance(600) => ("starts after a power cut", old.storage.disk.crash(below(u64::MAX))),
+            None => ("starts after a kill", old.storage.disk.kill()),
         };
         tracing::info!(machine = old.machine, "{event}");
         count(event);
@@ -151,6 +160,10 @@ async fn supervise(machine: usize) {
                 return fail("nodes run", format!("machine {machine} has a sound disk, and fails: {error}"));
             }
             process.halt();
+        }
+        let members = process.group().map(|group| group.state().members).unwrap_or_default();
+        if members.iter().any(|member| member.replication.log_losses > 0) && !cluster.is_set_back.get() {
+            return fail("durability", format!("machine {machine} reports the loss of acknowledged entries"));
         }
         if !process.is_alive() {
             pass(below(pick(&[10, 500, 3_000]) * MS)).await;

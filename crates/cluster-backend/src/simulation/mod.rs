@@ -14,7 +14,7 @@
 //! | `client`, `workloads` | the clients, and the checks of their answers |
 //! | `invariants` | the checks of logs, disks and stores |
 //! | `scenario` | one run: faults, then calm, then a comparison |
-//! | `tests`, `planted_tests`, `scripted_tests` | the runs of `cargo test` and `cargo xtask sim --cluster` |
+//! | `tests`, `planted_tests`, `scripted_tests`, `lagging_tests` | the runs of `cargo test` and `cargo xtask sim --cluster` |
 
 mod client;
 mod clock;
@@ -22,6 +22,7 @@ mod cluster;
 mod executor;
 mod faults;
 mod invariants;
+mod lagging_tests;
 mod network;
 mod plan;
 mod planted_tests;

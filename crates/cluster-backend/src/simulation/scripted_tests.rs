@@ -20,7 +20,12 @@ use crate::planted::{Bug, PLANTED};
 use crate::raft::Certainty;
 
 /// Runs `script` on a working cluster. It gets the process of the leader, which is machine 1.
-fn check(bug: Bug, broken: &str, nodes: usize, script: impl AsyncFn(Rc<Process>) + Copy + 'static) {
+pub(super) fn check(
+    bug: Bug,
+    broken: &str,
+    nodes: usize,
+    script: impl AsyncFn(Rc<Process>) + Copy + 'static,
+) {
     let run = |bug, seed| {
         PLANTED.set(bug);
         let plan = Plan {
@@ -49,7 +54,7 @@ fn check(bug: Bug, broken: &str, nodes: usize, script: impl AsyncFn(Rc<Process>)
     assert_eq!(run(None, seed), None);
 }
 
-async fn until(holds: impl Fn() -> bool) {
+pub(super) async fn until(holds: impl Fn() -> bool) {
     in_time("a step of the script", async {
         while !holds() {
             pass(MS).await;
@@ -58,7 +63,7 @@ async fn until(holds: impl Fn() -> bool) {
     .await;
 }
 
-fn applied(process: &Process) -> Option<u64> {
+pub(super) fn applied(process: &Process) -> Option<u64> {
     Some(process.group()?.view().progress().applied?.index)
 }
 

@@ -18,12 +18,12 @@ async fn ask(address: SocketAddr, request: &str) -> String {
     answer
 }
 
-async fn fetch(node: &Node, path: &str) -> String {
+pub(crate) async fn fetch(node: &Node, path: &str) -> String {
     ask(node.http_address().unwrap(), &format!("GET {path}")).await
 }
 
 /// The value of a metric. `name` includes its labels.
-fn metric(text: &str, name: &str) -> Option<f64> {
+pub(crate) fn metric(text: &str, name: &str) -> Option<f64> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 

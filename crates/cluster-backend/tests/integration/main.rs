@@ -12,6 +12,7 @@ mod links;
 mod memory;
 mod one_copy;
 mod partition;
+mod set_back;
 mod snapshots;
 mod support;
 mod three;

@@ -6,10 +6,11 @@
 
 use std::time::Duration;
 
-use pentad_client::wire::latest::{MembersResponse, StatusResponse};
+use futures_util::future::join_all;
+use pentad_client::wire::latest::{MemberHealth, MembersResponse, StatusResponse};
 use pentad_client::{Client, FailureKind, wire};
 
-use super::{recovering, telling, writability};
+use super::{recovering, telling};
 use crate::args::{ClusterArgs, ClusterVerb, Global};
 use crate::error::{Failure, Result};
 
@@ -46,9 +47,9 @@ async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
     match verb {
         ClusterVerb::Status => {
             let (_, status) = first(&asking, endpoints).await?;
-            telling::status(global, &status, &writability::of(asking.cluster().health().await))
+            telling::status(global, &status, health(&asking).await)
         }
-        ClusterVerb::Members => telling::members(global, &asking.cluster().health().await?),
+        ClusterVerb::Members => telling::members(global, &health(&asking).await?),
         ClusterVerb::Bootstrap { .. } | ClusterVerb::Recover { .. } => unreachable!("it was done above"),
         ClusterVerb::Add { address, learner } => {
             changed(global, &client, cluster.add(address, !learner).await?).await
@@ -66,12 +67,30 @@ async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
 /// Prints the members after a change. Without an answer about its health, the cluster is judged by them.
 async fn changed(global: &Global, client: &Client, members: wire::MembersResponse) -> Result<()> {
     let wire::MembersResponse { members, leader_id, cluster_id } = members;
-    let health = client.with_deadline(ANSWER_MAX).cluster().health().await;
-    let writability = health
-        .ok()
-        .filter(|health| health.members.len() == members.len())
-        .and_then(|health| health.writability);
-    telling::members(global, &MembersResponse { members, leader_id, cluster_id, writability })
+    let health = health(&client.with_deadline(ANSWER_MAX)).await;
+    let health = health.ok().filter(|health| health.members.len() == members.len()).unwrap_or_default();
+    telling::members(global, &MembersResponse { members, leader_id, cluster_id, ..health })
+}
+
+/// The members and their condition. An older node reports no versions, so the members are asked for them: during
+/// an upgrade the leader is the last node to get the new version.
+async fn health(client: &Client) -> Result<MembersResponse, pentad_client::Failure> {
+    let mut answer = client.cluster().health().await?;
+    if answer.health.is_empty() {
+        let asked = answer.members.iter().map(async |member| {
+            let status = match member.reachable {
+                true => client.cluster().status_of(&member.address).await.ok(),
+                false => None,
+            };
+            MemberHealth {
+                id: member.id,
+                version: status.unwrap_or_default().version,
+                ..MemberHealth::default()
+            }
+        });
+        answer.health = join_all(asked).await;
+    }
+    Ok(answer)
 }
 
 /// The first of the named nodes that answers, and its status.

@@ -2,10 +2,13 @@
 
 use std::fmt::Write as _;
 
-use pentad_client::wire::latest::{LeaderHint, MemberStatus, MembersResponse, Role, StatusResponse};
+use pentad_client::Failure;
+use pentad_client::wire::latest::{
+    LeaderHint, MemberHealth, MemberStatus, MembersResponse, Role, StatusResponse,
+};
 use serde_json::{Value, json};
 
-use super::writability::{self, Writability};
+use super::writability;
 use crate::args::Global;
 use crate::error::Result;
 use crate::human::counted;
@@ -46,10 +49,20 @@ fn or_dash(number: Option<u64>) -> String {
     number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }
 
+/// The condition of a member. It is empty if it is unknown.
+fn health_of(answer: &MembersResponse, id: u32) -> MemberHealth {
+    answer.health.iter().find(|health| health.id == id).cloned().unwrap_or_default()
+}
+
+fn filled(text: &str) -> Option<&str> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
 pub(super) fn members(global: &Global, answer: &MembersResponse) -> Result<()> {
     let mut output = Output::new();
     if global.json {
         let list = answer.members.iter().map(|member| {
+            let health = health_of(answer, member.id);
             json!({
                 "id": member.id,
                 "address": member.address,
@@ -58,28 +71,42 @@ pub(super) fn members(global: &Global, answer: &MembersResponse) -> Result<()> {
                 "applied": member.applied_index,
                 "matched": member.matched_index,
                 "reachable": member.reachable,
+                "version": filled(&health.version),
+                "lag_ms": health.lag_ms,
+                "problem": filled(&health.problem),
             })
         });
         output.json(&Value::Array(list.collect()))?;
         return output.finish();
     }
     output.line(&writability::of(Ok(answer.clone())).sentence())?;
-    output.line(&format!("{:<5} {:<24} {:<10} {:<11} {}", "ID", "ADDRESS", "ROLE", "STATUS", "APPLIED"))?;
+    output.line(&format!(
+        "{:<5} {:<24} {:<10} {:<11} {:<16} VERSION",
+        "ID", "ADDRESS", "ROLE", "STATUS", "APPLIED"
+    ))?;
     for member in &answer.members {
         let applied =
             if member.reachable { or_dash(member.applied_index) } else { "does not answer".to_owned() };
         output.line(&format!(
-            "{:<5} {:<24} {:<10} {:<11} {applied}",
+            "{:<5} {:<24} {:<10} {:<11} {applied:<16} {}",
             member.id,
             member.address,
             role_word(member.role()),
             status_word(member.status()),
+            filled(&health_of(answer, member.id).version).unwrap_or("-"),
         ))?;
     }
     output.finish()
 }
 
-pub(super) fn status(global: &Global, answer: &StatusResponse, writability: &Writability) -> Result<()> {
+pub(super) fn status(
+    global: &Global,
+    answer: &StatusResponse,
+    members: Result<MembersResponse, Failure>,
+) -> Result<()> {
+    let health = members.as_ref().map(|members| members.health.clone()).unwrap_or_default();
+    let versions = || health.iter().map(|member| (member.id, filled(&member.version)));
+    let writability = writability::of(members);
     let node = answer.node.clone().unwrap_or_default();
     let id = Some(node.node_id).filter(|id| *id != 0);
     let cluster = Some(hex(&node.cluster_id)).filter(|id| !id.is_empty());
@@ -105,7 +132,9 @@ pub(super) fn status(global: &Global, answer: &StatusResponse, writability: &Wri
             "member": answer.is_member,
             "cluster": cluster,
             "writable": writability.is_writable,
-            "why_not": Some(&writability.why_not).filter(|why| !why.is_empty()),
+            "why_not": filled(&writability.why_not),
+            "warning": filled(&writability.warning),
+            "versions": Value::from_iter(versions().map(|(id, version)| (id.to_string(), version))),
             "differing": answer.differing,
         }))?;
         return output.finish();
@@ -116,6 +145,8 @@ pub(super) fn status(global: &Global, answer: &StatusResponse, writability: &Wri
         (Some(id), None) => id.to_string(),
         (None, _) => "not known".to_owned(),
     };
+    let versions = versions().map(|(id, version)| format!("node {id}: {}", version.unwrap_or("not known")));
+    let versions = Vec::from_iter(versions).join(", ");
     output.line(&writability.sentence())?;
     for (name, value) in [
         ("node", id),
@@ -133,6 +164,7 @@ pub(super) fn status(global: &Global, answer: &StatusResponse, writability: &Wri
         ("sequence", answer.applied_sequence.to_string()),
         ("keys", answer.live_keys.to_string()),
         ("version", answer.version.clone()),
+        ("versions", filled(&versions).unwrap_or("-").to_owned()),
     ] {
         output.line(&format!("{name:<15} {value}"))?;
     }

@@ -40,6 +40,13 @@ impl LogStore {
         Ok(self.log.purge(through.index)?)
     }
 
+    /// Blocks until all earlier calls are durable.
+    pub(in crate::raft) fn sync_now(&self) -> io::Result<()> {
+        let (done, synced) = mpsc::channel::<Written<()>>();
+        self.log.flush(move |result| drop(done.send(result)))?;
+        Ok(synced.recv().map_err(io::Error::other)??)
+    }
+
     /// Writes a vote and then a new last entry. Both are durable when this returns.
     pub(in crate::raft) fn write_now(&self, vote: &Vote, entry: &Entry) -> io::Result<()> {
         let (tell, told) = mpsc::channel::<Written<()>>();

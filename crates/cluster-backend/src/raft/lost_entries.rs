@@ -1,0 +1,85 @@
+//! Protects elections from a node that has lost acknowledged entries, for example to an older image of its disk.
+//!
+//! Raft elects only candidates with all committed entries, because each voter compares the candidate's log with
+//! its own. A node that was set back would compare with too short a log. Its disk cannot reveal that, but its
+//! leader can.
+//!
+//! Invariants:
+//! - The node supports no candidate, itself included, whose log ends before an entry that a leader has named as
+//!   committed, or as acknowledged by this node and now missing.
+//! - The record of a loss enters the queue of the log before the lost entries return, and survives a restart.
+
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::log_store::LogStore;
+use super::types::{LeaderId, LogId};
+use crate::planted::{Bug, planted};
+
+/// Whether a conflict at the index `conflict` shows that a member has lost an entry.
+pub(super) fn shows_loss(conflict: u64, acknowledged: Option<LogId>) -> bool {
+    acknowledged.is_some_and(|acknowledged| conflict <= acknowledged.index)
+}
+
+/// Whether no single log can hold both entries. Within a log, ids grow with the index.
+pub(super) fn contradict(one: LogId, other: LogId) -> bool {
+    one.index.cmp(&other.index) != one.cmp(&other)
+}
+
+/// The entries that this node should have, according to its leaders.
+#[derive(Debug)]
+pub(super) struct LostEntries {
+    log: LogStore,
+    known: Mutex<Known>,
+}
+
+#[derive(Debug)]
+struct Known {
+    committed: Option<LogId>,
+    /// The end of the last loss.
+    lost: Option<LogId>,
+    /// The number of losses since the start.
+    losses: u64,
+}
+
+impl LostEntries {
+    pub(super) fn load(log: LogStore) -> io::Result<Self> {
+        let known = Known { committed: None, lost: log.lost()?, losses: 0 };
+        Ok(Self { log, known: Mutex::new(known) })
+    }
+
+    pub(super) fn note_commit(&self, committed: Option<LogId>) {
+        let mut known = self.known();
+        known.committed = known.committed.max(committed);
+    }
+
+    /// Records that the log lacks the entry `acknowledged`, although this node has acknowledged it to `leader`.
+    pub(super) fn note_loss(&self, leader: LeaderId, acknowledged: LogId) -> io::Result<()> {
+        let mut known = self.known();
+        // The node may have acknowledged more to earlier leaders. A log with any entry of this leader has all
+        // of those that were committed.
+        let lost = Some(acknowledged.max(LogId { leader_id: leader, index: 0 }));
+        if lost > known.lost {
+            known.lost = lost.max(known.committed);
+            known.losses += 1;
+            self.log.save_lost(known.lost)?;
+        }
+        Ok(())
+    }
+
+    /// Whether this node may support a candidate whose log ends with `last`.
+    pub(super) fn allow(&self, last: Option<LogId>) -> bool {
+        let known = self.known();
+        last >= known.committed.max(known.lost) || planted(Bug::VoteIgnoresLostEntries)
+    }
+
+    /// The number of losses since the start, and whether a replica at `applied` still lacks lost entries.
+    pub(super) fn losses(&self, applied: Option<LogId>) -> (u64, bool) {
+        let known = self.known();
+        (known.losses, applied < known.lost)
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,199 @@
+//! Scripts for members that answer but stay behind: set back to an older disk, refusing snapshots, or slow to
+//! apply. As in `scripted_tests`, each has to fail with its defect planted, and to pass without it.
+
+use std::rc::Rc;
+
+use pentad_client::wire::latest as wire;
+
+use super::cluster::{cluster, on_node};
+use super::executor::MS;
+use super::process::Process;
+use super::scenario::write_at;
+use super::scripted_tests::{applied, check, until};
+use super::storage::TOTAL_BYTES;
+use super::timers::pass;
+use crate::planted::Bug;
+use crate::raft::Replication;
+
+async fn write(leader: &Rc<Process>, count: usize) {
+    for _ in 0..count {
+        assert!(write_at(leader).await);
+    }
+    pass(50 * MS).await;
+}
+
+/// Copies the disk of a machine, for its next start.
+fn take_image(machine: usize) {
+    cluster().images.borrow_mut().insert(machine, cluster().process(machine).storage.disk.kill());
+}
+
+async fn restart(machine: usize) {
+    let old = cluster().process(machine);
+    old.halt();
+    until(|| !Rc::ptr_eq(&old, &cluster().process(machine)) && cluster().process(machine).group().is_some())
+        .await;
+}
+
+/// Cuts exactly these links.
+fn cut_only(links: &[(usize, usize)]) {
+    cluster().links.borrow_mut().cut = links.iter().copied().collect();
+}
+
+/// The view that a machine has of a member.
+fn seen_by(machine: usize, id: u32) -> Replication {
+    let state = cluster().process(machine).group().unwrap().state();
+    state.member(id).map(|member| member.replication.clone()).unwrap_or_default()
+}
+
+async fn writability_at(machine: usize) -> wire::Writability {
+    let members = on_node(&cluster().process(machine), async |node| node.members().await).await;
+    members.unwrap().unwrap().writability.unwrap()
+}
+
+async fn commits_at(machine: usize) -> bool {
+    on_node(&cluster().process(machine), async |node| node.check_commits().await).await.unwrap().is_ok()
+}
+
+/// A follower came back from an older image of its disk. The leader never sent it the lost entries again, and
+/// nobody said so.
+#[test]
+fn f28_a_follower_from_an_older_image_is_noticed_and_catches_up() {
+    for is_purged in [false, true] {
+        check(Bug::LostEntriesNotResent, "no panic", 3, async move |leader| {
+            take_image(2);
+            write(&leader, 20).await;
+            if is_purged {
+                on_node(&leader, async |node| node.snapshot().await.unwrap()).await;
+            }
+            restart(2).await;
+            // No further write helps it.
+            until(|| applied(&cluster().process(2)) == applied(&leader)).await;
+            pass(500 * MS).await;
+            for seen in [seen_by(1, 2), seen_by(2, 2)] {
+                assert_eq!((seen.log_losses, seen.is_set_back), (1, false));
+            }
+            assert_eq!(
+                cluster().process(2).group().unwrap().view().progress().installs,
+                u64::from(is_purged)
+            );
+            assert_eq!(
+                writability_at(3).await,
+                wire::Writability { is_writable: true, ..Default::default() }
+            );
+        });
+    }
+}
+
+/// Only the leader and one follower had some writes. That follower was set back, and the leader was cut off. The
+/// two followers then elected one of themselves, and the writes were gone.
+#[test]
+fn f20_f28_a_node_that_lost_entries_helps_to_elect_no_leader_without_them() {
+    // The node with the longer log is the candidate.
+    for is_candidate in [false, true] {
+        check(Bug::VoteIgnoresLostEntries, "leader completeness", 3, async move |leader| {
+            if !is_candidate {
+                take_image(2);
+                write(&leader, 1).await;
+            }
+            cut_only(&[(1, 3), (3, 2), (2, 3)]);
+            if is_candidate {
+                write(&leader, 1).await;
+                take_image(2);
+            }
+            write(&leader, 5).await;
+            // Node 2 hears the leader, but its answers are lost, so it does not catch up.
+            cut_only(&[(1, 3), (3, 2), (2, 3), (2, 1)]);
+            restart(2).await;
+            until(|| seen_by(2, 2).is_set_back).await;
+            cut_only(&[(1, 2), (2, 1), (1, 3), (3, 1)]);
+            pass(50 * MS).await;
+            restart(2).await;
+            pass(8_000 * MS).await;
+            let why_not = writability_at(3).await.why_not;
+            assert!(why_not.contains("node 2 at simulated.invalid:2 has lost log entries"), "{why_not}");
+            cut_only(&[]);
+            pass(4_000 * MS).await;
+        });
+    }
+}
+
+/// Node 2 needs a snapshot, and has no room for it.
+async fn refuse_snapshots(leader: &Rc<Process>) {
+    cut_only(&[(1, 2)]);
+    write(leader, 5).await;
+    on_node(leader, async |node| node.snapshot().await.unwrap()).await;
+    pass(6_000 * MS).await;
+    cluster().process(2).storage.leave_free(0);
+    cut_only(&[]);
+    until(|| seen_by(1, 2).snapshot_refusal.is_some()).await;
+}
+
+/// A leader sent a whole snapshot twice per second to a follower that refused it each time.
+#[test]
+fn f22_f28_a_refused_snapshot_is_sent_again_after_longer_and_longer_pauses() {
+    check(Bug::SnapshotResentAtOnce, "no panic", 3, async |leader| {
+        refuse_snapshots(&leader).await;
+        pass(10_000 * MS).await;
+        assert_eq!(seen_by(1, 2).snapshot_refusal.unwrap().count, 4);
+        let warning = writability_at(3).await.warning;
+        assert!(warning.starts_with("node 2 at simulated.invalid:2 refuses the snapshot"), "{warning}");
+        cluster().process(2).storage.leave_free(TOTAL_BYTES);
+        pass(8_000 * MS).await;
+        assert!(seen_by(1, 2).snapshot_refusal.is_none());
+    });
+}
+
+/// One follower answered heartbeats but took no entries, and the other one was gone. Puts hung, while the nodes
+/// were ready and said that the cluster accepts writes.
+#[test]
+fn f28_a_majority_that_answers_but_takes_no_entries_accepts_no_writes() {
+    check(Bug::AnswersCountAsCommits, "no panic", 3, async |leader| {
+        refuse_snapshots(&leader).await;
+        assert!(commits_at(1).await);
+        cut_only(&[(1, 3), (3, 1), (3, 2)]);
+        pass(3_500 * MS).await;
+        assert!(!commits_at(1).await && !commits_at(2).await);
+        let why_not = writability_at(1).await.why_not;
+        assert!(why_not.starts_with("1 of 3 voters can store a write"), "{why_not}");
+        cluster().process(2).storage.leave_free(TOTAL_BYTES);
+        cut_only(&[]);
+        pass(6_000 * MS).await;
+    });
+}
+
+/// The store of a leader hung. No write was acknowledged, while all nodes said that the cluster accepts writes.
+#[test]
+fn f28_a_leader_that_completes_no_write_says_so() {
+    check(Bug::AnswersCountAsCommits, "no panic", 3, async |leader| {
+        pass(4_000 * MS).await;
+        assert!(commits_at(2).await, "an idle cluster works");
+        leader.storage.is_store_stalled.set(true);
+        assert!(!write_at(&leader).await);
+        pass(3_000 * MS).await;
+        assert!(!commits_at(2).await);
+        let why_not = writability_at(2).await.why_not;
+        assert!(why_not.starts_with("writes wait, and the leader has completed none"), "{why_not}");
+        leader.storage.is_store_stalled.set(false);
+        pass(100 * MS).await;
+        assert!(commits_at(2).await && writability_at(2).await.is_writable);
+    });
+}
+
+/// A new node became a voter as soon as it had the log, although it had applied none of it.
+#[test]
+fn f28_a_learner_that_has_not_applied_its_log_stays_a_learner_and_its_lag_is_reported() {
+    check(Bug::PromotedBeforeApply, "no panic", 1, async |leader| {
+        write(&leader, 5).await;
+        cluster().add_machine();
+        let new = cluster().process(2);
+        until(|| new.group().is_some()).await;
+        new.storage.is_store_stalled.set(true);
+        pass(12_000 * MS).await;
+        let state = leader.group().unwrap().state();
+        let member = state.member(2).unwrap();
+        assert_eq!((member.matched, member.is_voter), (state.last_log, false));
+        let warning = writability_at(1).await.warning;
+        assert!(warning.starts_with("node 2 at simulated.invalid:2 lags 1"), "{warning}");
+        new.storage.is_store_stalled.set(false);
+    });
+}
