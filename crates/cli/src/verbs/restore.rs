@@ -13,9 +13,10 @@ use crate::error::{Failure, Result};
 use crate::human;
 use crate::interrupt;
 use crate::node_directory::check_writable;
-use crate::output::Output;
+use crate::output::{Output, warn};
 use crate::progress::Progress;
 use crate::repository::Repository;
+use crate::time::rfc3339;
 
 /// Makes the store. Fails if the backup is damaged.
 pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
@@ -67,6 +68,13 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
         ))?;
     }
     output.finish()?;
+    if arguments.cluster {
+        warn(&format!(
+            "the new cluster has the tokens of {}: a token that was revoked since is valid again. If the nodes ask for tokens, check \
+             `pentad token list` before clients can reach them",
+            rfc3339(backup.taken)
+        ));
+    }
     match damage.len() as u64 {
         0 => Ok(()),
         places => Err(Failure::Damage(format!(

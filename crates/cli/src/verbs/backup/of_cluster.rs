@@ -4,11 +4,12 @@
 //! Invariant: the replica from which the newest backup came is asked first. Replicas have equal contents but
 //! different files, so only that replica can send just the new parts.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pentad_client::wire::latest::{BackupRequest, Role, StatusResponse};
 use pentad_client::{BackupStream, Client, FailureKind};
-use pentad_engine::{ArrivingBackup, BackupReport, Backups};
+use pentad_engine::{ArrivingBackup, BackupReport, Backups, ErrorKind};
 
 use super::refusal;
 use crate::args::Global;
@@ -37,8 +38,12 @@ pub(super) fn take(
     runtime.block_on(async {
         let client = global.client().connect(endpoints.iter().cloned()).await?;
         let mut last = None;
-        for (address, _) in in_order(&client, to).await? {
-            match bring(&client, &address, to, progress).await {
+        let members = in_order(&client, to).await?;
+        // A member of an older version knows no former ids, so those of all members count.
+        let former = members.iter().flat_map(|(_, status)| &status.former_cluster_ids);
+        let former: BTreeSet<[u8; 16]> = former.filter_map(|id| id[..].try_into().ok()).collect();
+        for (address, _) in members {
+            match bring(&client, &address, &former, to, progress).await {
                 // Another node may succeed.
                 Err(Failure::Remote(failure)) if failure.kind() != FailureKind::InvalidInput => {
                     let message = format!("{address}: {}", failure.message);
@@ -73,9 +78,11 @@ async fn in_order(client: &Client, to: &Repository<'_>) -> Result<Vec<(String, S
     Ok(answering)
 }
 
+/// Copies the replica at `address`. `former` has the ids that its cluster had before its recoveries.
 async fn bring(
     client: &Client,
     address: &str,
+    former: &BTreeSet<[u8; 16]>,
     to: &Repository<'_>,
     progress: &Progress,
 ) -> Result<BackupReport> {
@@ -83,7 +90,13 @@ async fn bring(
     let cluster_id = <[u8; 16]>::try_from(&sent.cluster_id()[..]);
     let cluster_id =
         cluster_id.map_err(|_| Failure::Cluster(format!("{address} does not say which cluster it is of")))?;
-    let mut arriving = Backups::receive(to.path, cluster_id, sent.record(), &to.options).map_err(refusal)?;
+    let begin = |id| Backups::receive(to.path, id, sent.record(), &to.options);
+    // A repository refuses every id but the one of its first backup, and changes nothing then.
+    let begun = former.iter().fold(begin(cluster_id), |begun, id| match begun {
+        Err(error) if error.kind() == ErrorKind::InvalidInput => begin(*id),
+        begun => begun,
+    });
+    let mut arriving = begun.map_err(refusal)?;
     receive(&mut sent, &mut arriving, progress).await?;
     arriving.finish().map_err(refusal)
 }

@@ -76,6 +76,7 @@ fn warning(id: u32, membership: &Membership) -> String {
 - Start the other nodes instead, if enough of them can still be started: a majority loses nothing.
 - Run this on every node that is left, and recover the one with the highest term, and of these the highest entry. Writes that only \
          lost nodes had are gone. Writes that were never acknowledged may appear.
+- Check `pentad token list` afterwards: a token is valid again if only lost nodes knew that it was revoked.
 - Remove the directories of all other nodes. A majority of them that starts again is the old cluster, beside the new one",
         counted(voters, "voter", "voters")
     )

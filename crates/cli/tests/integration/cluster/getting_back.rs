@@ -146,6 +146,75 @@ fn f25_a_new_cluster_is_made_of_a_backup_of_a_node_and_of_one_of_a_store() {
     }
 }
 
+/// Regression: after `cluster recover` every backup failed, because its directory held "the backups of another
+/// cluster". A restore revived revoked tokens without a word.
+#[test]
+fn f25_f28_backups_go_on_after_a_recovery_and_a_restore_warns_of_revoked_tokens() {
+    let mut processes = Processes::new();
+    processes.add(&["--new-cluster"]);
+    let own = processes.nodes[0].address.clone();
+    let backups = processes.path("backups");
+    let backups = backups.to_str().unwrap();
+    let back_up = |processes: &Processes, value: &str| {
+        until("it accepts writes", || processes.pentad(&["put", "k", value]).status.success());
+        done(processes.pentad(&["backup", backups]))
+    };
+    assert!(back_up(&processes, "before").starts_with("backup 1:"));
+    for name in ["lost first", "lost second"] {
+        processes.add_in(name, &["--join", &own]);
+        until("both vote", || active(&processes) == 2);
+        drop(processes.nodes.pop());
+        processes.nodes[0].kill();
+        done(processes.nodes[0].pentad(&["cluster", "recover", "--yes"]));
+        processes.nodes[0].start(&[]);
+        back_up(&processes, name);
+    }
+
+    // A later member continues the backups without the survivor.
+    processes.add_in("later", &["--join", &own]);
+    until("both vote", || active(&processes) == 2);
+    until("the survivor is removed", || {
+        processes.pentad(&["cluster", "remove", "1"]);
+        pentad_at(&processes.nodes[1].address, &["--json", "cluster", "members"])
+            .stdout
+            .split(|byte| *byte == b'{')
+            .count()
+            == 2
+    });
+    drop(processes.nodes.remove(0));
+    assert!(back_up(&processes, "after").starts_with("backup 4:"));
+
+    let mut restored = Processes::new();
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_pentad"));
+    let output = command
+        .arg("--store")
+        .arg(restored.path("n1"))
+        .args(["restore", backups, "--cluster"])
+        .output()
+        .unwrap();
+    assert!(text(&output).contains("a token that was revoked since is valid again"), "{}", text(&output));
+    restored.add(&[]);
+    assert_eq!(done(restored.pentad(&["get", "k"])), "after");
+}
+
+/// Regression: no command showed which members an upgrade had reached.
+#[test]
+fn f28_members_and_status_show_the_version_of_each_member() {
+    let version = env!("CARGO_PKG_VERSION");
+    let mut processes = Processes::new();
+    processes.add(&["--new-cluster"]);
+    let own = processes.nodes[0].address.clone();
+    processes.add(&["--join", &own]);
+    until("both vote", || active(&processes) == 2);
+    until("both report it", || {
+        processes.members().iter().filter(|member| member["version"] == version).count() == 2
+    });
+    let table = done(pentad_at(&own, &["cluster", "members"]));
+    assert_eq!(table.lines().filter(|line| line.ends_with(version)).count(), 2, "{table}");
+    let status = done(pentad_at(&own, &["cluster", "status"]));
+    assert!(status.contains(&format!("node 1: {version}, node 2: {version}")), "{status}");
+}
+
 /// Stops a node and starts it at another address.
 fn move_node(node: &mut Process, arguments: &[&str]) {
     node.end();
