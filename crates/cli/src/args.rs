@@ -9,11 +9,13 @@ mod bench;
 mod cluster;
 mod config;
 mod entries;
+mod files;
 mod help;
 mod limits;
 mod namespaces;
 mod scan;
 mod security;
+mod synonyms;
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -30,15 +32,14 @@ pub(crate) use self::cluster::{Certainty, ClusterArgs, ClusterVerb, LogForm, Ser
 use self::config::CONFIG_AFTER_HELP;
 pub(crate) use self::config::{CompletionsArgs, ConfigArgs, ConfigVerb};
 pub(crate) use self::entries::{DelArgs, ExpireArgs, IncrArgs, InfoArgs, PutArgs, TxnArgs};
+pub(crate) use self::files::{ExportArgs, ImportArgs};
 pub(crate) use self::namespaces::NamespacesArgs;
 pub(crate) use self::scan::ScanArgs;
 use self::security::{CERTS_AFTER_HELP, SecurityArgs, TOKEN_AFTER_HELP};
 pub(crate) use self::security::{CertsArgs, CertsVerb, ScopeName, TokenArgs, TokenVerb, check_host};
 use crate::bucket::url_of;
-use crate::decode;
 use crate::error::{Failure, Result};
 use crate::escape::{needless_escape, unescape};
-use crate::formats::Format;
 use crate::output::warn;
 use crate::typed;
 
@@ -89,10 +90,10 @@ pub(crate) struct Global {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
     /// Load files or rows into the store, and create it if necessary
-    #[command(after_long_help = help::IMPORT, after_help = "More about the formats: pentad import --help")]
+    #[command(after_long_help = files::IMPORT, after_help = "More about the formats: pentad import --help")]
     Import(ImportArgs),
     /// Write the entries to files or rows
-    #[command(after_long_help = help::EXPORT, after_help = "More about the formats: pentad export --help")]
+    #[command(after_long_help = files::EXPORT, after_help = "More about the formats: pentad export --help")]
     Export(ExportArgs),
     /// Write the value of a key to standard output, byte for byte
     #[command(after_help = "With --json, one object: {\"key\", \"value\"}, as in the jsonl format.")]
@@ -192,70 +193,6 @@ pub(crate) struct AsOf {
     pub(crate) at: Option<u64>,
 }
 
-/// Arguments of `import`.
-#[derive(Args, Debug)]
-pub(crate) struct ImportArgs {
-    /// A directory, file, FIFO, or the URL of a store; - is standard input
-    pub(crate) path: PathBuf,
-    /// The format of the input [default: from the path]
-    #[arg(long, value_enum)]
-    pub(crate) format: Option<Format>,
-    /// dir: include ignored files and .git
-    #[arg(long)]
-    pub(crate) all: bool,
-    /// lines, tsv, csv: read \xNN and \\ in keys and values
-    #[arg(long)]
-    pub(crate) escaped: bool,
-    /// csv: the first row is a header
-    #[arg(long, conflicts_with = "no_header")]
-    pub(crate) header: bool,
-    /// csv: the first row is an entry
-    #[arg(long)]
-    pub(crate) no_header: bool,
-    /// csv: the character between the fields, or the word tab [default: detected]
-    #[arg(long, value_name = "CHAR", value_parser = separator)]
-    pub(crate) separator: Option<u8>,
-    /// Rows: the encoding of the input, such as windows-1252 [default: UTF-8, or UTF-16 if detected]
-    #[arg(long, value_name = "NAME", value_parser = decode::named)]
-    pub(crate) encoding: Option<&'static encoding_rs::Encoding>,
-    /// Rows: change no byte, and keep marks, carriage returns and empty rows
-    #[arg(long, conflicts_with_all = ["encoding", "separator"])]
-    pub(crate) exact: bool,
-    /// simd-r-drive: a file with a key on each line, to find the keys of hashes
-    #[arg(long, value_name = "FILE")]
-    pub(crate) keys: Option<PathBuf>,
-    /// The largest number of rows in one commit
-    #[arg(long, value_name = "ROWS", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
-    pub(crate) batch: u64,
-}
-
-/// Arguments of `export`.
-#[derive(Args, Debug)]
-pub(crate) struct ExportArgs {
-    /// The directory or file to write, or the URL of a store; - is standard output
-    pub(crate) path: PathBuf,
-    /// The format of the output [default: from the path]
-    #[arg(long, value_enum)]
-    pub(crate) format: Option<Format>,
-    /// Write into a directory or store that is not empty, or over a file
-    #[arg(long)]
-    pub(crate) force: bool,
-    /// Skip and name entries with damaged values, and exit with 3
-    #[arg(long)]
-    pub(crate) skip_damaged: bool,
-    /// lines, tsv, csv: write unprintable bytes as \xNN, a backslash as \\
-    #[arg(long)]
-    pub(crate) escaped: bool,
-    /// csv: begin with the first entry, not with a header
-    #[arg(long)]
-    pub(crate) no_header: bool,
-    /// lines: write only the values, for any keys
-    #[arg(long)]
-    pub(crate) drop_keys: bool,
-    #[command(flatten)]
-    pub(crate) reading: Reading,
-}
-
 /// Arguments of `get`.
 #[derive(Args, Debug)]
 pub(crate) struct GetArgs {
@@ -344,15 +281,6 @@ fn patience(text: &str) -> std::result::Result<Duration, String> {
 /// of the same id.
 fn no_lock_timeout() -> clap::Arg {
     clap::Arg::new("lock_timeout").long("wait-for-store").hide(true).value_parser(patience)
-}
-
-/// The character between two fields.
-fn separator(text: &str) -> std::result::Result<u8, String> {
-    match text.as_bytes() {
-        b"tab" | b"\\t" => Ok(b'\t'),
-        [byte] if byte.is_ascii_punctuation() && *byte != b'"' => Ok(*byte),
-        _ => Err("write one character, as in ';', or the word tab".to_owned()),
-    }
 }
 
 impl Global {

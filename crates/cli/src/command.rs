@@ -2,8 +2,6 @@
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
-
 use crate::args::{Arguments, Verb};
 use crate::error::Result;
 use crate::{exit, settings, verbs};
@@ -13,7 +11,7 @@ pub fn main() -> ExitCode {
     pentad_engine::report_bus_errors();
     let variables: Vec<_> = std::env::vars_os().collect();
     let line = settings::command_line(std::env::args_os().collect(), &variables);
-    exit::report(line.and_then(|line| run(&Arguments::parse_from(line))))
+    exit::report(line.and_then(|line| run(&Arguments::parse_or_exit(&line))))
 }
 
 fn run(arguments: &Arguments) -> Result<()> {

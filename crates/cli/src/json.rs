@@ -25,18 +25,18 @@ pub(crate) fn write_row(
     value: Option<&[u8]>,
     deadline: Option<Timestamp>,
 ) -> io::Result<()> {
-    write_object(out, key, value, deadline)?;
-    out.write_all(b"\n")
+    out.write_all(b"{")?;
+    write_fields(out, key, value, deadline)?;
+    out.write_all(b"}\n")
 }
 
-/// The same without the newline.
-pub(crate) fn write_object(
+/// The same without the braces and the newline.
+pub(crate) fn write_fields(
     out: &mut dyn Write,
     key: &[u8],
     value: Option<&[u8]>,
     deadline: Option<Timestamp>,
 ) -> io::Result<()> {
-    out.write_all(b"{")?;
     write_field(out, "key", key)?;
     if let Some(value) = value {
         out.write_all(b",")?;
@@ -45,7 +45,7 @@ pub(crate) fn write_object(
     if let Some(deadline) = deadline {
         write!(out, ",\"expires_ns\":{deadline}")?;
     }
-    out.write_all(b"}")
+    Ok(())
 }
 
 fn write_field(out: &mut dyn Write, name: &str, bytes: &[u8]) -> io::Result<()> {

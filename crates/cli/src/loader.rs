@@ -71,6 +71,8 @@ pub(crate) struct Loader<'a> {
     into: &'a dyn Alter,
     rows_per_batch: u64,
     acknowledgements: Option<Output>,
+    /// The namespace of the batch; `None` for the keyspace of `into` itself.
+    namespace: Option<String>,
     batch: Box<dyn Changes + 'a>,
     batch_entries: u64,
     batch_bytes: u64,
@@ -92,6 +94,7 @@ impl<'a> Loader<'a> {
             into,
             rows_per_batch,
             acknowledgements,
+            namespace: None,
             batch: new_batch(into),
             batch_entries: 0,
             batch_bytes: 0,
@@ -108,6 +111,20 @@ impl<'a> Loader<'a> {
     /// Restarts the clock for the next sync, before the first entry is added.
     pub(crate) fn begin(&mut self) {
         self.last_flush = Instant::now();
+    }
+
+    /// Directs the following entries to a namespace, which is created if it is missing.
+    pub(crate) fn enter(&mut self, namespace: Option<String>) -> Result<()> {
+        if namespace != self.namespace {
+            self.commit()?;
+            self.namespace = namespace;
+        }
+        Ok(())
+    }
+
+    /// Creates a namespace without entries.
+    pub(crate) fn create_namespace(&mut self, name: &str) -> Result<()> {
+        self.into.changes_in(name)?.commit().map(drop)
     }
 
     /// Adds an entry from `place` in the input.
@@ -140,6 +157,10 @@ impl<'a> Loader<'a> {
     ) -> Result<()> {
         if self.batch_entries > 0 && self.batch_held + value.held_bytes > BATCH_BYTES {
             self.commit()?;
+        }
+        if let (0, Some(name)) = (self.batch_entries, &self.namespace) {
+            self.batch = self.into.changes_in(name)?;
+            self.batch.soft();
         }
         self.batch.add(change(value.content));
         self.batch_entries += 1;

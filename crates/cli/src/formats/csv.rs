@@ -1,4 +1,4 @@
-//! `csv`: two columns, quoted as in RFC 4180, with the header `key,value`.
+//! `csv`: columns, quoted as in RFC 4180. The writer writes two, with the header `key,value`.
 //!
 //! A quoted field can contain line breaks, so a row is identified by the line on which it begins. The writer
 //! refuses bytes that are not UTF-8, which hardly any other program could read, unless `--escaped` converts
@@ -6,96 +6,93 @@
 
 use std::io::{self, BufRead, Write};
 
-use pentad_engine::Expiry;
+use serde_json::Value;
 
-use crate::escape::{escape, unescape};
+use crate::escape::escape;
+use crate::formats::columns::{HOW_TO_CHOOSE, Layout};
 use crate::formats::records::{Field, Records};
 use crate::formats::rows::{check_text, shown};
 use crate::formats::separator::declared;
-use crate::formats::table::{Table, columns};
-use crate::formats::{Dialect, Entry, ReadRows, Row, RowError, WriteError, WriteRows};
+use crate::formats::table::{NO_KEY, Table, columns};
+use crate::formats::{Choice, Dialect, Entry, ReadRows, Row, RowError, WriteError, WriteRows};
+use crate::human::count;
 
 const HEADER: [&str; 2] = ["key", "value"];
 /// A header is looked for in this many rows, because titles can stand above it.
 const HEADER_ROWS: u64 = 20;
 
-/// Reads records of a key and a value.
+/// Reads a key and a value from each record.
 #[derive(Debug)]
 pub(crate) struct Reader<R> {
     records: Records<R>,
     dialect: Dialect,
-    /// The columns of key and value.
-    columns: [usize; 2],
-    /// The named columns besides these two.
-    others: Vec<(usize, String)>,
-    /// The header has a space after its separator, so every row has one too.
-    is_spaced: bool,
-    has_header: bool,
+    choice: Choice,
+    /// Known from the first row on.
+    layout: Option<Layout>,
+    /// The names of the fields, if rows become JSON.
+    field_names: Vec<String>,
     rows: u64,
     table: Table,
+    /// The first line that repeats the header.
+    second_header: Option<u64>,
 }
 
 impl<R: BufRead> Reader<R> {
     /// Reads the rows of `input`.
-    pub(crate) fn new(input: R, dialect: Dialect) -> Self {
+    pub(crate) fn new(input: R, dialect: Dialect, choice: Choice) -> Self {
         Self {
             records: Records::new(input, dialect.separator, dialect.escaped),
             dialect,
-            columns: [0, 1],
-            others: Vec::new(),
-            is_spaced: false,
-            has_header: false,
+            choice,
+            layout: None,
+            field_names: Vec::new(),
             rows: 0,
             table: Table::default(),
+            second_header: None,
         }
     }
 
-    /// Whether the first record is a header. If so, it sets the columns.
-    fn take_header(&mut self) -> bool {
-        let named = if self.dialect.text {
-            columns(self.records.fields())
+    /// Reads tsv as a table of any width. Only text without escapes can have quotes around its fields.
+    pub(crate) fn of_tabs(input: R, dialect: Dialect, choice: Choice) -> Self {
+        let reader = Self::new(input, Dialect { separator: b'\t', ..dialect }, choice);
+        if dialect.text && !dialect.escaped {
+            reader
         } else {
-            let names = self.records.fields().map(|field| field.bytes);
-            names.eq(HEADER.map(str::as_bytes)).then_some([0, 1])
-        };
-        self.has_header = self.dialect.header.unwrap_or(named.is_some());
-        if let Some(columns) = named.filter(|_| self.has_header) {
-            self.columns = columns;
-            let others = self.records.fields().enumerate();
-            let others = others.filter(|(index, name)| !columns.contains(index) && !name.is_blank());
-            self.others = others.map(|(index, name)| (index, shown(name.bytes.trim_ascii()))).collect();
-            let is_spaced = |name: Field<'_>| name.bytes.starts_with(b" ");
-            self.is_spaced = self.dialect.text && self.records.fields().skip(1).all(is_spaced);
+            Self { records: reader.records.verbatim(), ..reader }
         }
-        self.has_header
     }
 
     /// Refuses a record with too many or too few columns.
-    fn check_width(&self) -> Result<(), String> {
+    fn check_width(&self, layout: &Layout) -> Result<(), String> {
         let width = self.records.width();
-        let fits = if self.dialect.text {
-            let is_known =
-                |index| self.columns.contains(&index) || self.others.iter().any(|(other, _)| *other == index);
-            let is_fine = |index| is_known(index) || self.records.field(index).is_blank();
-            width > 1 && (0..width).all(is_fine) || width == 1 && self.records.field(0).is_blank()
-        } else {
-            width == HEADER.len()
+        let extra =
+            (layout.width..width).find(|&index| !self.dialect.text || !self.records.field(index).is_blank());
+        let needed = match (self.choice.is_made(), layout.value) {
+            (false, _) => HEADER.len(),
+            (true, Some(value)) => layout.key.max(value) + 1,
+            (true, None) => layout.width,
         };
-        if fits {
+        if extra.is_none() && (width >= needed || self.is_empty_row()) {
             return Ok(());
         }
-        let mut text = format!("a row has two columns, key and value; this one has {width}");
-        if width == 1 {
-            text.push_str(&format!(": {}", shown(self.records.field(0).bytes)));
-        } else if let [_, _, third, ..] = &self.records.fields().collect::<Vec<_>>()[..] {
-            text.push_str(&format!(", the third is {}", shown(third.bytes)));
+        let mut text = match layout.width {
+            2 => format!("a row has two columns, key and value; this one has {width}"),
+            columns => format!("the table has {columns} columns, and this row has {width}"),
+        };
+        match extra.map(|index| (index, shown(self.records.field(index).bytes))) {
+            None => text.push_str(&format!(": {}", shown(self.records.field(0).bytes))),
+            Some((2, field)) => text.push_str(&format!(", the third is {field}")),
+            Some((index, field)) => text.push_str(&format!(", column {} is {field}", index + 1)),
+        }
+        if extra.is_some() && layout.names.is_none() && !self.choice.is_made() {
+            text.push_str(&format!("; {HOW_TO_CHOOSE}"));
         }
         Err(text)
     }
 
     /// Refuses a header below other rows, which cannot belong to its table.
-    fn check_no_header(&self) -> Result<(), String> {
-        let is_open = self.dialect.text && self.dialect.header.is_none() && !self.has_header;
+    fn check_no_header(&self, layout: &Layout) -> Result<(), String> {
+        let is_open = self.dialect.text && self.dialect.header.is_none() && layout.names.is_none();
         if is_open && self.rows <= HEADER_ROWS && columns(self.records.fields()).is_some() {
             return Err("this row names the columns, so what is above it is no part of the table; take that away, or use \
                         --no-header to make an entry of each row"
@@ -104,49 +101,105 @@ impl<R: BufRead> Reader<R> {
         Ok(())
     }
 
-    fn plain(&self, what: &str, field: Field<'_>) -> Result<Vec<u8>, String> {
-        let spaced = self.is_spaced && !field.quoted;
-        let bytes = if spaced { field.bytes.trim_ascii_start() } else { field.bytes };
-        if !self.dialect.escaped {
-            return Ok(bytes.to_vec());
+    /// Refuses a first column that was taken for row numbers and holds something else.
+    fn check_number(&self, layout: &Layout) -> Result<(), String> {
+        let first = self.records.field(0).bytes.trim_ascii();
+        let is_number = || !first.is_empty() && first.iter().all(u8::is_ascii_digit);
+        if layout.is_numbered && !is_number() && !self.is_empty_row() {
+            let first = shown(first);
+            return Err(format!(
+                "the table has three columns, and {first} in the first is no row number; {HOW_TO_CHOOSE}"
+            ));
         }
-        unescape(bytes).map_err(|problem| format!("{what}: {problem}"))
+        Ok(())
+    }
+
+    fn is_empty_row(&self) -> bool {
+        self.dialect.text && self.records.fields().all(|field| field.is_blank())
+    }
+
+    fn repeats_header(&self, layout: &Layout) -> bool {
+        let is_name =
+            |(index, name): (usize, &String)| self.records.field(index).bytes.trim_ascii() == name.as_bytes();
+        layout.names.as_ref().is_some_and(|names| names.iter().enumerate().all(is_name))
+    }
+
+    /// The entry of the current record.
+    fn row(&self, layout: &Layout) -> Result<Row, String> {
+        let plain = |what: &str, field: Field<'_>| {
+            let is_spaced = layout.is_spaced && !field.quoted;
+            self.dialect.decode(what, if is_spaced { field.bytes.trim_ascii_start() } else { field.bytes })
+        };
+        let member = |(name, field): (&String, Field<'_>)| {
+            let text = String::from_utf8(plain(name, field)?);
+            let text = text.map_err(|_| format!("{} is not UTF-8, as JSON must be", shown(field.bytes)))?;
+            Ok(format!("{}:{}", Value::from(&**name), Value::from(text)))
+        };
+        let value = match layout.value {
+            Some(column) => plain("value", self.records.field(column))?,
+            None => {
+                let members = self.field_names.iter().zip(self.records.fields()).map(member);
+                format!("{{{}}}", members.collect::<Result<Vec<_>, String>>()?.join(",")).into_bytes()
+            }
+        };
+        Ok(Row::new(plain("key", self.records.field(layout.key))?, value, self.records.line()))
     }
 }
 
 impl<R: BufRead> ReadRows for Reader<R> {
     fn next_row(&mut self) -> Result<Option<Row>, RowError> {
-        loop {
-            if !self.records.advance()? {
-                return Ok(None);
-            }
+        while self.records.advance()? {
             let line = self.records.line();
             let malformed = |what| RowError::Malformed { line, what };
             if self.dialect.text {
                 self.records.fields().try_for_each(|field| check_text(field.bytes, line))?;
-                if line == 1 && self.records.width() <= 2 && is_declaration(&self.records) {
+                let is_declaration = line == 1 && self.records.width() <= 2 && is_declaration(&self.records);
+                if is_declaration || self.choice.is_made() && self.is_empty_row() {
                     continue;
                 }
             }
             self.rows += 1;
-            if self.rows == 1 && self.take_header() {
+            if self.layout.is_none() {
+                let first: Vec<_> = self.records.fields().collect();
+                let layout = Layout::of(&first, self.dialect, &self.choice).map_err(malformed)?;
+                self.field_names = if self.choice.row_as_json { layout.field_names() } else { Vec::new() };
+                self.layout = Some(layout);
+            }
+            let Some(layout) = self.layout.as_ref().filter(|layout| self.rows > 1 || layout.names.is_none())
+            else {
+                continue;
+            };
+            self.check_no_header(layout).map_err(malformed)?;
+            self.check_width(layout).and_then(|()| self.check_number(layout)).map_err(malformed)?;
+            let key = self.records.field(layout.key);
+            if self.dialect.text && self.choice.is_made() && key.is_blank() {
+                return Err(malformed(NO_KEY.to_owned()));
+            }
+            if let Some(value) = layout.value.filter(|_| self.dialect.text && !self.choice.is_made())
+                && !self.table.takes(key, self.records.field(value), line)?
+            {
                 continue;
             }
-            self.check_no_header().and_then(|()| self.check_width()).map_err(malformed)?;
-            let [key, value] = self.columns.map(|column| self.records.field(column));
-            if self.dialect.text && !self.table.takes(key, value, line)? {
-                continue;
+            if self.second_header.is_none() && self.repeats_header(layout) {
+                self.second_header = Some(line);
             }
-            let key = self.plain("key", key).map_err(malformed)?;
-            let value = self.plain("value", value).map_err(malformed)?;
-            return Ok(Some(Row { key, value, expiry: Expiry::Never, line }));
+            return self.row(layout).map(Some).map_err(malformed);
         }
+        Ok(None)
     }
 
     fn left_out(&self) -> Option<String> {
-        let names: Vec<_> = self.others.iter().map(|(_, name)| &**name).collect();
-        let columns = if names.len() == 1 { "the column" } else { "the columns" };
-        (!names.is_empty()).then(|| format!("{columns} {}", names.join(", ")))
+        self.layout.as_ref()?.left_out()
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let second = |line| format!("line {} repeats the header and went in as an entry", count(line));
+        let choice = self.layout.as_ref().and_then(|layout| layout.note(&self.choice));
+        choice.into_iter().chain(self.second_header.map(second)).collect()
+    }
+
+    fn has_header(&self) -> bool {
+        self.layout.as_ref().is_some_and(|layout| layout.names.is_some())
     }
 }
 

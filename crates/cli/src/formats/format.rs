@@ -13,11 +13,11 @@ pub(crate) enum Format {
     Lines,
     /// Key, tab, value
     Tsv,
-    /// Two columns, quoted where needed
+    /// Columns, quoted where needed
     Csv,
     /// An object with key and value per line
     Jsonl,
-    /// An array of such objects
+    /// An array of such objects; import also reads one object of keys and values
     Json,
     /// A container of simd-r-drive; only import reads it
     #[value(name = "simd-r-drive")]

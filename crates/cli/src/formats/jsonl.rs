@@ -1,109 +1,219 @@
 //! `jsonl`: one object per line. `json`: the same objects in one array. Fields are `key` and `value`, or
-//! `key_base64` and `value_base64` for bytes that are not UTF-8, and `expires_ns` for a deadline.
+//! `key_base64` and `value_base64` for bytes that are not UTF-8, `expires_ns` for a deadline, and `namespace`.
+//! An object with `namespace` alone stands for an empty namespace.
 //!
 //! These are the only row formats that can hold every entry. The reader accepts both forms in either format,
-//! and field names in any letter case. It refuses unknown fields, because their contents would be lost. If a
-//! field occurs twice, the last one counts.
+//! and field names in any letter case. It refuses other fields, because their contents would be lost, unless
+//! the user chose the fields. If a field occurs twice, the last one counts, with a note.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io::{self, BufRead, Write};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pentad_engine::{Expiry, Timestamp};
+use serde_json::Value;
 use serde_json::value::RawValue;
-use serde_json::{Map, Value};
 
-use crate::formats::objects::Objects;
+use crate::formats::columns::{HOW_TO_CHOOSE, LISTED_MAX, listed};
+use crate::formats::members::{Members, Nulls, bytes_of, parse};
+use crate::formats::objects::{Objects, commas, compact};
 use crate::formats::rows::{check_text, shown};
-use crate::formats::{Entry, ReadRows, Row, RowError, WriteError, WriteRows};
-use crate::json::{write_object, write_row};
+use crate::formats::{Choice, Dialect, Entry, ReadRows, Row, RowError, WriteError, WriteRows};
+use crate::human::count;
+use crate::json::write_fields;
+
+/// The fields of an entry.
+pub(crate) const FIELDS: [&str; 6] =
+    ["key", "key_base64", "value", "value_base64", "expires_ns", "namespace"];
+
+/// The longest name of a namespace that a store accepts, in bytes.
+const NAMESPACE_BYTES_MAX: usize = 255;
 
 /// Reads objects.
 #[derive(Debug)]
 pub(crate) struct Reader<R> {
     objects: Objects<R>,
+    fields: Fields,
+    /// The line of the last object of columns, and its remaining rows.
+    frame: Option<(u64, std::vec::IntoIter<Vec<u8>>)>,
+}
+
+/// Converts the fields of objects to entries.
+#[derive(Debug, Default)]
+struct Fields {
+    choice: Choice,
+    takes_namespaces: bool,
+    /// The names of the first fields that the user did not choose.
+    left_out: BTreeSet<String>,
+    nulls: Nulls,
+    /// The first line with two fields of one name.
+    repeated_field: Option<u64>,
+    empty_namespaces: BTreeSet<String>,
 }
 
 impl<R: BufRead> Reader<R> {
     /// Reads the rows of `input`.
-    pub(crate) fn new(input: R) -> Self {
-        Self { objects: Objects::new(input) }
+    pub(crate) fn new(input: R, dialect: Dialect, choice: Choice) -> Self {
+        let fields = Fields { choice, takes_namespaces: dialect.namespaces, ..Fields::default() };
+        Self { objects: Objects::new(input), fields, frame: None }
     }
 }
 
 impl<R: BufRead> ReadRows for Reader<R> {
     fn next_row(&mut self) -> Result<Option<Row>, RowError> {
-        let Some((line, text)) = self.objects.next_object()? else { return Ok(None) };
-        check_text(text, line)?;
-        parse(text, line).map(Some).map_err(|what| RowError::Malformed { line, what })
+        loop {
+            let of_frame = self.frame.as_mut().and_then(|(line, rows)| Some((*line, rows.next()?)));
+            let (line, text) = match &of_frame {
+                Some((line, text)) => (*line, &text[..]),
+                None => match self.objects.next_object()? {
+                    Some(object) => object,
+                    None => return Ok(None),
+                },
+            };
+            check_text(text, line)?;
+            let malformed = |what| RowError::Malformed { line, what };
+            let members = parse(text, line).map_err(malformed)?;
+            if commas(text) >= members.len().max(1) {
+                self.fields.repeated_field.get_or_insert(line);
+            }
+            if of_frame.is_none() && is_frame(&members) {
+                self.frame = Some((line, rows_of_frame(&members)?.into_iter()));
+            } else if let Some(row) = self.fields.row(members, text, line).map_err(malformed)? {
+                return Ok(Some(row));
+            }
+        }
+    }
+
+    fn left_out(&self) -> Option<String> {
+        listed(self.fields.left_out.iter().cloned())
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let frame = "each field was read as a column of a data frame, and each of its members as a row";
+        let repeated = |line| format!("line {} has a field twice, and the last one counts", count(line));
+        self.frame
+            .iter()
+            .map(|_| frame.to_owned())
+            .chain(self.fields.repeated_field.map(repeated))
+            .chain(self.fields.nulls.note())
+            .collect()
+    }
+
+    fn empty_namespaces(&self) -> BTreeSet<String> {
+        self.fields.empty_namespaces.clone()
     }
 }
 
-fn parse(text: &[u8], line: u64) -> Result<Row, String> {
-    let mut object = match serde_json::from_slice(text) {
-        Ok(Value::Object(object)) => object,
-        Ok(_) => return Err("it is JSON, but not an object".to_owned()),
-        Err(error) => return Err(not_json(text, line, &error)),
-    };
-    let key = take_bytes(&mut object, "key", text)?;
-    let value = take_bytes(&mut object, "value", text)?;
-    let expiry = match take(&mut object, "expires_ns") {
-        None | Some(Value::Null) => Expiry::Never,
-        Some(time) => Expiry::At(Timestamp(
-            time.as_u64()
-                .ok_or("\"expires_ns\" must be a whole number of nanoseconds since 1970".to_owned())?,
-        )),
-    };
-    match object.keys().next() {
-        None => Ok(Row { key, value, expiry, line }),
-        Some(unknown) => Err(format!("the field {unknown:?} has no place in an entry")),
+impl Fields {
+    /// The entry of the object with these members and this source; `None` for an empty namespace.
+    fn row(&mut self, mut members: Members<'_>, text: &[u8], line: u64) -> Result<Option<Row>, String> {
+        // In the rows of other programs, a field `namespace` is a column like any other.
+        let namespace = if self.choice.is_made() { None } else { take(&mut members, "namespace") };
+        let namespace = namespace.map(|name| self.namespace(name)).transpose()?;
+        if members.is_empty()
+            && let Some(name) = namespace
+        {
+            self.empty_namespaces.insert(name);
+            return Ok(None);
+        }
+        let key_name = self.choice.key.as_deref().unwrap_or("key");
+        let value_name = self.choice.value.as_deref().unwrap_or("value");
+        let (key, json) = take_bytes(&mut members, key_name)?;
+        if json.get().starts_with(['{', '[', 'n']) {
+            return Err(format!("{key_name:?} must be a string or a number"));
+        }
+        let value = if self.choice.row_as_json {
+            compact(text)
+        } else {
+            let (value, json) = if key_name == value_name {
+                (key.clone(), json)
+            } else {
+                take_bytes(&mut members, value_name)?
+            };
+            self.nulls.see(json, line);
+            value
+        };
+        let expiry = match take(&mut members, "expires_ns").map(RawValue::get) {
+            None | Some("null") => Expiry::Never,
+            Some(time) => Expiry::At(Timestamp(
+                time.parse()
+                    .map_err(|_| "\"expires_ns\" must be a whole number of nanoseconds since 1970")?,
+            )),
+        };
+        for other in members.keys().filter(|_| !self.choice.row_as_json) {
+            if !self.choice.is_made() {
+                return Err(format!(
+                    "the field {} has no place in an entry; {HOW_TO_CHOOSE}",
+                    shown(other.as_bytes())
+                ));
+            }
+            if self.left_out.len() <= LISTED_MAX {
+                self.left_out.insert(shown(other.as_bytes()));
+            }
+        }
+        Ok(Some(Row { key, value, expiry, line, namespace }))
     }
-}
 
-/// The parser's message, with line numbers of the input.
-fn not_json(text: &[u8], line: u64, error: &serde_json::Error) -> String {
-    let what = error.to_string();
-    let what = what.split(" at line ").next().unwrap_or_default();
-    let place = match error.line() as u64 {
-        0 | 1 => format!("column {}", error.column()),
-        later => format!("line {}, column {}", line + later - 1, error.column()),
-    };
-    format!("it is not JSON: {what} ({place} of {})", shown(text))
+    fn namespace(&self, name: &RawValue) -> Result<String, String> {
+        if !self.takes_namespaces {
+            return Err("this row names a namespace of its own, so it can go neither into --namespace nor into a bucket".to_owned());
+        }
+        match serde_json::from_str::<String>(name.get()) {
+            Ok(name) if (1..=NAMESPACE_BYTES_MAX).contains(&name.len()) => Ok(name),
+            _ => Err(format!("\"namespace\" must be a string of 1 to {NAMESPACE_BYTES_MAX} bytes")),
+        }
+    }
 }
 
 /// Takes the field with this name, in any letter case.
-fn take(object: &mut Map<String, Value>, name: &str) -> Option<Value> {
-    object.remove(name).or_else(|| {
-        let other = object.keys().find(|other| other.trim().eq_ignore_ascii_case(name))?.clone();
-        object.remove(&other)
+fn take<'t>(members: &mut Members<'t>, name: &str) -> Option<&'t RawValue> {
+    members.remove(name).or_else(|| {
+        let other = members.keys().find(|other| other.trim().eq_ignore_ascii_case(name))?.clone();
+        members.remove(&other)
     })
 }
 
-/// The bytes of the field `name`, which may be base64. `text` is the source of the object.
-fn take_bytes(object: &mut Map<String, Value>, name: &str, text: &[u8]) -> Result<Vec<u8>, String> {
+/// Takes the field `name`, which may be base64. Returns its bytes and its JSON.
+fn take_bytes<'t>(members: &mut Members<'t>, name: &str) -> Result<(Vec<u8>, &'t RawValue), String> {
     let encoded_name = format!("{name}_base64");
-    match (take(object, name), take(object, &encoded_name)) {
-        (Some(Value::String(text)), None) => Ok(text.into_bytes()),
-        (Some(Value::Number(_) | Value::Bool(_)), None) => literal(text, name),
-        (None, Some(Value::String(text))) => {
-            STANDARD.decode(text).map_err(|error| format!("{encoded_name:?} is not base64: {error}"))
+    match (take(members, name), take(members, &encoded_name)) {
+        (Some(json), None) => Ok((bytes_of(json)?, json)),
+        (None, Some(json)) if json.get().starts_with('"') => {
+            let bytes = STANDARD.decode(bytes_of(json)?);
+            Ok((bytes.map_err(|error| format!("{encoded_name:?} is not base64: {error}"))?, json))
         }
-        (None, None) => Err(format!("there is neither {name:?} nor {encoded_name:?}")),
-        (Some(_), Some(_)) => Err(format!("there are both {name:?} and {encoded_name:?}")),
-        (Some(_), None) => Err(format!("{name:?} must be a string or a number")),
         (None, Some(_)) => Err(format!("{encoded_name:?} must be a string")),
+        (Some(_), Some(_)) => Err(format!("there are both {name:?} and {encoded_name:?}")),
+        (None, None) => {
+            let others = listed(members.keys().map(|other| shown(other.as_bytes())));
+            let others = others.map(|others| format!(", but {others}")).unwrap_or_default();
+            Err(format!("there is neither {name:?} nor {encoded_name:?}{others}; {HOW_TO_CHOOSE}"))
+        }
     }
 }
 
-/// A number as it was written, because a parsed one would lose digits.
-fn literal(text: &[u8], name: &str) -> Result<Vec<u8>, String> {
-    let fields: BTreeMap<String, Box<RawValue>> =
-        serde_json::from_slice(text).map_err(|error| format!("it is not JSON: {error}"))?;
-    let found = fields.get(name).or_else(|| {
-        fields.iter().find(|(other, _)| other.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value)
-    });
-    found.map(|value| value.get().into()).ok_or_else(|| format!("there is no {name:?}"))
+/// Whether every field is an object, as pandas writes the columns of a data frame. No row is like that,
+/// because its key is not an object.
+fn is_frame(members: &Members<'_>) -> bool {
+    !members.is_empty() && members.values().all(|column| column.get().starts_with('{'))
+}
+
+/// Converts `{COLUMN: {ROW: FIELD}}` to an object for each row, in the order of the rows.
+fn rows_of_frame(columns: &Members<'_>) -> Result<Vec<Vec<u8>>, RowError> {
+    let mut rows: Vec<Vec<String>> = Vec::new();
+    let mut positions = HashMap::new();
+    for (name, column) in columns {
+        let mut fields = Objects::of_members(column.get().as_bytes());
+        while let Some((line, field)) = fields.next_object()? {
+            for (label, json) in parse(field, line).map_err(|what| RowError::Malformed { line, what })? {
+                let position = *positions.entry(label).or_insert(rows.len());
+                rows.resize(rows.len().max(position + 1), Vec::new());
+                rows[position].push(format!("{}:{json}", Value::from(&**name)));
+            }
+        }
+    }
+    Ok(rows.into_iter().map(|fields| format!("{{{}}}", fields.join(",")).into_bytes()).collect())
 }
 
 /// Writes objects.
@@ -123,6 +233,25 @@ impl Writer {
     pub(crate) fn array() -> Self {
         Self { before: Some(b"") }
     }
+
+    fn write_object(
+        &mut self,
+        namespace: Option<&str>,
+        entry: Option<Entry<'_>>,
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
+        if let Some(before) = &mut self.before {
+            out.write_all(std::mem::replace(before, b",\n"))?;
+        }
+        out.write_all(b"{")?;
+        if let Some(name) = namespace {
+            write!(out, "\"namespace\":{}{}", Value::from(name), if entry.is_some() { "," } else { "" })?;
+        }
+        if let Some(entry) = entry {
+            write_fields(out, entry.key, Some(entry.value), entry.deadline)?;
+        }
+        out.write_all(if self.before.is_some() { b"}" } else { b"}\n" })
+    }
 }
 
 impl WriteRows for Writer {
@@ -131,14 +260,11 @@ impl WriteRows for Writer {
     }
 
     fn write_row(&mut self, entry: Entry<'_>, out: &mut dyn Write) -> Result<(), WriteError> {
-        match &mut self.before {
-            None => write_row(out, entry.key, Some(entry.value), entry.deadline)?,
-            Some(before) => {
-                out.write_all(std::mem::replace(before, b",\n"))?;
-                write_object(out, entry.key, Some(entry.value), entry.deadline)?;
-            }
-        }
-        Ok(())
+        Ok(self.write_object(entry.namespace, Some(entry), out)?)
+    }
+
+    fn write_namespace(&mut self, name: &str, out: &mut dyn Write) -> io::Result<()> {
+        self.write_object(Some(name), None, out)
     }
 
     fn end(&mut self, out: &mut dyn Write) -> io::Result<()> {
@@ -151,8 +277,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::formats::Format;
     use crate::formats::rows::tests::{malformed, read_all, write_all};
-    use crate::formats::{Dialect, Format};
 
     #[test]
     fn strings_base64_and_deadlines_are_read() {
@@ -160,7 +286,7 @@ mod tests {
             {"value": "\u00e9\n", "key": "k"}
 
             {"key_base64": "/w==", "value": "", "expires_ns": 7}"#;
-        let mut rows = Reader::new(&text[..]);
+        let mut rows = Reader::new(&text[..], Dialect::EXACT, Choice::default());
         let first = rows.next_row().unwrap().unwrap();
         assert_eq!((&first.key[..], &first.value[..], first.line), (&b"k"[..], "é\n".as_bytes(), 2));
         let second = rows.next_row().unwrap().unwrap();

@@ -6,8 +6,6 @@
 
 use std::io::{BufRead, Write};
 
-use pentad_engine::Expiry;
-
 use crate::escape::{escape, unescape};
 use crate::formats::rows::Lines;
 use crate::formats::{Dialect, Entry, ReadRows, Row, RowError, WriteError, WriteRows};
@@ -47,7 +45,7 @@ impl<R: BufRead> ReadRows for Reader<R> {
             let what = format!("line numbers have {DIGITS} digits and are used up");
             return Err(RowError::Malformed { line, what });
         }
-        Ok(Some(Row { key, value, expiry: Expiry::Never, line }))
+        Ok(Some(Row::new(key, value, line)))
     }
 
     fn left_out(&self) -> Option<String> {

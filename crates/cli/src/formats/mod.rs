@@ -2,14 +2,18 @@
 //!
 //! `dir` is a directory tree. Most others are files of rows and implement the two traits in `rows.rs`: one
 //! reads entries, one writes them. Reader and writer refuse what the format cannot hold. Both are in one
-//! file, with a test that they are inverse. `records.rs`, `table.rs` and `separator.rs` handle files from
-//! spreadsheets, `objects.rs` handles JSON. `simd_r_drive` reads the container of another store.
+//! file, with a test that they are inverse. `records.rs`, `table.rs`, `columns.rs`, `separator.rs` and
+//! `formulas.rs` handle files of spreadsheets; `objects.rs` and `members.rs` handle JSON. `simd_r_drive` reads
+//! the container of another store.
 
+mod columns;
 mod csv;
 pub(crate) mod dir;
 mod format;
+mod formulas;
 mod jsonl;
 mod lines;
+mod members;
 mod objects;
 mod records;
 mod rows;
@@ -18,9 +22,13 @@ pub(crate) mod simd_r_drive;
 mod table;
 mod tsv;
 
+pub(crate) use columns::Choice;
 pub(crate) use format::Format;
+pub(crate) use formulas::Formulas;
+pub(crate) use members::is_object_of_entries;
 pub(crate) use rows::{
     Dialect, Entry, ROW_VALUE_BYTES_MAX, ReadRows, Row, RowError, WriteError, WriteRows, reader, shown,
     writer,
 };
 pub(crate) use separator::separator;
+pub(crate) use tsv::is_enclosed;

@@ -1,4 +1,5 @@
-//! Splits a JSON text into objects: one per line, spread over several lines, or in an array.
+//! Splits a JSON text into objects: one per line, spread over several lines, or in an array. It can also
+//! split one object into its members.
 //!
 //! Invariant: only one object is in memory at a time, however long the text is. If a string or an object is
 //! cut off, later objects are not taken for a part of it, because a string ends at the end of its line.
@@ -29,7 +30,11 @@ enum Place {
     Rows,
     /// In the array around all objects.
     Array,
-    /// Behind that array.
+    /// Before the object whose members are wanted.
+    BeforeMembers,
+    /// In that object.
+    Members,
+    /// Behind that array or object.
     End,
 }
 
@@ -42,6 +47,11 @@ struct Inside {
 }
 
 impl Inside {
+    /// Whether the byte that was just processed stands between two members of the outermost object.
+    fn separates(self, byte: u8) -> bool {
+        byte == b',' && self.depth == 1 && !self.in_string
+    }
+
     /// Processes the next byte. Returns whether the object ends with it.
     fn ends_with(&mut self, byte: u8) -> bool {
         if self.in_string {
@@ -70,6 +80,16 @@ impl<R: BufRead> Objects<R> {
         Self { input, object: Vec::new(), line: 1, place: Place::Start }
     }
 
+    /// Finds the members of the one object in `input`, and returns each as an object of its own.
+    pub(crate) fn of_members(input: R) -> Self {
+        Self { place: Place::BeforeMembers, ..Self::new(input) }
+    }
+
+    /// Whether the array or object around all rows has ended.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.place == Place::End
+    }
+
     /// The text of the next object and the line on which it begins; `None` after the last one.
     pub(crate) fn next_object(&mut self) -> Result<Option<(u64, &[u8])>, RowError> {
         if !self.skip_to_object()? {
@@ -77,19 +97,29 @@ impl<R: BufRead> Objects<R> {
         }
         let begun = self.line;
         self.object.clear();
-        let mut inside = Inside::default();
+        let is_member = self.place == Place::Members;
+        let mut inside = Inside { depth: u32::from(is_member), ..Inside::default() };
+        if is_member {
+            self.object.push(b'{');
+        }
         loop {
             let chunk = self.input.fill_buf().map_err(|error| undecodable(error, begun))?;
             if chunk.is_empty() {
                 // The object is incomplete. The parser will say what is missing.
                 return Ok(Some((begun, &self.object)));
             }
-            let end = chunk.iter().position(|&byte| inside.ends_with(byte));
+            let end =
+                chunk.iter().position(|&byte| inside.ends_with(byte) || is_member && inside.separates(byte));
             let used = end.map_or(chunk.len(), |end| end + 1);
             self.line += newlines(&chunk[..used]);
             self.object.extend_from_slice(&chunk[..used]);
             self.input.consume(used);
             if end.is_some() {
+                match self.object.last_mut() {
+                    Some(last @ b',') => *last = b'}',
+                    _ if is_member && inside.depth == 0 => self.place = Place::End,
+                    _ => {}
+                }
                 return Ok(Some((begun, &self.object)));
             }
             if self.object.len() as u64 > ROW_BYTES_MAX {
@@ -120,18 +150,21 @@ impl<R: BufRead> Objects<R> {
             let malformed = |what: String| Err(RowError::Malformed { line, what });
             let chunk = self.input.fill_buf().map_err(|error| undecodable(error, line))?;
             let Some(&byte) = chunk.first() else {
-                if self.place == Place::Array {
-                    return malformed(
-                        "the array that began before is not closed; is the end of the input missing?"
-                            .to_owned(),
-                    );
-                }
-                return Ok(false);
+                let open = match self.place {
+                    Place::Array => "array",
+                    Place::Members => "object",
+                    _ => return Ok(false),
+                };
+                return malformed(format!(
+                    "the {open} that began before is not closed; is the end of the input missing?"
+                ));
             };
             match (self.place, byte) {
                 (_, b' ' | b'\t' | b'\r' | b'\n') | (Place::Array | Place::Rows, b',') => {}
                 (Place::Start, b'[') => self.place = Place::Array,
-                (Place::Array, b']') => self.place = Place::End,
+                (Place::BeforeMembers, b'{') => self.place = Place::Members,
+                (Place::Array, b']') | (Place::Members, b'}') => self.place = Place::End,
+                (Place::Members, _) => return Ok(true),
                 (Place::Start | Place::Rows | Place::Array, b'{') => {
                     if self.place == Place::Start {
                         self.place = Place::Rows;
@@ -139,7 +172,10 @@ impl<R: BufRead> Objects<R> {
                     return Ok(true);
                 }
                 (Place::End, _) => {
-                    return malformed(format!("something follows the array: {}", self.excerpt()));
+                    return malformed(format!(
+                        "something follows the end of the JSON text: {}",
+                        self.excerpt()
+                    ));
                 }
                 _ => {
                     let what = "an entry is an object with \"key\" and \"value\"; this is not an object";
@@ -150,6 +186,22 @@ impl<R: BufRead> Objects<R> {
             self.input.consume(1);
         }
     }
+}
+
+/// A JSON text without the white space between its tokens. Numbers and the order of members stay as written.
+pub(crate) fn compact(text: &[u8]) -> Vec<u8> {
+    let mut inside = Inside::default();
+    let is_kept = |byte: &u8| {
+        inside.ends_with(*byte);
+        inside.in_string || !byte.is_ascii_whitespace()
+    };
+    text.iter().copied().filter(is_kept).collect()
+}
+
+/// The number of commas between the members of an object.
+pub(crate) fn commas(object: &[u8]) -> usize {
+    let mut inside = Inside::default();
+    object.iter().filter(|byte| !inside.ends_with(**byte) && inside.separates(**byte)).count()
 }
 
 fn newlines(bytes: &[u8]) -> u64 {

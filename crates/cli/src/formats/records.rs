@@ -38,6 +38,8 @@ pub(crate) struct Records<R> {
     fields: Vec<(usize, bool)>,
     /// The last record ended with a carriage return, so a newline that follows belongs to it.
     returned: bool,
+    /// Quotes and carriage returns are ordinary bytes.
+    is_verbatim: bool,
 }
 
 /// The position of the reader in a field.
@@ -64,7 +66,13 @@ impl<R: BufRead> Records<R> {
             bytes: Vec::new(),
             fields: Vec::new(),
             returned: false,
+            is_verbatim: false,
         }
+    }
+
+    /// Makes quotes and carriage returns ordinary bytes.
+    pub(crate) fn verbatim(self) -> Self {
+        Self { is_verbatim: true, ..self }
     }
 
     /// Reads the next record and skips blank lines. Returns false at the end.
@@ -86,7 +94,8 @@ impl<R: BufRead> Records<R> {
                 if std::mem::take(&mut self.returned) && byte == b'\n' {
                     continue;
                 }
-                if byte == b'\n' || byte == b'\r' && !matches!(state, State::Quoted(_)) {
+                let ends_line = byte == b'\n' || byte == b'\r' && !self.is_verbatim;
+                if byte == b'\n' || ends_line && !matches!(state, State::Quoted(_)) {
                     self.reached += 1;
                 }
                 state = match (state, byte) {
@@ -99,7 +108,7 @@ impl<R: BufRead> Records<R> {
                         self.bytes.push(byte);
                         State::Quoted(from)
                     }
-                    (_, b'\r' | b'\n') => {
+                    _ if ends_line => {
                         self.returned = byte == b'\r';
                         if self.fields.is_empty() && matches!(state, State::Start(_)) {
                             // A blank line.
@@ -115,7 +124,7 @@ impl<R: BufRead> Records<R> {
                         close(&mut self.bytes, &mut self.fields, state);
                         State::Start(0)
                     }
-                    (State::Start(_), b'"') => State::Quoted(self.reached),
+                    (State::Start(_), b'"') if !self.is_verbatim => State::Quoted(self.reached),
                     (State::Start(spaces), b' ') => State::Start(spaces + 1),
                     (State::Start(spaces), _) => {
                         self.bytes.resize(self.bytes.len() + spaces, b' ');

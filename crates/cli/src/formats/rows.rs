@@ -4,13 +4,14 @@
 //! either writes an entry so that its reader restores the same bytes, or refuses it. This holds for a reader
 //! that takes bytes unchanged ([`Dialect::text`] is off); a reader of text is more tolerant.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read as _, Write};
 
 use pentad_engine::{Expiry, Timestamp};
 
 use crate::decode::Undecodable;
-use crate::escape::escape_into;
-use crate::formats::{Format, csv, jsonl, lines, tsv};
+use crate::escape::{escape_into, unescape};
+use crate::formats::{Choice, Format, Formulas, csv, jsonl, lines, members, tsv};
 use crate::human::counted;
 
 /// The longest value in a row, in bytes. A row must fit into memory; a file of `dir` need not.
@@ -28,6 +29,15 @@ pub(crate) struct Row {
     pub(crate) expiry: Expiry,
     /// The line on which the row begins, counted from 1.
     pub(crate) line: u64,
+    /// The namespace that the row names.
+    pub(crate) namespace: Option<String>,
+}
+
+impl Row {
+    /// A row without a deadline and a namespace.
+    pub(crate) fn new(key: Vec<u8>, value: Vec<u8>, line: u64) -> Self {
+        Self { key, value, expiry: Expiry::Never, line, namespace: None }
+    }
 }
 
 /// Why a row could not be read.
@@ -56,6 +66,21 @@ pub(crate) trait ReadRows {
     fn left_out(&self) -> Option<String> {
         None
     }
+
+    /// Notes on the decisions that the reader has made so far.
+    fn notes(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Whether the reader has skipped a header.
+    fn has_header(&self) -> bool {
+        false
+    }
+
+    /// The namespaces that the input has named so far without an entry.
+    fn empty_namespaces(&self) -> BTreeSet<String> {
+        BTreeSet::new()
+    }
 }
 
 /// An entry to be written.
@@ -64,6 +89,8 @@ pub(crate) struct Entry<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
     pub(crate) deadline: Option<Timestamp>,
+    /// Only JSON writes it.
+    pub(crate) namespace: Option<&'a str>,
 }
 
 /// Why an entry was not written.
@@ -93,6 +120,11 @@ pub(crate) trait WriteRows {
         Ok(())
     }
 
+    /// Writes a namespace that has no entries.
+    fn write_namespace(&mut self, _name: &str, _out: &mut dyn Write) -> io::Result<()> {
+        Err(io::Error::other("only jsonl and json hold namespaces"))
+    }
+
     /// Writes one entry completely, or nothing if it is refused.
     fn write_row(&mut self, entry: Entry<'_>, out: &mut dyn Write) -> Result<(), WriteError>;
 }
@@ -112,26 +144,58 @@ pub(crate) struct Dialect {
     /// rows and empty columns are ignored, and bytes that are not UTF-8 are refused. Otherwise all bytes are
     /// taken unchanged.
     pub(crate) text: bool,
+    /// Formulas have an apostrophe in front, which a reader takes off.
+    pub(crate) marked_formulas: Option<Formulas>,
+    /// The JSON text is one object, whose members are the entries.
+    pub(crate) members: bool,
+    /// Whether a reader accepts rows that name a namespace.
+    pub(crate) namespaces: bool,
 }
 
 impl Dialect {
     /// Takes bytes unchanged, with the defaults of each format.
-    pub(crate) const EXACT: Self =
-        Self { escaped: false, header: None, drop_keys: false, separator: b',', text: false };
+    pub(crate) const EXACT: Self = Self {
+        escaped: false,
+        header: None,
+        drop_keys: false,
+        separator: b',',
+        text: false,
+        marked_formulas: None,
+        members: false,
+        namespaces: true,
+    };
+
+    /// The bytes that a field of tsv or csv stands for. The error calls the field `what`.
+    pub(crate) fn decode(self, what: &str, field: &[u8]) -> Result<Vec<u8>, String> {
+        let bytes = if self.escaped {
+            unescape(field).map_err(|problem| format!("{what}: {problem}"))?
+        } else {
+            field.to_vec()
+        };
+        Ok(match self.marked_formulas {
+            Some(formulas) => formulas.unmark(&bytes),
+            None => bytes,
+        })
+    }
 }
 
 /// A reader of `format`; `None` for one that has no rows.
 pub(crate) fn reader<'r, R: BufRead + 'r>(
     format: Format,
     dialect: Dialect,
+    choice: &Choice,
     input: R,
 ) -> Option<Box<dyn ReadRows + 'r>> {
     match format {
         Format::Dir | Format::SimdRDrive => None,
         Format::Lines => Some(Box::new(lines::Reader::new(input, dialect))),
+        Format::Tsv if choice.is_made() || dialect.header == Some(true) => {
+            Some(Box::new(csv::Reader::of_tabs(input, dialect, choice.clone())))
+        }
         Format::Tsv => Some(Box::new(tsv::Reader::new(input, dialect))),
-        Format::Csv => Some(Box::new(csv::Reader::new(input, dialect))),
-        Format::Jsonl | Format::Json => Some(Box::new(jsonl::Reader::new(input))),
+        Format::Csv => Some(Box::new(csv::Reader::new(input, dialect, choice.clone()))),
+        Format::Json if dialect.members => Some(Box::new(members::Reader::new(input))),
+        Format::Jsonl | Format::Json => Some(Box::new(jsonl::Reader::new(input, dialect, choice.clone()))),
     }
 }
 
@@ -251,7 +315,7 @@ pub(crate) mod tests {
 
     /// All rows of `bytes` as pairs.
     pub(crate) fn read_all(format: Format, dialect: Dialect, bytes: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let mut rows = reader(format, dialect, io::Cursor::new(bytes.to_vec())).unwrap();
+        let mut rows = reader(format, dialect, &Choice::default(), io::Cursor::new(bytes.to_vec())).unwrap();
         let mut pairs = Vec::new();
         while let Some(row) = rows.next_row().unwrap() {
             pairs.push((row.key, row.value));
@@ -261,7 +325,7 @@ pub(crate) mod tests {
 
     /// The error message for `bytes`, with its line.
     pub(crate) fn malformed(format: Format, dialect: Dialect, bytes: &[u8]) -> (u64, String) {
-        let mut rows = reader(format, dialect, io::Cursor::new(bytes.to_vec())).unwrap();
+        let mut rows = reader(format, dialect, &Choice::default(), io::Cursor::new(bytes.to_vec())).unwrap();
         loop {
             match rows.next_row() {
                 Ok(Some(_)) => {}
@@ -284,8 +348,10 @@ pub(crate) mod tests {
         let mut out = Vec::new();
         rows.begin(&mut out).unwrap();
         for (key, value) in pairs {
-            match rows.write_row(Entry { key: key.as_ref(), value: value.as_ref(), deadline: None }, &mut out)
-            {
+            match rows.write_row(
+                Entry { key: key.as_ref(), value: value.as_ref(), deadline: None, namespace: None },
+                &mut out,
+            ) {
                 Ok(()) => {}
                 Err(WriteError::Refused(why)) => return Err(why),
                 Err(WriteError::Io(error)) => panic!("{error}"),

@@ -16,22 +16,35 @@ const ROWS_MAX: usize = 200;
 struct Look {
     /// Every row has two columns.
     fits: bool,
+    /// Every row has the same number of columns, at least two.
+    is_even: bool,
     /// The number of the row that names the columns, if there is one.
     names: Option<usize>,
 }
 
 /// The separator of a table that begins with `start`. `is_whole` says whether `start` is the whole table.
+/// `is_wide` says that the user chose columns, so that two columns are no better than more.
 ///
 /// # Errors
 ///
 /// Why the separator cannot be determined.
-pub(crate) fn separator(start: &[u8], is_whole: bool) -> Result<u8, String> {
+pub(crate) fn separator(start: &[u8], is_whole: bool, is_wide: bool) -> Result<u8, String> {
     if let Some(declared) = declared(start) {
         return Ok(declared);
     }
     let looks = SEPARATORS.map(|separator| (separator, look(start, separator, is_whole)));
     if let Some((separator, _)) = looks.iter().find(|(_, look)| look.names == Some(0)) {
         return Ok(*separator);
+    }
+    let even: Vec<_> =
+        looks.iter().filter(|(_, look)| look.is_even).map(|(separator, _)| *separator).collect();
+    match even[..] {
+        [only] if is_wide => return Ok(only),
+        [one, other, ..] if is_wide => {
+            let [one, other] = [one, other].map(|byte| byte.escape_ascii());
+            return Err(format!("fields may end at '{one}' or at '{other}'; say which with --separator"));
+        }
+        _ => {}
     }
     let fits = |wanted: u8| looks.iter().any(|(separator, look)| *separator == wanted && look.fits);
     if fits(b',') && fits(b';') && has_decimal_commas(start) {
@@ -42,7 +55,7 @@ pub(crate) fn separator(start: &[u8], is_whole: bool) -> Result<u8, String> {
     }
     let found =
         looks.iter().find(|(_, look)| look.fits).or(looks.iter().find(|(_, look)| look.names.is_some()));
-    Ok(found.map_or(b',', |(separator, _)| *separator))
+    Ok(found.map(|(separator, _)| *separator).or(even.first().copied()).unwrap_or(b','))
 }
 
 /// The separator in a first line `sep=;`, which some programs write for Excel.
@@ -65,14 +78,17 @@ fn look(start: &[u8], separator: u8, is_whole: bool) -> Look {
         }
         let last = (0..records.width()).rfind(|&index| !records.field(index).is_blank());
         // A row with an empty value still has two columns.
-        widths.push(last.map(|last| if records.width() > 1 { last.max(1) + 1 } else { 1 }));
+        let filled = last.map(|last| if records.width() > 1 { last.max(1) + 1 } else { 1 });
+        widths.push(filled.map(|filled| (filled, records.width())));
     }
     if !is_whole && widths.len() < ROWS_MAX {
         // The last row may be cut off.
         widths.pop();
     }
-    let mut rows = widths.iter().flatten().peekable();
-    Look { fits: rows.peek().is_some() && rows.all(|width| *width == 2), names }
+    let rows = || widths.iter().flatten();
+    let Some((_, first)) = rows().next() else { return Look { names, ..Look::default() } };
+    let is_even = *first > 1 && rows().all(|(_, width)| width == first);
+    Look { fits: rows().all(|(filled, _)| *filled == 2), is_even, names }
 }
 
 /// Whether every comma is between digits, as in decimal numbers.
@@ -100,15 +116,16 @@ mod tests {
             ("\"SEP=|\"\r\na|1\n", b'|'),
             ("Report\n\nKey;Value\na;1\n", b';'),
             ("a,1,x\n", b','),
+            ("a;b;c\n1;2,5;3\n", b';'),
             ("", b','),
         ] {
-            assert_eq!(separator(start.as_bytes(), true), Ok(expected), "{start:?}");
+            assert_eq!(separator(start.as_bytes(), true, false), Ok(expected), "{start:?}");
         }
-        assert_eq!(separator(b"tea;3\nsalt;", false), Ok(b';'));
+        assert_eq!(separator(b"tea;3\nsalt;", false, false), Ok(b';'));
     }
 
     #[test]
     fn decimal_commas_beside_semicolons_are_for_the_user_to_settle() {
-        assert!(separator(b"tea;3,5\nsalt;9,1\n", true).unwrap_err().contains("--separator"));
+        assert!(separator(b"tea;3,5\nsalt;9,1\n", true, false).unwrap_err().contains("--separator"));
     }
 }

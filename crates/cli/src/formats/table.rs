@@ -6,6 +6,10 @@
 use crate::formats::RowError;
 use crate::formats::records::Field;
 
+/// The refusal of a row whose key is blank.
+pub(crate) const NO_KEY: &str =
+    "there is a value without a key; take the row away, or write \"\" for a key that is empty on purpose";
+
 /// The rows seen so far.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
@@ -25,9 +29,7 @@ impl Table {
                 self.is_apart |= self.title.is_some() && !self.has_values;
                 Ok(false)
             }
-            (true, false) => malformed(
-                "there is a value without a key; take the row away, or write \"\" for a key that is empty on purpose".to_owned(),
-            ),
+            (true, false) => malformed(NO_KEY.to_owned()),
             (false, true) => {
                 self.title.get_or_insert(line);
                 Ok(true)

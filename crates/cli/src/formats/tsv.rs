@@ -6,9 +6,7 @@
 
 use std::io::{BufRead, Write};
 
-use pentad_engine::Expiry;
-
-use crate::escape::{escape, unescape};
+use crate::escape::escape;
 use crate::formats::records::Field;
 use crate::formats::rows::{Lines, shown};
 use crate::formats::table::Table;
@@ -32,7 +30,7 @@ impl<R: BufRead> Reader<R> {
 
 impl<R: BufRead> ReadRows for Reader<R> {
     fn next_row(&mut self) -> Result<Option<Row>, RowError> {
-        let Dialect { escaped, text: is_text, .. } = self.dialect;
+        let Dialect { header, text: is_text, .. } = self.dialect;
         while let Some((line, text)) = self.lines.next_line()? {
             let malformed = |what: String| RowError::Malformed { line, what };
             let Some(tab) = text.iter().position(|&byte| byte == b'\t') else {
@@ -48,7 +46,7 @@ impl<R: BufRead> ReadRows for Reader<R> {
                 return Err(malformed(format!("there is no tab between a key and a value: {shown}{hint}")));
             };
             let (key, value) = (&text[..tab], &text[tab + 1..]);
-            if is_text && line == 1 && is_header(key, value) {
+            if is_text && header.is_none() && line == 1 && is_header(key, value) {
                 self.has_header = true;
                 continue;
             }
@@ -59,14 +57,9 @@ impl<R: BufRead> ReadRows for Reader<R> {
                     continue;
                 }
             }
-            let plain = |what: &str, text: &[u8]| {
-                if !escaped {
-                    return Ok(text.to_vec());
-                }
-                unescape(text).map_err(|problem| malformed(format!("{what}: {problem}")))
-            };
+            let plain = |what, text| self.dialect.decode(what, text).map_err(malformed);
             let (key, value) = (plain("key", key)?, plain("value", value)?);
-            return Ok(Some(Row { key, value, expiry: Expiry::Never, line }));
+            return Ok(Some(Row::new(key, value, line)));
         }
         Ok(None)
     }
@@ -76,6 +69,16 @@ impl<R: BufRead> ReadRows for Reader<R> {
         let parts: Vec<_> = header.into_iter().chain(self.lines.left_out()).collect();
         (!parts.is_empty()).then(|| parts.join(" and "))
     }
+
+    fn has_header(&self) -> bool {
+        self.has_header
+    }
+}
+
+/// Whether a row has quotes that only a spreadsheet writes.
+pub(crate) fn is_enclosed(key: &[u8], value: &[u8]) -> bool {
+    key.starts_with(b"\"")
+        || matches!(value, [b'"', inner @ .., b'"'] if inner.windows(2).any(|pair| pair == b"\"\""))
 }
 
 /// Whether the first line is a header from a spreadsheet. In small letters, `key` and `value` may as well be

@@ -8,7 +8,7 @@ use std::io::{BufRead, BufReader, Cursor};
 use pentad_engine::fuzzing::Source;
 use pentad_engine::{Expiry, Timestamp};
 
-use crate::formats::{Dialect, Entry, Format, Row, RowError, WriteError, reader, writer};
+use crate::formats::{Choice, Dialect, Entry, Format, Row, RowError, WriteError, reader, writer};
 
 const FORMATS: [Format; 4] = [Format::Lines, Format::Tsv, Format::Csv, Format::Jsonl];
 
@@ -68,7 +68,7 @@ pub(super) fn write(source: &mut Source<'_>) {
         let value = source.take(length).to_vec();
         let ends = format == Format::Jsonl && source.byte() % 2 == 1;
         let expiry = if ends { Expiry::At(Timestamp(source.number())) } else { Expiry::Never };
-        rows.push(Row { key, value, expiry, line });
+        rows.push(Row { expiry, ..Row::new(key, value, line) });
     }
     if let Ok(text) = written(format, dialect, &rows) {
         let (again, end) = rows_of(format, dialect, Cursor::new(text));
@@ -85,7 +85,7 @@ fn rows_of<R: BufRead + 'static>(
     dialect: Dialect,
     input: R,
 ) -> (Vec<Row>, Option<(u64, String)>) {
-    let mut reader = reader(format, dialect, input).expect("only dir has no rows");
+    let mut reader = reader(format, dialect, &Choice::default(), input).expect("only dir has no rows");
     let mut rows = Vec::new();
     loop {
         match reader.next_row() {
@@ -108,7 +108,8 @@ fn written(format: Format, dialect: Dialect, rows: &[Row]) -> Result<Vec<u8>, St
     for row in rows {
         let deadline = deadline(row);
         let before = text.len();
-        match writer.write_row(Entry { key: &row.key, value: &row.value, deadline }, &mut text) {
+        let entry = Entry { key: &row.key, value: &row.value, deadline, namespace: row.namespace.as_deref() };
+        match writer.write_row(entry, &mut text) {
             Ok(()) => {}
             Err(WriteError::Refused(why)) => {
                 assert_eq!(text.len(), before, "a refused entry left something behind: {why}");

@@ -123,6 +123,17 @@ impl Look for LocalLook<'_> {
         Ok((self.store.namespaces(), self.store.stats().namespaces_fault))
     }
 
+    fn in_namespace(&self, name: &str, work: &mut dyn FnMut(&dyn Look) -> Result<()>) -> Result<()> {
+        let absent = || Failure::Absent(format!("there is no namespace {name:?} in {}", self.name.display()));
+        let store = self.store.find_namespace(name)?.ok_or_else(absent)?;
+        // A store that is open for reading gets no commits.
+        work(&LocalLook { store: &store, view: &store.snapshot()?, name: self.name })
+    }
+
+    fn entries(&self) -> Option<u64> {
+        Some(self.store.len())
+    }
+
     fn watch(
         &self,
         wanted: &WatchWanted,
@@ -211,6 +222,12 @@ impl Alter for LocalAlter<'_> {
 
     fn changes(&self) -> Box<dyn Changes + '_> {
         Box::new(LocalChanges { store: self.store, batch: Batch::new() })
+    }
+
+    fn changes_in(&self, namespace: &str) -> Result<Box<dyn Changes + '_>> {
+        let mut batch = Batch::new();
+        batch.in_namespace(&self.store.namespace(namespace)?);
+        Ok(Box::new(LocalChanges { store: self.store, batch }))
     }
 
     fn stage(

@@ -112,6 +112,16 @@ pub(crate) trait Look {
     /// The names of all namespaces, and the reason if some are missing.
     fn namespaces(&self) -> Result<(Vec<String>, Option<String>)>;
 
+    /// Runs `work` on a namespace, as of the same commit.
+    fn in_namespace(&self, _name: &str, _work: &mut dyn FnMut(&dyn Look) -> Result<()>) -> Result<()> {
+        Err(no_namespaces(&self.name()))
+    }
+
+    /// The number of entries, including those under a hash alone; `None` if the place does not count those.
+    fn entries(&self) -> Option<u64> {
+        None
+    }
+
     /// Calls `each` with every commit until it breaks or there are no more commits.
     fn watch(
         &self,
@@ -188,6 +198,11 @@ pub(crate) trait Alter: Debug {
     /// A new, empty commit.
     fn changes(&self) -> Box<dyn Changes + '_>;
 
+    /// A new, empty commit to a namespace. The namespace exists after the commit at the latest.
+    fn changes_in(&self, _namespace: &str) -> Result<Box<dyn Changes + '_>> {
+        Err(no_namespaces(&self.name()))
+    }
+
     /// Reads a value to its end, for a later commit. `broken` converts errors of the source, and `advance` is
     /// called for every piece.
     fn stage(
@@ -221,6 +236,10 @@ pub(crate) trait Changes: Debug {
     fn len(&self) -> usize;
 
     fn commit(self: Box<Self>) -> Result<Done>;
+}
+
+fn no_namespaces(place: &str) -> Failure {
+    Failure::Refused(format!("{place} has no namespaces"))
 }
 
 /// The first of the `count` newest commits, if `last` is the newest.

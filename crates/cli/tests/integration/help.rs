@@ -30,3 +30,14 @@ fn a_command_that_makes_no_sense_is_a_usage_error() {
         assert!(!ran.errors.is_empty());
     }
 }
+
+/// `set` led to `get`, and `list` and `rm` led nowhere.
+#[test]
+fn the_verbs_of_other_programs_lead_to_ours() {
+    let sandbox = Sandbox::new();
+    for (typed, verb) in [("set", "put"), ("list", "scan"), ("rm", "del"), ("SET", "put")] {
+        let ran = sandbox.run(&[typed, "k", "v"]);
+        assert!(ran.code == 2 && ran.errors.contains(&format!("exists: '{verb}'")), "{ran:?}");
+    }
+    assert!(!sandbox.run(&["cluster", "rm"]).errors.contains("'del'"));
+}

@@ -15,12 +15,14 @@ mod bus_error;
 mod changes;
 #[cfg(unix)]
 mod cluster;
+mod columns;
 mod config;
 #[cfg(unix)]
 mod descriptors;
 mod endpoints;
 mod endpoints_namespaces;
 mod entries;
+mod exports;
 mod health;
 mod help;
 #[cfg(target_os = "linux")]

@@ -40,12 +40,8 @@ fn an_export_names_the_namespaces_that_it_leaves_out() {
 }
 
 /// Damages the value of the entry that registers a namespace.
-#[test]
-fn f03_a_namespace_whose_registration_has_rotted_is_missed_and_comes_back_by_a_repair() {
-    let sandbox = Sandbox::new();
-    sandbox.done(&["--namespace", "kept", "put", "k", "in kept"]);
-    sandbox.done(&["--namespace", "lost", "put", "k", "in lost"]);
-    let name = b"pentad/namespace/lost";
+pub(crate) fn damage_registration(sandbox: &Sandbox, namespace: &str) {
+    let name = format!("pentad/namespace/{namespace}").into_bytes();
     let logs = std::fs::read_dir(sandbox.path("store")).unwrap().map(|file| file.unwrap().path());
     for path in logs.filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
         let mut bytes = std::fs::read(&path).unwrap();
@@ -54,6 +50,14 @@ fn f03_a_namespace_whose_registration_has_rotted_is_missed_and_comes_back_by_a_r
             std::fs::write(&path, bytes).unwrap();
         }
     }
+}
+
+#[test]
+fn f03_a_namespace_whose_registration_has_rotted_is_missed_and_comes_back_by_a_repair() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["--namespace", "kept", "put", "k", "in kept"]);
+    sandbox.done(&["--namespace", "lost", "put", "k", "in lost"]);
+    damage_registration(&sandbox, "lost");
     let listed = sandbox.run(&["namespaces"]);
     assert_eq!((listed.code, listed.text()), (0, "kept\n"));
     assert!(listed.errors.contains("not all namespaces"), "{listed:?}");

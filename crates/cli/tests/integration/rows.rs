@@ -152,7 +152,8 @@ fn the_form_of_the_input_must_be_known() {
         (&["import", "--format", "tsv", "tree"], "tree is a directory"),
         (&["import", "--format", "tsv", "--all", "data.bin"], "--all is for dir"),
         (&["import", "--format", "jsonl", "--escaped", "data.bin"], "--escaped is for lines, tsv and csv"),
-        (&["import", "--format", "tsv", "--header", "data.bin"], "--header is for csv"),
+        (&["import", "--format", "jsonl", "--header", "data.bin"], "--header is for tsv and csv"),
+        (&["import", "--format", "lines", "--key", "1", "data.bin"], "--key is for tsv, csv, jsonl and json"),
     ] {
         let ran = sandbox.run(arguments);
         assert_eq!(ran.code, 2, "{arguments:?}: {ran:?}");

@@ -20,7 +20,7 @@ fn entries(name: &str, contents: &[u8], options: &[&str]) -> String {
 }
 
 /// The message for a refused file. No store may be created.
-fn refusal(name: &str, contents: &[u8], options: &[&str]) -> String {
+pub(crate) fn refusal(name: &str, contents: &[u8], options: &[&str]) -> String {
     let sandbox = Sandbox::new();
     sandbox.write(name, contents);
     let ran = sandbox.run(&[&["import", name], options].concat());

@@ -58,7 +58,7 @@ fn unusable_input_is_refused_before_a_store_is_made() {
         (&["import", "--format", "simd-r-drive", "text"][..], "not a container of simd-r-drive"),
         (&["import", "--format", "simd-r-drive", "-"], "standard input is not a file"),
         (&["import", "--format", "simd-r-drive", "old.bin", "--keys", "bad"], "bad line 1: the backslash"),
-        (&["import", "--format", "simd-r-drive", "old.bin", "--header"], "--header is for csv"),
+        (&["import", "--format", "simd-r-drive", "old.bin", "--header"], "--header is for tsv and csv"),
         (&["import", "--format", "tsv", "text", "--keys", "bad"], "--keys is for simd-r-drive"),
         (&["export", "--format", "simd-r-drive", "new.bin"], "a format of import"),
     ] {

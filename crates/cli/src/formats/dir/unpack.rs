@@ -13,24 +13,31 @@ use bytes::Bytes;
 use pentad_engine::escape_key;
 
 use crate::error::{Failure, Result};
+use crate::formats::dir::Tree;
 use crate::formats::dir::paths::{check, directories, path_of};
 use crate::human::counted;
 use crate::interrupt;
 use crate::payload::copy_out;
-use crate::place::{Listing, Look};
+use crate::place::{Listing, Look, Seen};
 use crate::progress::Progress;
 use crate::real_path::real_path;
 
 /// The result of an export.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Unpacked {
     pub(crate) entries: u64,
     /// Bytes of keys and values.
     pub(crate) bytes: u64,
     /// Entries that were left out because their values are damaged.
     pub(crate) damaged: u64,
-    /// Entries that `import` restores exactly only with `--exact`.
-    pub(crate) exact: u64,
+    /// Entries whose deadlines the format does not hold.
+    pub(crate) lost_deadlines: u64,
+    /// Entries that were left out because they are stored under a hash alone.
+    pub(crate) unnamed: u64,
+    /// Namespaces that were written beside the store's own keyspace.
+    pub(crate) namespaces: u64,
+    /// Warnings about reading the export.
+    pub(crate) warnings: Vec<String>,
 }
 
 /// The rules for overwriting and skipping in an export.
@@ -43,6 +50,11 @@ pub(crate) struct Policy {
 }
 
 impl Unpacked {
+    /// Counts the entries of `place` beyond the `listed` ones, which have keys.
+    pub(crate) fn count_unnamed(&mut self, place: &dyn Look, listed: u64) {
+        self.unnamed += place.entries().map_or(0, |entries| entries.saturating_sub(listed));
+    }
+
     /// Counts a damaged entry if the policy permits leaving it out; otherwise returns the failure.
     pub(crate) fn leave_out(&mut self, failure: Failure, policy: Policy, progress: &Progress) -> Result<()> {
         if !(policy.skip_damaged && failure.is_damage()) {
@@ -68,8 +80,15 @@ pub(crate) fn unpack(
     fs::create_dir_all(target).map_err(|error| Failure::io("create", target, error))?;
     let mut writer = Unpacker::new(place, target, policy.force)?;
     let mut unpacked = Unpacked::default();
-    for key in keys(place)? {
-        let written = key.and_then(|key| Ok(key.len() as u64 + writer.write(&key)?));
+    let mut has_git_files = false;
+    for row in place.rows(&Listing { keys_alone: true, deadlines: true, ..Listing::all() })? {
+        let written = row.and_then(|Seen { key, deadline, .. }| {
+            let bytes = key.len() as u64 + writer.write(&key)?;
+            unpacked.lost_deadlines += u64::from(deadline.is_some());
+            has_git_files |=
+                key.split(|byte| *byte == b'/').any(|name| matches!(name, b".git" | b".gitignore"));
+            Ok(bytes)
+        });
         let kept = match written {
             Ok(bytes) => {
                 unpacked.entries += 1;
@@ -88,6 +107,11 @@ pub(crate) fn unpack(
             }
             return Err(failure.after(state));
         }
+    }
+    unpacked.count_unnamed(place, total);
+    if has_git_files && Tree::hides_files(target) {
+        let text = "some files are in .git or match a .gitignore, and come back only with `import --all`";
+        unpacked.warnings.push(text.to_owned());
     }
     Ok(unpacked)
 }

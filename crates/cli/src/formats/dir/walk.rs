@@ -62,6 +62,15 @@ impl Tree {
         (files.take(limit).count() as u64).saturating_sub(found)
     }
 
+    /// Whether a walk without `all` skips a file below `root`.
+    pub(crate) fn hides_files(root: &Path) -> bool {
+        let files = |all: bool| {
+            let found = walk_of(root, None, !all, all).build().flatten();
+            found.filter(|entry| entry.file_type().is_some_and(|kind| kind.is_file())).count()
+        };
+        files(false) < files(true)
+    }
+
     fn classify(&self, entry: &DirEntry) -> Result<Option<TreeEntry>> {
         let path = entry.path().to_owned();
         let Some(kind) = entry.file_type() else {

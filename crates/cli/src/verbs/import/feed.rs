@@ -41,7 +41,7 @@ pub(crate) struct Skipped {
 /// Imports every row.
 pub(crate) fn feed_rows(
     rows: &mut dyn ReadRows,
-    mut remarks: Option<&mut Remarks>,
+    remarks: &mut Remarks,
     name: &Path,
     loader: &mut Loader<'_>,
     examples: &mut Examples,
@@ -50,18 +50,22 @@ pub(crate) fn feed_rows(
         interrupt::check()?;
         let row = match rows.next_row() {
             Ok(Some(row)) => row,
-            Ok(None) => return Ok(()),
+            Ok(None) => {
+                return rows.empty_namespaces().iter().try_for_each(|name| loader.create_namespace(name));
+            }
             Err(RowError::Io(error)) => return Err(input::failure(name, error)),
             Err(RowError::Malformed { line, what } | RowError::NotText { line, what }) => {
                 return Err(malformed(name, line, &what));
             }
         };
-        if let Some(remarks) = &mut remarks {
-            remarks.see(&row);
-        }
-        let Row { key, value, expiry, line } = row;
+        remarks.see(&row);
+        let Row { key, value, expiry, line, namespace } = row;
         check_lengths(key.len(), value.len()).map_err(|what| malformed(name, line, &what))?;
-        examples.offer(&key);
+        // The example commands name no namespace.
+        if namespace.is_none() {
+            examples.offer(&key);
+        }
+        loader.enter(namespace)?;
         let length = value.len() as u64;
         let staged = Staged { content: Content::Bytes(Bytes::from(value)), length, held_bytes: length };
         loader.add(&key, staged, expiry, Place::Line(line))?;

@@ -13,7 +13,9 @@ use encoding_rs::Encoding;
 
 use crate::decode::{Coding, Decoded};
 use crate::error::{Failure, Result};
-use crate::formats::{Dialect, Format, ReadRows, RowError, reader, separator};
+use crate::formats::{
+    Choice, Dialect, Format, ReadRows, RowError, is_enclosed, is_object_of_entries, reader, separator,
+};
 use crate::human::count;
 use crate::input;
 use crate::interrupt;
@@ -22,30 +24,34 @@ use crate::verbs::import::feed::{check_lengths, malformed};
 use crate::verbs::import::remarks::Remarks;
 
 /// How many bytes at the beginning are examined.
-pub(super) const START_BYTES: usize = 256 << 10;
+pub(crate) const START_BYTES: usize = 256 << 10;
 
 /// The user's options for the rows.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Wanted {
     pub(crate) format: Format,
     pub(crate) dialect: Dialect,
+    pub(crate) choice: Choice,
     pub(crate) separator: Option<u8>,
     pub(crate) encoding: Option<&'static Encoding>,
 }
 
 /// How to read the rows.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Plan {
     format: Format,
     dialect: Dialect,
+    choice: Choice,
     coding: Coding,
+    /// The user said whether there is a header.
+    is_header_settled: bool,
     /// A note to print after the import.
     pub(crate) note: Option<String>,
 }
 
 impl Wanted {
     /// Reads `file` to its end, and decides how to read it again.
-    pub(crate) fn settle_file(self, name: &Path, file: &File, progress: &Progress) -> Result<Plan> {
+    pub(crate) fn settle_file(&self, name: &Path, file: &File, progress: &Progress) -> Result<Plan> {
         let again = || BufReader::with_capacity(START_BYTES, FromStart { file, offset: 0, progress });
         let mut start = Vec::new();
         let read = again().take(START_BYTES as u64).read_to_end(&mut start);
@@ -55,55 +61,61 @@ impl Wanted {
 
     /// Decides how to read an input that begins with `start`. `is_whole` says whether `start` is the whole
     /// input.
-    pub(crate) fn settle_start(self, name: &Path, start: &[u8], is_whole: bool) -> Result<Plan> {
+    pub(crate) fn settle_start(&self, name: &Path, start: &[u8], is_whole: bool) -> Result<Plan> {
         if is_whole { self.settle(name, start, true, &|| start) } else { self.plan(name, start, false) }
     }
 
     /// The plan that the beginning suggests.
-    fn plan(self, name: &Path, start: &[u8], is_whole: bool) -> Result<Plan> {
-        let Self { format, mut dialect, .. } = self;
+    fn plan(&self, name: &Path, start: &[u8], is_whole: bool) -> Result<Plan> {
+        let Self { format, mut dialect, .. } = *self;
         let refused = |what: String| Failure::Input(format!("cannot import {}: {what}", name.display()));
         let mut coding = Coding::EXACT;
         if dialect.text {
             coding = Coding::find(start, is_whole, self.encoding).map_err(refused)?;
         }
-        if let Some(separator) = self.separator {
-            dialect.separator = separator;
-        } else if dialect.text && format == Format::Csv {
+        let text = || {
             let mut text = Vec::new();
             // An error here means a character cut at the end, or a wrong encoding. It shows again when the
             // rows are read.
             let _cut = Decoded::new(start, coding).read_to_end(&mut text);
-            dialect.separator = separator(&text, is_whole).map_err(refused)?;
+            text
+        };
+        let choice = self.choice.clone();
+        if let Some(separator) = self.separator {
+            dialect.separator = separator;
+        } else if dialect.text && format == Format::Csv {
+            dialect.separator = separator(&text(), is_whole, choice.is_made()).map_err(refused)?;
         }
-        Ok(Plan { format, dialect, coding, note: None })
+        dialect.members = format == Format::Json && !choice.is_made() && is_object_of_entries(&text());
+        let note =
+            dialect.members.then(|| "the input is one object, so each member became an entry".to_owned());
+        Ok(Plan { format, dialect, choice, coding, is_header_settled: dialect.header.is_some(), note })
     }
 
     /// Tries this plan on all rows, and then the plans that its errors suggest.
     fn settle<R: BufRead>(
-        self,
+        &self,
         name: &Path,
         start: &[u8],
         is_whole: bool,
         again: &dyn Fn() -> R,
     ) -> Result<Plan> {
         let plan = self.plan(name, start, is_whole)?;
-        let mut remarks = Remarks::new(plan.format);
-        let refusal = plan.check(again(), &mut remarks).err();
-        let may_be_enclosed = plan.format == Format::Tsv && plan.dialect.text && !plan.dialect.escaped;
-        if may_be_enclosed && (refusal.is_some() || remarks.has_enclosed_fields()) {
+        let checked = plan.check(again());
+        let may_be_enclosed = plan.has_raw_tabs() && plan.dialect.text && !plan.dialect.escaped;
+        if may_be_enclosed && !matches!(checked, Ok(false)) {
             let enclosed = plan.enclosed();
-            if enclosed.check(again(), &mut Remarks::new(Format::Csv)).is_ok() {
+            if enclosed.check(again()).is_ok() {
                 return Ok(enclosed);
             }
         }
-        match refusal {
+        match checked.err() {
             None => Ok(plan),
             Some(RowError::NotText { line, .. })
                 if self.may_be_bytes() && has_control_bytes(again(), name)? =>
             {
                 let exact = plan.exact(line);
-                exact.check(again(), &mut remarks).map_err(|error| failure(name, error))?;
+                exact.check(again()).map_err(|error| failure(name, error))?;
                 Ok(exact)
             }
             Some(error) => Err(failure(name, error)),
@@ -119,35 +131,43 @@ impl Wanted {
 impl Plan {
     /// Reads the rows of `input` from its first byte.
     pub(crate) fn reader<'r, R: BufRead + 'r>(&self, input: R) -> Result<Box<dyn ReadRows + 'r>> {
-        reader(self.format, self.dialect, Decoded::new(input, self.coding))
+        reader(self.format, self.dialect, &self.choice, Decoded::new(input, self.coding))
             .ok_or_else(|| Failure::Usage(format!("{} has no rows", self.format.name())))
     }
 
-    /// Collects remarks on the rows, if they are read as text.
-    pub(crate) fn remarks(&self) -> Option<Remarks> {
-        (self.dialect.text && !self.dialect.escaped).then(|| Remarks::new(self.format))
+    /// Collects remarks on the rows.
+    pub(crate) fn remarks(&self) -> Remarks {
+        let format =
+            if self.format == Format::Tsv && !self.has_raw_tabs() { Format::Csv } else { self.format };
+        Remarks::new(format, self.dialect, &self.choice, self.is_header_settled)
     }
 
-    /// Reads all rows without storing them.
-    fn check<R: BufRead>(&self, input: R, remarks: &mut Remarks) -> Result<(), RowError> {
+    /// Whether the rows are tsv whose first tab ends the key, and not a table of any width.
+    fn has_raw_tabs(&self) -> bool {
+        self.format == Format::Tsv && !self.choice.is_made() && self.dialect.header != Some(true)
+    }
+
+    /// Reads all rows without storing them. Returns whether some have the quotes of a spreadsheet.
+    fn check<R: BufRead>(&self, input: R) -> Result<bool, RowError> {
         let mut rows =
             self.reader(input).map_err(|failure| RowError::Io(io::Error::other(failure.to_string())))?;
+        let mut has_enclosed = false;
         while let Some(row) = rows.next_row()? {
             if interrupt::requested() {
                 return Err(RowError::Io(io::Error::other("interrupted")));
             }
             check_lengths(row.key.len(), row.value.len())
                 .map_err(|what| RowError::Malformed { line: row.line, what })?;
-            remarks.see(&row);
+            has_enclosed |= is_enclosed(&row.key, &row.value);
         }
-        Ok(())
+        Ok(has_enclosed)
     }
 
     /// The plan for tab-separated fields that a spreadsheet has quoted.
     fn enclosed(&self) -> Self {
         let dialect = Dialect { separator: b'\t', header: Some(false), ..self.dialect };
         let note = "quotes around fields were taken off, as a spreadsheet writes them; --exact keeps them";
-        Self { format: Format::Csv, dialect, coding: self.coding, note: Some(note.to_owned()) }
+        Self { format: Format::Csv, dialect, note: Some(note.to_owned()), ..self.clone() }
     }
 
     /// The plan for binary rows, the first of which is on `line`.
@@ -157,8 +177,30 @@ impl Plan {
             "the input holds bytes that are no text, the first on line {}, so all of it was taken as with --exact",
             count(line)
         );
-        Self { format: self.format, dialect, coding: Coding::EXACT, note: Some(note) }
+        Self { dialect, coding: Coding::EXACT, note: Some(note), ..self.clone() }
     }
+}
+
+/// Whether an import of text with the options `read` finds the rows that were written with `written`. `start`
+/// is the beginning of the output, and its first `rows_bytes` bytes are complete rows.
+pub(crate) fn reads_as_written(
+    format: Format,
+    written: Dialect,
+    read: Dialect,
+    start: &[u8],
+    rows_bytes: usize,
+) -> bool {
+    let choice = Choice::default();
+    let entries = |dialect| {
+        let mut rows = reader(format, dialect, &choice, &start[..rows_bytes])?;
+        let entries = std::iter::from_fn(|| rows.next_row().transpose());
+        entries.map(|row| row.ok().map(|row| (row.key, row.value))).collect::<Option<Vec<_>>>()
+    };
+    let dialect = Dialect { text: true, ..read };
+    let wanted = Wanted { format, dialect, choice: Choice::default(), separator: None, encoding: None };
+    wanted
+        .plan(Path::new(""), start, start.len() < START_BYTES)
+        .is_ok_and(|plan| plan.coding == Coding::EXACT && entries(plan.dialect) == entries(written))
 }
 
 fn failure(name: &Path, error: RowError) -> Failure {

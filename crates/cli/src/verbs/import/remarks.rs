@@ -3,76 +3,114 @@
 //! Invariant: nothing here changes a row. There is one note per kind, with the first line that it applies to.
 
 use crate::escape::unescape;
-use crate::formats::{Format, Row, shown};
+use crate::formats::{Choice, Dialect, Format, ReadRows, Row, shown};
 use crate::human::{count, counted};
+use crate::verbs::import::first_entry::FirstEntry;
+use crate::verbs::import::repeats::Repeats;
 
 /// Examines rows during an import.
 #[derive(Debug)]
 pub(crate) struct Remarks {
     format: Format,
+    /// The rows are text without escapes.
+    is_plain_text: bool,
+    are_columns_chosen: bool,
+    is_header_settled: bool,
     rows: u64,
+    first: FirstEntry,
+    repeats: Repeats,
     spaced: Seen,
     quoted: Seen,
-    /// Fields in quotes that a spreadsheet has added.
-    enclosed: Seen,
     with_tabs: Seen,
+    with_semicolons: Seen,
     escaped: Seen,
     has_plain_backslash: bool,
-    names_columns: bool,
     /// Empty lines at the end of the input.
     empty: u64,
+    /// The line of the last row, if its key calls it a total.
+    total: Option<u64>,
+    /// Rows that name a namespace.
+    in_namespaces: u64,
 }
 
 /// Rows of one kind: their number, and the first one.
 #[derive(Debug, Default)]
-struct Seen {
+pub(super) struct Seen {
     count: u64,
     first: Option<(u64, String)>,
 }
 
 impl Seen {
-    fn note(&mut self, line: u64, bytes: &[u8]) {
+    pub(super) fn note(&mut self, line: u64, bytes: &[u8]) {
         self.count += 1;
         self.first.get_or_insert_with(|| (line, shown(bytes)));
     }
 
     /// "2 keys, the first on line 4 (…)", or `None` if there were none.
-    fn told(&self, one: &str, many: &str) -> Option<String> {
+    pub(super) fn summary(&self, one: &str, many: &str) -> Option<String> {
         let (line, text) = self.first.as_ref()?;
         Some(format!("{}, the first on line {} ({text}),", counted(self.count, one, many), count(*line)))
     }
 }
 
 impl Remarks {
-    /// Begins without rows.
-    pub(crate) fn new(format: Format) -> Self {
-        let [spaced, quoted, enclosed, with_tabs, escaped] = std::array::from_fn(|_| Seen::default());
-        let (rows, has_plain_backslash, names_columns, empty) = (0, false, false, 0);
+    /// Begins without rows. `is_header_settled` says that the user has decided whether there is a header.
+    pub(crate) fn new(format: Format, dialect: Dialect, choice: &Choice, is_header_settled: bool) -> Self {
         Self {
             format,
-            rows,
-            spaced,
-            quoted,
-            enclosed,
-            with_tabs,
-            escaped,
-            has_plain_backslash,
-            names_columns,
-            empty,
+            is_plain_text: dialect.text && !dialect.escaped,
+            are_columns_chosen: choice.is_made(),
+            is_header_settled,
+            rows: 0,
+            first: FirstEntry::default(),
+            repeats: Repeats::new(),
+            spaced: Seen::default(),
+            quoted: Seen::default(),
+            with_tabs: Seen::default(),
+            with_semicolons: Seen::default(),
+            escaped: Seen::default(),
+            has_plain_backslash: false,
+            empty: 0,
+            total: None,
+            in_namespaces: 0,
         }
+    }
+
+    fn is_table(&self) -> bool {
+        matches!(self.format, Format::Tsv | Format::Csv)
     }
 
     /// Examines a row.
     pub(crate) fn see(&mut self, row: &Row) {
-        let Row { key, value, line, .. } = row;
         self.rows += 1;
+        self.in_namespaces += u64::from(row.namespace.is_some());
+        if self.format != Format::Lines {
+            self.repeats.see(row);
+        }
+        if self.is_table() {
+            self.first.see(row);
+            let is_total = ["total", "grand total", "sum"]
+                .iter()
+                .any(|word| row.key.eq_ignore_ascii_case(word.as_bytes()));
+            self.total = (is_total && self.rows > 2).then_some(row.line);
+        }
+        if self.is_plain_text {
+            self.see_text(row);
+        }
+    }
+
+    fn see_text(&mut self, Row { key, value, line, .. }: &Row) {
         match self.format {
             Format::Lines => self.empty = if value.trim_ascii().is_empty() { self.empty + 1 } else { 0 },
-            Format::Tsv => self.see_tabs(key, value, *line),
+            Format::Tsv => self.see_tabs(value, *line),
+            Format::Csv if key.contains(&b';') => self.with_semicolons.note(*line, key),
             _ => {}
         }
-        if matches!(self.format, Format::Tsv | Format::Csv) && key.trim_ascii().len() < key.len() {
+        if self.is_table() && key.trim_ascii().len() < key.len() {
             self.spaced.note(*line, key);
+        }
+        if !self.format.can_be_escaped() {
+            return;
         }
         for field in [key, value] {
             if !self.has_plain_backslash && field.contains(&b'\\') {
@@ -85,51 +123,59 @@ impl Remarks {
         }
     }
 
-    fn see_tabs(&mut self, key: &[u8], value: &[u8], line: u64) {
-        self.names_columns |=
-            self.rows == 1 && key.eq_ignore_ascii_case(b"key") && value.eq_ignore_ascii_case(b"value");
+    fn see_tabs(&mut self, value: &[u8], line: u64) {
         if value.contains(&b'\t') {
             self.with_tabs.note(line, value);
         }
-        if let [b'"', inner @ .., b'"'] = value {
+        if let [b'"', .., b'"'] = value {
             self.quoted.note(line, value);
-            if inner.windows(2).any(|pair| pair == b"\"\"") {
-                self.enclosed.note(line, value);
-            }
-        }
-        if key.starts_with(b"\"") {
-            self.enclosed.note(line, key);
         }
     }
 
-    /// Whether there are quotes that only a spreadsheet writes.
-    pub(crate) fn has_enclosed_fields(&self) -> bool {
-        self.enclosed.count > 0
-    }
-
-    /// The notes to print.
-    pub(crate) fn notes(&self) -> Vec<String> {
+    /// The notes to print after `reader` has returned its last row.
+    pub(crate) fn notes(&self, reader: &dyn ReadRows) -> Vec<String> {
         let mut notes = Vec::new();
-        if let Some(keys) = self.spaced.told("key", "keys") {
+        if reader.has_header() {
+            notes.extend(self.first.below_header());
+        } else if !self.is_header_settled {
+            notes.extend(self.first.without_header(self.format == Format::Csv));
+        }
+        notes.extend(self.repeats.notes(self.is_table() && !self.are_columns_chosen));
+        if let Some(line) = self.total {
+            notes.push(format!(
+                "line {} looks like the total of the table and went in as an entry",
+                count(line)
+            ));
+        }
+        if self.in_namespaces > 0 {
+            let rows = counted(self.in_namespaces, "row", "rows");
+            notes.push(format!(
+                "{rows} went into the namespace in the field \"namespace\"; `pentad namespaces` lists them"
+            ));
+        }
+        if self.rows > 1 && self.with_semicolons.count == self.rows {
+            notes.push(
+                "every key holds a semicolon; if semicolons separate the columns, use --separator ';'"
+                    .to_owned(),
+            );
+        }
+        if let Some(keys) = self.spaced.summary("key", "keys") {
             notes.push(format!("{keys} began or ended with a space and went in so"));
         }
-        if let Some(values) = self.quoted.told("value", "values") {
+        if let Some(values) = self.quoted.summary("value", "values") {
             notes.push(format!(
                 "{values} went in with the quotes around them; --format csv --separator tab takes such quotes off"
             ));
         }
         if self.rows > 0 && self.with_tabs.count == self.rows {
             notes.push(
-                "every line has more than two columns; all but the first are in the value, with their tabs"
+                "every line has more than two columns; all but the first are in the value, with their tabs; --key COLUMN and \
+                 --value COLUMN choose two"
                     .to_owned(),
             );
         }
-        if self.names_columns && self.rows > 1 {
-            let text = "line 1 names the columns and went in as an entry; --format csv --separator tab takes it as a header";
-            notes.push(text.to_owned());
-        }
         if !self.has_plain_backslash
-            && let Some(fields) = self.escaped.told("field", "fields")
+            && let Some(fields) = self.escaped.summary("field", "fields")
         {
             notes.push(format!(
                 "{fields} hold \\xNN or \\\\ and went in as they are; if `pentad scan` or `export --escaped` wrote them, \
@@ -146,21 +192,16 @@ impl Remarks {
 
 #[cfg(test)]
 mod tests {
-    use pentad_engine::Expiry;
-
     use super::*;
+    use crate::formats::reader;
 
     fn notes(format: Format, rows: &[(&str, &str)]) -> String {
-        let mut remarks = Remarks::new(format);
+        let (dialect, choice) = (Dialect { text: true, ..Dialect::EXACT }, Choice::default());
+        let mut remarks = Remarks::new(format, dialect, &choice, false);
         for ((key, value), line) in rows.iter().zip(1..) {
-            remarks.see(&Row {
-                key: key.as_bytes().into(),
-                value: value.as_bytes().into(),
-                expiry: Expiry::Never,
-                line,
-            });
+            remarks.see(&Row::new(key.as_bytes().into(), value.as_bytes().into(), line));
         }
-        remarks.notes().join("\n")
+        remarks.notes(&*reader(format, dialect, &choice, &b""[..]).unwrap()).join("\n")
     }
 
     #[test]
@@ -179,7 +220,7 @@ mod tests {
             ),
             (Format::Tsv, &[("a", "\"b,c\"")], "went in with the quotes"),
             (Format::Tsv, &[("a", "1\t"), ("b", "2\t")], "more than two columns"),
-            (Format::Tsv, &[("Key", "Value"), ("b", "2")], "names the columns"),
+            (Format::Tsv, &[("Key", "Value"), ("b", "2")], "looks like a header"),
             (Format::Tsv, &[("a", "b\\x09c")], "import them with --escaped"),
             (Format::Lines, &[("1", "a"), ("2", "")], "the last 1 line"),
         ] {

@@ -21,7 +21,6 @@ use crate::real_path::real_path;
 use crate::session;
 use crate::verbs::import::feed::{Skipped, feed_rows, feed_tree};
 use crate::verbs::import::plan::{Plan, START_BYTES};
-use crate::verbs::import::remarks::Remarks;
 use crate::verbs::import::report::{self, Examples};
 use crate::verbs::import::source::Source;
 use crate::verbs::import::store::copy;
@@ -34,7 +33,7 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
     if let Some(url) = url_of(&arguments.path) {
         return from_bucket(global, arguments, url);
     }
-    let mut source = Source::find(arguments)?;
+    let mut source = Source::find(global, arguments)?;
     interrupt::watch()?;
     let begun = Instant::now();
     let nothing = |failure: Failure| failure.after("nothing was imported".to_owned());
@@ -74,6 +73,10 @@ fn from_bucket(global: &Global, arguments: &ImportArgs, url: &str) -> Result<()>
         encoding: None,
         exact: false,
         keys: None,
+        key: None,
+        value: None,
+        row_as_json: false,
+        formulas_as_text: false,
         ..
     } = arguments
     else {
@@ -181,10 +184,10 @@ fn feed(
             loader.begin();
             let mut remarks = plan.remarks();
             let mut rows = plan.reader(input)?;
-            feed_rows(&mut *rows, remarks.as_mut(), &name, loader, examples)?;
+            feed_rows(&mut *rows, &mut remarks, &name, loader, examples)?;
             let left_out = rows.left_out().map(|what| format!("left out {what}"));
-            let notes = remarks.iter().flat_map(Remarks::notes);
-            plan.note.into_iter().chain(left_out).chain(notes).for_each(|note| progress.note(&note));
+            let notes = rows.notes().into_iter().chain(remarks.notes(&*rows));
+            plan.note.iter().cloned().chain(left_out).chain(notes).for_each(|note| progress.note(&note));
             Ok(Skipped::default())
         }
     }

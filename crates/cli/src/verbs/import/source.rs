@@ -5,9 +5,9 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use crate::args::ImportArgs;
+use crate::args::{Global, ImportArgs};
 use crate::error::{Failure, Result};
-use crate::formats::{Dialect, Format};
+use crate::formats::{Choice, Dialect, Format, Formulas};
 use crate::input::Origin;
 use crate::real_path::real_path;
 use crate::verbs::import::container::Container;
@@ -33,11 +33,11 @@ pub(crate) enum Source {
 
 impl Source {
     /// Examines the path to import.
-    pub(crate) fn find(arguments: &ImportArgs) -> Result<Self> {
+    pub(crate) fn find(global: &Global, arguments: &ImportArgs) -> Result<Self> {
         let path = &arguments.path;
         if path == Path::new("-") {
             let name = PathBuf::from("standard input");
-            return Self::rows(arguments, name, Origin::Standard, None);
+            return Self::rows(global, arguments, name, Origin::Standard, None);
         }
         let refused = |error| Failure::Usage(format!("cannot import {}: {error}", path.display()));
         let metadata = fs::metadata(path).map_err(refused)?;
@@ -59,12 +59,18 @@ impl Source {
                 let container = Container::new(path.clone(), file, metadata.len(), arguments.keys.clone());
                 return Ok(Self::Container(container));
             }
-            return Self::rows(arguments, path.clone(), Origin::File(file), Some(metadata.len()));
+            return Self::rows(global, arguments, path.clone(), Origin::File(file), Some(metadata.len()));
         }
-        Self::rows(arguments, path.clone(), Origin::Waiting(path.clone()), None)
+        Self::rows(global, arguments, path.clone(), Origin::Waiting(path.clone()), None)
     }
 
-    fn rows(arguments: &ImportArgs, name: PathBuf, origin: Origin, length: Option<u64>) -> Result<Self> {
+    fn rows(
+        global: &Global,
+        arguments: &ImportArgs,
+        name: PathBuf,
+        origin: Origin,
+        length: Option<u64>,
+    ) -> Result<Self> {
         let format = match arguments.format.or_else(|| Format::of_extension(&arguments.path)) {
             Some(Format::Dir) => {
                 return Err(Failure::Usage(format!("{} is not a directory, as dir needs", name.display())));
@@ -88,9 +94,21 @@ impl Source {
             _ => None,
         };
         let (escaped, text) = (arguments.escaped, !arguments.exact);
-        let dialect = Dialect { escaped, header, text, ..Dialect::EXACT };
+        let marked_formulas = Formulas::of(format, escaped).filter(|_| arguments.formulas_as_text);
+        let namespaces = global.namespace().is_none() && global.bucket()?.is_none();
+        let dialect = Dialect { escaped, header, text, marked_formulas, namespaces, ..Dialect::EXACT };
+        let choice = Choice {
+            key: arguments.key.clone(),
+            value: arguments.value.clone(),
+            row_as_json: arguments.row_as_json,
+        };
         let (separator, encoding) = (arguments.separator, arguments.encoding);
-        Ok(Self::Rows { name, origin, length, wanted: Wanted { format, dialect, separator, encoding } })
+        Ok(Self::Rows {
+            name,
+            origin,
+            length,
+            wanted: Wanted { format, dialect, choice, separator, encoding },
+        })
     }
 
     /// The number of bytes to read, if known.
@@ -129,8 +147,23 @@ fn check_options(arguments: &ImportArgs, format: Format) -> Result<()> {
     if arguments.escaped && !format.can_be_escaped() {
         return unfit("--escaped", "lines, tsv and csv");
     }
-    if (arguments.header || arguments.no_header) && format != Format::Csv {
-        return unfit(if arguments.header { "--header" } else { "--no-header" }, "csv");
+    let is_table = matches!(format, Format::Tsv | Format::Csv);
+    let of_tables = [
+        (arguments.header, "--header"),
+        (arguments.no_header, "--no-header"),
+        (arguments.formulas_as_text, "--formulas-as-text"),
+    ];
+    if let Some((_, option)) = of_tables.iter().find(|(is_given, _)| *is_given && !is_table) {
+        return unfit(option, "tsv and csv");
+    }
+    let has_columns = is_table || matches!(format, Format::Jsonl | Format::Json);
+    let of_columns = [
+        (arguments.key.is_some(), "--key"),
+        (arguments.value.is_some(), "--value"),
+        (arguments.row_as_json, "--row-as-json"),
+    ];
+    if let Some((_, option)) = of_columns.iter().find(|(is_given, _)| *is_given && !has_columns) {
+        return unfit(option, "tsv, csv, jsonl and json");
     }
     if arguments.separator.is_some() && format != Format::Csv {
         return unfit("--separator", "csv");

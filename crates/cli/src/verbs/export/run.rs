@@ -1,4 +1,4 @@
-//! `export`: writes one consistent view of a keyspace to files, rows, or a store in a bucket.
+//! The steps of an export: select the format, write one view, report.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,17 +10,16 @@ use crate::args::{AsOf, ExportArgs, Global};
 use crate::bucket::{self, url_of};
 use crate::error::{Failure, Result};
 use crate::formats::dir::{Policy, Unpacked, unpack};
-use crate::formats::{Dialect, Entry, Format, ROW_VALUE_BYTES_MAX, WriteError, WriteRows, writer};
+use crate::formats::{Dialect, Format, Formulas, writer};
 use crate::human;
 use crate::interrupt;
 use crate::json::insert_bytes;
 use crate::loader::Loader;
 use crate::output::{Output, warn};
-use crate::place::{Listing, Look, Seen};
+use crate::place::Look;
 use crate::progress::Progress;
-use crate::real_path::real_path;
 use crate::session;
-use crate::target::Target;
+use crate::verbs::export::rows::write_rows;
 use crate::verbs::import::{Examples, copy};
 
 /// The most entries in one commit to a bucket.
@@ -32,6 +31,9 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
         // A scan of such a store cannot continue after a damaged block.
         return Err(session::not_in_a_bucket("--skip-damaged"));
     }
+    if arguments.all_namespaces && global.namespace().is_some() {
+        return Err(Failure::Usage("--all-namespaces and --namespace exclude each other".to_owned()));
+    }
     if let Some(url) = url_of(&arguments.path) {
         return export(global, arguments, |place| write_store(place, url, arguments));
     }
@@ -40,6 +42,7 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
         escaped: arguments.escaped,
         header: arguments.no_header.then_some(false),
         drop_keys: arguments.drop_keys,
+        marked_formulas: Formulas::of(format, arguments.escaped).filter(|_| arguments.formulas_as_text),
         ..Dialect::EXACT
     };
     let policy = Policy { force: arguments.force, skip_damaged: arguments.skip_damaged };
@@ -47,7 +50,7 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
         let progress = Progress::new("exporting", None);
         let exported = match writer(format, dialect) {
             None => unpack(place, &arguments.path, policy, &progress),
-            Some(rows) => write_rows(place, rows, (format, dialect), &arguments.path, policy, &progress),
+            Some(rows) => write_rows(place, rows, (format, dialect), arguments, policy, &progress),
         };
         progress.clear();
         exported
@@ -62,25 +65,21 @@ fn export(
 ) -> Result<()> {
     interrupt::watch()?;
     let begun = Instant::now();
-    let (exported, sequence, others) = session::look(global, arguments.reading, AsOf::default(), |place| {
-        place.pin()?;
-        let exported = write(place)?;
-        let others = if global.namespace().is_none() { place.namespaces()?.0 } else { Vec::new() };
-        Ok((exported, place.sequence()?, others))
-    })?;
+    let (exported, sequence, (others, fault)) =
+        session::look(global, arguments.reading, AsOf::default(), |place| {
+            place.pin()?;
+            let exported = write(place)?;
+            let omits_others = global.namespace().is_none() && !arguments.all_namespaces;
+            let others = if omits_others { place.namespaces()? } else { (Vec::new(), None) };
+            Ok((exported, place.sequence()?, others))
+        })?;
     // If the rows go to standard output, nothing else may be written there.
     if !is_standard(&arguments.path) {
         report(global, arguments, &exported, sequence, begun.elapsed())?;
     }
-    if exported.exact > 0 {
-        let entries = human::counted(exported.exact, "entry comes", "entries come");
-        warn(&format!(
-            "{entries} back as written only with `import --exact`: they hold carriage returns, quotes or bytes that are no text"
-        ));
-    }
-    if let Some(note) = namespaces_left_out(&others) {
-        warn(&note);
-    }
+    let unknown = fault.map(|fault| format!("namespaces may be missing from this export: {fault}"));
+    let notes = exported.warnings.iter().cloned().chain(losses(&exported));
+    notes.chain(namespaces_left_out(&others)).chain(unknown).for_each(|note| warn(&note));
     match exported.damaged {
         0 => Ok(()),
         entries => {
@@ -88,6 +87,23 @@ fn export(
             Err(Failure::Damage(format!("{entries} left out; the rest is exported")))
         }
     }
+}
+
+/// Names the data that no option of `import` restores.
+fn losses(exported: &Unpacked) -> impl Iterator<Item = String> {
+    [
+        (
+            exported.lost_deadlines,
+            "lost the time to live and would never expire after an import; jsonl and json keep it",
+        ),
+        (
+            exported.unnamed,
+            "stored under a hash alone cannot be exported without a key; `pentad backup` takes everything",
+        ),
+    ]
+    .into_iter()
+    .filter(|(entries, _)| *entries > 0)
+    .map(|(entries, loss)| format!("{} {loss}", human::counted(entries, "entry", "entries")))
 }
 
 /// Names the namespaces that are missing from an export of the store's own keyspace.
@@ -100,7 +116,7 @@ fn namespaces_left_out(names: &[String]) -> Option<String> {
     }
     (!names.is_empty()).then(|| {
         format!(
-            "{} not in this export: {}; --namespace NAME exports one, and `pentad backup` takes all",
+            "{} not in this export: {}; --all-namespaces writes all to jsonl, and --namespace NAME exports one",
             human::counted(names.len() as u64, "namespace is", "namespaces are"),
             shown.join(", ")
         )
@@ -122,6 +138,7 @@ fn report(
         object.insert("seconds".to_owned(), json!(time.as_secs_f64()));
         object.insert("sequence".to_owned(), sequence.into());
         object.insert("damaged".to_owned(), exported.damaged.into());
+        object.insert("namespaces".to_owned(), exported.namespaces.into());
         insert_bytes(&mut object, "path", arguments.path.as_os_str().as_encoded_bytes());
         output.json(&object.into())?;
     } else {
@@ -171,6 +188,12 @@ fn format(arguments: &ExportArgs) -> Result<Format> {
     if arguments.drop_keys && format != Format::Lines {
         return unfit("--drop-keys", "lines");
     }
+    if arguments.formulas_as_text && Formulas::of(format, arguments.escaped).is_none() {
+        return unfit("--formulas-as-text", "tsv and csv");
+    }
+    if arguments.all_namespaces && !matches!(format, Format::Jsonl | Format::Json) {
+        return unfit("--all-namespaces", "jsonl and json");
+    }
     Ok(format)
 }
 
@@ -185,18 +208,28 @@ fn is_other_file(path: &Path) -> bool {
     !path.is_dir() && EXTENSIONS.iter().any(|other| extension.eq_ignore_ascii_case(other))
 }
 
-fn is_standard(path: &Path) -> bool {
+pub(super) fn is_standard(path: &Path) -> bool {
     path == Path::new("-")
 }
 
 /// Copies the entries into the store at `url`.
 fn write_store(place: &dyn Look, url: &str, arguments: &ExportArgs) -> Result<Unpacked> {
-    let ExportArgs { format: None, escaped: false, no_header: false, drop_keys: false, .. } = arguments
+    let ExportArgs {
+        format: None,
+        escaped: false,
+        no_header: false,
+        drop_keys: false,
+        formulas_as_text: false,
+        ..
+    } = arguments
     else {
         return Err(Failure::Usage("a URL names a store, which takes no options of formats".to_owned()));
     };
     if arguments.skip_damaged {
         return Err(session::not_in_a_bucket("--skip-damaged"));
+    }
+    if arguments.all_namespaces {
+        return Err(session::not_in_a_bucket("--all-namespaces"));
     }
     // This check only reads, so a refused export does not shut out the writer of that store.
     if !arguments.force && bucket::has_entries(url)? {
@@ -207,100 +240,18 @@ fn write_store(place: &dyn Look, url: &str, arguments: &ExportArgs) -> Result<Un
     let loaded = bucket::alter(url, true, |into| {
         copy(place, into, Loader::new(into, BATCH_ROWS, None), &mut Examples::default())
     })?;
-    Ok(Unpacked { entries: loaded.entries, bytes: loaded.bytes, ..Unpacked::default() })
-}
-
-fn write_rows(
-    place: &dyn Look,
-    mut rows: Box<dyn WriteRows>,
-    (format, dialect): (Format, Dialect),
-    path: &Path,
-    policy: Policy,
-    progress: &Progress,
-) -> Result<Unpacked> {
-    let mut target = if is_standard(path) {
-        Target::standard()
-    } else {
-        if let Some(directory) = place.directory()
-            && real_path(path)?.starts_with(real_path(directory)?)
-        {
-            return Err(Failure::Refused(format!(
-                "cannot export to {}: it is inside the store",
-                path.display()
-            )));
-        }
-        Target::file(path, policy.force)?
-    };
-    let mut exported = Unpacked::default();
-    let mut write = || -> Result<()> {
-        rows.begin(target.stream()).map_err(|error| target.failure(error))?;
-        // Only JSON can hold deadlines, and looking one up costs as much as the row itself. Without the
-        // deadline, an import would bring back an expired entry for ever.
-        let deadlines = matches!(format, Format::Jsonl | Format::Json);
-        let listing = Listing { deadlines, ..Listing::all() };
-        for row in place.rows(&listing)? {
-            interrupt::check()?;
-            let Seen { key, value, deadline } = match row {
-                Ok(row) => row,
-                // The rows after a damaged one still follow.
-                Err(failure) => {
-                    exported.leave_out(failure, policy, progress)?;
-                    continue;
-                }
-            };
-            if value.len() as u64 > ROW_VALUE_BYTES_MAX {
-                let what = format!(
-                    "its value has {} bytes, and rows end at {ROW_VALUE_BYTES_MAX}; use dir",
-                    value.len()
-                );
-                return Err(refused(&key, format, &what));
-            }
-            let entry = Entry { key: &key, value: &value, deadline };
-            match rows.write_row(entry, target.stream()) {
-                Ok(()) => {}
-                Err(WriteError::Io(error)) => return Err(target.failure(error)),
-                Err(WriteError::Refused(what)) => return Err(refused(&key, format, &what)),
-            }
-            let bytes = (key.len() + value.len()) as u64;
-            exported.entries += 1;
-            exported.exact += u64::from(!dialect.escaped && needs_exact(format, &key, &value));
-            exported.bytes += bytes;
-            progress.add(bytes);
-        }
-        rows.end(target.stream()).map_err(|error| target.failure(error))
-    };
-    match write() {
-        Ok(()) => {}
-        Err(Failure::ClosedPipe) => return Err(Failure::ClosedPipe),
-        Err(failure) => {
-            let mut state = target.abandon(exported.entries);
-            if failure.is_damage() {
-                state.push_str("; --skip-damaged leaves out what is damaged and goes on");
-            }
-            return Err(failure.after(state));
-        }
-    }
-    target.complete()?;
+    let mut exported = Unpacked { entries: loaded.entries, bytes: loaded.bytes, ..Unpacked::default() };
+    exported.count_unnamed(place, loaded.entries);
     Ok(exported)
 }
 
-/// Whether an import of `format` without `--exact` would change this entry.
-fn needs_exact(format: Format, key: &[u8], value: &[u8]) -> bool {
-    let is_text = |bytes: &[u8]| str::from_utf8(bytes).is_ok_and(|text| !text.starts_with('\u{feff}'));
-    match format {
-        Format::Tsv => value.ends_with(b"\r") || key.starts_with(b"\"") || !is_text(key) || !is_text(value),
-        Format::Lines => value.ends_with(b"\r") || !is_text(value),
-        _ => false,
-    }
-}
-
-fn refused(key: &[u8], format: Format, what: &str) -> Failure {
-    Failure::Refused(format!("{} cannot hold key {}: {what}", format.name(), escape_key(key)))
-}
-
 fn summary(exported: &Unpacked, time: Duration, path: &Path) -> String {
+    let namespaces = match exported.namespaces {
+        0 => String::new(),
+        number => format!(" with {}", human::counted(number, "namespace", "namespaces")),
+    };
     format!(
-        "exported {} ({}) to {} in {}: {} entries/s, {}/s",
+        "exported {} ({}){namespaces} to {} in {}: {} entries/s, {}/s",
         human::counted(exported.entries, "entry", "entries"),
         human::bytes(exported.bytes),
         path.display(),

@@ -1,0 +1,10 @@
+//! `export`: writes one consistent view of a keyspace, or of all, to files, rows, or a store in a bucket.
+//!
+//! `run.rs` selects the format and reports the result. `rows.rs` writes the formats of rows. `caveats.rs`
+//! finds the entries that an import or a spreadsheet would change.
+
+mod caveats;
+mod rows;
+mod run;
+
+pub(crate) use run::run;

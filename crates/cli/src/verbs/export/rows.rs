@@ -1,0 +1,146 @@
+//! Writes the entries of one keyspace, or of all, as rows.
+
+use std::borrow::Cow;
+use std::io::Write;
+
+use pentad_engine::escape_key;
+
+use crate::args::ExportArgs;
+use crate::error::{Failure, Result};
+use crate::formats::dir::{Policy, Unpacked};
+use crate::formats::{Dialect, Entry, Format, ROW_VALUE_BYTES_MAX, WriteError, WriteRows};
+use crate::interrupt;
+use crate::place::{Listing, Look, Seen};
+use crate::progress::Progress;
+use crate::real_path::real_path;
+use crate::target::Target;
+use crate::verbs::export::caveats::Caveats;
+use crate::verbs::export::run::is_standard;
+
+/// An export of rows in progress.
+struct Export<'e> {
+    rows: Box<dyn WriteRows>,
+    format: Format,
+    dialect: Dialect,
+    target: Target,
+    policy: Policy,
+    progress: &'e Progress,
+    exported: Unpacked,
+    caveats: Caveats,
+}
+
+/// Writes the entries of `place` and, with `--all-namespaces`, those of its namespaces.
+pub(super) fn write_rows(
+    place: &dyn Look,
+    rows: Box<dyn WriteRows>,
+    (format, dialect): (Format, Dialect),
+    arguments: &ExportArgs,
+    policy: Policy,
+    progress: &Progress,
+) -> Result<Unpacked> {
+    let path = &arguments.path;
+    let target = if is_standard(path) {
+        Target::standard()
+    } else {
+        if let Some(directory) = place.directory()
+            && real_path(path)?.starts_with(real_path(directory)?)
+        {
+            let text = format!("cannot export to {}: it is inside the store", path.display());
+            return Err(Failure::Refused(text));
+        }
+        Target::file(path, policy.force)?
+    };
+    let (exported, caveats) = (Unpacked::default(), Caveats::new(format, dialect));
+    let mut export = Export { rows, format, dialect, target, policy, progress, exported, caveats };
+    match export.write_all(place, arguments.all_namespaces) {
+        Ok(()) => {}
+        Err(Failure::ClosedPipe) => return Err(Failure::ClosedPipe),
+        Err(failure) => {
+            let mut state = export.target.abandon(export.exported.entries);
+            if failure.is_damage() {
+                state.push_str("; --skip-damaged leaves out what is damaged and goes on");
+            }
+            return Err(failure.after(state));
+        }
+    }
+    export.target.complete()?;
+    Ok(Unpacked { warnings: export.caveats.warnings(), ..export.exported })
+}
+
+impl Export<'_> {
+    fn write_all(&mut self, place: &dyn Look, all_namespaces: bool) -> Result<()> {
+        let (names, fault) = if all_namespaces { place.namespaces()? } else { (Vec::new(), None) };
+        if let Some(fault) = fault {
+            self.exported.leave_out(Failure::Damage(fault), self.policy, self.progress)?;
+        }
+        let begun = self.rows.begin(&mut self.caveats.record(self.target.stream()));
+        begun.map_err(|error| self.target.failure(error))?;
+        self.write_keyspace(place, None)?;
+        for name in &names {
+            let before = self.exported.entries;
+            place.in_namespace(name, &mut |part| self.write_keyspace(part, Some(name)))?;
+            if self.exported.entries == before {
+                let written = self.rows.write_namespace(name, self.target.stream());
+                written.map_err(|error| self.target.failure(error))?;
+            }
+            self.exported.namespaces += 1;
+        }
+        self.rows.end(self.target.stream()).map_err(|error| self.target.failure(error))
+    }
+
+    fn write_keyspace(&mut self, place: &dyn Look, namespace: Option<&str>) -> Result<()> {
+        let holds_deadlines = matches!(self.format, Format::Jsonl | Format::Json);
+        let mut listed = 0;
+        for row in place.rows(&Listing { deadlines: true, ..Listing::all() })? {
+            interrupt::check()?;
+            listed += 1;
+            let Seen { key, value, deadline } = match row {
+                Ok(row) => row,
+                // The rows after a damaged one still follow.
+                Err(failure) => {
+                    self.exported.leave_out(failure, self.policy, self.progress)?;
+                    continue;
+                }
+            };
+            let entry = Entry { key: &key, value: &value, deadline, namespace };
+            match write_entry(&mut *self.rows, self.dialect, entry, &mut self.caveats, self.target.stream()) {
+                Ok(()) => {}
+                Err(WriteError::Io(error)) => return Err(self.target.failure(error)),
+                Err(WriteError::Refused(why)) => {
+                    let within =
+                        namespace.map(|name| format!(" of the namespace {}", escape_key(name.as_bytes())));
+                    let (format, key, within) =
+                        (self.format.name(), escape_key(&key), within.unwrap_or_default());
+                    return Err(Failure::Refused(format!("{format} cannot hold key {key}{within}: {why}")));
+                }
+            }
+            let bytes = (key.len() + value.len()) as u64;
+            self.exported.entries += 1;
+            self.exported.bytes += bytes;
+            self.exported.lost_deadlines += u64::from(deadline.is_some() && !holds_deadlines);
+            self.progress.add(bytes);
+        }
+        self.exported.count_unnamed(place, listed);
+        Ok(())
+    }
+}
+
+/// Writes one entry, with its formulas marked if the dialect says so, and shows it to `caveats`.
+pub(super) fn write_entry(
+    rows: &mut dyn WriteRows,
+    dialect: Dialect,
+    entry: Entry<'_>,
+    caveats: &mut Caveats,
+    out: &mut dyn Write,
+) -> Result<(), WriteError> {
+    let length = entry.value.len();
+    if length as u64 > ROW_VALUE_BYTES_MAX {
+        let why = format!("its value has {length} bytes, and rows end at {ROW_VALUE_BYTES_MAX}; use dir");
+        return Err(WriteError::Refused(why));
+    }
+    let [key, value] = [entry.key, entry.value]
+        .map(|field| dialect.marked_formulas.map_or(Cow::Borrowed(field), |formulas| formulas.mark(field)));
+    rows.write_row(Entry { key: &key, value: &value, ..entry }, &mut caveats.record(out))?;
+    caveats.see(&key, &value, key.len() + value.len() > entry.key.len() + length);
+    Ok(())
+}

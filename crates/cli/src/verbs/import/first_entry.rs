@@ -1,0 +1,130 @@
+//! Notices that the first entry of a table may be a header.
+//!
+//! Invariant: the row stays an entry; the result is only a note.
+
+use crate::formats::{Row, shown};
+use crate::human::count;
+
+/// A longer field is not the name of a column.
+const NAME_BYTES_MAX: usize = 64;
+
+/// Words in which the names of columns and the rows of their types often end.
+const NAMES: [&str; 32] = [
+    "amount",
+    "category",
+    "city",
+    "code",
+    "color",
+    "colour",
+    "content",
+    "count",
+    "country",
+    "data",
+    "date",
+    "description",
+    "email",
+    "field",
+    "id",
+    "int",
+    "integer",
+    "item",
+    "key",
+    "label",
+    "name",
+    "number",
+    "price",
+    "product",
+    "setting",
+    "str",
+    "string",
+    "text",
+    "title",
+    "type",
+    "val",
+    "value",
+];
+
+/// The first entry, and how the later ones differ from it.
+#[derive(Debug, Default)]
+pub(crate) struct FirstEntry {
+    rows: u64,
+    /// The line, key and value of the first entry, if these are short enough for names.
+    first: Option<(u64, [String; 2])>,
+    /// For key and value: how many later rows have a number there, and whether one has other text.
+    numbers: [u64; 2],
+    has_text: [bool; 2],
+}
+
+impl FirstEntry {
+    /// Examines a row.
+    pub(crate) fn see(&mut self, row: &Row) {
+        self.rows += 1;
+        // In tsv, further columns are part of the value.
+        let value = row.value.split(|byte| *byte == b'\t').next().unwrap_or_default();
+        let fields = [row.key.trim_ascii(), value.trim_ascii()];
+        if self.rows == 1 {
+            let are_short = fields.iter().all(|field| field.len() <= NAME_BYTES_MAX);
+            self.first =
+                are_short.then(|| (row.line, fields.map(|field| String::from_utf8_lossy(field).into())));
+            return;
+        }
+        for (column, field) in fields.into_iter().enumerate() {
+            self.numbers[column] += u64::from(is_number(field));
+            self.has_text[column] |= !field.is_empty() && !is_number(field);
+        }
+    }
+
+    /// The note for a table whose header the reader has skipped.
+    pub(crate) fn below_header(&self) -> Option<String> {
+        let row = self.describe().filter(|_| self.looks_like_names())?;
+        Some(format!(
+            "{row} looks like a second header and went in as an entry; if it is one, remove that line"
+        ))
+    }
+
+    /// The note for a table without a header. If the format usually has one (`is_usual`), any two words count.
+    pub(crate) fn without_header(&self, is_usual: bool) -> Option<String> {
+        let (_, [key, value]) = self.first.as_ref()?;
+        let row = self.describe()?;
+        let advice = "--header skips it, and --no-header keeps this note away";
+        if self.rows > 1 && key.eq_ignore_ascii_case("value") && value.eq_ignore_ascii_case("key") {
+            return Some(format!(
+                "{row} names the columns and went in as an entry, so keys and values are swapped; --header reads them by name"
+            ));
+        }
+        if self.rows > 1 && self.looks_like_names() {
+            return Some(format!("{row} looks like a header and went in as an entry; {advice}"));
+        }
+        let is_word =
+            |field: &str| !field.is_empty() && !is_number(field.as_bytes()) && !field.contains([':', '@']);
+        (is_usual && (is_word(key) && is_word(value) || is_name(key) && self.rows > 1))
+            .then(|| format!("{row} went in as an entry; if it is a header, {advice}"))
+    }
+
+    fn describe(&self) -> Option<String> {
+        let (line, [key, value]) = self.first.as_ref()?;
+        Some(format!("line {} ({}, {})", count(*line), shown(key.as_bytes()), shown(value.as_bytes())))
+    }
+
+    /// Whether the first entry has two common names, or text above a column of numbers.
+    fn looks_like_names(&self) -> bool {
+        let Some((_, fields)) = &self.first else { return false };
+        let heads_numbers = |column: usize| {
+            let numbers_min = if fields.iter().any(|field| is_name(field)) { 1 } else { 2 };
+            !fields[column].is_empty() && self.numbers[column] >= numbers_min && !self.has_text[column]
+        };
+        !fields.iter().any(|field| is_number(field.as_bytes()))
+            && (fields.iter().all(|field| is_name(field)) || heads_numbers(0) || heads_numbers(1))
+    }
+}
+
+fn is_name(field: &str) -> bool {
+    let last = field.rsplit([' ', '_', '-', '.']).next().unwrap_or_default();
+    NAMES.iter().any(|name| last.eq_ignore_ascii_case(name))
+}
+
+/// Whether the field is a number, a date or a time.
+fn is_number(field: &[u8]) -> bool {
+    field.iter().all(|byte| byte.is_ascii_digit() || b"+-.,:/%$ eETZ".contains(byte))
+        && field.iter().any(u8::is_ascii_digit)
+}
