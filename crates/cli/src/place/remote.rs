@@ -8,6 +8,7 @@ use std::fmt;
 use std::io::{Cursor, Read};
 use std::ops::{Bound, ControlFlow};
 use std::path::Path;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -39,7 +40,7 @@ const AGAIN: Duration = Duration::from_millis(50);
 pub(crate) struct Remote {
     // Declared before the runtime, so that it is dropped before it.
     client: Client,
-    runtime: Runtime,
+    runtime: Rc<Runtime>,
     /// The view in which to read; `None` for the newest commit.
     view: Cell<Option<View>>,
     consistency: Consistency,
@@ -63,7 +64,7 @@ impl Remote {
         let name = endpoints.join(",");
         let consistency = Consistency::Linearizable;
         let view = Cell::new(at.map(View::of_commit));
-        Ok(Self { client, runtime, view, consistency, namespace: String::new(), name })
+        Ok(Self { client, runtime: Rc::new(runtime), view, consistency, namespace: String::new(), name })
     }
 
     /// Sets the consistency of reads, if the user chose one.
@@ -207,6 +208,17 @@ impl Look for Remote {
         Ok((told.names, told.fault))
     }
 
+    fn in_namespace(&self, name: &str, work: &mut dyn FnMut(&dyn Look) -> Result<()>) -> Result<()> {
+        work(&Self {
+            client: self.client.clone(),
+            runtime: Rc::clone(&self.runtime),
+            view: self.view.clone(),
+            consistency: self.consistency,
+            namespace: name.to_owned(),
+            name: self.name.clone(),
+        })
+    }
+
     fn watch(
         &self,
         wanted: &WatchWanted,
@@ -320,6 +332,12 @@ impl Alter for Remote {
 
     fn changes(&self) -> Box<dyn Changes + '_> {
         Box::new(RemoteChanges { remote: self, batch: Batch::new() })
+    }
+
+    fn changes_in(&self, namespace: &str) -> Result<Box<dyn Changes + '_>> {
+        let mut batch = Batch::new();
+        batch.make_namespace(namespace).in_namespace(namespace);
+        Ok(Box::new(RemoteChanges { remote: self, batch }))
     }
 
     fn stage(

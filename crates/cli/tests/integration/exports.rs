@@ -1,5 +1,6 @@
 //! An export comes back through import, with all namespaces if asked, or it names the loss.
 
+use crate::both::Both;
 use crate::run::Ran;
 use crate::support::Sandbox;
 
@@ -58,6 +59,49 @@ fn formulas_get_a_warning_and_an_option_keeps_them_text() {
         assert_eq!(sandbox.read(path), marked.as_bytes());
         on_copy(&sandbox, &["import", path, "--formulas-as-text"]);
         assert_eq!(on_copy(&sandbox, &["scan"]).text(), sandbox.done(&["scan"]).text());
+    }
+}
+
+/// The export that rescues the last node of a cluster held only the store's own keyspace.
+#[test]
+fn a_rescue_export_carries_all_namespaces_and_comes_back() {
+    const ROWS: &str = r#"{"key":"first","value":"1"}
+{"namespace":"a \"b\"","key":"first","value_base64":"/w==","expires_ns":18000000000000000000}
+{"namespace":"empty"}
+{"namespace":"orders","key":"1","value":"tea"}
+{"namespace":"orders","key":"2","value":"salt"}
+{"namespace":"orders","key":"3","value":"rice"}
+"#;
+    let both = Both::new();
+    both.sandbox.write("in.jsonl", ROWS);
+    for imported in
+        [Both::local, Both::remote].map(|on| on(&both, &["import", "in.jsonl", "--batch", "2"], b""))
+    {
+        assert!(imported.code == 0 && !imported.errors.contains("repeated"), "{imported:?}");
+    }
+    let all = ["export", "-", "--format", "jsonl", "--all-namespaces"];
+    let exported = both.same(&all);
+    assert_eq!((exported.text(), &*exported.errors), (ROWS, ""));
+    assert_eq!(both.remote(&[&all[..], &["--consistency", "eventual"]].concat(), b"").text(), ROWS);
+    assert!(both.same(&all[..4]).errors.contains("--all-namespaces"));
+    assert_eq!(both.same(&["scan", "--namespace", "orders", "--keys"]).text(), "1\n2\n3\n");
+
+    let sandbox = both.into_files();
+    let stopped: Ran = sandbox
+        .pentad_on("node", &["export", "all.json", "--all-namespaces", "--json"])
+        .output()
+        .unwrap()
+        .into();
+    assert_eq!(stopped.json()[0]["namespaces"], 3, "{stopped:?}");
+    on_copy(&sandbox, &["import", "all.json"]);
+    assert_eq!(on_copy(&sandbox, &all).text(), ROWS);
+    for refused in [
+        &["export", "all.csv", "--all-namespaces"][..],
+        &["export", "one.jsonl", "--all-namespaces", "--namespace", "orders"],
+        &["import", "all.json", "--namespace", "other"],
+    ] {
+        let ran = sandbox.run(refused);
+        assert!(ran.code == 2 && ran.errors.contains("namespace"), "{refused:?}: {ran:?}");
     }
 }
 
