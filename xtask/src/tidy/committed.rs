@@ -15,9 +15,8 @@ use crate::tidy::tree::git_paths;
 const FILE_BYTES_MAX: u64 = 512 * 1024;
 /// The greatest total size of a crate's files.
 const CRATE_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// The most files in a crate. This is meant to catch leftovers of tests and tools, because small source files
-/// are welcome.
-const CRATE_FILES_MAX: u64 = 600;
+/// The most files in a crate besides its Rust source. This catches leftovers of tests and tools.
+const CRATE_FILES_MAX: u64 = 200;
 
 /// The findings in the repository at `root`.
 pub(crate) fn findings(root: &Path) -> Result<Vec<Finding>> {
@@ -61,13 +60,13 @@ fn too_big(files: &[(String, u64)]) -> Vec<Finding> {
         }
         if let Some(end) = path.strip_prefix("crates/").and_then(|inside| inside.find('/')) {
             let (count, sum) = crates.entry(&path[.."crates/".len() + end]).or_default();
-            (*count, *sum) = (*count + 1, *sum + bytes);
+            (*count, *sum) = (*count + u64::from(!path.ends_with(".rs")), *sum + bytes);
         }
     }
     for (path, (count, sum)) in crates {
         if count > CRATE_FILES_MAX || sum > CRATE_BYTES_MAX {
             let what = format!(
-                "{count} files, {sum} bytes; {CRATE_FILES_MAX} files, {CRATE_BYTES_MAX} bytes at most"
+                "{count} files besides Rust source, {sum} bytes; {CRATE_FILES_MAX} files, {CRATE_BYTES_MAX} bytes at most"
             );
             found.push(Finding::new(
                 "committed",
@@ -118,7 +117,8 @@ mod tests {
             .map(|n| (format!("crates/a/{n}"), FILE_BYTES_MAX))
             .collect();
         assert_eq!(paths(&many_bytes), ["crates/a"]);
-        let many_files: Vec<_> = (0..=CRATE_FILES_MAX).map(|n| (format!("crates/b/src/{n}.rs"), 1)).collect();
+        let many_files: Vec<_> =
+            (0..=CRATE_FILES_MAX).map(|n| (format!("crates/b/tests/{n}.log"), 1)).collect();
         assert_eq!(paths(&many_files), ["crates/b"]);
         assert_eq!(paths(&many_files[1..]), [""; 0]);
     }

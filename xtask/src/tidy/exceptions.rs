@@ -51,6 +51,17 @@ pub(crate) const EXCEPTIONS: &[Exception] = &[
         reason: "vector instructions, which the language lets be called in such blocks alone; one block",
     },
     Exception {
+        rule: "unsafe",
+        path: "crates/engine/src/seams/file_lock.rs",
+        reason: "registers handlers for `fork`; one block",
+    },
+    Exception {
+        rule: "unsafe",
+        path: "crates/engine/tests/fork.rs",
+        reason: "forks the test; no part of the store",
+    },
+    Exception { rule: "forbid-unsafe", path: "crates/engine/tests/fork.rs", reason: "forks the test" },
+    Exception {
         rule: "forbid-unsafe",
         path: "crates/engine/src/lib.rs",
         reason: "the engine owns the files above; its lint level is `deny`, which they lift",
