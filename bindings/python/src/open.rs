@@ -29,7 +29,8 @@ const LOCK_PAUSE: Duration = Duration::from_millis(16);
 ///   of the process, but not a power cut; `Store.sync` makes everything before it durable.
 /// - `lock_timeout`: how many seconds to wait while another process has the store open.
 /// - `alignment`: 64 aligns values for vector instructions, at up to 56 bytes more each. Only a new store takes it.
-/// - `keep_commits`: how many commits `Store.watch` and `Store.at` can go back to; by default, those in the last 64 MiB.
+/// - `keep_commits`: how many commits `Store.watch` and `Store.at` can go back to. The store remembers it. By default,
+///   the remembered number, or the commits in the last 64 MiB.
 /// - `whole_history`: reads the whole log, so that `Store.at` also reaches commits from before this open.
 #[pyfunction]
 #[pyo3(signature = (path, *, read_only=false, create=true, durability="disk", lock_timeout=0.0, alignment=8,

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use pentad_engine::{Progress, Sequence, Store};
+use pentad_engine::{Progress, Sequence, Store, Timestamp};
 use pyo3::PyResult;
 
 use super::rows::LocalRows;
@@ -36,13 +36,16 @@ impl LocalKeyspace {
     }
 }
 
-pub(super) fn info_of(info: pentad_engine::EntryInfo) -> EntryInfo {
+pub(super) fn info_of(
+    info: pentad_engine::EntryInfo,
+    to_wall_time: impl FnOnce(Timestamp) -> Timestamp,
+) -> EntryInfo {
     EntryInfo {
         size: info.length,
         sequence: info.sequence.0,
         created: info.created.map(|created| created.0),
         versions: info.versions,
-        deadline: info.deadline.map(|deadline| time_of(deadline.0)),
+        deadline: info.deadline.map(|deadline| time_of(to_wall_time(deadline).0)),
     }
 }
 
@@ -62,7 +65,8 @@ impl Reading for LocalKeyspace {
     }
 
     fn info(&self, key: &[u8]) -> PyResult<Option<EntryInfo>> {
-        Ok(self.store.get()?.entry_info(key).map_err(of_engine)?.map(info_of))
+        let store = self.store.get()?;
+        Ok(store.entry_info(key).map_err(of_engine)?.map(|info| info_of(info, |at| store.to_wall_time(at))))
     }
 
     fn count(&self, bounds: &Bounds) -> PyResult<u64> {

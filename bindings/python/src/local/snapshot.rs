@@ -48,7 +48,9 @@ impl Reading for LocalSnapshot {
     }
 
     fn info(&self, key: &[u8]) -> PyResult<Option<EntryInfo>> {
-        Ok(self.read(|snapshot| snapshot.entry_info(key))?.map(info_of))
+        self.read(|snapshot| {
+            Ok(snapshot.entry_info(key)?.map(|info| info_of(info, |at| snapshot.to_wall_time(at))))
+        })
     }
 
     fn count(&self, bounds: &Bounds) -> PyResult<u64> {

@@ -12,6 +12,8 @@ use crate::keyspace::{ChangeKind, WatchRequest, WatchedChange, WatchedEvent, Wat
 /// An open watch.
 pub(super) struct LocalWatch {
     watch: Watch,
+    /// How far store time was ahead of the wall clock when the watch began.
+    clock_offset_ns: u64,
     /// A store that is open for reading only has no further commits.
     ends_with_the_log: bool,
     is_over: bool,
@@ -28,14 +30,15 @@ impl LocalWatch {
         if request.with_previous {
             watch = watch.with_previous();
         }
-        Ok(Self { watch, ends_with_the_log: store.is_read_only(), is_over: false })
+        let clock_offset_ns = u64::try_from(store.clock_offset().as_nanos()).unwrap_or(u64::MAX);
+        Ok(Self { watch, clock_offset_ns, ends_with_the_log: store.is_read_only(), is_over: false })
     }
 }
 
 impl Watching for LocalWatch {
     fn next(&mut self, time: Duration) -> PyResult<Option<WatchedEvent>> {
         match self.watch.next_timeout(time) {
-            Ok(Some(event)) => Ok(Some(event_of(event))),
+            Ok(Some(event)) => Ok(Some(event_of(event, self.clock_offset_ns))),
             Ok(None) => {
                 self.is_over = self.ends_with_the_log;
                 Ok(None)
@@ -65,7 +68,7 @@ impl Watching for LocalWatch {
     }
 }
 
-fn event_of(event: WatchEvent) -> WatchedEvent {
+fn event_of(event: WatchEvent, clock_offset_ns: u64) -> WatchedEvent {
     match event {
         WatchEvent::Commit(commit) => {
             let changes = commit.changes.into_iter().map(|change| WatchedChange {
@@ -73,12 +76,12 @@ fn event_of(event: WatchEvent) -> WatchedEvent {
                 key: change.key.into(),
                 value: change.value.map(Data::Stored),
                 previous: change.previous.map(Data::Stored),
-                deadline_ns: change.deadline.map(|deadline| deadline.0),
+                deadline_ns: change.deadline.map(|deadline| deadline.0.saturating_sub(clock_offset_ns)),
             });
             WatchedEvent { sequence: commit.sequence.0, time_ns: commit.time.0, changes: changes.collect() }
         }
         WatchEvent::Expired { key, deadline, sequence } => {
-            WatchedEvent::expired(key.into(), deadline.0, sequence.0)
+            WatchedEvent::expired(key.into(), deadline.0.saturating_sub(clock_offset_ns), sequence.0)
         }
         _ => unreachable!("the engine of this build has no other events"),
     }

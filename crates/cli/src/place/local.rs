@@ -1,4 +1,6 @@
 //! A place that is a store in a directory of this machine.
+//!
+//! Invariant: the verbs see and give deadlines on the wall clock, even if store time is ahead of it.
 
 use std::io::Read;
 use std::ops::ControlFlow;
@@ -6,8 +8,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use pentad_engine::{
-    Batch, Durability, Entry, ErrorKind, Expect, Order, Outcome, PageToken, Sequence, Snapshot, Store,
-    StreamWriter, Timestamp, WatchEvent, WatchFilter,
+    Batch, Durability, Entry, ErrorKind, Expect, Expiry, Order, Outcome, PageToken, Sequence, Snapshot,
+    Store, StreamWriter, Timestamp, WatchEvent, WatchFilter,
 };
 use serde_json::Value;
 
@@ -56,7 +58,7 @@ impl Look for LocalLook<'_> {
             versions: info.versions,
             bytes: info.length,
             checksum: u32::from_le_bytes(info.checksum),
-            deadline: info.deadline,
+            deadline: on_the_wall_clock(self.store, info.deadline),
         }))
     }
 
@@ -66,7 +68,11 @@ impl Look for LocalLook<'_> {
         let seen = move |key: Bytes, value: Bytes| -> Result<Seen> {
             // The snapshot still has the entry if it has expired since.
             let info = if deadlines { self.view.entry_info(&key)? } else { None };
-            Ok(Seen { key, value, deadline: info.and_then(|info| info.deadline) })
+            Ok(Seen {
+                key,
+                value,
+                deadline: on_the_wall_clock(self.store, info.and_then(|info| info.deadline)),
+            })
         };
         let row = move |row: pentad_engine::Result<(Bytes, pentad_engine::Value)>| {
             let (key, value) = row?;
@@ -155,7 +161,7 @@ impl Look for LocalLook<'_> {
             let changes = commit.changes.into_iter().map(|change| CommitChange {
                 key: change.key,
                 value: change.value.map(Bytes::from),
-                deadline: change.deadline,
+                deadline: on_the_wall_clock(self.store, change.deadline),
                 previous: change.previous.map(Bytes::from),
             });
             let told = Commit { sequence: commit.sequence.0, time: commit.time, changes: changes.collect() };
@@ -190,8 +196,7 @@ impl Look for LocalLook<'_> {
     }
 
     fn stats(&self) -> Result<(Vec<String>, Value)> {
-        let stats = self.store.stats();
-        Ok((stats::lines(&stats), stats::object(&stats)))
+        Ok(stats::of_store(self.store))
     }
 }
 
@@ -217,7 +222,7 @@ impl Alter for LocalAlter<'_> {
     }
 
     fn deadline(&self, key: &[u8]) -> Result<Option<Timestamp>> {
-        Ok(self.store.entry_info(key)?.and_then(|info| info.deadline))
+        Ok(on_the_wall_clock(self.store, self.store.entry_info(key)?.and_then(|info| info.deadline)))
     }
 
     fn changes(&self) -> Box<dyn Changes + '_> {
@@ -273,7 +278,12 @@ impl Changes for LocalChanges<'_> {
         self.batch.when(key, expect);
     }
 
-    fn add(&mut self, change: Change<'_>) {
+    fn add(&mut self, mut change: Change<'_>) {
+        if let Change::Put { expiry: Expiry::At(deadline), .. }
+        | Change::SetExpiry { expiry: Expiry::At(deadline), .. } = &mut change
+        {
+            *deadline = self.store.to_store_time(*deadline);
+        }
         let batch = &mut self.batch;
         match change {
             Change::Put { key, value: Content::Bytes(value), expiry } => {
@@ -315,6 +325,10 @@ impl Changes for LocalChanges<'_> {
     fn commit(self: Box<Self>) -> Result<Done> {
         Ok(done(self.store.commit(self.batch)?))
     }
+}
+
+fn on_the_wall_clock(store: &Store, deadline: Option<Timestamp>) -> Option<Timestamp> {
+    deadline.map(|deadline| store.to_wall_time(deadline))
 }
 
 fn done(outcome: Outcome) -> Done {

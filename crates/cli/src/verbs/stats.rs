@@ -3,7 +3,9 @@
 //! Counters that begin at zero with every open (commits, groups, syncs) say nothing about a store that was
 //! opened just for this command, so they are left out.
 
-use pentad_engine::{ScrubStats, Sequence, Stats};
+use std::time::Duration;
+
+use pentad_engine::{Retention, ScrubStats, Sequence, Stats, Store};
 use serde_json::{Value, json};
 
 use crate::args::{AsOf, Global, StatsArgs};
@@ -28,9 +30,42 @@ pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
     output.finish()
 }
 
+/// The sizes and the unusual settings of a store, for people and for programs.
+pub(crate) fn of_store(store: &Store) -> (Vec<String>, Value) {
+    let stats = store.stats();
+    let (mut lines, mut object) = (lines(&stats), object(&stats));
+    if let Some(retention) = retention(store.retention()) {
+        lines.push(line(("retention", retention.clone())));
+        object["retention"] = retention.into();
+    }
+    let seconds = store.clock_offset().as_secs();
+    if seconds > 0 {
+        let behind = humantime::format_duration(Duration::from_secs(seconds));
+        lines.push(line(("clock", format!("{behind} behind a time that the store has seen"))));
+        object["clock_offset_seconds"] = seconds.into();
+    }
+    (lines, object)
+}
+
+/// A retention other than the default, in words.
+fn retention(retention: Retention) -> Option<String> {
+    Some(match retention {
+        Retention::Automatic => return None,
+        Retention::All => "all commits".to_owned(),
+        Retention::Commits(count) => human::counted(count, "commit", "commits"),
+        Retention::Age(age) => humantime::format_duration(age).to_string(),
+        Retention::Bytes(bytes) => human::bytes(bytes),
+        other => format!("{other:?}"),
+    })
+}
+
+fn line((name, value): (&str, String)) -> String {
+    format!("{name:<16}{value}")
+}
+
 /// The sizes of a store for people.
-pub(crate) fn lines(stats: &Stats) -> Vec<String> {
-    let rows = rows(stats).into_iter().map(|(name, value)| format!("{name:<16}{value}"));
+fn lines(stats: &Stats) -> Vec<String> {
+    let rows = rows(stats).into_iter().map(line);
     let findings = stats.scrub.iter().flat_map(|scrub| &scrub.findings);
     rows.chain(findings.map(|damage| damage_line("damaged", damage))).collect()
 }
@@ -103,7 +138,7 @@ fn scrub_row(scrub: &ScrubStats) -> String {
 }
 
 /// The sizes of a store for programs.
-pub(crate) fn object(stats: &Stats) -> Value {
+fn object(stats: &Stats) -> Value {
     json!({
         "keys": stats.keys,
         "sequence": stats.sequence.0,

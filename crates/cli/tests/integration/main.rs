@@ -13,6 +13,7 @@ mod both;
 #[cfg(unix)]
 mod bus_error;
 mod changes;
+mod clock;
 #[cfg(unix)]
 mod cluster;
 mod columns;

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use super::core::Core;
 use super::handle::Store;
+use super::snapshot::Snapshot;
 use crate::numbers::Timestamp;
 
 /// A wall clock that is behind by less needs no offset.
@@ -62,6 +63,14 @@ impl Core {
         }
         *offset
     }
+
+    fn to_wall_time(&self, deadline: Timestamp) -> Timestamp {
+        if deadline.0 == u64::MAX {
+            // This deadline stands for "never".
+            return deadline;
+        }
+        Timestamp(deadline.0.saturating_sub(self.follow_wall_clock().ns))
+    }
 }
 
 impl Store {
@@ -73,15 +82,18 @@ impl Store {
 
     /// Converts a deadline of this store to nanoseconds since 1970 on the wall clock.
     pub fn to_wall_time(&self, deadline: Timestamp) -> Timestamp {
-        if deadline.0 == u64::MAX {
-            // This deadline stands for "never".
-            return deadline;
-        }
-        Timestamp(deadline.0.saturating_sub(self.core().follow_wall_clock().ns))
+        self.core().to_wall_time(deadline)
     }
 
     /// Converts nanoseconds since 1970 on the wall clock to a deadline for [`Expiry::At`](crate::Expiry::At).
     pub fn to_store_time(&self, wall: Timestamp) -> Timestamp {
         Timestamp(wall.0.saturating_add(self.core().follow_wall_clock().ns))
+    }
+}
+
+impl Snapshot {
+    /// As [`Store::to_wall_time`].
+    pub fn to_wall_time(&self, deadline: Timestamp) -> Timestamp {
+        self.pinned.core.to_wall_time(deadline)
     }
 }
