@@ -29,6 +29,9 @@ pub(crate) enum Error {
     /// A test run matched no test, so it proves nothing.
     #[error("`{command}` ran no test at all, so it proved nothing: were the tests renamed or removed?")]
     NoTest { command: String },
+    /// A check has skipped tests, and `ci --all` allows none.
+    #[error("no test may be skipped here (.ci/install installs the programs that they need): {note}")]
+    Skipped { note: String },
     /// A planted defect was not reported, so a run without reports would prove nothing.
     #[error("the defect in `{test}` was not reported by the {tool} sanitizer")]
     Unnoticed { test: &'static str, tool: &'static str },

@@ -15,6 +15,7 @@ mod programs;
 mod run;
 mod tidy;
 mod workspace;
+mod workspaces;
 
 use std::process::ExitCode;
 
@@ -25,6 +26,7 @@ use crate::commands::{
     planted, python, sanitize, sim,
 };
 use crate::error::Result;
+use crate::passed::Passed;
 use crate::workspace::Workspace;
 
 /// Tasks of the Pentad workspace. `ci` runs every check, and `fix` corrects what can be corrected
@@ -40,7 +42,7 @@ struct Arguments {
 enum Task {
     /// Run every check, cheapest first, and stop at the first failure
     Ci(ci::Arguments),
-    /// Apply the suggestions of clippy and the formatting
+    /// Apply the suggestions of clippy, format, and bring the lock files up to date
     Fix,
     /// Check the conventions that no compiler checks: file headers, sizes, names, manifests, committed files
     Tidy,
@@ -83,8 +85,31 @@ enum Task {
     Golden,
 }
 
+impl Task {
+    /// The check of `ci` whose work this task repeats, in whole or in part.
+    fn check(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Tidy => "tidy",
+            Self::Layers => "layers",
+            Self::Faults => "faults",
+            Self::Doc | Self::Packages => "packages",
+            Self::Loom(_) => "loom",
+            Self::Sim(_) | Self::OverTime(_) | Self::Planted(_) => "test",
+            Self::Crash(_) => "crash",
+            Self::Chaos(_) => "chaos",
+            Self::Object(_) => "object",
+            Self::Interop(_) => "interop",
+            Self::Examples => "examples",
+            Self::Python(_) => "python",
+            Self::Ci(_) | Self::Fix | Self::Fuzz(_) | Self::Sanitize(_) | Self::Bench(_) | Self::Golden => {
+                return None;
+            }
+        })
+    }
+}
+
 fn main() -> ExitCode {
-    match perform(&Arguments::parse().task) {
+    match run(&Arguments::parse().task) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");
@@ -93,30 +118,41 @@ fn main() -> ExitCode {
     }
 }
 
-fn perform(task: &Task) -> Result<()> {
+/// Performs the task. After a failure, `ci` repeats the check that belongs to it.
+fn run(task: &Task) -> Result<()> {
     let workspace = Workspace::locate()?;
+    let outcome = perform(&workspace, task);
+    if let (Err(_), Some(check)) = (&outcome, task.check())
+        && let Err(error) = Passed::of(&workspace).forget(check)
+    {
+        eprintln!("error: `ci` still remembers a pass of `{check}`: {error}");
+    }
+    outcome
+}
+
+fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
     match task {
-        Task::Ci(arguments) => ci::perform(&workspace, arguments),
-        Task::Fix => fix::perform(&workspace),
-        Task::Tidy => commands::tell(tidy::check(&workspace)),
-        Task::Layers => commands::tell(layers::check(&workspace)),
-        Task::Faults => commands::tell(faults::report(&workspace)),
-        Task::Doc => commands::tell(doc::check(&workspace)),
-        Task::Packages => commands::tell(packages::check(&workspace)),
-        Task::Loom(arguments) => commands::tell(loom::perform(&workspace, arguments)),
-        Task::Sim(arguments) => commands::tell(sim::perform(&workspace, arguments)),
-        Task::OverTime(arguments) => commands::tell(over_time::perform(&workspace, arguments)),
-        Task::Crash(arguments) => commands::tell(crash::perform(&workspace, arguments)),
-        Task::Chaos(arguments) => commands::tell(chaos::perform(&workspace, arguments)),
-        Task::Fuzz(arguments) => commands::tell(fuzz::perform(&workspace, arguments)),
-        Task::Sanitize(arguments) => commands::tell(sanitize::perform(&workspace, arguments)),
-        Task::Object(arguments) => commands::tell(object::perform(&workspace, arguments)),
-        Task::Planted(arguments) => commands::tell(planted::perform(&workspace, arguments)),
-        Task::Bench(arguments) => bench::perform(&workspace, arguments),
-        Task::Interop(arguments) => commands::tell(interop::perform(&workspace, arguments)),
-        Task::Examples => commands::tell(examples::check(&workspace)),
-        Task::Python(arguments) => commands::tell(python::perform(&workspace, arguments)),
-        Task::Golden => golden::perform(&workspace),
+        Task::Ci(arguments) => ci::perform(workspace, arguments),
+        Task::Fix => fix::perform(workspace),
+        Task::Tidy => commands::tell(tidy::check(workspace)),
+        Task::Layers => commands::tell(layers::check(workspace)),
+        Task::Faults => commands::tell(faults::report(workspace)),
+        Task::Doc => commands::tell(doc::check(workspace)),
+        Task::Packages => commands::tell(packages::check(workspace)),
+        Task::Loom(arguments) => commands::tell(loom::perform(workspace, arguments)),
+        Task::Sim(arguments) => commands::tell(sim::perform(workspace, arguments)),
+        Task::OverTime(arguments) => commands::tell(over_time::perform(workspace, arguments)),
+        Task::Crash(arguments) => commands::tell(crash::perform(workspace, arguments)),
+        Task::Chaos(arguments) => commands::tell(chaos::perform(workspace, arguments)),
+        Task::Fuzz(arguments) => commands::tell(fuzz::perform(workspace, arguments)),
+        Task::Sanitize(arguments) => commands::tell(sanitize::perform(workspace, arguments)),
+        Task::Object(arguments) => commands::tell(object::perform(workspace, arguments)),
+        Task::Planted(arguments) => commands::tell(planted::perform(workspace, arguments)),
+        Task::Bench(arguments) => bench::perform(workspace, arguments),
+        Task::Interop(arguments) => commands::tell(interop::perform(workspace, arguments)),
+        Task::Examples => commands::tell(examples::check(workspace)),
+        Task::Python(arguments) => commands::tell(python::perform(workspace, arguments)),
+        Task::Golden => golden::perform(workspace),
     }
 }
 

@@ -1,36 +1,49 @@
 //! Remembers which checks have passed on exactly the current files, so that a second `ci` does not repeat
 //! them.
 //!
-//! Invariant: a result is valid only for the same contents of all files that git tracks or would add, the
-//! same compiler, and the same environment variables for tests. Without git, all checks run.
+//! Invariant: a record exists only if the last run of its check passed and skipped no test. It is valid only
+//! for the same contents of all files that git tracks or would add, the same compiler, and the same
+//! environment variables for tests. Without git, all checks run.
 
-use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use crate::run::Task;
+use crate::error::{Error, Result};
+use crate::run::{Task, Tests};
 use crate::workspace::Workspace;
 
-/// Prefixes of variables that affect the build or the length of tests.
-const STEERING: &[&str] = &["PENTAD_", "RUST", "LOOM_", "CARGO_BUILD_", "CARGO_ENCODED_", "CARGO_PROFILE_"];
+/// Prefixes of variables that affect the build, or the length or the verdict of tests.
+const STEERING: &[&str] = &[
+    "CARGO_BUILD_",
+    "CARGO_ENCODED_",
+    "CARGO_PROFILE_",
+    "CLIPPY_",
+    "INSTA_",
+    "LOOM_",
+    "PENTAD",
+    "PROPTEST_",
+    "PYTEST_",
+    "RUST",
+];
 
-/// The results for one state of the files.
+/// The records for the files as they were when this value was made.
 #[derive(Debug)]
 pub(crate) struct Passed {
+    root: PathBuf,
     folder: PathBuf,
     state: Option<String>,
 }
 
 impl Passed {
-    /// The results for the current state.
+    /// The records for the current state.
     pub(crate) fn of(workspace: &Workspace) -> Self {
-        Self { folder: workspace.target().join("ci-passed"), state: state(workspace) }
+        Self::at(workspace.root(), workspace.target())
     }
 
-    /// The results in `folder` for the given `state`.
-    #[cfg(test)]
-    pub(crate) fn at(folder: &std::path::Path, state: &str) -> Self {
-        Self { folder: folder.to_owned(), state: Some(state.to_owned()) }
+    /// The records in `target` for the repository at `root`.
+    pub(crate) fn at(root: &Path, target: &Path) -> Self {
+        Self { root: root.to_owned(), folder: target.join("ci-passed"), state: state(root) }
     }
 
     /// The note of `check`, if it has passed on these files.
@@ -40,22 +53,38 @@ impl Passed {
         (state == self.state.as_deref()?).then(|| note.to_owned())
     }
 
-    /// Records that `check` has passed. If this fails, the check only runs again.
-    pub(crate) fn record(&self, check: &str, note: &str) {
-        let Some(state) = &self.state else { return };
-        let written = fs::create_dir_all(&self.folder)
-            .and_then(|()| fs::write(self.folder.join(check), format!("{state}\n{note}")));
-        if let Err(error) = written {
+    /// Runs `check` and records a complete pass. The old record goes first, so that it does not outlive an
+    /// interrupted run either.
+    pub(crate) fn renew(&self, check: &str, run: impl FnOnce() -> Result<String>) -> Result<String> {
+        self.forget(check)?;
+        let note = run()?;
+        // If a file has changed meanwhile, the check may have seen either version.
+        if let Some(before) = &self.state
+            && !Tests::has_skips(&note)
+            && state(&self.root).as_ref() == Some(before)
+            && let Err(error) = fs::create_dir_all(&self.folder)
+                .and_then(|()| fs::write(self.folder.join(check), format!("{before}\n{note}")))
+        {
             println!("the next `cargo xtask ci` will repeat `{check}`: {}: {error}", self.folder.display());
+        }
+        Ok(note)
+    }
+
+    /// Removes the record of `check`.
+    pub(crate) fn forget(&self, check: &str) -> Result<()> {
+        let path = self.folder.join(check);
+        match fs::remove_file(&path) {
+            Err(source) if source.kind() != io::ErrorKind::NotFound => Err(Error::File { path, source }),
+            _ => Ok(()),
         }
     }
 }
 
 /// A hash of all files, the compiler and the variables.
-fn state(workspace: &Workspace) -> Option<String> {
+fn state(root: &Path) -> Option<String> {
     let list = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
-    let files = Task::program("git", &list).directory(workspace.root()).answer().ok()?;
-    let compiler = Task::program("rustc", &["-vV"]).directory(workspace.root()).answer().ok()?;
+    let files = Task::program("git", &list).directory(root).answer().ok()?;
+    let compiler = Task::program("rustc", &["-vV"]).directory(root).answer().ok()?;
     let mut hasher = DefaultHasher::new();
     compiler.hash(&mut hasher);
     let mut variables: Vec<_> = std::env::vars_os()
@@ -66,24 +95,7 @@ fn state(workspace: &Workspace) -> Option<String> {
     for file in files.split_terminator('\0') {
         file.hash(&mut hasher);
         // A deleted but uncommitted file is listed too, and its absence is part of the state.
-        fs::read(workspace.root().join(file)).ok().hash(&mut hasher);
+        fs::read(root.join(file)).ok().hash(&mut hasher);
     }
     Some(format!("{:016x}", hasher.finish()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Passed;
-
-    #[test]
-    fn a_check_has_passed_on_the_files_that_it_passed_on_and_on_no_others() {
-        let folder = tempfile::tempdir().unwrap();
-        let of = |state| Passed::at(folder.path(), state);
-        assert_eq!(of("one").note("test"), None);
-        of("one").record("test", "7 tests");
-        assert_eq!(of("one").note("test").as_deref(), Some("7 tests"));
-        assert_eq!(of("one").note("loom"), None);
-        assert_eq!(of("two").note("test"), None);
-        assert_eq!(Passed { state: None, ..of("one") }.note("test"), None);
-    }
 }

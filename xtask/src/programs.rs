@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use cargo_metadata::{Artifact, Message};
 
 use crate::error::{Error, Result};
+use crate::run::Task;
 use crate::workspace::Workspace;
 
 /// A program and its package.
@@ -25,9 +26,18 @@ pub(crate) fn of(
     build: &[&str],
     is_wanted: impl Fn(&Artifact) -> bool,
 ) -> Result<Vec<Program>> {
-    workspace.cargo(build).run()?;
+    built_by(|line| workspace.cargo(line), build, is_wanted)
+}
+
+/// The same, where `cargo` makes the commands.
+pub(crate) fn built_by(
+    cargo: impl Fn(&[&str]) -> Task,
+    build: &[&str],
+    is_wanted: impl Fn(&Artifact) -> bool,
+) -> Result<Vec<Program>> {
+    cargo(build).run()?;
     let quiet = [build, &["--quiet", "--message-format", "json-render-diagnostics"]].concat();
-    read(&workspace.cargo(&quiet).answer()?, &build.join(" "), is_wanted)
+    read(&cargo(&quiet).answer()?, &build.join(" "), is_wanted)
 }
 
 fn read(messages: &str, build: &str, is_wanted: impl Fn(&Artifact) -> bool) -> Result<Vec<Program>> {

@@ -14,6 +14,9 @@ use std::time::{Duration, Instant};
 use crate::error::{Error, Result};
 use crate::workspace;
 
+/// Begins the line of a skipped test; see `crates/traits/tests/support/skip.rs`.
+const SKIPPED: &str = "skipped: ";
+
 /// A program with its arguments, ready to run.
 #[derive(Debug)]
 pub(crate) struct Task {
@@ -46,10 +49,20 @@ impl Tests {
         if self.ignored > 0 {
             note += &format!(", {} ignored", self.ignored);
         }
-        if !self.skipped.is_empty() {
-            note += &format!(", {} skipped: {}", self.skipped.len(), self.skipped.join("; "));
+        note + &self.skips()
+    }
+
+    /// The end of a note: the skipped tests, if there are any.
+    pub(crate) fn skips(&self) -> String {
+        match self.skipped.len() {
+            0 => String::new(),
+            count => format!(", {count} {SKIPPED}{}", self.skipped.join("; ")),
         }
-        note
+    }
+
+    /// Whether `note` names skipped tests. A check in another process returns only its note.
+    pub(crate) fn has_skips(note: &str) -> bool {
+        note.contains(SKIPPED)
     }
 }
 
@@ -69,20 +82,30 @@ impl Task {
 
     /// A cargo command.
     pub(crate) fn cargo(arguments: &[&str]) -> Self {
-        let mut task = Self::program(workspace::cargo(), arguments);
+        Self::program(workspace::cargo(), arguments).for_cargo()
+    }
+
+    /// Prepares the variables for cargo, or for a program that starts it.
+    pub(crate) fn for_cargo(mut self) -> Self {
         // `cargo run` sets variables about the package xtask. Build scripts must not see them: otherwise a
         // build from here would differ from the same command in a shell, and run twice.
         for (name, _) in env::vars_os() {
             let text = name.to_string_lossy();
             if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
-                task.command.env_remove(&name);
+                self.command.env_remove(&name);
             }
         }
         // Incremental builds are slower the first time, and so is the engine that they make.
         if env::var_os("CARGO_INCREMENTAL").is_none() {
-            task.command.env("CARGO_INCREMENTAL", "0");
+            self.command.env("CARGO_INCREMENTAL", "0");
         }
-        task
+        self
+    }
+
+    /// Lets clippy compile the members of the workspace, and makes its warnings errors. `cargo clippy` sets
+    /// the same variables, but cannot use the dependencies of a build and would compile them a second time.
+    pub(crate) fn with_clippy(self) -> Self {
+        self.variable("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").variable("CLIPPY_ARGS", "--deny=warnings")
     }
 
     /// Sets the working directory.
@@ -210,7 +233,7 @@ impl Task {
     }
 }
 
-/// Forwards every line and adds up the summaries of the test runner.
+/// Forwards every line and adds up the summaries of the test runners: those of Rust, and pytest.
 fn pass_on(from: impl Read, to: &mut impl Write, watch: &mut dyn FnMut(&str)) -> io::Result<Tests> {
     let mut from = BufReader::new(from);
     let mut tests = Tests::default();
@@ -230,9 +253,14 @@ fn pass_on(from: impl Read, to: &mut impl Write, watch: &mut dyn FnMut(&str)) ->
             tests.ignored += count_before(counts, " ignored");
             // The test runner counts a skipped test as passed.
             tests.passed = tests.passed.saturating_sub(std::mem::take(&mut skipped));
-        } else if let Some(why) = text.strip_prefix("skipped: ") {
+        } else if let Some(why) = text.strip_prefix(SKIPPED) {
             tests.skipped.push(why.trim_end().to_owned());
             skipped += 1;
+        } else if let Some(why) = text.strip_prefix("SKIPPED ").or_else(|| text.strip_prefix("XFAIL ")) {
+            // From the summary of `pytest -ra`.
+            tests.skipped.push(why.trim_end().to_owned());
+        } else if text.starts_with('=') && text.contains(" passed") {
+            tests.passed += count_before(&text, " passed");
         }
     }
 }
@@ -244,7 +272,7 @@ fn count_before(text: &str, word: &str) -> u64 {
 }
 
 /// Quotes `text` for a shell, if necessary.
-fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,+@%".contains(c);
     if !text.is_empty() && text.chars().all(plain) {
         text.to_owned()

@@ -4,6 +4,7 @@
 
 use std::env;
 use std::ffi::OsString;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use cargo_metadata::{Metadata, MetadataCommand};
@@ -51,11 +52,32 @@ impl Workspace {
         &self.metadata
     }
 
+    /// The members of the workspace at `manifest`, without their dependencies.
+    pub(crate) fn members_of(&self, manifest: &str) -> Result<Metadata> {
+        Ok(MetadataCommand::new()
+            .cargo_path(cargo())
+            .manifest_path(self.root.join(manifest))
+            .no_deps()
+            .exec()?)
+    }
+
+    /// The target tuple of this machine.
+    pub(crate) fn host(&self) -> Result<String> {
+        let host = Task::program("rustc", &["--print", "host-tuple"]).directory(&self.root).answer()?;
+        Ok(host.trim().to_owned())
+    }
+
+    /// The profiles at the end of the root manifest, as TOML.
+    pub(crate) fn profiles(&self) -> Result<String> {
+        let path = self.root.join("Cargo.toml");
+        let text = fs::read_to_string(&path).map_err(|source| Error::File { path, source })?;
+        Ok(text.find("[profile.").map_or("", |start| &text[start..]).to_owned())
+    }
+
     /// The complete dependency graph of the workspace at `manifest` for this machine, including third-party crates.
     /// Downloads missing ones.
     pub(crate) fn graph(&self, manifest: &str) -> Result<Metadata> {
-        let host = Task::program("rustc", &["--print", "host-tuple"]).directory(&self.root).answer()?;
-        let options = ["--locked".to_owned(), "--filter-platform".to_owned(), host.trim().to_owned()];
+        let options = ["--locked".to_owned(), "--filter-platform".to_owned(), self.host()?];
         Ok(MetadataCommand::new()
             .cargo_path(cargo())
             .manifest_path(self.root.join(manifest))

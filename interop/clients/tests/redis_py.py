@@ -17,7 +17,7 @@ def main(port: int) -> None:
     assert len(set(db.scan_iter("row:*", count=64))) == 500
 
     with db.pipeline() as pipeline:
-        pipeline.watch("row:1")
+        pipeline.watch("row:1")  # type: ignore[no-untyped-call]
         db.incr("row:1")
         pipeline.multi()
         pipeline.set("row:1", "lost")
@@ -34,7 +34,8 @@ def main(port: int) -> None:
     assert events.get_message(timeout=60)
     db.set("session", "short", px=50)
     message = events.get_message(timeout=60)
-    assert message and message["data"] == "session"
+    assert message
+    assert message["data"] == "session"
 
     assert db.flushdb()
     assert db.dbsize() == 0

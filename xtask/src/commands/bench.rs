@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use crate::commands::interop;
 use crate::error::{Error, Result};
 use crate::workspace::Workspace;
+use crate::workspaces::{EVERYTHING, Other};
 
 /// Left out unless it is named, because building it takes most of an hour.
 const ROCKSDB: &str = "rocksdb";
@@ -55,6 +57,18 @@ pub(crate) struct Arguments {
     /// Passed to the program unchanged
     #[arg(last = true, value_name = "ARGUMENTS")]
     others: Vec<String>,
+}
+
+/// Lints the benchmarks with all stores, and runs the tests that need no RocksDB. Measures nothing.
+pub(crate) fn check(workspace: &Workspace) -> Result<String> {
+    // Some tests measure the memory and the processor time of their whole process.
+    let bench = Other::at(workspace, "bench")?.variable("RUST_TEST_THREADS", "1");
+    let tests = bench.lint_and_test(&["--workspace", "--features", CLUSTER])?;
+    bench.lint(&["--features", ROCKSDB])?;
+    Other::at(workspace, "bench/d-engine")?
+        .variable("PROTOC", &interop::protoc(workspace)?)
+        .lint(EVERYTHING)?;
+    Ok(tests.note())
 }
 
 /// Builds and runs the benchmarks.

@@ -1,4 +1,4 @@
-//! Runs every check, the cheapest first.
+//! Runs the checks of the main workspace, the cheapest first. With `--all`, those of everything else follow.
 //!
 //! Invariant: no tracked file is changed, including the lock file. Build results go to the target directory.
 //! A failure ends the run after its stage, and names the failed command and the remedy.
@@ -9,20 +9,28 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
-use crate::commands::{chaos, clippy, crash, examples, format, loom, packages, tell, test};
+use crate::commands::{
+    bench, chaos, clippy, crash, examples, fetch, format, fuzz, interop, loom, object, packages, python,
+    tell, test,
+};
 use crate::error::{Error, Result};
 use crate::passed::Passed;
-use crate::run::Task;
+use crate::run::{Task, Tests};
 use crate::workspace::Workspace;
 use crate::{faults, layers, tidy};
 
 /// Printed before the first check. Measured on two idle processors.
 const DURATION: &str =
     "11 to 16 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
+/// The same for `--all`.
+const DURATION_OF_ALL: &str = "about 35 minutes from a fresh clone, most of them to build";
 
 /// The options of `ci`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
+    /// Also check object storage, Python, fuzz/, bench/ and interop/, and fail if a test is skipped
+    #[arg(long)]
+    all: bool,
     /// Repeat checks that have already passed on exactly these files
     #[arg(long)]
     again: bool,
@@ -97,39 +105,86 @@ const SIDE_BY_SIDE: &[Step] = &[
     },
 ];
 
+/// The first check of `--all`.
+const FETCH: &[Step] = &[Step {
+    name: "fetch",
+    mend: "`cargo xtask fix` brings every lock file up to date",
+    check: fetch::check,
+}];
+
+/// The remedy for the checks that need programs and libraries of the system.
+const INSTALL: &str = "see above; .ci/install installs missing programs and libraries";
+
+/// The last checks of `--all`.
+const FURTHER: &[Step] = &[
+    Step {
+        name: "python",
+        mend: "`cargo xtask python -- -k NAME` repeats a test; ruff and mypy are in target/python/environment/bin",
+        check: python::check,
+    },
+    Step { name: "fuzz", mend: INSTALL, check: fuzz::check },
+    Step { name: "bench", mend: INSTALL, check: bench::check },
+    Step { name: "interop", mend: INSTALL, check: interop::check },
+    Step { name: "object", mend: INSTALL, check: object::check },
+];
+
+/// The stages of a run. The steps of one stage run at once.
+fn stages(all: bool) -> Vec<&'static [Step]> {
+    let (first, last) = if all { (FETCH, FURTHER) } else { (&[][..], &[][..]) };
+    first.chunks(1).chain(STEPS.chunks(1)).chain([SIDE_BY_SIDE]).chain(last.chunks(1)).collect()
+}
+
 fn all() -> impl Iterator<Item = &'static Step> {
-    STEPS.iter().chain(SIDE_BY_SIDE)
+    stages(true).into_iter().flatten()
 }
 
 /// Runs all checks, or the selected one.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
+    let passed = Passed::of(workspace);
     if let Some(step) = all().find(|step| arguments.only.as_deref() == Some(step.name)) {
-        return tell((step.check)(workspace));
+        return tell(attempt(step, || (step.check)(workspace), &passed, arguments));
     }
-    println!("{} checks: {DURATION}.", all().count());
-    let stages: Vec<&[Step]> = STEPS.chunks(1).chain([SIDE_BY_SIDE]).collect();
+    let stages = stages(arguments.all);
+    let duration = if arguments.all { DURATION_OF_ALL } else { DURATION };
+    println!("{} checks: {duration}.", stages.iter().copied().flatten().count());
     let run = |step: &Step, is_alone| if is_alone { (step.check)(workspace) } else { run_apart(step) };
-    println!("\n{}", walk(&stages, run, &Passed::of(workspace), arguments.again)?);
+    println!("\n{}", walk(&stages, run, &passed, arguments)?);
     Ok(())
+}
+
+/// Runs one check and renews its record.
+fn attempt(
+    step: &Step,
+    run: impl FnOnce() -> Result<String>,
+    passed: &Passed,
+    arguments: &Arguments,
+) -> Result<String> {
+    let note = passed.renew(step.name, run)?;
+    if arguments.all && Tests::has_skips(&note) { Err(Error::Skipped { note }) } else { Ok(note) }
 }
 
 /// Runs a check in a process of its own, and prints its output in one piece.
 fn run_apart(step: &Step) -> Result<String> {
     let program = std::env::args_os().next().ok_or(Error::MetadataLacks("path of xtask"))?;
     let output = Task::program(program, &["ci", "--only", step.name]).run_apart()?;
-    Ok(output.lines().last().and_then(|line| line.strip_prefix("passed: ")).unwrap_or_default().to_owned())
+    // The note names the skipped tests, so an output without its last line must not pass.
+    let note = output
+        .lines()
+        .rev()
+        .find_map(|line| line.strip_prefix("passed: ").or((line == "passed").then_some("")));
+    note.map(str::to_owned).ok_or(Error::NoTest { command: format!("cargo xtask ci --only {}", step.name) })
 }
 
 /// Runs one stage after the other, and the steps of a stage at once, up to the first stage with a failure.
-/// Returns the summary. Skips steps that `passed` knows, unless `again` is set.
+/// Returns the summary. Skips steps that `passed` knows, unless `--again` is given.
 fn walk(
     stages: &[&[Step]],
     run: impl Fn(&Step, bool) -> Result<String> + Sync,
     passed: &Passed,
-    again: bool,
+    arguments: &Arguments,
 ) -> Result<String> {
     let (begun, count) = (Instant::now(), stages.iter().map(|stage| stage.len()).sum::<usize>());
-    let before = |step: &Step| passed.note(step.name).filter(|_| !again);
+    let before = |step: &Step| passed.note(step.name).filter(|_| !arguments.again);
     let known = stages.iter().copied().flatten().filter_map(before).count();
     let (mut summary, mut done) = (String::new(), 0);
     for stage in stages {
@@ -137,9 +192,9 @@ fn walk(
         println!("\n[{}/{count}] {}", done + 1, names.join(", "));
         let check = |step: &Step| {
             let (before, started) = (before(step), Instant::now());
-            let outcome = before.clone().map_or_else(|| run(step, stage.len() == 1), Ok);
+            let run = || attempt(step, || run(step, stage.len() == 1), passed, arguments);
+            let outcome = before.clone().map_or_else(run, Ok);
             let took = before.map_or_else(|| duration(started.elapsed()), |_| "before".to_owned());
-            let outcome = outcome.inspect(|note| passed.record(step.name, note));
             let line = match &outcome {
                 Ok(note) => format!("ok      {:<10} {took:>12}  {note}", step.name),
                 Err(error) => {
@@ -180,61 +235,4 @@ fn duration(time: Duration) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::{Step, all, duration, walk};
-    use crate::error::{Error, Result};
-    use crate::passed::Passed;
-    use crate::workspace::Workspace;
-
-    const GOOD: Step = Step { name: "good", mend: "", check: |_| Ok("7 tests".to_owned()) };
-    const BAD: Step =
-        Step { name: "bad", mend: "mend it", check: |_| Err(Error::Findings { check: "bad", count: 2 }) };
-    const NEVER: Step =
-        Step { name: "never", mend: "", check: |_| panic!("a check was run that should not have been") };
-
-    fn first_run(steps: &[Step]) -> Result<String> {
-        let folder = tempfile::tempdir().unwrap();
-        let (workspace, stages) = (Workspace::locate().unwrap(), Vec::from_iter(steps.chunks(2)));
-        walk(&stages, |step, _| (step.check)(&workspace), &Passed::at(folder.path(), "now"), false)
-    }
-
-    #[test]
-    fn the_summary_names_every_check_and_its_note() {
-        let summary = first_run(&[GOOD, Step { name: "better", ..GOOD }]).unwrap();
-        assert!(summary.contains("ok      good") && summary.contains("ok      better"), "{summary}");
-        assert!(summary.contains("7 tests\n") && summary.contains("All 2 checks passed in"), "{summary}");
-    }
-
-    #[test]
-    fn the_first_failure_ends_the_run() {
-        let error = first_run(&[GOOD, BAD, NEVER]).unwrap_err();
-        assert_eq!(error.to_string(), "the check `bad` failed, 1 check(s) after it were not run");
-    }
-
-    #[test]
-    fn a_check_that_passed_is_repeated_only_when_files_changed_or_it_is_asked_for() {
-        let (folder, workspace) = (tempfile::tempdir().unwrap(), Workspace::locate().unwrap());
-        let run = |state, check: fn(&Workspace) -> Result<String>, again| {
-            let steps = [Step { name: "one", mend: "", check }];
-            walk(&[&steps], |step, _| (step.check)(&workspace), &Passed::at(folder.path(), state), again)
-        };
-        run("files", GOOD.check, false).unwrap();
-        let summary = run("files", NEVER.check, false).unwrap();
-        assert!(summary.contains("before  7 tests") && summary.contains("1 of them had passed"), "{summary}");
-        run("files", BAD.check, true).unwrap_err();
-        run("other files", BAD.check, false).unwrap_err();
-    }
-
-    #[test]
-    fn every_step_says_how_to_mend() {
-        assert!(all().all(|step| !step.mend.is_empty()));
-    }
-
-    #[test]
-    fn times_are_readable() {
-        assert_eq!(duration(Duration::from_millis(1_240)), "1.2 s");
-        assert_eq!(duration(Duration::from_secs(605)), "10 min 05 s");
-    }
-}
+mod tests;

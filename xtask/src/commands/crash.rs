@@ -51,11 +51,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
 
 /// Leaves out the ignored tests, which are processes that the others start.
 pub(super) fn note(tests: &Tests) -> String {
-    let mut note = format!("{} passed", tests.passed);
-    if !tests.skipped.is_empty() {
-        note.push_str(&format!(", {} skipped: {}", tests.skipped.len(), tests.skipped.join("; ")));
-    }
-    note
+    format!("{} passed{}", tests.passed, tests.skips())
 }
 
 #[cfg(test)]

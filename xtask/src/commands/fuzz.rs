@@ -15,6 +15,7 @@ use clap::Args;
 use crate::error::{Error, Result};
 use crate::run::Task;
 use crate::workspace::Workspace;
+use crate::workspaces::{EVERYTHING, Other};
 
 /// Makes rustc count the covered edges and report comparisons to libFuzzer.
 const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
@@ -40,16 +41,23 @@ pub(crate) struct Arguments {
     input: Option<PathBuf>,
 }
 
+/// Lints the targets. The tests of the main workspace replay their corpora.
+pub(crate) fn check(workspace: &Workspace) -> Result<String> {
+    demand_compiler()?;
+    Other::at(workspace, "fuzz")?.lint(EVERYTHING)?;
+    Ok(String::new())
+}
+
 /// Builds and runs the selected targets. Stops at the first failure.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
     let home = workspace.root().join("fuzz");
     let targets = chosen(&known(&home)?, arguments.target.as_deref())?;
     demand_compiler()?;
-    let host = Task::program("rustc", &["--print", "host-tuple"]).directory(workspace.root()).answer()?;
+    let host = workspace.host()?;
     let built = workspace.target().join("fuzz");
-    build(workspace, host.trim(), &built, &targets)?;
+    build(workspace, &host, &built, &targets)?;
     for target in &targets {
-        let program = built.join(host.trim()).join("release").join(target);
+        let program = built.join(&host).join("release").join(target);
         match &arguments.input {
             Some(input) => Task::program(&program, &[&text(input)?]).run()?,
             None => run(&home, &program, target, arguments.seconds)?,

@@ -2,17 +2,22 @@
 
 use std::env::{self, consts::ARCH, consts::OS};
 
-use cargo_metadata::MetadataCommand;
 use clap::Args;
 
+use crate::commands::test;
 use crate::error::{Error, Result};
 use crate::run::{Task, Tests};
-use crate::workspace::{Workspace, cargo};
+use crate::workspace::Workspace;
+use crate::workspaces::{EVERYTHING, Other};
 
 const MANIFEST: &str = "interop/Cargo.toml";
 
 /// The systems, by the names of their directories in `interop`.
 const SYSTEMS: [&str; 6] = ["clients", "d-engine", "exoware", "exoware-2026.4", "simd-r-drive", "zlayer"];
+
+/// The crates whose tests `check` runs. Those of exoware and zlayer need 500 further crates, and building
+/// these takes about as long as all of `ci`.
+const TESTED: [&str; 4] = ["clients", "d-engine", "exoware-import", "simd-r-drive"];
 
 /// Debian packages that a system needs, each with a command that succeeds if the package is there.
 const NEEDS: &[(&str, &str, &[&str])] = &[
@@ -35,16 +40,25 @@ pub(crate) struct Arguments {
     rocksdb: bool,
 }
 
+/// Lints all crates with all features, and runs the tests that are quick to build.
+pub(crate) fn check(workspace: &Workspace) -> Result<String> {
+    let (command, protoc) = (test::command(workspace, "PENTAD")?, protoc(workspace)?);
+    let interop = Other::at(workspace, "interop")?.variable("PROTOC", &protoc);
+    interop.lint(EVERYTHING)?;
+    Other::at(workspace, "interop/exoware-2026.4")?.variable("PROTOC", &protoc).lint(EVERYTHING)?;
+    let packages = TESTED.map(|name| format!("--package={}", package(name)));
+    Ok(interop.variable("PENTAD", &command).lint_and_test(&packages.each_ref().map(String::as_str))?.note())
+}
+
 /// Tests each system in a build of its own, so that no adapter depends on features that another one turns on.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
     install_needs(&arguments.names)?;
-    let (command, protoc) = (command(workspace)?, protoc(workspace)?);
+    let (command, protoc) = (test::command(workspace, "PENTAD")?, protoc(workspace)?);
     let mut tests = Tests::default();
     for system in chosen(&arguments.names) {
         let (manifest, name) = (format!("interop/{system}/Cargo.toml"), package(system));
         let selection = ["--manifest-path", &manifest, "--package", &name];
-        // Without `--locked`: these lock files also list the crates of the main workspace, and follow them.
-        let mut line = [&["test", "--target-dir", "interop/target"], &selection[..]].concat();
+        let mut line = [&["test", "--locked", "--target-dir", "interop/target"], &selection[..]].concat();
         if system == "exoware" {
             line.extend(["--package", "pentad-interop-exoware-import"]);
         }
@@ -56,15 +70,6 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
         );
     }
     Ok(tests.note())
-}
-
-/// The command for the tests: `PENTAD`, or else a new build.
-fn command(workspace: &Workspace) -> Result<String> {
-    if let Ok(path) = env::var("PENTAD") {
-        return Ok(workspace.root().join(path).to_string_lossy().into_owned());
-    }
-    workspace.cargo(&["build", "--bin", "pentad"]).run()?;
-    Ok(workspace.target().join("debug/pentad").to_string_lossy().into_owned())
 }
 
 /// Installs missing packages with apt-get, or names them if that fails.
@@ -89,13 +94,12 @@ fn package(directory: &str) -> String {
 
 /// The `protoc` for the build of d-engine: `PROTOC`, else the one among zlayer's dependencies, else the one on
 /// the `PATH`.
-fn protoc(workspace: &Workspace) -> Result<String> {
+pub(super) fn protoc(workspace: &Workspace) -> Result<String> {
     if let Ok(path) = env::var("PROTOC") {
         return Ok(path);
     }
     let name = format!("protoc-bin-vendored-{OS}-{}", ARCH.replace("aarch64", "aarch_64"));
-    let mut command = MetadataCommand::new();
-    let graph = command.cargo_path(cargo()).manifest_path(workspace.root().join(MANIFEST)).exec()?;
+    let graph = workspace.graph(MANIFEST)?;
     let vendored = graph.packages.iter().find(|package| package.name.as_str() == name);
     Ok(vendored.map_or("protoc".into(), |package| package.manifest_path.with_file_name("bin/protoc").into()))
 }

@@ -8,6 +8,7 @@ pub(crate) mod clippy;
 pub(crate) mod crash;
 pub(crate) mod doc;
 pub(crate) mod examples;
+pub(crate) mod fetch;
 pub(crate) mod fix;
 pub(crate) mod format;
 pub(crate) mod fuzz;

@@ -10,17 +10,23 @@ use crate::error::{Error, Result};
 use crate::programs::{self, Program};
 use crate::run::{Task, Tests};
 use crate::workspace::Workspace;
+use crate::workspaces::UNOPTIMISED_ENGINE;
 
-/// SlateDB turns on features of basic crates, so cargo builds the engine again. It does little work here.
-const SELECTION: &str = "--locked -p pentad -p pentad-object-backend --features pentad/s3,pentad/gcs,pentad/azure \
-    --config=profile.dev.package.pentad-engine.opt-level=0";
+/// SlateDB turns on features of basic crates, so cargo builds the engine again.
+const SELECTION: &[&str] = &[
+    "--locked",
+    "--package=pentad",
+    "--package=pentad-object-backend",
+    "--features=pentad/s3,pentad/gcs,pentad/azure",
+    UNOPTIMISED_ENGINE,
+];
 /// The load of `--measure` in MiB, and the bound on its memory.
 const MEASURED: [&str; 2] = ["2560", "256"];
 
 /// The options of `object`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Only the example and the tests that need no server; no lints
+    /// Leave out the tests that need a server
     #[arg(long)]
     quick: bool,
     /// Instead, write and read 2.5 GiB at this new place, and fail above 256 MiB of memory
@@ -28,10 +34,15 @@ pub(crate) struct Arguments {
     measure: Option<String>,
 }
 
-/// Runs the example, the tests and the lints, or the measurement.
+/// Runs the lints, the example and all tests.
+pub(crate) fn check(workspace: &Workspace) -> Result<String> {
+    perform(workspace, &Arguments { quick: false, measure: None })
+}
+
+/// Runs the lints, the example and the tests, or the measurement.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
-    let line = |task: &'static str| -> Vec<&str> { task.split(' ').chain(SELECTION.split(' ')).collect() };
-    let built = programs::of(workspace, &line("build --examples --test integration"), |artifact| {
+    let cargo = |line: &[&str]| workspace.cargo(&[line, SELECTION].concat()).with_clippy();
+    let built = programs::built_by(cargo, &["build", "--all-targets"], |artifact| {
         !artifact.target.is_kind(TargetKind::Bin)
     })?;
     let example = |name| built.iter().find(|program| program.name == name).ok_or(Error::MetadataLacks(name));
@@ -44,11 +55,8 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     for program in built.iter().filter(|program| program.name == "integration") {
         tests.add(test(program, arguments.quick).run_tests()?);
     }
-    if !arguments.quick {
-        tests.add(workspace.cargo(&line("test --lib")).run_tests()?);
-        tests.add(workspace.cargo(&line("test --doc")).run_tests()?);
-        workspace.cargo(&[line("clippy --all-targets"), vec!["--", "--deny", "warnings"]].concat()).run()?;
-    }
+    tests.add(cargo(&["test", "--lib"]).run_tests()?);
+    tests.add(cargo(&["test", "--doc"]).run_tests()?);
     Ok(tests.note())
 }
 

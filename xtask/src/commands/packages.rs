@@ -59,8 +59,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     manifest.push_str(SAME_FEATURES);
     write(&place.join("empty.rs"), "")?;
     // The same profiles and third-party versions as in the workspace, so that these crates are already built.
-    let root = read(&workspace.root().join("Cargo.toml"))?;
-    manifest.push_str(root.find("[profile.").map_or("", |profiles| &root[profiles..]));
+    manifest.push_str(&workspace.profiles()?);
     write(&place.join("Cargo.toml"), &manifest)?;
     write(&place.join("Cargo.lock"), &read(&workspace.root().join("Cargo.lock"))?)?;
     let target = workspace.target().to_str().ok_or(Error::MetadataLacks("target directory that is UTF-8"))?;

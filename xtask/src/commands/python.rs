@@ -1,4 +1,4 @@
-//! Checks the sources of the package for Python, builds and installs its wheel, and runs its tests.
+//! Lints all Python files of the repository. Builds and installs the wheel of the package, and runs its tests.
 //!
 //! Invariant: nothing is installed outside `target/python`. Pip downloads the tools and NumPy.
 
@@ -8,9 +8,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use crate::commands::test;
 use crate::error::{Error, Result};
-use crate::run::Task;
+use crate::run::{Task, quoted};
+use crate::tidy::Tree;
 use crate::workspace::Workspace;
+use crate::workspaces;
 
 /// Where the package lives.
 const HOME: &str = "bindings/python";
@@ -20,30 +23,45 @@ const OLDEST: &str = "3.11";
 /// The variable that names the program `pentad` to the tests. If it is not set, the program is built.
 const COMMAND: &str = "PENTAD_COMMAND";
 
-/// Which Python, and whether to measure.
+const PYTHON: &str = "python3";
+
+/// Which Python, and what to do.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The interpreter to build and test with
-    #[arg(long, value_name = "PROGRAM", default_value = "python3")]
+    #[arg(long, value_name = "PROGRAM", default_value = PYTHON)]
     python: String,
     /// Compare with other stores for Python instead of testing; the machine should be idle
     #[arg(long)]
     bench: bool,
+    /// Only build the package, unoptimised, and install it into target/python/environment
+    #[arg(long, conflicts_with_all = ["bench", "others"])]
+    build: bool,
     /// Handed to pytest, or to the comparison, as they are
     #[arg(last = true, value_name = "ARGUMENTS")]
     others: Vec<String>,
 }
 
+/// Runs the lints and all tests.
+pub(crate) fn check(workspace: &Workspace) -> Result<String> {
+    perform(
+        workspace,
+        &Arguments { python: PYTHON.to_owned(), bench: false, build: false, others: Vec::new() },
+    )
+}
+
 /// Builds the package, and tests or measures it.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
     let home = workspace.root().join(HOME);
-    let place = workspace.target().join("python");
-    let environment = Environment::at(&place.join("environment"), &arguments.python)?;
+    let environment = Environment::at(&workspace.target().join("python/environment"), &arguments.python)?;
     environment.install(&home, &["--group", "test"])?;
-    if !arguments.bench {
-        check_sources(workspace, &environment, &home)?;
+    if !arguments.bench && !arguments.build {
+        lint(workspace, &environment)?;
     }
-    build(&environment, &home, &place)?;
+    build(workspace, &environment, arguments.bench)?;
+    if arguments.build {
+        return Ok(format!("installed for {}", environment.python.display()));
+    }
     let others: Vec<&str> = arguments.others.iter().map(String::as_str).collect();
     if arguments.bench {
         environment.install(&home, &["--group", "bench"])?;
@@ -53,40 +71,47 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     // The types are those of the compiled module.
     environment.run(&home, &["-m", "mypy.stubtest", "pentad"]).run()?;
     // The tests of the network run nodes.
-    let command = match env::var(COMMAND) {
-        Ok(command) => command,
-        Err(_) => {
-            workspace.cargo(&["build", "--locked", "--bin", "pentad"]).run()?;
-            text(&workspace.target().join("debug").join("pentad"))?
-        }
-    };
-    let tests = environment.run(&home, &[&["-m", "pytest"], &others[..]].concat());
-    tests.variable(COMMAND, &command).run()?;
-    Ok("checked, built and tested".to_owned())
+    let command = test::command(workspace, COMMAND)?;
+    // `-ra` names the skipped tests.
+    let tests = environment.run(&home, &[&["-m", "pytest", "-ra", "--color=no"], &others[..]].concat());
+    Ok(tests.variable(COMMAND, &command).run_tests()?.note())
 }
 
-/// Formatting, lints and types.
-fn check_sources(workspace: &Workspace, environment: &Environment, home: &Path) -> Result<()> {
-    let manifest = text(&home.join("Cargo.toml"))?;
-    workspace.cargo(&["fmt", "--manifest-path", &manifest, "--", "--check"]).run()?;
-    environment.run(home, &["-m", "ruff", "format", "--check", "."]).run()?;
-    environment.run(home, &["-m", "ruff", "check", "."]).run()?;
-    environment.run(home, &["-m", "mypy"]).run()
+/// Checks the formatting, the lints and the types of every Python file that git tracks or would add.
+fn lint(workspace: &Workspace, environment: &Environment) -> Result<()> {
+    let tree = Tree::of_git(workspace.root())?;
+    let files = Vec::from_iter(tree.files().filter(|file| file.is_python()).map(|file| file.path.as_str()));
+    let cache = format!("--cache-dir={}", text(&workspace.target().join("python/mypy"))?);
+    let tools: [&[&str]; 3] = [
+        &["ruff", "format", "--no-cache", "--check"],
+        &["ruff", "check", "--no-cache"],
+        &["mypy", "--config-file=bindings/python/pyproject.toml", &cache],
+    ];
+    for tool in tools {
+        environment.run(workspace.root(), &[&["-m"], tool, &files].concat()).run()?;
+    }
+    Ok(())
 }
 
-/// Builds the wheel as pip does for users, and installs it.
-fn build(environment: &Environment, home: &Path, place: &Path) -> Result<()> {
-    let wheels = place.join("wheels");
+/// Builds the wheel with pip, as users do, and installs it. The unoptimised build also runs clippy.
+fn build(workspace: &Workspace, environment: &Environment, is_optimised: bool) -> Result<()> {
+    let (home, wheels) = (workspace.root().join(HOME), workspace.target().join("python/wheels"));
     // An older wheel must not be installed in the place of the new one.
     if wheels.exists() {
         fs::remove_dir_all(&wheels).map_err(|source| Error::File { path: wheels.clone(), source })?;
     }
-    let (from, to) = (text(home)?, text(&wheels)?);
-    environment
-        .run(home, &["-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", &to, &from])
-        .run()?;
+    let (from, to) = (text(&home)?, text(&wheels)?);
+    let wheel = ["-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", &to, &from];
+    if is_optimised {
+        environment.run(&home, &wheel).run()?;
+    } else {
+        let options =
+            Vec::from_iter(workspaces::shared_build(workspace)?.iter().map(|option| quoted(option)));
+        let settings = format!("--config-settings=maturin.build-args=--profile=dev {}", options.join(" "));
+        environment.run(&home, &[&wheel[..], &[&settings]].concat()).for_cargo().with_clippy().run()?;
+    }
     let install = ["-m", "pip", "install", "--quiet", "--force-reinstall", "--no-index", "--no-deps"];
-    environment.run(home, &[&install[..], &["--find-links", &to, "pentad"]].concat()).run()
+    environment.run(&home, &[&install[..], &["--find-links", &to, "pentad"]].concat()).run()
 }
 
 /// A virtual environment.

@@ -4,7 +4,9 @@
 //! time-outs and other processes. So this task runs several programs at once.
 
 use std::sync::Mutex;
-use std::thread;
+use std::{env, thread};
+
+use cargo_metadata::TargetKind;
 
 use crate::error::{Error, Result};
 use crate::programs::{self, Program};
@@ -21,6 +23,19 @@ pub(crate) fn build(workspace: &Workspace) -> Result<String> {
     workspace.cargo(BUILD).run()?;
     workspace.cargo(&[BUILD, &["--test", "crash", "--test", "chaos"]].concat()).run()?;
     Ok(String::new())
+}
+
+/// The path of `pentad` for tests outside the workspace: the value of `variable`, or else a build with the
+/// features of the tests, which `ci` has made already.
+pub(super) fn command(workspace: &Workspace, variable: &str) -> Result<String> {
+    if let Ok(path) = env::var(variable) {
+        return Ok(workspace.root().join(path).to_string_lossy().into_owned());
+    }
+    let built = programs::of(workspace, &[BUILD, &["--test", "chaos"]].concat(), |artifact| {
+        artifact.target.is_kind(TargetKind::Bin) && artifact.target.name == "pentad"
+    })?;
+    let program = built.first().ok_or(Error::MetadataLacks("program `pentad`"))?;
+    Ok(program.path.to_string_lossy().into_owned())
 }
 
 /// Runs all test programs, even after a failure, so that one run shows all failures.

@@ -1,9 +1,9 @@
 //! Tests running programs: failures are errors, nothing waits for input, and a run without tests does not
 //! count.
 
-use std::env;
 use std::process::{Command, Stdio};
 use std::time::Duration;
+use std::{env, fs};
 
 use super::{Task, Tests, pass_on, quoted};
 use crate::error::Error;
@@ -98,4 +98,41 @@ fn a_test_that_could_not_run_is_not_counted_as_passed() {
                   test result: ok. 1 passed; 0 failed\n";
     let tests = pass_on(output.as_bytes(), &mut Vec::new(), &mut |_| {}).unwrap();
     assert_eq!(tests, Tests { passed: 3, ignored: 0, skipped: vec!["full: no namespaces".to_owned()] });
+}
+
+#[test]
+fn the_summary_of_pytest_is_read_with_its_skips() {
+    let output = "tests/test_a.py ..sx\n=== short test summary info ===\nSKIPPED [1] tests/test_a.py:9: no fork\n\
+                  XFAIL tests/test_a.py::test_d\n=== 2 passed, 1 skipped, 1 xfailed in 0.01s ===\n";
+    let tests = pass_on(output.as_bytes(), &mut Vec::new(), &mut |_| {}).unwrap();
+    assert_eq!(tests.note(), "2 tests, 2 skipped: [1] tests/test_a.py:9: no fork; tests/test_a.py::test_d");
+}
+
+#[path = "../../../crates/traits/tests/support/skip.rs"]
+mod skip;
+
+#[test]
+fn a_skip_reaches_the_note_although_the_runner_hides_the_output_of_tests() {
+    const INNER: &str = "XTASK_TEST_SKIPS";
+    if env::var_os(INNER).is_some() {
+        return skip::skip("a test", "no disk\nat all\n");
+    }
+    let name = "run::tests::a_skip_reaches_the_note_although_the_runner_hides_the_output_of_tests";
+    let inner = Task::program(env::current_exe().unwrap(), &["--exact", name]).variable(INNER, "1");
+    let note = inner.run_tests_apart().1.unwrap().note();
+    assert_eq!(note, "0 tests, 1 skipped: a test: no disk; at all");
+    assert!(Tests::has_skips(&note) && !Tests::has_skips("2 tests, 3 ignored"));
+}
+
+/// Clippy does not document the variables, so a new version could ignore them and let every lint pass.
+#[test]
+fn a_build_with_clippy_fails_on_a_lint() {
+    let place = tempfile::tempdir().unwrap();
+    let manifest = "[workspace]\n[package]\nname = 'a'\nedition = '2024'\n[lib]\npath = 'a.rs'\n";
+    fs::write(place.path().join("Cargo.toml"), manifest).unwrap();
+    fs::write(place.path().join("a.rs"), "pub fn one() -> u8 { return 1; }").unwrap();
+    let build = || Task::cargo(&["build", "--offline", "--target-dir=target"]).directory(place.path());
+    build().answer().unwrap();
+    let error = build().with_clippy().answer().unwrap_err().to_string();
+    assert!(error.contains("needless_return"), "{error}");
 }

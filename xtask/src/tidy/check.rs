@@ -5,8 +5,11 @@ use cargo_metadata::TargetKind;
 use crate::error::Result;
 use crate::finding::{Finding, settle};
 use crate::tidy::tree::Tree;
-use crate::tidy::{committed, dependencies, exceptions, manifests, names, roots, rust, unsafety, words};
+use crate::tidy::{
+    committed, covered, dependencies, exceptions, manifests, names, roots, rust, skips, unsafety, words,
+};
 use crate::workspace::Workspace;
+use crate::workspaces;
 
 /// Checks every file that git tracks or would track.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
@@ -14,6 +17,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     let mut found = of_texts(&tree)?;
     found.extend(unsafety::without_forbid(&tree, &crate_roots(workspace)?));
     found.extend(committed::findings(workspace.root())?);
+    found.extend(covered::findings(&tree, &known_manifests(workspace)?));
     settle("tidy", exceptions::apply(exceptions::EXCEPTIONS, found))?;
     Ok(format!("{} Rust files", tree.rust().count()))
 }
@@ -25,12 +29,26 @@ fn of_texts(tree: &Tree) -> Result<Vec<Finding>> {
         found.extend(rust::findings(file));
         found.extend(roots::findings(file));
         found.extend(names::findings(file));
+        found.extend(skips::findings(file));
         found.extend(unsafety::findings(file));
         found.extend(words::findings(file));
     }
     found.extend(manifests::findings(tree)?);
     found.extend(dependencies::findings(tree)?);
     Ok(found)
+}
+
+/// The manifests that the checks build.
+fn known_manifests(workspace: &Workspace) -> Result<covered::Manifests> {
+    let mut known = covered::Manifests::default();
+    for manifest in workspaces::manifests() {
+        let members = workspace.members_of(&manifest)?;
+        known.workspaces.push(workspace.relative(members.workspace_root.join("Cargo.toml").as_std_path())?);
+        for package in &members.packages {
+            known.packages.push(workspace.relative(package.manifest_path.as_std_path())?);
+        }
+    }
+    Ok(known)
 }
 
 /// The root file of every library and program.

@@ -6,6 +6,7 @@
 
 mod check;
 mod committed;
+mod covered;
 mod dependencies;
 mod exceptions;
 mod manifest;
@@ -13,6 +14,7 @@ mod manifests;
 mod names;
 mod roots;
 mod rust;
+mod skips;
 mod source;
 mod tree;
 mod unsafety;

@@ -61,6 +61,11 @@ impl Tree {
         self.files.iter().find(|file| file.path == path)
     }
 
+    /// All files.
+    pub(crate) fn files(&self) -> impl Iterator<Item = &File> {
+        self.files.iter()
+    }
+
     /// The Rust files.
     pub(crate) fn rust(&self) -> impl Iterator<Item = &File> {
         self.files.iter().filter(|file| file.source.is_some())
@@ -80,6 +85,11 @@ impl File {
     pub(crate) fn new(path: &str, text: String) -> Self {
         let source = path.ends_with(".rs").then(|| Source::of(&text));
         Self { path: path.to_owned(), text, source }
+    }
+
+    /// Whether this is Python, or a stub with its types.
+    pub(crate) fn is_python(&self) -> bool {
+        self.path.ends_with(".py") || self.path.ends_with(".pyi")
     }
 
     /// The last component of the path.
