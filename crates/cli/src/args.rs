@@ -45,7 +45,8 @@ use crate::typed;
 
 /// A key-value store in a directory, from the shell.
 #[derive(Debug, Parser)]
-#[command(name = "pentad", version, after_help = help::GENERAL, subcommand_required = true)]
+#[command(name = "pentad", version = env!("PENTAD_VERSION"))]
+#[command(after_help = help::GENERAL, subcommand_required = true)]
 #[command(subcommand_value_name = "VERB", subcommand_help_heading = "Verbs")]
 pub(crate) struct Arguments {
     #[command(flatten)]

@@ -7,6 +7,23 @@ fn help_says_what_can_be_done() {
     insta::assert_snapshot!("help", Sandbox::new().done(&["--help"]).text());
 }
 
+/// Regression: all builds between two releases had the same `--version`.
+#[test]
+fn the_version_names_the_commit_if_the_build_knows_it() {
+    let git = |arguments: &[&str]| {
+        let output = std::process::Command::new("git").args(arguments).output().ok();
+        output
+            .filter(|output| output.status.success())
+            .map(|output| String::from_utf8(output.stdout).unwrap())
+    };
+    let given = option_env!("PENTAD_COMMIT").filter(|commit| !commit.is_empty()).map(str::to_owned);
+    let checked_out =
+        git(&["ls-files", "--error-unmatch", "build.rs"]).and(git(&["rev-parse", "--short=7", "HEAD"]));
+    let commit = given.or(checked_out).map(|commit| format!(" ({})", commit.trim())).unwrap_or_default();
+    let expected = format!("pentad {}{commit}\n", env!("CARGO_PKG_VERSION"));
+    assert_eq!(Sandbox::new().done(&["--version"]).text().to_string(), expected);
+}
+
 #[test]
 fn every_verb_has_help() {
     let sandbox = Sandbox::new();
