@@ -17,6 +17,8 @@ fn chosen(source: &mut Source<'_>) -> (Format, Dialect) {
     let choice = source.byte();
     let format = FORMATS[usize::from(choice % 4)];
     let header = [None, Some(true), Some(false)][usize::from(choice >> 2 & 3).min(2)];
+    // Only the writer of csv writes a header.
+    let header = header.filter(|_| format == Format::Csv);
     let escaped = choice & 0x10 != 0 && format.can_be_escaped();
     let (drop_keys, text) = (choice & 0x20 != 0, choice & 0x40 != 0);
     (format, Dialect { escaped, header, drop_keys, text, ..Dialect::EXACT })
@@ -27,9 +29,14 @@ pub(super) fn read(source: &mut Source<'_>) {
     let (format, dialect) = chosen(source);
     let piece = 1 + usize::from(source.byte());
     let bytes = source.rest();
-    let (rows, end) = rows_of(format, dialect, Cursor::new(bytes.to_vec()));
+    let (rows, end) = rows_of(format, dialect, &Choice::default(), Cursor::new(bytes.to_vec()));
     let in_pieces = BufReader::with_capacity(piece, Cursor::new(bytes.to_vec()));
-    assert_eq!(rows_of(format, dialect, in_pieces), (rows.clone(), end), "read in pieces of {piece} bytes");
+    assert_eq!(
+        rows_of(format, dialect, &Choice::default(), in_pieces),
+        (rows.clone(), end),
+        "read in pieces of {piece} bytes"
+    );
+    read_columns(format, dialect, piece, bytes);
     // Several objects can be on one line.
     let rises = |before: u64, after: u64| before < after || (format == Format::Jsonl && before == after);
     assert!(
@@ -39,13 +46,29 @@ pub(super) fn read(source: &mut Source<'_>) {
     let kept = Dialect { drop_keys: false, text: false, ..dialect };
     match written(format, kept, &rows) {
         Ok(text) => {
-            let (again, end) = rows_of(format, kept, Cursor::new(text));
+            let (again, end) = rows_of(format, kept, &Choice::default(), Cursor::new(text));
             assert_eq!(end, None);
             assert_eq!(entries(&again), entries(&rows));
         }
         Err(refusal) => {
             assert!(format == Format::Csv && !dialect.escaped, "{format:?} refused what it gave: {refusal}");
         }
+    }
+}
+
+/// Reads chosen columns, and JSON as one object of entries. No writer writes these forms.
+fn read_columns(format: Format, dialect: Dialect, piece: usize, bytes: &[u8]) {
+    let by_number = Choice { key: Some("2".to_owned()), value: Some("1".to_owned()), row_as_json: false };
+    for (format, choice) in [
+        (format, by_number),
+        (format, Choice { row_as_json: true, ..Choice::default() }),
+        (Format::Json, Choice::default()),
+    ] {
+        let dialect = Dialect { members: format == Format::Json, ..dialect };
+        let read = |piece| {
+            rows_of(format, dialect, &choice, BufReader::with_capacity(piece, Cursor::new(bytes.to_vec())))
+        };
+        assert_eq!(read(piece), read(bytes.len() + 1), "{format:?}, {choice:?}, in pieces of {piece} bytes");
     }
 }
 
@@ -71,7 +94,7 @@ pub(super) fn write(source: &mut Source<'_>) {
         rows.push(Row { expiry, ..Row::new(key, value, line) });
     }
     if let Ok(text) = written(format, dialect, &rows) {
-        let (again, end) = rows_of(format, dialect, Cursor::new(text));
+        let (again, end) = rows_of(format, dialect, &Choice::default(), Cursor::new(text));
         assert_eq!(end, None);
         assert_eq!(entries(&again), entries(&rows));
     } else {
@@ -83,9 +106,10 @@ pub(super) fn write(source: &mut Source<'_>) {
 fn rows_of<R: BufRead + 'static>(
     format: Format,
     dialect: Dialect,
+    choice: &Choice,
     input: R,
 ) -> (Vec<Row>, Option<(u64, String)>) {
-    let mut reader = reader(format, dialect, &Choice::default(), input).expect("only dir has no rows");
+    let mut reader = reader(format, dialect, choice, input).expect("only dir has no rows");
     let mut rows = Vec::new();
     loop {
         match reader.next_row() {
