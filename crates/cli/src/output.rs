@@ -5,6 +5,8 @@
 
 use std::io::{self, BufWriter, ErrorKind, StdoutLock, Write};
 
+use pentad_client::security::redact;
+
 use crate::error::{Failure, Result};
 use crate::escape::escape;
 
@@ -60,10 +62,10 @@ pub(crate) fn failure(error: io::Error) -> Failure {
     }
 }
 
-/// Writes a message to standard error.
+/// Writes a message to standard error, without any token or private key in it.
 pub(crate) fn warn(text: &str) {
     // There is no other place to report the error.
-    let _unheard = writeln!(io::stderr(), "pentad: {text}");
+    let _unheard = writeln!(io::stderr(), "pentad: {}", redact(text));
 }
 
 /// Quotes `word` for a shell, if necessary.

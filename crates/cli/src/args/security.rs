@@ -22,19 +22,27 @@ Name every host by which clients or other nodes reach the node; localhost, 127.0
 --certs, and give clients a copy of ca.crt. The keys in `ca` admit nodes to the cluster: keep them off the nodes. The same command
 makes new certificates before the old ones end; a node that finds them in its directory uses them without a restart.
 
+To change from the CAs in `ca` to new ones, do each step for every node, and bring its directory to it before the next step:
+
+  pentad certs ca new
+  1. cat new/ca.crt >> n1/ca.crt; cat new/node-ca.crt >> n1/node-ca.crt    and give n1/ca.crt to all clients
+  2. pentad certs node --ca new --out n1 10.0.0.1 node1.example            the old CAs stay trusted
+  3. cp new/ca.crt new/node-ca.crt n1                                      and give new/ca.crt to all clients
+
 Certificates of another CA do as well: PEM files with the names that `pentad certs check` lists. node.crt must be good for servers and clients.";
 
 pub(super) const TOKEN_AFTER_HELP: &str = "\
 Where connections are encrypted, clients need a token. The first one is made on the machine of a node: its certificate is that of an
 administrator.
 
-  pentad --certs /etc/pentad/certs --endpoints 127.0.0.1:7420 token create --name ops --scope admin > ops.token
-  pentad --certs DIR --token-file ops.token --endpoints 10.0.0.1:7420 token create --name shop --scope read,write
+  pentad --certs /etc/pentad/certs --endpoints 127.0.0.1:7420 token create --name ops --scope admin --out ops.token
+  pentad --certs DIR --token-file ops.token --endpoints 10.0.0.1:7420 token create --name shop --scope read,write --out shop.token
 
-The token goes to standard output, once: the cluster stores its hash alone.
+The token is written once: the cluster stores its hash alone. Only its owner can read the file of --out. Without --out the token goes to
+standard output; if that is a new file, other users lose their access to it.
 
-With --json, one object: create {\"id\", \"token\"}; list, one object for each: {\"id\", \"name\", \"scopes\", \"namespace\" (null: all), \"prefix\",
-\"expires_ns\" (null: never)}; revoke {\"revoked\": ID}.";
+With --json, one object: create {\"id\", \"token\"}, or {\"id\", \"file\"} with --out; list, one object for each: {\"id\", \"name\", \"scopes\",
+\"namespace\" (null: all), \"prefix\", \"expires_ns\" (null: never)}; revoke {\"revoked\": ID}.";
 
 /// Options of every verb that speaks to a cluster, or serves one.
 #[derive(Args, Debug, Default)]
@@ -129,7 +137,7 @@ pub(crate) struct TokenArgs {
 /// The subcommands of `token`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenVerb {
-    /// Make a token, and write it to standard output; --namespace limits it to one namespace
+    /// Make a token, and write it to a file or to standard output; --namespace limits it to one namespace
     Create {
         /// The purpose of the token
         #[arg(long, value_name = "TEXT", default_value = "")]
@@ -143,12 +151,15 @@ pub(crate) enum TokenVerb {
         /// Let the token expire after this time, as in 90d
         #[arg(long, value_name = "TIME", value_parser = entries::time)]
         ttl: Option<Duration>,
+        /// Write the token to this new file, which only its owner can read
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
     },
     /// List the tokens: id, scopes, limits, end, name
     List,
     /// Revoke a token; calls that use it end at once
     Revoke {
-        /// Its id, as `token list` shows it
+        /// Its id, as `token list` shows it, or the token itself
         id: String,
     },
 }

@@ -9,11 +9,13 @@
 //! | `known` | the list of settings, from the options of `serve` |
 //! | `file` | settings from a TOML file |
 //! | `environment` | settings from environment variables |
+//! | `secrets` | refuses a token or a key in place of a setting or an option |
 //! | `sources` | all settings as one command line, with the source of each |
 
 mod environment;
 mod file;
 mod known;
+mod secrets;
 mod sources;
 
 pub(crate) use known::{Known, Setting};

@@ -10,7 +10,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
 
 use super::known::{Known, Setting};
-use super::{environment, file};
+use super::{environment, file, secrets};
 use crate::args::Arguments;
 use crate::error::{Failure, Result};
 
@@ -79,11 +79,12 @@ impl Sources {
         typed: Option<&ArgMatches>,
         known: &Known,
     ) -> Result<Vec<OsString>> {
-        for (name, value, _) in &self.settings {
+        for (name, value, origin) in &self.settings {
             let Ok(setting) = known.find(name) else { continue };
             let is_typed =
                 typed.is_some_and(|typed| typed.value_source(&setting.id) == Some(ValueSource::CommandLine));
             let Some(value) = value.as_ref().filter(|_| !is_typed) else { continue };
+            secrets::check_value(&format!("{origin}: `{name}`"), value)?;
             let mut option = OsString::from(format!("--{name}"));
             if !setting.is_switch {
                 option.push("=");
@@ -115,6 +116,7 @@ impl Sources {
 ///
 /// [`Failure::Usage`] if `serve` refuses one of these settings. Clap reports errors in the typed part later.
 pub(crate) fn command_line(line: Vec<OsString>, variables: &[(OsString, OsString)]) -> Result<Vec<OsString>> {
+    secrets::check_line(&line)?;
     // The typed part may be incomplete without the file, so its errors are ignored here.
     let Ok(typed) = Arguments::command().ignore_errors(true).try_get_matches_from(&line) else {
         return Ok(line);

@@ -1,7 +1,8 @@
 //! `certs`: creates the CAs of a cluster and the certificates of its nodes, and checks them.
 //!
-//! Invariants: an existing CA is never replaced, because every node and client would need the new one. A file
-//! gets its name when it is complete, and from its first byte on only its owner can read a key.
+//! Invariants: an existing CA is never replaced, because every node and client would need the new one. A node
+//! never loses a CA that it trusts. A file gets its name when it is complete, and from its first byte on only
+//! its owner can read a key.
 
 use std::fs::{self, OpenOptions};
 use std::io::{ErrorKind, Write as _};
@@ -78,9 +79,7 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
     let (clients, nodes) = (clients?, nodes?);
     make_directory(out)?;
     for name in [CA, NODE_CA] {
-        let path = ca_dir.join(name);
-        let text = fs::read_to_string(&path).map_err(|error| Failure::io("read", &path, error))?;
-        write(&out.join(name), &text, false)?;
+        trust(&ca_dir.join(name), &out.join(name))?;
     }
     for (issuer, certificate, key) in [(clients, SERVER, SERVER_KEY), (nodes, NODE, NODE_KEY)] {
         let pair = KeyPair::generate().map_err(unmade)?;
@@ -99,7 +98,7 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
         write(&out.join(certificate), &signed.pem(), false)?;
     }
     for (ca, certificate) in [(CA, SERVER), (NODE_CA, NODE)] {
-        check_chain(&out.join(ca), &out.join(certificate), &hosts[0]).map_err(|why| {
+        check_chain(&ca_dir.join(ca), &out.join(certificate), &hosts[0]).map_err(|why| {
             Failure::Refused(format!(
                 "{why}. Has `pentad certs ca` made the files in {}? Another CA signs with tools of its own",
                 ca_dir.display()
@@ -113,6 +112,42 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
             "bring {shown} to the node, and start it with --certs DIR; clients need a copy of {CA} alone"
         ),
     ])
+}
+
+/// Makes the file `trusted` hold the CAs in the file `ca`. Other CAs stay there, because other nodes still
+/// have their certificates during a change of the CA.
+fn trust(ca: &Path, trusted: &Path) -> Result<()> {
+    let new = fs::read_to_string(ca).map_err(|error| Failure::io("read", ca, error))?;
+    let old = match fs::read_to_string(trusted) {
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        old => old.map_err(|error| Failure::io("read", trusted, error))?,
+    };
+    let (new, old) = (certificates_in(&new), certificates_in(&old));
+    let lacks =
+        |all: &[&str], one: &str| !all.iter().any(|it| it.split_whitespace().eq(one.split_whitespace()));
+    let added: Vec<&str> = new.iter().copied().filter(|one| lacks(&old, one)).collect();
+    let text: String = old.iter().chain(&added).map(|one| format!("{one}\n")).collect();
+    write(trusted, &text, false)?;
+    if old.iter().any(|one| lacks(&new, one)) {
+        let (ca, trusted) =
+            (shell_word(&ca.display().to_string()), shell_word(&trusted.display().to_string()));
+        if !added.is_empty() {
+            warn(&format!(
+                "{trusted} lacked this CA; all nodes and clients must trust it before this node changes over"
+            ));
+        }
+        warn(&format!(
+            "{trusted} still trusts another CA; when no node needs that any more, run: cp {ca} {trusted}"
+        ));
+    }
+    Ok(())
+}
+
+/// The certificates in the text of a PEM file, each with its first and last line.
+fn certificates_in(text: &str) -> Vec<&str> {
+    const END: &str = "-----END CERTIFICATE-----";
+    let blocks = text.split_inclusive(END).filter(|block| block.ends_with(END));
+    blocks.filter_map(|block| Some(&block[block.rfind("-----BEGIN CERTIFICATE-----")?..])).collect()
 }
 
 /// Describes the certificates in a directory. Fails if a node could not use them.

@@ -1,11 +1,16 @@
 //! `token`: creates, lists and revokes the tokens of clients.
 //!
-//! Invariant: a new token is written to standard output and nowhere else.
+//! Invariant: a new token is written to standard output or to the file that the user names, and nowhere else.
 
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use pentad_client::Client;
-use pentad_client::security::{Grant, Scope, date};
+use pentad_client::security::{Grant, Scope, Token, date, redact};
 use serde_json::json;
 
 use crate::args::{Global, ScopeName, TokenArgs, TokenVerb};
@@ -27,7 +32,7 @@ pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {
     runtime.block_on(async {
         let client = global.client().connect(endpoints.iter().cloned()).await?;
         match &arguments.verb {
-            TokenVerb::Create { name, scope, prefix, ttl } => {
+            TokenVerb::Create { name, scope, prefix, ttl, out } => {
                 let prefix = prefix.as_deref().map(|prefix| global.bytes("prefix", prefix)).transpose()?;
                 // A prefix belongs to a keyspace; the empty name stands for the store's own.
                 let namespace = global.namespace().or(prefix.as_ref().map(|_| "")).map(str::to_owned);
@@ -38,7 +43,7 @@ pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {
                     prefix: prefix.unwrap_or_default().into(),
                     expires_ns: ttl.map(end_of).transpose()?,
                 };
-                create(global, &client, grant).await
+                create(global, &client, grant, out.as_deref()).await
             }
             TokenVerb::List => list(global, &client).await,
             TokenVerb::Revoke { id } => revoke(global, &client, id).await,
@@ -46,12 +51,16 @@ pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {
     })
 }
 
-async fn create(global: &Global, client: &Client, grant: Grant) -> Result<()> {
+async fn create(global: &Global, client: &Client, grant: Grant, out: Option<&Path>) -> Result<()> {
     let is_limited = grant.namespace.is_some() || !grant.prefix.is_empty();
     if grant.scopes.contains(&Scope::Admin) && is_limited {
         let text = "a token of an administrator has no limits: leave --prefix and --namespace out, or the scope admin";
         return Err(Failure::Usage(text.to_owned()));
     }
+    if let Some(path) = out {
+        return create_in_file(global, client, grant, path).await;
+    }
+    protect_standard_output();
     let token = client.tokens().create(grant).await?;
     let mut output = Output::new();
     match global.json {
@@ -61,6 +70,55 @@ async fn create(global: &Global, client: &Client, grant: Grant) -> Result<()> {
     output.finish()?;
     warn(&format!("this is token {}; it is not stored, and cannot be shown again", token.id()));
     Ok(())
+}
+
+/// Creates the file first, so that a wrong path leaves no token behind that nobody has.
+async fn create_in_file(global: &Global, client: &Client, grant: Grant, path: &Path) -> Result<()> {
+    let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+    let mut file = file.map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => {
+            Failure::Refused(format!("{} exists, and may hold a token; name a new file", path.display()))
+        }
+        _ => Failure::io("create", path, error),
+    })?;
+    let saved = async {
+        let token = client.tokens().create(grant).await?;
+        writeln!(file, "{}", token.reveal()).and_then(|()| file.sync_all()).map_err(|error| {
+            Failure::io("write", path, error).after(format!("the token {} was made; revoke it", token.id()))
+        })?;
+        Ok(token.id())
+    };
+    let id = saved.await.map_err(|failure: Failure| match fs::remove_file(path) {
+        Ok(()) => failure,
+        Err(error) => {
+            failure.after(format!("{} has no token and cannot be removed: {error}", path.display()))
+        }
+    })?;
+    let mut output = Output::new();
+    match global.json {
+        true => output.json(&json!({ "id": id, "file": path.display().to_string() }))?,
+        false => output.line(&format!("wrote the token {id} to {}", path.display()))?,
+    }
+    output.finish()
+}
+
+/// A shell creates the file of `> FILE` readable for all. Takes that right away if the file is still empty,
+/// and warns otherwise.
+fn protect_standard_output() {
+    let Ok(file) = io::stdout().as_fd().try_clone_to_owned().map(File::from) else { return };
+    let Ok(metadata) = file.metadata() else { return };
+    let mode = metadata.permissions().mode();
+    if !metadata.is_file() || mode & 0o004 == 0 {
+        return;
+    }
+    warn(
+        match metadata.len() == 0 && file.set_permissions(fs::Permissions::from_mode(mode & 0o700)).is_ok() {
+            true => "standard output is a file that every user could read; now only its owner can",
+            false => {
+                "standard output is a file that every user can read; take the right away with `chmod o-r`"
+            }
+        },
+    );
 }
 
 async fn list(global: &Global, client: &Client) -> Result<()> {
@@ -96,6 +154,8 @@ async fn list(global: &Global, client: &Client) -> Result<()> {
 }
 
 async fn revoke(global: &Global, client: &Client, id: &str) -> Result<()> {
+    // Only the id may go into the log of the cluster.
+    let id = &Token::parse(id.trim()).map_or_else(|| redact(id), |token| token.id());
     if !client.tokens().revoke(id).await? {
         return Err(Failure::Absent(format!("there is no token {}", escape(id.as_bytes()))));
     }

@@ -1,7 +1,8 @@
 //! `Credentials`: the TLS configurations made from the certificate files, and their replacement.
 //!
 //! Invariant: there is a complete configuration at any time. New files replace it only when all of them
-//! match, so a half-finished rotation or a bad file changes nothing.
+//! match, so a half-finished rotation or a bad file changes nothing. A certificate that others would refuse
+//! never replaces one that they accept.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -11,12 +12,14 @@ use std::time::{Duration, Instant};
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tonic::metadata::{Ascii, MetadataValue};
 
 use super::files::{Files, Read, open_to_all};
+use super::presented::Presented;
+use super::secrets::redact;
 use super::settings::Security;
 use super::validity::not_after;
 use super::{CLIENT_PROTOCOL, NODE_PROTOCOL};
@@ -64,6 +67,8 @@ pub(super) struct Current {
     /// The path of the certificate that is presented to the other side.
     pub(super) shown: Option<String>,
     pub(super) bearer: Option<MetadataValue<Ascii>>,
+    /// The certificates for clients and for nodes; only in a node.
+    presented: Option<[Presented; 2]>,
     /// The certificate files, each with the expiry of its first certificate.
     expires: Vec<(PathBuf, u64)>,
 }
@@ -92,8 +97,8 @@ impl Credentials {
                 _ => Ok(None),
             };
         };
-        let files = Files::read(certs, security)?;
-        let current = Arc::new(Current::of(&files, role)?);
+        let files = Files::read(certs, security).map_err(|why| redact(&why))?;
+        let current = Arc::new(Current::of(&files, role).map_err(|why| redact(&why))?);
         let state = State { generation: 0, current, files, refused: None, looked: Instant::now() };
         let (certs, security) = (certs.to_owned(), security.clone());
         Ok(Some(Arc::new(Self { certs, security, role, state: Mutex::new(state) })))
@@ -117,7 +122,7 @@ impl Credentials {
             state.refused = None;
             return None;
         }
-        match Current::of(&files, self.role) {
+        match Current::of(&files, self.role).and_then(|new| new.in_place_of(&state.current)) {
             Ok(current) => {
                 state.current = Arc::new(current);
                 state.generation += 1;
@@ -171,6 +176,14 @@ impl Credentials {
     /// The certificate files in use, each with its expiry in seconds since 1970-01-01 UTC.
     pub fn expiries(&self) -> Vec<(PathBuf, u64)> {
         self.state().current.expires.clone()
+    }
+
+    /// Why clients refuse the certificate of this node now: it has expired, or the CA in `ca.crt` has not
+    /// signed it. `None` if they accept it, and in a client.
+    pub fn refused_by_clients(&self) -> Option<String> {
+        let current = Arc::clone(&self.state().current);
+        let [for_clients, _] = current.presented.as_ref()?;
+        for_clients.fault(UnixTime::now())
     }
 
     /// The secret files that every user of this machine can read.
@@ -242,6 +255,12 @@ impl Current {
         };
         // A resumed session would skip the check of the certificate.
         outgoing.resumption = Resumption::disabled();
+        let presented = match role {
+            Role::Client => None,
+            Role::Node => {
+                Some([Presented::of(&files.server, &files.ca)?, Presented::of(&files.node, &files.node_ca)?])
+            }
+        };
         Ok(Self {
             outgoing: Arc::new(outgoing),
             from_clients,
@@ -249,8 +268,17 @@ impl Current {
             ca: trusted.path.display().to_string(),
             shown: passes_for_node.then(|| files.node.path.display().to_string()),
             bearer,
+            presented,
             expires,
         })
+    }
+
+    /// Refuses to replace a certificate that others accept by one that they would refuse.
+    fn in_place_of(self, old: &Self) -> Result<Self, String> {
+        let now = UnixTime::now();
+        let mut pairs = self.presented.iter().flatten().zip(old.presented.iter().flatten());
+        let fault = pairs.find_map(|(new, old)| new.fault(now).filter(|_| old.fault(now).is_none()));
+        fault.map_or(Ok(self), Err)
     }
 }
 

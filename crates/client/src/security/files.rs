@@ -4,6 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use super::secrets::redact;
 use super::settings::{Security, TokenSource};
 
 /// The CA for the certificates that nodes present to clients.
@@ -61,7 +62,9 @@ impl Files {
         let read = |name: &str| Read::of(certs.join(name));
         let token = match security.token_source() {
             Some(TokenSource::Given(token)) => Some(token.trim().to_owned()),
-            Some(TokenSource::File(path)) => Some(first_line(path).map_err(|why| unread(path, &why.1))?),
+            Some(TokenSource::File(path)) => {
+                Some(first_line(path).map_err(|why| unread_token(path, &why.1))?)
+            }
             None => match first_line(&certs.join(TOKEN)) {
                 Ok(token) => Some(token),
                 Err((ErrorKind::NotFound, _)) => None,
@@ -115,6 +118,18 @@ impl Read {
 
 fn unread(path: &Path, why: &str) -> String {
     format!("cannot read {}: {why}", path.display())
+}
+
+/// A bare word that names no file is more likely the secret itself, so the message does not repeat it.
+fn unread_token(path: &Path, why: &str) -> String {
+    let name = path.to_string_lossy();
+    if path.exists() || (name.contains(['/', '.']) && redact(&name) == name) {
+        return unread(path, why);
+    }
+    format!(
+        "cannot read the token file: {why}. Its name is not shown, because it may be a secret; --token-file and \
+         PENTAD_TOKEN_FILE take a path, and PENTAD_TOKEN takes the token itself"
+    )
 }
 
 /// The first line of a file, trimmed.

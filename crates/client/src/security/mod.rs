@@ -10,10 +10,12 @@
 //! | `files` | the names and contents of the files in a directory of certificates |
 //! | `credentials` | the TLS configurations made from these files, replaced when the files change |
 //! | `chain` | checks whether a certificate is valid for a host |
+//! | `presented` | checks whether others accept the certificates of a node |
 //! | `connector` | encrypted connections to nodes |
 //! | `fault` | explains failed handshakes, with the remedy |
 //! | `protocols` | the ALPN protocols of clients and nodes |
 //! | `validity` | reads the expiry of a certificate |
+//! | `secrets` | removes tokens and keys from messages |
 //! | `token` | tokens, and the records that nodes store of them |
 
 mod chain;
@@ -21,7 +23,9 @@ mod connector;
 mod credentials;
 mod fault;
 mod files;
+mod presented;
 mod protocols;
+mod secrets;
 mod settings;
 mod token;
 mod validity;
@@ -32,6 +36,7 @@ pub use credentials::{Credentials, News, Role};
 pub use fault::{Fault, explain};
 pub use files::{CA, CA_KEY, NODE, NODE_CA, NODE_CA_KEY, NODE_KEY, SERVER, SERVER_KEY, TOKEN};
 pub use protocols::{CLIENT_PROTOCOL, NODE_PROTOCOL};
+pub use secrets::redact;
 pub use settings::Security;
 pub use token::{Grant, Scope, TOKENS, Token, TokenRecord};
 pub use validity::{date, not_after};

@@ -5,6 +5,8 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use super::secrets::redact;
+
 /// The environment variable with the directory of certificates.
 const CERTS_VARIABLE: &str = "PENTAD_CERTS";
 /// The environment variable with a token.
@@ -94,7 +96,8 @@ impl Security {
 impl fmt::Debug for Security {
     /// Omits the token.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Security").field("certs", &self.certs).field("token", &self.token).finish()
+        let certs = self.certs.as_ref().map(|path| redact(&path.to_string_lossy()));
+        f.debug_struct("Security").field("certs", &certs).field("token", &self.token).finish()
     }
 }
 
@@ -102,7 +105,7 @@ impl fmt::Debug for TokenSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Given(_) => f.write_str("(not shown)"),
-            Self::File(path) => path.fmt(f),
+            Self::File(path) => redact(&path.to_string_lossy()).fmt(f),
         }
     }
 }
@@ -116,6 +119,18 @@ mod tests {
         let security = Security::new().certs("certs").token("very-secret");
         let shown = format!("{security:?} {security:#?}");
         assert!(shown.contains("certs") && !shown.contains("very-secret"), "{shown}");
+    }
+
+    /// Regression: a token in place of a path appeared in the error, and in the debug output.
+    #[test]
+    fn a_token_in_place_of_a_path_is_not_shown() {
+        use crate::security::{Credentials, Role, Token};
+
+        let token = Token::draw().unwrap().reveal();
+        for security in [Security::new().certs(&token), Security::new().certs("certs").token_file(&token)] {
+            let shown = format!("{security:?} {}", Credentials::load(&security, Role::Client).unwrap_err());
+            assert!(!shown.contains(&token[24..40]), "{shown}");
+        }
     }
 
     #[test]
