@@ -51,3 +51,40 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The disk of {{ $labels.instance }} has failed, and its store accepts no writes.
+      - alert: PentadCertificateExpiresSoon
+        expr: pentad_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.file }} of {{ $labels.instance }} expires within 30 days."
+          description: Renew it with `pentad certs node`; `pentad certs --help` has the steps for a new CA.
+      - alert: PentadCertificateExpiresNow
+        expr: pentad_certificate_expiry_timestamp_seconds - time() < 3 * 86400
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.file }} of {{ $labels.instance }} has expired, or expires within three days."
+      - alert: PentadCertificateRefused
+        expr: pentad_certificate_is_accepted == 0
+        labels: { severity: critical }
+        annotations:
+          summary: Clients refuse the certificate of {{ $labels.instance }}.
+          description: /readyz and the log of the node say why.
+      - alert: PentadClientsRefused
+        expr: rate(pentad_clients_refused_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing clients: {{ $labels.reason }}"
+          description: The log of the node names the address of a client, and its token.
+      - alert: PentadConnectionsFull
+        expr: increase(pentad_connections_refused_total{reason=~"connection_limit|descriptors"}[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no room for more connections: {{ $labels.reason }}"
+          description: Raise --connections-max or the limit of open files, or find the client that leaks connections.
+      - alert: PentadConnectionsRefused
+        expr: rate(pentad_connections_refused_total{reason!~"connection_limit|descriptors"}[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing connections: {{ $labels.reason }}"
+          description: The log of the node names the address of a client, and the cause.

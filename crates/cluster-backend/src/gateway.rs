@@ -16,21 +16,21 @@ use pentad_client::{Caller, Failure, FailureKind, InterfaceLimits};
 use pentad_engine::Store;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::access::Access;
 use crate::error::{Error, Result};
 use crate::node::{Node, Shared, listen_on};
 use crate::seams;
-use crate::server::{Admitted, Answers as _, Guard, Handshakes, Transport};
+use crate::server::{
+    Accepted, Admitted, Answers as _, Guard, Handshakes, Listener, NO_TOKEN, Purpose, Transport,
+};
+use crate::telemetry::Reason;
 
 /// How long a client may take for the TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// How long a read may wait for its consistency.
 const READ_MAX: Duration = Duration::from_secs(10);
-/// How long to wait after a connection could not be accepted.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// A protocol that a node speaks beside its own.
 pub trait Protocol: Send + Sync + 'static {
@@ -99,6 +99,8 @@ impl std::fmt::Debug for Connection {
 pub struct Gateway {
     shared: Arc<Shared>,
     guard: Guard,
+    /// The client of the connection; `None` for the work of the protocol itself.
+    peer: Option<SocketAddr>,
     limits: InterfaceLimits,
 }
 
@@ -134,7 +136,18 @@ impl Gateway {
     ///
     /// The token is missing, unknown, revoked or expired.
     pub async fn admit(&self, token: Option<&str>) -> std::result::Result<Guest, Failure> {
-        Ok(self.guest(self.guard.access(token, self.is_encrypted()).await?))
+        Ok(self.guest(self.guard.access(token, self.is_encrypted(), self.peer).await?))
+    }
+
+    /// Counts and logs a request that the protocol has refused itself, because no token came before it.
+    /// Refusals by [`Gateway::admit`] and by a [`Guest`] need no report.
+    pub fn report_missing_token(&self) {
+        self.shared.telemetry.refusals.record(Reason::NoToken, self.peer, NO_TOKEN);
+    }
+
+    /// Counts and logs a connection that the protocol closes because its client speaks another one.
+    pub fn report_wrong_protocol(&self, why: &str) {
+        self.shared.telemetry.refusals.record(Reason::WrongProtocol, self.peer, why);
     }
 }
 
@@ -255,7 +268,7 @@ impl Node {
             let bound = listener.local_addr().map_err(failed)?;
             let listener = TcpListener::from_std(listener).map_err(failed)?;
             let guard = Guard::new(&shared);
-            let (protocol, gateway) = (Arc::new(protocol), Gateway { shared, guard, limits });
+            let (protocol, gateway) = (Arc::new(protocol), Gateway { shared, guard, peer: None, limits });
             let (working, insider) = (Arc::clone(&protocol), gateway.clone());
             seams::spawn(async move { working.work(insider).await });
             seams::spawn(accept(listener, protocol, gateway));
@@ -267,25 +280,19 @@ impl Node {
 
 /// Accepts connections until the runtime of the node ends.
 async fn accept<P: Protocol>(listener: TcpListener, protocol: Arc<P>, gateway: Gateway) {
-    let credentials = gateway.shared.me.credentials().cloned();
-    let handshakes =
-        credentials.map(|credentials| Arc::new(Handshakes::new(credentials).refusing_with(P::PLAIN_REFUSAL)));
-    let places = Arc::new(Semaphore::new(gateway.shared.service_limits().connections));
+    let refusals = &gateway.shared.telemetry.refusals;
+    let handshakes = gateway.shared.me.credentials().map(|credentials| {
+        Arc::new(
+            Handshakes::new(Arc::clone(credentials), Arc::clone(refusals)).refusing_with(P::PLAIN_REFUSAL),
+        )
+    });
+    let places = [(Purpose::Clients, gateway.shared.service_limits().connections)];
+    let mut listener = Listener::new(listener, &places, Arc::clone(refusals));
     loop {
-        let (stream, peer) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection; it is tried again");
-                tokio::time::sleep(PAUSE).await;
-                continue;
-            }
-        };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
-            tracing::debug!(%peer, "a connection was closed, because the node has as many as it takes");
-            continue;
-        };
+        let Accepted { stream, peer, place, .. } = listener.accept().await;
         let open = gateway.shared.telemetry.connections.one();
-        let (protocol, gateway, handshakes) = (Arc::clone(&protocol), gateway.clone(), handshakes.clone());
+        let (protocol, handshakes) = (Arc::clone(&protocol), handshakes.clone());
+        let gateway = Gateway { peer: Some(peer), ..gateway.clone() };
         seams::spawn(async move {
             if let Some(stream) = encrypted(stream, handshakes).await {
                 protocol.serve(Connection { stream, peer }, gateway).await;
@@ -296,7 +303,6 @@ async fn accept<P: Protocol>(listener: TcpListener, protocol: Arc<P>, gateway: G
 }
 
 async fn encrypted(stream: TcpStream, handshakes: Option<Arc<Handshakes>>) -> Option<Transport> {
-    stream.set_nodelay(true).ok()?;
     let Some(handshakes) = handshakes else { return Some(Transport::Plain(stream)) };
     let (stream, _) = tokio::time::timeout(HANDSHAKE_MAX, handshakes.greet(stream)).await.ok()??;
     Some(Transport::Encrypted(Box::new(stream)))

@@ -15,7 +15,7 @@ use crate::notifications::Subscriptions;
 use crate::permission;
 use crate::refusal::text_of;
 use crate::reply::{Reply, Version};
-use crate::request::{Request, Requests};
+use crate::request::{HTTP_REFUSAL, Request, Requests};
 use crate::rounds::{Asked, Job, Rounds, Watched};
 use crate::server::Shared;
 use crate::transaction::Transaction;
@@ -110,6 +110,9 @@ impl Session {
                 let mut sink = Sink { out: &mut out, output: &mut output, version: self.version };
                 let mut sent = self.answer(group, &mut sink).await;
                 if let Some(text) = fault {
+                    if text == HTTP_REFUSAL {
+                        self.gateway.report_wrong_protocol("an HTTP request came to the port of Redis");
+                    }
                     self.has_ended = true;
                     sent = sent.and(sink.add(&Reply::error(text)).await);
                 }
@@ -203,6 +206,7 @@ impl Session {
             ));
         };
         if self.guest.is_none() && !matches!(command.name, "auth" | "hello" | "quit" | "reset") {
+            self.gateway.report_missing_token();
             return Err("NOAUTH Authentication required.".to_owned());
         }
         if !command.takes(arguments.len() + 1) {

@@ -6,6 +6,7 @@ use pentad_cluster_backend::{Node, Security};
 use pentad_d_engine::DEngine;
 use pentad_etcd::Etcd;
 use pentad_redis::Redis;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -23,6 +24,7 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
     // A node runs for months, so it must return freed memory to the system.
     pentad_engine::give_back_freed_memory();
     start_log(arguments.log);
+    raise_descriptor_limit();
     if let Some(file) = &arguments.config {
         tracing::info!(file = %file.display(), "settings are read from a file");
     }
@@ -95,6 +97,16 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         node.shutdown().await;
         ended
     })
+}
+
+/// Takes all file descriptors that the system allows. The usual soft limit of 1,024 exists for programs that
+/// use `select`.
+fn raise_descriptor_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+        // The node warns if the present limit is too low.
+        tracing::debug!(%error, "the limit of open files cannot be raised");
+    }
 }
 
 /// Completes when a signal has arrived. Never completes if the signal is not watched.

@@ -15,8 +15,9 @@ use pentad_client::{Failure, FailureKind};
 use super::rate::{Rate, Rates};
 use super::refusal::denied;
 use super::scope;
+use crate::telemetry::Reason;
 
-/// The source of token records.
+/// The source of token records, and the receiver of refusals.
 pub(crate) trait TokenStore: Send + Sync {
     /// The record of a token, as stored on this node.
     ///
@@ -27,6 +28,9 @@ pub(crate) trait TokenStore: Send + Sync {
 
     /// The time for checking expiries, in nanoseconds since 1970-01-01 UTC.
     fn now_ns(&self) -> u64;
+
+    /// Reports a refusal to the operator.
+    fn refused(&self, reason: Reason, why: &str);
 }
 
 /// The token of a request.
@@ -77,16 +81,23 @@ impl Bearer {
     fn record(&self) -> Result<TokenRecord, Failure> {
         let record = self.store.find(&self.id)?.filter(|record| record.fits(&self.secret_hash));
         let record = record.ok_or_else(|| {
-            denied(format!("the token {} is not known: it was revoked, or it is another cluster's", self.id))
+            self.deny(
+                Reason::InvalidToken,
+                format!("the token {} is not known: it was revoked, or it is another cluster's", self.id),
+            )
         })?;
         match record.expires_ns {
-            Some(end) if end <= self.store.now_ns() => Err(denied(format!(
-                "the token {} expired on {}",
-                self.named(&record),
-                date(end / 1_000_000_000)
-            ))),
+            Some(end) if end <= self.store.now_ns() => Err(self.deny(
+                Reason::InvalidToken,
+                format!("the token {} expired on {}", self.named(&record), date(end / 1_000_000_000)),
+            )),
             _ => Ok(record),
         }
+    }
+
+    fn deny(&self, reason: Reason, why: String) -> Failure {
+        self.store.refused(reason, &why);
+        denied(why)
     }
 
     /// The id and name of the token, as its operator knows them.
@@ -99,7 +110,9 @@ impl Bearer {
 
     fn judge(&self, allows: impl FnOnce(&TokenRecord) -> scope::Verdict) -> Result<(), Failure> {
         let record = self.record()?;
-        allows(&record).map_err(|missing| denied(format!("the token {} {missing}", self.named(&record))))
+        allows(&record).map_err(|missing| {
+            self.deny(Reason::NotPermitted, format!("the token {} {missing}", self.named(&record)))
+        })
     }
 }
 
@@ -111,10 +124,11 @@ impl Access {
 
     /// Counts a call, and refuses it if its token makes too many.
     pub(crate) fn count(&self) -> Result<(), Failure> {
-        let Self::Limited(Bearer { id, rate: Some(rate), .. }) = self else { return Ok(()) };
+        let Self::Limited(Bearer { id, rate: Some(rate), store, .. }) = self else { return Ok(()) };
         rate.take().map_err(|limit| {
             let text =
                 format!("the token {id} makes more than {limit} calls a second, the limit of this node");
+            store.refused(Reason::RateLimit, &text);
             Failure::new(FailureKind::Overloaded, text)
         })
     }

@@ -52,10 +52,16 @@ fn lives(shared: &Shared) -> Result<()> {
 
 /// Whether a linearizable read would succeed now: a majority confirms the leader, and this node has applied
 /// all earlier writes. The leader must also commit writes, but a full disk does not count: clients have to reach
-/// a node to delete.
+/// a node to delete. Clients must accept the certificate of this node.
 async fn ready(shared: &Shared) -> Result<()> {
     if shared.is_closing() {
         return Err(Error::new(ErrorKind::Stopped, "the node is shutting down"));
+    }
+    if let Some(why) = shared.certificate_fault() {
+        return Err(Error::new(
+            ErrorKind::Unavailable,
+            format!("clients refuse the certificate of this node: {why}"),
+        ));
     }
     shared.check_belongs()?;
     let group = shared.group()?;

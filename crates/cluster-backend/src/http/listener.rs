@@ -8,12 +8,12 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
 
 use super::answers::answer;
 use crate::error::{Error, ErrorKind, Result};
 use crate::node::Shared;
 use crate::seams;
+use crate::server::{Accepted, Listener, Purpose};
 
 /// Maximum number of connections; more are closed immediately.
 const CONNECTIONS_MAX: usize = 64;
@@ -23,8 +23,6 @@ const HEAD_MAX: Duration = Duration::from_secs(5);
 const HEAD_BYTES_MAX: usize = 16 << 10;
 /// The maximum duration of a connection, including the time for reading the response.
 const CONNECTION_MAX: Duration = Duration::from_secs(30);
-/// The pause after an error during acceptance.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// Binds the listener to `address` (`host:port`).
 pub(crate) fn bind(address: &str) -> Result<TcpListener> {
@@ -55,17 +53,10 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
 }
 
 async fn accept(shared: Arc<Shared>, listener: tokio::net::TcpListener) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let places = [(Purpose::Monitoring, CONNECTIONS_MAX)];
+    let mut listener = Listener::new(listener, &places, Arc::clone(&shared.telemetry.refusals));
     loop {
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                tracing::debug!(%error, "cannot accept a connection for HTTP; it is tried again");
-                tokio::time::sleep(PAUSE).await;
-                continue;
-            }
-        };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else { continue };
+        let Accepted { stream, place, .. } = listener.accept().await;
         let shared = Arc::clone(&shared);
         seams::spawn(async move {
             // A client that is too slow or does not use HTTP needs no response.

@@ -11,7 +11,7 @@ use super::exposition::Exposition;
 use crate::disk::DiskRoom;
 use crate::node::Shared;
 use crate::raft::{Group, State};
-use crate::telemetry::{CALLS, Process};
+use crate::telemetry::{CALLS, Process, Reason};
 
 /// The present values of all metrics.
 pub(super) fn text(shared: &Shared) -> String {
@@ -19,6 +19,8 @@ pub(super) fn text(shared: &Shared) -> String {
     let version = env!("CARGO_PKG_VERSION");
     out.gauges("pentad_build_info", "The program that runs.").sample(&[("version", version)], 1);
     calls(&mut out, shared);
+    refusals(&mut out, shared);
+    certificates(&mut out, shared);
     let telemetry = &shared.telemetry;
     let connections = telemetry.connections.count();
     out.gauge("pentad_connections", "Open connections of clients and other nodes.", connections);
@@ -47,6 +49,43 @@ fn calls(out: &mut Exposition, shared: &Shared) {
         out.counters("pentad_call_failures_total", "Client calls that failed on this node, by reason.");
     for (call, kind, count) in calls.failures() {
         family.sample(&[("call", call), ("kind", &kind)], count);
+    }
+}
+
+fn refusals(out: &mut Exposition, shared: &Shared) {
+    for (name, help, reasons) in [
+        (
+            "pentad_clients_refused_total",
+            "Requests that were refused for their token, by reason.",
+            &Reason::OF_CLIENTS[..],
+        ),
+        (
+            "pentad_connections_refused_total",
+            "Connections that were refused, by reason.",
+            &Reason::OF_CONNECTIONS,
+        ),
+    ] {
+        let mut family = out.counters(name, help);
+        for reason in reasons {
+            family.sample(&[("reason", reason.label())], shared.telemetry.refusals.total(*reason));
+        }
+    }
+}
+
+/// A node without certificates has no samples of these.
+fn certificates(out: &mut Exposition, shared: &Shared) {
+    let credentials = shared.me.credentials();
+    let mut family = out.gauges(
+        "pentad_certificate_expiry_timestamp_seconds",
+        "When the first certificate in a file expires, in seconds since 1970.",
+    );
+    for (path, end) in credentials.iter().flat_map(|credentials| credentials.expiries()) {
+        family.sample(&[("file", &path.file_name().unwrap_or_default().to_string_lossy())], end);
+    }
+    let mut family =
+        out.gauges("pentad_certificate_is_accepted", "Whether clients accept the certificate of the node.");
+    if credentials.is_some() {
+        family.sample(&[], u8::from(shared.certificate_fault().is_none()));
     }
 }
 

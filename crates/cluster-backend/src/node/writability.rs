@@ -24,7 +24,9 @@ impl Shared {
         }
         // A full disk can also be the cause of a stall, and says more.
         let silent = silence(state, self.silent_max());
-        silent.or_else(|| group.room().refuses_puts()).or_else(|| self.why_no_commits(state))
+        silent.or_else(|| group.room().refuses_puts()).or_else(|| self.why_no_commits(state)).or_else(|| {
+            self.certificate_fault().map(|why| format!("clients refuse the certificate of the leader: {why}"))
+        })
     }
 
     /// The reason why this leader commits nothing; `None` if it commits, or if this node is not the leader.

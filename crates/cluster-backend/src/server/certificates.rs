@@ -1,13 +1,15 @@
-//! The certificates of a running node: loads new files without a restart, and warns before certificates
-//! expire.
+//! The certificates of a running node: loads new files without a restart, warns before certificates expire,
+//! and notices when clients refuse them.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::security::{Credentials, News, date};
+use pentad_client::security::{CA, Credentials, NODE_CA, News, date};
+use tokio::time::Instant;
 
 use crate::clock::Reading;
+use crate::node::Shared;
 use crate::seams;
 
 /// The pause between two checks of the files.
@@ -17,14 +19,22 @@ const SOON_SECONDS: u64 = 30 * 86_400;
 /// The pause between two reports.
 const REMIND: Duration = Duration::from_secs(86_400);
 
-/// Loads new files as long as the node runs.
-pub(super) fn keep(credentials: Arc<Credentials>) {
+impl Shared {
+    /// Why clients refuse the certificate of this node; `None` if they accept it, or if there is none.
+    pub(crate) fn certificate_fault(&self) -> Option<String> {
+        self.telemetry.certificate_fault.load().as_deref().cloned()
+    }
+}
+
+/// Loads new files and checks the certificates as long as the node runs.
+pub(super) fn keep(shared: Arc<Shared>, credentials: Arc<Credentials>) {
     for path in credentials.open_to_all() {
         let path = path.display();
         tracing::warn!(%path, "every user of this machine can read this secret; take the right away with `chmod o-r`");
     }
+    check(&shared, &credentials);
     seams::spawn(async move {
-        let mut reminded = None;
+        let (mut reminded, mut reminded_at) = (Vec::new(), Instant::now());
         loop {
             let looked = Arc::clone(&credentials);
             // The disk with the files may hang.
@@ -32,35 +42,50 @@ pub(super) fn keep(credentials: Arc<Credentials>) {
             match news {
                 Some(News::Replaced) => {
                     tracing::info!("the certificates have changed; new connections use the new ones");
-                    reminded = None;
                 }
                 Some(News::Refused(why)) => {
                     tracing::warn!(%why, "the certificates have changed and cannot be used; the old ones go on");
                 }
                 None => {}
             }
-            if reminded.is_none_or(|at: tokio::time::Instant| at.elapsed() > REMIND) {
-                reminded = Some(tokio::time::Instant::now());
-                remind(&credentials);
+            check(&shared, &credentials);
+            let due = reminders(&credentials);
+            if due != reminded || reminded_at.elapsed() > REMIND {
+                due.iter().for_each(|text| shared.telemetry.events.warn(text));
+                (reminded, reminded_at) = (due, Instant::now());
             }
             tokio::time::sleep(LOOK).await;
         }
     });
 }
 
-fn remind(credentials: &Credentials) {
-    let now = Reading::now().wall_ns / 1_000_000_000;
-    for (path, end) in credentials.expiries() {
-        if let Some(text) = reminder(&path, end, now) {
-            tracing::warn!("{text}");
-        }
+/// Notes whether clients accept the certificate, and logs a change.
+fn check(shared: &Shared, credentials: &Credentials) {
+    let fault = credentials.refused_by_clients();
+    if fault == shared.certificate_fault() {
+        return;
     }
+    match &fault {
+        Some(why) => {
+            shared.telemetry.events.warn(format!("clients refuse the certificate of this node: {why}"))
+        }
+        None => shared.telemetry.events.info("clients accept the certificate of this node again"),
+    }
+    shared.telemetry.certificate_fault.store(fault.map(Arc::new));
+}
+
+fn reminders(credentials: &Credentials) -> Vec<String> {
+    let now = Reading::now().wall_ns / 1_000_000_000;
+    credentials.expiries().iter().filter_map(|(path, end)| reminder(path, *end, now)).collect()
 }
 
 /// The warning about a certificate that has expired or will soon.
 fn reminder(path: &Path, end: u64, now: u64) -> Option<String> {
+    let renew = match path.ends_with(CA) || path.ends_with(NODE_CA) {
+        true => "change to a new CA, as `pentad certs --help` describes",
+        false => "make a new one with `pentad certs node`, or let your own CA make one; no restart is needed",
+    };
     let path = path.display();
-    let renew = "make a new one with `pentad certs node`, or let your own CA make one; no restart is needed";
     match end.checked_sub(now) {
         None => Some(format!("{path} expired on {}; {renew}", date(end))),
         Some(left) if left < SOON_SECONDS => Some(format!("{path} expires on {}; {renew}", date(end))),

@@ -5,6 +5,7 @@
 //! on another node.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -26,9 +27,13 @@ use super::status::status_of;
 use crate::access::{Access, Bearer, Rates, TokenStore, refuse, unnamed};
 use crate::error::{Error, ErrorKind};
 use crate::node::Shared;
+use crate::telemetry::Reason;
 
 /// How long the lookup in the newest commit may take.
 const LOOK_MAX: Duration = Duration::from_secs(3);
+
+/// The reason for refusing a client without a token, in the log.
+pub(crate) const NO_TOKEN: &str = "it sent no token";
 
 /// Checks requests.
 #[derive(Clone)]
@@ -51,7 +56,12 @@ impl Guard {
         Guarded { service, guard: self.clone() }
     }
 
-    async fn admit(&self, side: Side, path: &str, headers: &HeaderMap) -> Result<Access, Status> {
+    async fn admit(
+        &self,
+        standing: Option<Standing>,
+        path: &str,
+        headers: &HeaderMap,
+    ) -> Result<Access, Status> {
         let header = headers.get(http::header::AUTHORIZATION);
         let text = header.map(|header| header.to_str().ok().and_then(|text| text.split_once(' ')));
         // Any other scheme has no token that could be read.
@@ -59,7 +69,8 @@ impl Guard {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
             _ => "",
         });
-        let access = self.access(token, side == Side::Client).await?;
+        let is_client = standing.as_ref().is_some_and(|standing| standing.side() == Side::Client);
+        let access = self.access(token, is_client, standing.as_ref().map(Standing::peer)).await?;
         access.check_scope(scope_of(path)).map_err(|failure| refuse(Code::PermissionDenied, failure))?;
         Ok(access)
     }
@@ -69,17 +80,27 @@ impl Guard {
         is_encrypted && self.asks_for_tokens
     }
 
-    /// The permissions of a client with this token.
-    pub(crate) async fn access(&self, token: Option<&str>, is_encrypted: bool) -> Result<Access, Status> {
+    /// The permissions of the client at `peer` with this token.
+    pub(crate) async fn access(
+        &self,
+        token: Option<&str>,
+        is_encrypted: bool,
+        peer: Option<SocketAddr>,
+    ) -> Result<Access, Status> {
         if !self.needs_token(is_encrypted) {
             return Ok(Access::Full);
         }
-        let token = Token::parse(token.ok_or_else(unnamed)?);
-        let malformed = || {
-            let text = "the token that came is none: it reads pentad_, an id, _ and a secret, as `pentad token create` prints it";
-            refuse(Code::Unauthenticated, Failure::invalid(text))
+        let records = Records { shared: Arc::clone(&self.shared), peer };
+        let Some(token) = token else {
+            records.refused(Reason::NoToken, NO_TOKEN);
+            return Err(unnamed());
         };
-        let bearer = Bearer::new(&token.ok_or_else(malformed)?, Arc::new(Records(Arc::clone(&self.shared))));
+        let Some(token) = Token::parse(token) else {
+            records.refused(Reason::InvalidToken, "its token is malformed");
+            let text = "the token that came is none: it reads pentad_, an id, _ and a secret, as `pentad token create` prints it";
+            return Err(refuse(Code::Unauthenticated, Failure::invalid(text)));
+        };
+        let bearer = Bearer::new(&token, Arc::new(records));
         if !bearer.is_known()? {
             let until = Instant::now() + LOOK_MAX;
             self.shared.store_for(Consistency::Linearizable, until).await.map_err(status_of)?;
@@ -107,12 +128,15 @@ fn scope_of(path: &str) -> Option<Scope> {
     }
 }
 
-/// The token records in the store of this node.
-struct Records(Arc<Shared>);
+/// The token records in the store of this node, for the client at `peer`.
+struct Records {
+    shared: Arc<Shared>,
+    peer: Option<SocketAddr>,
+}
 
 impl TokenStore for Records {
     fn find(&self, id: &str) -> Result<Option<TokenRecord>, Failure> {
-        let store = self.0.group()?.view().store();
+        let store = self.shared.group()?.view().store();
         let Some(tokens) = store.find_namespace(TOKENS).map_err(Error::from)? else { return Ok(None) };
         let Some(record) = tokens.get(id).map_err(Error::from)? else { return Ok(None) };
         let record = TokenRecord::decode(&record[..]).map_err(|_| {
@@ -125,7 +149,11 @@ impl TokenStore for Records {
     }
 
     fn now_ns(&self) -> u64 {
-        self.0.group().map_or(u64::MAX, |group| group.time_now())
+        self.shared.group().map_or(u64::MAX, |group| group.time_now())
+    }
+
+    fn refused(&self, reason: Reason, why: &str) {
+        self.shared.telemetry.refusals.record(reason, self.peer, why);
     }
 }
 
@@ -150,14 +178,14 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let side = request.extensions().get::<Standing>().map(Standing::side).unwrap_or_default();
+        let standing = request.extensions().get::<Standing>().cloned();
         // Only the present service was polled ready, not its clone, so the request must go to the present
         // one.
         let next = self.service.clone();
         let mut service = std::mem::replace(&mut self.service, next);
         let guard = self.guard.clone();
         Box::pin(async move {
-            match guard.admit(side, request.uri().path(), request.headers()).await {
+            match guard.admit(standing, request.uri().path(), request.headers()).await {
                 Ok(access) => {
                     request.extensions_mut().insert(access);
                     service.call(request).await

@@ -15,6 +15,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
 
+use crate::telemetry::{Reason, Refusals};
 use crate::troubles::Troubles;
 
 /// The first byte of a TLS handshake.
@@ -45,6 +46,7 @@ pub(crate) struct Handshakes {
     credentials: Arc<Credentials>,
     refusal: &'static [u8],
     troubles: Troubles,
+    refusals: Arc<Refusals>,
 }
 
 impl fmt::Debug for Handshakes {
@@ -54,8 +56,8 @@ impl fmt::Debug for Handshakes {
 }
 
 impl Handshakes {
-    pub(crate) fn new(credentials: Arc<Credentials>) -> Self {
-        Self { credentials, refusal: REFUSAL, troubles: Troubles::default() }
+    pub(crate) fn new(credentials: Arc<Credentials>, refusals: Arc<Refusals>) -> Self {
+        Self { credentials, refusal: REFUSAL, troubles: Troubles::default(), refusals }
     }
 
     /// The same, with this answer to clients without TLS.
@@ -65,7 +67,8 @@ impl Handshakes {
 
     /// Encrypts the connection and identifies the peer. `None` if that fails; the peer gets the reason.
     pub(crate) async fn greet(&self, stream: TcpStream) -> Option<(TlsStream<TcpStream>, Side)> {
-        let from = stream.peer_addr().ok()?.ip();
+        let peer = stream.peer_addr().ok()?;
+        let from = peer.ip();
         let mut side = Side::Client;
         match self.encrypt(stream, &mut side).await {
             Ok(Some(stream)) => {
@@ -78,11 +81,14 @@ impl Handshakes {
             Err(error) => {
                 let ca = self.credentials.directory().join(NODE_CA);
                 let why = explain(&error, &ca.display().to_string(), None);
-                // A client sees the error itself. Operators of nodes also look into this log, so only errors
-                // of nodes are warnings.
-                match side == Side::Node && self.troubles.is_news(&from.to_string(), &why) {
-                    true => tracing::warn!(%from, %why, "a node cannot connect to this one"),
-                    false => tracing::debug!(%from, %why, "a connection was not encrypted"),
+                if side == Side::Client {
+                    self.refusals.record(Reason::Handshake, Some(peer), &why);
+                    return None;
+                }
+                // Warnings about clients must not hide those about nodes.
+                self.refusals.count(Reason::Handshake);
+                if self.troubles.is_news(&from.to_string(), &why) {
+                    tracing::warn!(%from, %why, "a node cannot connect to this one");
                 }
                 None
             }
@@ -91,11 +97,15 @@ impl Handshakes {
 
     async fn encrypt(&self, stream: TcpStream, side: &mut Side) -> io::Result<Option<TlsStream<TcpStream>>> {
         let mut first = [0];
-        if stream.peek(&mut first).await? == 0 {
+        // Health checks of load balancers close or reset their connection without a byte.
+        if matches!(stream.peek(&mut first).await, Ok(0) | Err(_)) {
             return Ok(None);
         }
         if first[0] != HANDSHAKE {
-            refuse_plain(stream, self.refusal).await?;
+            let why = "this node takes encrypted connections only";
+            self.refusals.record(Reason::NotEncrypted, stream.peer_addr().ok(), why);
+            // The client may be gone already.
+            drop(refuse_plain(stream, self.refusal).await);
             return Ok(None);
         }
         let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;

@@ -4,11 +4,10 @@
 //! - A connection counts from its acceptance until it is closed.
 //! - Clients cannot use up the connections of other nodes. The purpose of a connection is known only after
 //!   its first request, so the node accepts some more than clients may have. It closes one of those if a
-//!   client uses it.
-//! - An error during acceptance, such as a lack of file descriptors, never ends the listener. It tries again
-//!   after a pause, to save processor time.
+//!   client uses it, or if no node uses it in time.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,26 +17,23 @@ use std::time::Duration;
 use futures_util::stream::{self, Stream, StreamExt as _};
 use pentad_client::security::Credentials;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::net::TcpListener;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Sleep;
 use tonic::Status;
-use tonic::transport::server::{Connected, TcpIncoming};
+use tonic::transport::server::Connected;
 
 use super::handshake::{Handshakes, Side};
+use super::listener::{Accepted, Listener, Purpose};
 use super::transport::Transport;
-use crate::telemetry::{Open, OpenOne};
+use crate::telemetry::{OpenOne, Telemetry};
 
 /// Additional connections for other nodes only: several for each, including old ones that are not closed yet.
 const NODES_MAX: usize = 64;
-/// How long a connection may take to send its complete preface.
+/// How long a connection may take to send its complete preface, and a reserved one its first request.
 const SILENT_MAX: Duration = Duration::from_secs(5);
 /// The length of the HTTP/2 connection preface.
 const PREFACE_BYTES: usize = 24;
-/// The pause after an error during acceptance.
-const PAUSE: Duration = Duration::from_millis(100);
-/// How long a connection may be idle before TCP keep-alive checks it.
-const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// Accepts connections on `listener`: up to `connections_max`, and some more for other nodes. Closes all
 /// others immediately.
@@ -45,109 +41,76 @@ pub(super) fn incoming(
     listener: TcpListener,
     connections_max: usize,
     credentials: Option<Arc<Credentials>>,
-    open: Open,
+    telemetry: &Telemetry,
 ) -> Pin<Box<dyn Stream<Item = io::Result<Connection>> + Send>> {
-    let accepted = accepted(listener, connections_max, open);
-    let Some(credentials) = credentials else { return accepted.boxed() };
-    let handshakes = Arc::new(Handshakes::new(credentials));
+    let places = [(Purpose::Clients, connections_max), (Purpose::Nodes, NODES_MAX)];
+    let listener = Listener::new(listener, &places, Arc::clone(&telemetry.refusals));
+    let accepted =
+        stream::unfold(listener, |mut listener| async move { Some((listener.accept().await, listener)) });
+    let open = telemetry.connections.clone();
+    let accepted = accepted.map(move |accepted| Connection::new(accepted, open.one()));
+    let Some(credentials) = credentials else { return accepted.map(Ok).boxed() };
+    let handshakes = Arc::new(Handshakes::new(credentials, Arc::clone(&telemetry.refusals)));
     // A task for each handshake, so that none delays another. There are never more handshakes than
     // connections.
     let encrypted = accepted.map(move |connection| {
         let handshakes = Arc::clone(&handshakes);
-        async move { tokio::spawn(connection?.encrypt(handshakes)).await.map_err(io::Error::other) }
+        async move { tokio::spawn(connection.encrypt(handshakes)).await.map_err(io::Error::other) }
     });
     let encrypted = encrypted.buffer_unordered(connections_max.saturating_add(NODES_MAX));
     encrypted.filter_map(async |connection| connection.transpose()).boxed()
 }
 
-/// Accepts connections before their TLS handshake.
-fn accepted(
-    listener: TcpListener,
-    connections_max: usize,
-    open: Open,
-) -> impl Stream<Item = io::Result<Connection>> + Send {
-    let accepted = TcpIncoming::from(listener).with_nodelay(Some(true)).with_keepalive(Some(KEEPALIVE));
-    let (all, nodes) = (Arc::new(Semaphore::new(connections_max)), Arc::new(Semaphore::new(NODES_MAX)));
-    let room = Room { all, nodes, open };
-    stream::unfold((accepted, room, false), |(mut accepted, room, mut was_full)| async move {
-        loop {
-            match accepted.next().await? {
-                Ok(stream) => match room.take() {
-                    Some((counted, standing)) => {
-                        was_full &= standing.is_for_nodes();
-                        let connection = Connection::new(stream, counted, standing);
-                        return Some((Ok(connection), (accepted, room, was_full)));
-                    }
-                    None => {
-                        if !was_full {
-                            tracing::warn!(
-                                "a connection was closed, because as many stand as the node takes"
-                            );
-                            was_full = true;
-                        }
-                    }
-                },
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection; it is tried again");
-                    tokio::time::sleep(PAUSE).await;
-                }
-            }
-        }
-    })
-}
-
-/// The free places for connections.
-#[derive(Debug)]
-struct Room {
-    all: Arc<Semaphore>,
-    nodes: Arc<Semaphore>,
-    open: Open,
-}
-
 /// The place of a connection, until it is closed.
 type Place = (OwnedSemaphorePermit, OpenOne);
 
-impl Room {
-    fn take(&self) -> Option<(Place, Standing)> {
-        let place = |of: &Arc<Semaphore>| {
-            let permit = Arc::clone(of).try_acquire_owned().ok()?;
-            Some((permit, self.open.one()))
-        };
-        if let Some(counted) = place(&self.all) {
-            return Some((counted, Standing::default()));
-        }
-        place(&self.nodes)
-            .map(|counted| (counted, Standing { ends: Some(Arc::default()), side: Side::default() }))
-    }
+/// The purpose of a connection. All its requests have this among their extensions.
+#[derive(Clone, Debug)]
+pub(super) struct Standing {
+    /// Present if the connection is reserved for nodes.
+    reserved: Option<Arc<Reserved>>,
+    side: Side,
+    peer: SocketAddr,
 }
 
-/// The purpose of a connection. All its requests have this among their extensions.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Standing {
-    /// Present if the connection is reserved for nodes. Set to end the connection after a request from a
-    /// client.
-    ends: Option<Arc<AtomicBool>>,
-    side: Side,
+/// The requests so far on a connection that is reserved for nodes.
+#[derive(Debug, Default)]
+struct Reserved {
+    has_node_request: AtomicBool,
+    has_client_request: AtomicBool,
 }
 
 impl Standing {
-    /// The peer of the connection.
+    /// The kind of the peer.
     pub(super) fn side(&self) -> Side {
         self.side
     }
 
-    fn is_for_nodes(&self) -> bool {
-        self.ends.is_some()
+    /// The address of the peer.
+    pub(super) fn peer(&self) -> SocketAddr {
+        self.peer
     }
 
     fn has_ended(&self) -> bool {
-        self.ends.as_ref().is_some_and(|ends| ends.load(Ordering::Relaxed))
+        self.reserved.as_ref().is_some_and(|reserved| reserved.has_client_request.load(Ordering::Relaxed))
+    }
+
+    /// Whether the connection is reserved for nodes, and no node has used it yet.
+    fn awaits_node(&self) -> bool {
+        self.reserved.as_ref().is_some_and(|reserved| !reserved.has_node_request.load(Ordering::Relaxed))
+    }
+
+    /// Notes the request of a node, so that a reserved connection stays open.
+    pub(super) fn note_node(&self) {
+        if let Some(reserved) = &self.reserved {
+            reserved.has_node_request.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Refuses a client's request on a connection that is reserved for nodes, and ends the connection.
     pub(super) fn check(&self) -> Result<(), Status> {
-        let Some(ends) = &self.ends else { return Ok(()) };
-        ends.store(true, Ordering::Relaxed);
+        let Some(reserved) = &self.reserved else { return Ok(()) };
+        reserved.has_client_request.store(true, Ordering::Relaxed);
         Err(Status::unavailable(
             "as many clients are connected as this node takes; ask another one, or later",
         ))
@@ -165,8 +128,15 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    fn new(stream: TcpStream, counted: Place, standing: Standing) -> Self {
-        Self { stream: Transport::Plain(stream), beginning: Some(beginning()), standing, _counted: counted }
+    fn new(Accepted { stream, peer, purpose, place }: Accepted, open: OpenOne) -> Self {
+        let reserved = (purpose == Purpose::Nodes).then(Arc::default);
+        let standing = Standing { reserved, side: Side::default(), peer };
+        Self {
+            stream: Transport::Plain(stream),
+            beginning: Some(beginning()),
+            standing,
+            _counted: (place, open),
+        }
     }
 
     /// Adds TLS to the connection; `None` if the handshake fails.
@@ -205,11 +175,12 @@ impl AsyncRead for Connection {
         }
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        let awaits_node = self.standing.awaits_node();
         let Some((missing, deadline)) = &mut self.beginning else {
             return read;
         };
         *missing = missing.saturating_sub(buffer.filled().len() - before);
-        if *missing == 0 {
+        if *missing == 0 && !awaits_node {
             self.beginning = None;
             return read;
         }
@@ -251,6 +222,7 @@ mod tests {
     use std::time::Instant;
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
 
     use super::*;
 
@@ -263,7 +235,7 @@ mod tests {
     #[tokio::test]
     async fn f24_what_comes_beyond_the_limit_is_closed_and_room_comes_back() {
         let (listener, address) = listener().await;
-        let mut connections = incoming(listener, 2, None, Open::default());
+        let mut connections = incoming(listener, 2, None, &Telemetry::default());
         let _clients =
             [TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap()];
         let first = connections.next().await.unwrap().unwrap();
@@ -275,7 +247,7 @@ mod tests {
         for _ in 0..NODES_MAX {
             let client = TcpStream::connect(address).await.unwrap();
             let connection = connections.next().await.unwrap().unwrap();
-            assert!(connection.standing.is_for_nodes(), "clients have their number");
+            assert!(connection.standing.awaits_node(), "clients have their number");
             of_nodes.push((client, connection));
         }
         let mut beyond = TcpStream::connect(address).await.unwrap();
@@ -288,13 +260,13 @@ mod tests {
         drop(first);
         let _client = TcpStream::connect(address).await.unwrap();
         let connection = connections.next().await.unwrap().unwrap();
-        assert!(!connection.standing.is_for_nodes());
+        assert!(!connection.standing.awaits_node());
     }
 
     #[tokio::test]
     async fn f24_a_client_on_a_connection_for_nodes_is_refused_and_its_connection_ends() {
         let (listener, address) = listener().await;
-        let mut connections = incoming(listener, 1, None, Open::default());
+        let mut connections = incoming(listener, 1, None, &Telemetry::default());
         let mut client = TcpStream::connect(address).await.unwrap();
         let first = connections.next().await.unwrap().unwrap();
         first.connect_info().check().expect("it is for everybody");
@@ -317,7 +289,7 @@ mod tests {
     async fn f24_a_connection_that_says_nothing_or_not_all_of_its_beginning_is_given_up() {
         for said in [&b""[..], b"PRI * HTTP/2"] {
             let (listener, address) = listener().await;
-            let mut connections = incoming(listener, 2, None, Open::default());
+            let mut connections = incoming(listener, 2, None, &Telemetry::default());
             let mut client = TcpStream::connect(address).await.unwrap();
             client.write_all(said).await.unwrap();
             let mut connection = connections.next().await.unwrap().unwrap();
@@ -331,10 +303,30 @@ mod tests {
         }
     }
 
+    /// Regression: idle clients kept the places of nodes for as long as they answered pings.
+    #[tokio::test]
+    async fn f24_a_connection_for_nodes_stays_open_only_if_a_node_uses_it() {
+        let (listener, address) = listener().await;
+        let mut connections = incoming(listener, 0, None, &Telemetry::default());
+        let mut open = async || {
+            let mut client = TcpStream::connect(address).await.unwrap();
+            client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+            let mut connection = connections.next().await.unwrap().unwrap();
+            connection.read_exact(&mut [0; PREFACE_BYTES]).await.unwrap();
+            (client, connection)
+        };
+        let ((mut node, mut used), (_client, mut idle)) = (open().await, open().await);
+        used.connect_info().note_node();
+        let read = tokio::time::timeout(SILENT_MAX * 6, idle.read_u8()).await.expect("it is closed");
+        assert_eq!(read.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        node.write_u8(7).await.unwrap();
+        assert_eq!(used.read_u8().await.unwrap(), 7);
+    }
+
     #[tokio::test]
     async fn a_connection_that_has_begun_may_be_silent() {
         let (listener, address) = listener().await;
-        let mut connections = incoming(listener, 2, None, Open::default());
+        let mut connections = incoming(listener, 2, None, &Telemetry::default());
         let mut client = TcpStream::connect(address).await.unwrap();
         client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
         let mut connection = connections.next().await.unwrap().unwrap();

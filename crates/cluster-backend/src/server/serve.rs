@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pentad_client::wire::latest::cluster_server::ClusterServer;
 use pentad_client::wire::latest::peer_server::PeerServer;
-use tonic::service::interceptor::InterceptedService;
+use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::Server;
 use tonic::{Request, Status};
 
@@ -15,11 +15,13 @@ use super::cluster::ClusterService;
 use super::guard::Guard;
 use super::handshake::Side;
 use super::incoming::{Standing, incoming};
+use super::listener::warn_of_few_descriptors;
 use super::peer::PeerService;
 use crate::error::{Error, ErrorKind, Result};
 use crate::node::Shared;
 use crate::peers::MESSAGE_BYTES_MAX;
 use crate::seams;
+use crate::telemetry::{Reason, Refusals};
 
 /// Maximum bytes of the headers of a request.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
@@ -31,10 +33,11 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener).map_err(|error| Error::io("serve", &error))?;
     let credentials = shared.me.credentials().cloned();
     let guard = Guard::new(shared);
-    let open = shared.telemetry.connections.clone();
-    let connections = incoming(listener, shared.service_limits().connections, credentials.clone(), open);
+    let connections_max = shared.service_limits().connections;
+    warn_of_few_descriptors(connections_max);
+    let connections = incoming(listener, connections_max, credentials.clone(), &shared.telemetry);
     if let Some(credentials) = credentials {
-        certificates::keep(credentials);
+        certificates::keep(Arc::clone(shared), credentials);
     }
     let (health, health_service) = tonic_health::server::health_reporter();
     let undescribed =
@@ -48,6 +51,8 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
     let cluster = ClusterServer::new(ClusterService { shared: Arc::clone(shared) })
         .max_decoding_message_size(CLUSTER_BYTES_MAX)
         .max_encoding_message_size(CLUSTER_BYTES_MAX);
+    let (for_clients, for_nodes) =
+        (for_clients(&shared.telemetry.refusals), for_nodes(&shared.telemetry.refusals));
     let streams_max = shared.service_limits().streams;
     let server = Server::builder()
         .max_concurrent_streams(streams_max)
@@ -58,12 +63,12 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
         .initial_connection_window_size(8 << 20)
         .http2_keepalive_interval(Some(Duration::from_secs(10)))
         .http2_keepalive_timeout(Some(Duration::from_secs(10)))
-        .add_service(InterceptedService::new(health_service, for_clients))
-        .add_service(InterceptedService::new(reflection, for_clients))
-        .add_service(InterceptedService::new(older_reflection, for_clients))
+        .add_service(InterceptedService::new(health_service, for_clients.clone()))
+        .add_service(InterceptedService::new(reflection, for_clients.clone()))
+        .add_service(InterceptedService::new(older_reflection, for_clients.clone()))
         .add_service(InterceptedService::new(
             guard.before(super::keys_server(Arc::clone(shared))),
-            for_clients,
+            for_clients.clone(),
         ))
         .add_service(InterceptedService::new(guard.before(cluster), for_clients))
         .add_service(InterceptedService::new(peer, for_nodes));
@@ -87,18 +92,32 @@ fn description() -> tonic_reflection::server::Builder<'static> {
 }
 
 /// Accepts requests from clients, unless the connection is reserved for nodes.
-fn for_clients(request: Request<()>) -> std::result::Result<Request<()>, Status> {
-    request.extensions().get::<Standing>().map_or(Ok(()), Standing::check)?;
-    Ok(request)
+fn for_clients(refusals: &Arc<Refusals>) -> impl Interceptor + Clone + use<> {
+    let refusals = Arc::clone(refusals);
+    move |request: Request<()>| {
+        if let Some(standing) = request.extensions().get::<Standing>()
+            && let Err(status) = standing.check()
+        {
+            refusals.record(Reason::ConnectionLimit, Some(standing.peer()), status.message());
+            return Err(status);
+        }
+        Ok(request)
+    }
 }
 
 /// Accepts requests from nodes and refuses those from clients.
-fn for_nodes(request: Request<()>) -> std::result::Result<Request<()>, Status> {
-    if request.extensions().get::<Standing>().is_some_and(|standing| standing.side() == Side::Client) {
-        let text = "only nodes call this service; they show a certificate of their own CA";
-        return Err(Status::permission_denied(text));
+fn for_nodes(refusals: &Arc<Refusals>) -> impl Interceptor + Clone + use<> {
+    let refusals = Arc::clone(refusals);
+    move |request: Request<()>| {
+        let Some(standing) = request.extensions().get::<Standing>() else { return Ok(request) };
+        if standing.side() == Side::Client {
+            let text = "only nodes call this service; they show a certificate of their own CA";
+            refusals.record(Reason::NotPermitted, Some(standing.peer()), text);
+            return Err(Status::permission_denied(text));
+        }
+        standing.note_node();
+        Ok(request)
     }
-    Ok(request)
 }
 
 /// The services with a health status; the empty name stands for the whole node.

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use arc_swap::ArcSwapOption;
+
 use super::calls::Calls;
 use super::durations::Durations;
 use super::events::Events;
 use super::open::Open;
 use super::recent::Recent;
+use super::refusals::Refusals;
 
 /// Counters and events since the start of the node.
 #[derive(Debug, Default)]
@@ -15,6 +18,9 @@ pub(crate) struct Telemetry {
     pub(crate) calls: Calls,
     pub(crate) recent: Recent,
     pub(crate) events: Events,
+    pub(crate) refusals: Arc<Refusals>,
+    /// Why clients refuse the certificate of this node, as of the last check.
+    pub(crate) certificate_fault: ArcSwapOption<String>,
     /// Open connections of clients and other nodes.
     pub(crate) connections: Open,
     /// Open change streams of clients.

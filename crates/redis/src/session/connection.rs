@@ -117,6 +117,7 @@ impl Session {
             };
         }
         if self.guest.is_none() {
+            self.gateway.report_missing_token();
             return Reply::Error(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> \
                  <pass> option can be used to authenticate the client and select the RESP protocol version at the same time"

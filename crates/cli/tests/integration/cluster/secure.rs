@@ -1,8 +1,11 @@
 //! Encrypted nodes and clients, set up as in the manual: certificates from `pentad certs`, tokens from
 //! `pentad token`.
 
+mod certificates;
 mod certs;
 mod protocols;
+mod refusals;
+mod secrets;
 mod tokens;
 
 use std::fs;

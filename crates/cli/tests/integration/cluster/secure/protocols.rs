@@ -24,15 +24,26 @@ pub(super) struct Served {
     pub(super) redis: String,
     pub(super) etcd: String,
     pub(super) d_engine: String,
+    pub(super) http: String,
 }
 
 impl Served {
     pub(super) fn start() -> Self {
         let certs = Certs::new();
         let mut cluster = Processes::with_certs(certs.path("node"));
-        let [redis, etcd, d_engine] = [(); 3].map(|()| free_address());
-        cluster.add(&["--new-cluster", "--redis", &redis, "--etcd", &etcd, "--d-engine", &d_engine]);
-        Self { cluster, certs, redis, etcd, d_engine }
+        let [redis, etcd, d_engine, http] = [(); 4].map(|()| free_address());
+        cluster.add(&[
+            "--new-cluster",
+            "--redis",
+            &redis,
+            "--etcd",
+            &etcd,
+            "--d-engine",
+            &d_engine,
+            "--http",
+            &http,
+        ]);
+        Self { cluster, certs, redis, etcd, d_engine, http }
     }
 
     /// A new token; `arguments` are those of `token create`.
@@ -85,6 +96,22 @@ impl Served {
         let request = with_header(message, "authorization", &format!("Bearer {token}"));
         Ok(grpc.server_streaming(request, path, Encoded).await?.into_inner().message().await?.unwrap())
     }
+}
+
+/// The HTTP response to a request for `path`; empty if the node closes the connection.
+pub(super) fn fetch(address: &str, path: &str) -> String {
+    let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
+    stream.set_read_timeout(Some(SOON)).unwrap();
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    let answered = stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut response));
+    answered.map_or(String::new(), |_| response)
+}
+
+/// The value of a metric. `name` includes its labels.
+pub(super) fn metric(address: &str, name: &str) -> Option<u64> {
+    fetch(address, "/metrics")
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 
 /// A request with one header.

@@ -1,0 +1,116 @@
+//! Counts and logs refused clients and refused connections.
+//!
+//! Invariant: every refusal is counted, but each reason causes at most one warning a minute. No client can
+//! flood the log.
+
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The least time between two warnings with the same reason.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The reason for a refusal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reason {
+    NoToken,
+    /// The token is malformed, unknown, revoked or expired.
+    InvalidToken,
+    /// The token lacks a scope, or does not cover a key.
+    NotPermitted,
+    RateLimit,
+    ConnectionLimit,
+    /// The process has too few file descriptors left.
+    Descriptors,
+    /// The TLS handshake failed.
+    Handshake,
+    NotEncrypted,
+    WrongProtocol,
+}
+
+impl Reason {
+    /// The reasons for refusing the request of a client.
+    pub(crate) const OF_CLIENTS: [Self; 4] =
+        [Self::NoToken, Self::InvalidToken, Self::NotPermitted, Self::RateLimit];
+    /// The reasons for closing a connection.
+    pub(crate) const OF_CONNECTIONS: [Self; 5] =
+        [Self::ConnectionLimit, Self::Descriptors, Self::Handshake, Self::NotEncrypted, Self::WrongProtocol];
+
+    /// The name in metrics and in the log.
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::NoToken => "no_token",
+            Self::InvalidToken => "invalid_token",
+            Self::NotPermitted => "not_permitted",
+            Self::RateLimit => "rate_limit",
+            Self::ConnectionLimit => "connection_limit",
+            Self::Descriptors => "descriptors",
+            Self::Handshake => "handshake",
+            Self::NotEncrypted => "not_encrypted",
+            Self::WrongProtocol => "wrong_protocol",
+        }
+    }
+}
+
+/// The refusals since the start of the node.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals {
+    by_reason: [Mutex<Counter>; Reason::OF_CLIENTS.len() + Reason::OF_CONNECTIONS.len()],
+}
+
+#[derive(Debug, Default)]
+struct Counter {
+    total: u64,
+    last_warning: Option<Instant>,
+}
+
+impl Refusals {
+    /// Counts a refusal and logs it. `why` must contain no secret.
+    pub(crate) fn record(&self, reason: Reason, from: Option<SocketAddr>, why: &str) {
+        let what = if Reason::OF_CLIENTS.contains(&reason) { "a client" } else { "a connection" };
+        let (total, warns) = self.counter(reason).add(Instant::now());
+        let (reason, from) = (reason.label(), from.map(tracing::field::display));
+        match warns {
+            true => tracing::warn!(reason, from, total, "{what} was refused: {why}"),
+            false => tracing::debug!(reason, from, total, "{what} was refused: {why}"),
+        }
+    }
+
+    /// Counts a refusal that the caller logs itself.
+    pub(crate) fn count(&self, reason: Reason) {
+        self.counter(reason).total += 1;
+    }
+
+    /// The number of refusals with this reason.
+    pub(crate) fn total(&self, reason: Reason) -> u64 {
+        self.counter(reason).total
+    }
+
+    fn counter(&self, reason: Reason) -> MutexGuard<'_, Counter> {
+        self.by_reason[reason as usize].lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Counter {
+    /// Returns the new total, and whether a warning is due.
+    fn add(&mut self, now: Instant) -> (u64, bool) {
+        self.total += 1;
+        let warns = self.last_warning.is_none_or(|last| now >= last + WARNING_INTERVAL);
+        if warns {
+            self.last_warning = Some(now);
+        }
+        (self.total, warns)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn f24_every_refusal_counts_and_one_a_minute_warns() {
+        let (mut counter, start) = (Counter::default(), Instant::now());
+        let added = [0, 1, 59, 60, 61].map(|seconds| counter.add(start + Duration::from_secs(seconds)));
+        assert_eq!(added, [(1, true), (2, false), (3, false), (4, true), (5, false)]);
+    }
+}
