@@ -164,7 +164,8 @@ pub(super) const DEL: &str = "\
 Deletes the given keys, names those that do not exist, and then exits with 1. With --prefix, --from or --to it deletes all keys in
 that range and prints their number.
 
-With --json, one object: {\"deleted\", \"absent\", \"sequence\"}; the sequence is null if nothing was deleted.";
+With --json, one object: {\"deleted\", \"absent\", \"sequence\"}; the sequence is null if nothing was deleted.
+If a token may only write, and only some of the keys existed, \"absent\" is null.";
 
 pub(super) const INFO: &str = "\
 With --json, one object: {\"key\", \"sequence\" (the commit that wrote the entry), \"bytes\" (of the value), \"checksum\" (CRC-32 of

@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use pentad_cluster_backend::Node;
 
-use crate::support::{Trio, call, get, log, put, set};
+use crate::support::{Trio, call, get, log, put, set, until};
 
 /// All files below `dir`, with their contents.
 fn image(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -56,12 +57,14 @@ async fn f27_a_moved_leader_sends_its_snapshot() {
     for number in 0..2 {
         fs::rename(trio.path(number), trio.path(number).with_extension("moved")).unwrap();
     }
-    for number in 0..40 {
+    for number in 0..300 {
         set(trio.node(0), &format!("key{number}"), "value").await;
     }
     for node in trio.all() {
         node.snapshot().await.unwrap();
     }
+    let is_purged = |node: &Node| node.status().purged_index > Some(100);
+    until("the logs are purged", Duration::from_secs(20), async || trio.all().all(is_purged)).await;
     trio.restart(2).await;
     trio.agree().await;
     assert!(!trio.path(0).exists() && !trio.path(1).exists(), "a node made its old path again");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use pentad_engine::seams::Environment;
 use pentad_engine::seams::sim::{SimClock, SimDisk, SimRandom};
-use pentad_engine::{Options, Retention, Sequence, Store, repair};
+use pentad_engine::{Batch, Options, Retention, Sequence, Store, Timestamp, repair};
 
 const STORE: &str = "/store";
 
@@ -84,4 +84,31 @@ fn f03_a_store_with_a_damaged_setting_keeps_everything_and_says_so() {
     let store = on(&SimDisk::from_image(2, &image)).open(STORE).unwrap();
     assert_eq!(store.retention(), Retention::All);
     assert!(store.stats().upkeep_failures.concat().contains("reading the settings"));
+}
+
+#[test]
+fn the_settings_are_written_as_the_format_page_says() {
+    let disk = SimDisk::new(1);
+    let entry = |store: &Store, name| store.get_system(format!("pentad/settings/{name}")).unwrap().unwrap();
+    let words = |words: [u64; 2]| words.map(u64::to_le_bytes).concat();
+    let age = Retention::Age(Duration::from_nanos(8));
+    for (retention, expected) in [
+        (Retention::All, [1, 0]),
+        (Retention::Commits(7), [2, 7]),
+        (age, [3, 8]),
+        (Retention::Bytes(9), [4, 9]),
+        (Retention::Automatic, [0, 0]),
+    ] {
+        assert_eq!(
+            *entry(&on(&disk).retention(retention).open(STORE).unwrap(), "retention"),
+            words(expected)
+        );
+    }
+    let store = on(&disk).history_bytes(5).open(STORE).unwrap();
+    let mut batch = Batch::new();
+    batch.put("key", "value").at(Timestamp(1 << 40));
+    store.commit(batch).unwrap();
+    store.maintain().unwrap();
+    assert_eq!(*entry(&store, "history-bytes"), words([5, 0]));
+    assert_eq!(*entry(&store, "clock-offset"), words([(1 << 40) - 1, 1]));
 }
