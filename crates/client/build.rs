@@ -7,8 +7,13 @@ use std::path::PathBuf;
 
 use prost_types::FileDescriptorSet;
 
-const FILES: [&str; 4] =
-    ["pentad/v1/command.proto", "pentad/v1/keys.proto", "pentad/v1/cluster.proto", "pentad/v1/peer.proto"];
+const FILES: [&str; 5] = [
+    "pentad/v1/command.proto",
+    "pentad/v1/keys.proto",
+    "pentad/v1/cluster.proto",
+    "pentad/v1/peer.proto",
+    "pentad/v1/maintenance.proto",
+];
 
 /// The fields and calls that messages and services have gained since 0.1.0. A message is also listed if it
 /// contains a listed one.

@@ -121,6 +121,10 @@ pub(super) const VERIFY: &str = "\
 Changes nothing. A torn tail is an unfinished write of a killed process. It was never acknowledged, and the next writer drops it. Every
 other part that fails its checksum is damage: it is listed with file, offset and, if known, sequence and key, and the exit code is 3.
 
+With --endpoints, each named node checks its own store while it runs, one node after the other; members that are not named are not
+checked, and neither is the Raft log. This needs the scope admin. Each line begins with the address of its node. With --json each
+node has an object of its own, with its address in \"node\". The exit code is 3 if any node is damaged or does not answer.
+
 With --json, one object: {\"segments\", \"frames\", \"entries\", \"bytes\", \"torn_tail\": null or {\"file\", \"offset\", \"bytes\"},
 \"damage\": [{\"file\", \"offset\", \"sequence\", \"key\", \"what\"}]}. Unknown sequences and keys are null. \"key_base64\" and
 \"file_base64\" replace fields that are not UTF-8.";
@@ -142,6 +146,10 @@ copy replaced a skipped place (\"made_up_for\"), nothing is missing.";
 pub(super) const COMPACT: &str = "\
 Overwritten and deleted entries take space while `log` lists their commits, at least the newest 64 MiB. --prune gives these commits
 up first; no entry changes. On a full disk, delete entries, then run `compact --prune`.
+
+With --endpoints, each named node compacts its own store while it runs, one node after the other; members that are not named keep
+their files. --prune gives the commits up on all members. This needs the scope admin. Each line begins with the address of its node.
+With --json each node has an object of its own, with its address in \"node\". Ctrl-C stops the work on the node.
 
 With --json, one object: {\"segments_before\", \"segments_after\", \"bytes_before\", \"bytes_after\", \"entries\",
 \"damaged_segments\", \"held_back_segments\", \"pruned_commits\"}.";

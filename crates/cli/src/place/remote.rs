@@ -55,12 +55,17 @@ impl fmt::Debug for Remote {
     }
 }
 
+/// A client of the nodes at `endpoints`, and the runtime that has to outlive it.
+pub(super) fn connect(builder: ClientBuilder, endpoints: &[String]) -> Result<(Client, Runtime)> {
+    let refused = |error| Failure::Io { doing: "cannot wait for the network".to_owned(), error };
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().map_err(refused)?;
+    Ok((runtime.block_on(builder.connect(endpoints.iter().cloned()))?, runtime))
+}
+
 impl Remote {
     /// Connects to the cluster of the nodes at `endpoints`, to read as of a commit or now.
     pub(crate) fn connect(builder: ClientBuilder, endpoints: &[String], at: Option<u64>) -> Result<Self> {
-        let refused = |error| Failure::Io { doing: "cannot wait for the network".to_owned(), error };
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().map_err(refused)?;
-        let client = runtime.block_on(builder.connect(endpoints.iter().cloned()))?;
+        let (client, runtime) = connect(builder, endpoints)?;
         let name = endpoints.join(",");
         let consistency = Consistency::Linearizable;
         let view = Cell::new(at.map(View::of_commit));

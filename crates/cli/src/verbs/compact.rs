@@ -2,19 +2,26 @@
 
 use std::path::Path;
 
+use pentad_client::wire::CompactRequest;
 use pentad_engine::{CompactReport, ErrorKind};
 use serde_json::json;
 
+use super::verify::REPLACE_REPLICA;
 use crate::args::{CompactArgs, Global};
 use crate::error::{Failure, Result};
 use crate::human;
 use crate::interrupt;
-use crate::output::Output;
+use crate::output::{Output, warn};
+use crate::place::Nodes;
 use crate::progress::Progress;
 use crate::session;
 
-/// Compacts the store and prints the result. Fails if damage prevented some of the work.
+/// Compacts the store, or the store of each named node, and prints the result. Fails if damage prevented some of
+/// the work.
 pub(crate) fn run(global: &Global, arguments: &CompactArgs) -> Result<()> {
+    if let Some(endpoints) = global.endpoints() {
+        return compact_nodes(global, &Nodes::connect(global, endpoints)?, arguments.prune);
+    }
     let path = global.store()?;
     interrupt::watch()?;
     let progress = Progress::new("compacting", Some(0));
@@ -32,9 +39,48 @@ pub(crate) fn run(global: &Global, arguments: &CompactArgs) -> Result<()> {
         Ok((pruned, report))
     });
     let (pruned, report) = done?;
+    let printed = print(global, None, &report, pruned);
+    match report.damaged_segments {
+        0 => printed,
+        segments => Err(left_alone(path, segments, report.held_back_segments)),
+    }
+}
+
+fn compact_nodes(global: &Global, nodes: &Nodes<'_>, prune: bool) -> Result<()> {
+    let mut pruned = 0;
+    if prune {
+        pruned = nodes.wait("pruning", async |client, _| client.keys().prune(u64::MAX).await)?;
+        warn(&format!("pruned {} on all members", human::counted(pruned, "commit", "commits")));
+    }
+    nodes.each("compact", |address| {
+        let done = nodes.wait("compacting", async |client, progress| {
+            client.cluster().compact(address, CompactRequest { catch_up: prune }, progress).await
+        })?;
+        let report = CompactReport {
+            segments_before: done.segments_before,
+            segments_after: done.segments_after,
+            bytes_before: done.bytes_before,
+            bytes_after: done.bytes_after,
+            entries: done.entries,
+            damaged_segments: done.damaged_segments,
+            held_back_segments: done.held_back_segments,
+        };
+        let printed = print(global, Some(address), &report, pruned);
+        match report.damaged_segments {
+            0 => printed,
+            segments => Err(Failure::Damage(format!(
+                "{} left alone because of damaged values; `pentad verify` lists them; {REPLACE_REPLICA}",
+                human::counted(segments, "segment", "segments")
+            ))),
+        }
+    })
+}
+
+/// Prints the report of a directory, or of the node at an address.
+fn print(global: &Global, node: Option<&str>, report: &CompactReport, pruned: u64) -> Result<()> {
     let mut output = Output::new();
     if global.json {
-        output.json(&json!({
+        let mut object = json!({
             "segments_before": report.segments_before,
             "segments_after": report.segments_after,
             "bytes_before": report.bytes_before,
@@ -43,15 +89,16 @@ pub(crate) fn run(global: &Global, arguments: &CompactArgs) -> Result<()> {
             "damaged_segments": report.damaged_segments,
             "held_back_segments": report.held_back_segments,
             "pruned_commits": pruned,
-        }))?;
+        });
+        if let Some(node) = node {
+            object["node"] = node.into();
+        }
+        output.json(&object)?;
     } else {
-        output.line(&summary(&report))?;
+        let node = node.map_or(String::new(), |node| format!("{node}: "));
+        output.line(&format!("{node}{}", summary(report)))?;
     }
-    output.finish()?;
-    match report.damaged_segments {
-        0 => Ok(()),
-        segments => Err(left_alone(path, segments, report.held_back_segments)),
-    }
+    output.finish()
 }
 
 fn summary(report: &CompactReport) -> String {

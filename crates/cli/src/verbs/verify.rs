@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use pentad_engine::{Damage, ErrorKind, TornTail, VerifyReport, escape_key};
+use pentad_client::wire::{self, Verified};
+use pentad_engine::{Damage, ErrorKind, Sequence, TornTail, VerifyReport, escape_key};
 use serde_json::{Map, Value, json};
 
 use crate::args::Global;
@@ -13,10 +14,19 @@ use crate::interrupt;
 use crate::json::insert_bytes;
 use crate::node_directory::store_to_read;
 use crate::output::Output;
+use crate::place::Nodes;
 use crate::progress::Progress;
 
-/// Verifies the store. Fails if there is damage.
+/// The remedy for damage on a running node.
+pub(super) const REPLACE_REPLICA: &str =
+    "if the other members are sound, remove this one and let it join again with an empty directory";
+
+/// Verifies the store, or the store of each named node. Fails if there is damage.
 pub(crate) fn run(global: &Global) -> Result<()> {
+    if let Some(endpoints) = global.endpoints() {
+        let nodes = Nodes::connect(global, endpoints)?;
+        return nodes.each("verify", |address| verify_node(global, &nodes, address));
+    }
     let path = &*store_to_read(global.store()?)?;
     let begun = Instant::now();
     interrupt::watch()?;
@@ -30,16 +40,32 @@ pub(crate) fn run(global: &Global) -> Result<()> {
         ErrorKind::Cancelled => Failure::Interrupted.after("not everything was read".to_owned()),
         _ => not_there(error),
     })?;
-    let mut output = Output::new();
-    if global.json {
-        output.json(&object(&report))?;
-    } else {
-        print(&report, begun.elapsed(), &mut output)?;
-    }
-    output.finish()?;
+    let printed = print(global, None, &report, begun.elapsed());
     match report.damage.len() as u64 {
-        0 => Ok(()),
+        0 => printed,
         places => Err(damaged(path, places)),
+    }
+}
+
+fn verify_node(global: &Global, nodes: &Nodes<'_>, address: &str) -> Result<()> {
+    let begun = Instant::now();
+    let (Verified { segments, frames, entries, bytes }, damage) =
+        nodes.wait("verifying", async |client, progress| client.cluster().verify(address, progress).await)?;
+    let damage = damage.into_iter().map(|wire::Damage { file, offset, sequence, key, what }| Damage {
+        file: file.into(),
+        offset,
+        sequence: sequence.map(Sequence),
+        key,
+        what,
+    });
+    let report = VerifyReport { segments, frames, entries, bytes, torn_tail: None, damage: damage.collect() };
+    let printed = print(global, Some(address), &report, begun.elapsed());
+    match report.damage.len() as u64 {
+        0 => printed,
+        places => Err(Failure::Damage(format!(
+            "the replica is damaged in {}; nothing was changed; {REPLACE_REPLICA}",
+            human::counted(places, "place", "places")
+        ))),
     }
 }
 
@@ -51,9 +77,20 @@ fn damaged(path: &Path, places: u64) -> Failure {
     ))
 }
 
-fn print(report: &VerifyReport, time: Duration, output: &mut Output) -> Result<()> {
+/// Prints the report of a directory, or of the node at an address.
+fn print(global: &Global, node: Option<&str>, report: &VerifyReport, time: Duration) -> Result<()> {
+    let mut output = Output::new();
+    if global.json {
+        let mut object = object(report);
+        if let Some(node) = node {
+            object["node"] = node.into();
+        }
+        output.json(&object)?;
+        return output.finish();
+    }
+    let node = node.map_or(String::new(), |node| format!("{node}: "));
     for damage in &report.damage {
-        output.line(&damage_line("damaged", damage))?;
+        output.line(&damage_line(&format!("{node}damaged"), damage))?;
     }
     if let Some(TornTail { file, offset, bytes }) = &report.torn_tail {
         output.line(&format!(
@@ -64,13 +101,14 @@ fn print(report: &VerifyReport, time: Duration, output: &mut Output) -> Result<(
     }
     let verdict = if report.damage.is_empty() { "sound" } else { "read" };
     output.line(&format!(
-        "{verdict}: {} in {} and {}, {} in {}",
+        "{node}{verdict}: {} in {} and {}, {} in {}",
         human::counted(report.entries, "entry", "entries"),
         human::counted(report.frames, "frame", "frames"),
         human::counted(report.segments, "segment", "segments"),
         human::bytes(report.bytes),
         human::duration(time),
-    ))
+    ))?;
+    output.finish()
 }
 
 /// Formats a damaged place as a line that begins with `label`.
@@ -122,7 +160,6 @@ pub(super) fn damage_object(damage: &Damage) -> Map<String, Value> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use pentad_engine::Sequence;
 
     use super::*;
 

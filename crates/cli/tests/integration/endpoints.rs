@@ -166,9 +166,7 @@ fn the_log_is_listed_and_pruned_alike() {
 fn what_is_about_files_is_refused_for_a_cluster() {
     let both = Both::new();
     for arguments in [
-        &["compact"][..],
-        &["verify"],
-        &["repair", "new"],
+        &["repair", "new"][..],
         &["backups", "to"],
         &["restore", "from"],
         &["serve", "--insecure"],
@@ -189,7 +187,7 @@ fn what_is_about_files_is_refused_for_a_cluster() {
     --- messages
     pentad: a cluster is told which commits to keep, not how many bytes or seconds of them: say --before or --keep
     ");
-    insta::assert_snapshot!(both.remote(&["compact"], b"").all(), @r"
+    insta::assert_snapshot!(both.remote(&["repair", "new"], b"").all(), @r"
     exit 2
     --- output
     --- messages

@@ -31,7 +31,7 @@ const LEADER_MAX: Duration = Duration::from_secs(12);
 /// The cluster as a client sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct Cluster<'c> {
-    client: &'c Client,
+    pub(super) client: &'c Client,
 }
 
 impl<'c> Cluster<'c> {

@@ -20,6 +20,7 @@ mod directory;
 mod handle;
 mod line;
 mod link;
+mod maintenance;
 mod newest_first;
 mod session;
 mod watch;

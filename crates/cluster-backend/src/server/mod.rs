@@ -14,6 +14,7 @@ mod incoming;
 mod keys;
 mod limits;
 mod listener;
+mod maintenance;
 mod peer;
 mod room;
 mod serve;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use pentad_client::wire::latest::cluster_server::ClusterServer;
 use pentad_client::wire::latest::peer_server::PeerServer;
+use pentad_client::wire::maintenance_server::MaintenanceServer;
 use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::Server;
 use tonic::{Request, Status};
@@ -16,6 +17,7 @@ use super::guard::Guard;
 use super::handshake::Side;
 use super::incoming::{Standing, incoming};
 use super::listener::warn_of_few_descriptors;
+use super::maintenance::MaintenanceService;
 use super::peer::PeerService;
 use crate::error::{Error, ErrorKind, Result};
 use crate::node::Shared;
@@ -25,7 +27,7 @@ use crate::telemetry::{Reason, Refusals};
 
 /// Maximum bytes of the headers of a request.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
-/// Maximum bytes of a request to the service `Cluster`.
+/// Maximum bytes of a request to the services `Cluster` and `Maintenance`.
 const CLUSTER_BYTES_MAX: usize = 1 << 20;
 
 /// Serves on `listener` until the node shuts down.
@@ -53,6 +55,8 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
         .max_encoding_message_size(CLUSTER_BYTES_MAX);
     let (for_clients, for_nodes) =
         (for_clients(&shared.telemetry.refusals), for_nodes(&shared.telemetry.refusals));
+    let maintenance =
+        MaintenanceServer::new(MaintenanceService::new(shared)).max_decoding_message_size(CLUSTER_BYTES_MAX);
     let streams_max = shared.service_limits().streams;
     let server = Server::builder()
         .max_concurrent_streams(streams_max)
@@ -70,7 +74,8 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
             guard.before(super::keys_server(Arc::clone(shared))),
             for_clients.clone(),
         ))
-        .add_service(InterceptedService::new(guard.before(cluster), for_clients))
+        .add_service(InterceptedService::new(guard.before(cluster), for_clients.clone()))
+        .add_service(InterceptedService::new(guard.before(maintenance), for_clients))
         .add_service(InterceptedService::new(peer, for_nodes));
     let mut closing = shared.closing.subscribe();
     let shared = Arc::clone(shared);

@@ -4,6 +4,7 @@
 mod replica;
 
 mod getting_back;
+mod maintenance;
 mod processes;
 mod scenarios;
 mod secure;

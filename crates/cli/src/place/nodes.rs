@@ -1,0 +1,95 @@
+//! The running nodes that `--endpoints` names, for verbs that work on the files of each one.
+//!
+//! Invariants: a verb works on the named nodes and on no other, one after the other, so that the cluster is busy
+//! on one node at a time. A node that fails does not keep the verb from the next one, but fails the command.
+
+use std::time::Duration;
+
+use pentad_client::Client;
+use pentad_client::wire::MaintenanceProgress;
+use tokio::runtime::Runtime;
+
+use super::remote::connect;
+use crate::args::Global;
+use crate::error::{Failure, Result};
+use crate::interrupt;
+use crate::output::warn;
+use crate::progress::Progress;
+
+/// The pause between two checks for Ctrl-C.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// The named nodes, and a client of their cluster.
+#[derive(Debug)]
+pub(crate) struct Nodes<'e> {
+    // Declared before the runtime, so that it is dropped before it.
+    client: Client,
+    runtime: Runtime,
+    named: Vec<&'e str>,
+}
+
+impl<'e> Nodes<'e> {
+    pub(crate) fn connect(global: &Global, endpoints: &'e [String]) -> Result<Self> {
+        let (client, runtime) = connect(global.client(), endpoints)?;
+        interrupt::watch()?;
+        let mut named = Vec::new();
+        for address in endpoints {
+            if !named.contains(&address.as_str()) {
+                named.push(address.as_str());
+            }
+        }
+        Ok(Self { client, runtime, named })
+    }
+
+    /// Waits for calls of the client, and shows their progress under `label`. Ctrl-C drops the calls.
+    pub(crate) fn wait<T>(
+        &self,
+        label: &'static str,
+        call: impl AsyncFnOnce(&Client, &dyn Fn(MaintenanceProgress)) -> Result<T, pentad_client::Failure>,
+    ) -> Result<T> {
+        let bar = Progress::new(label, Some(0));
+        let show = |done: MaintenanceProgress| bar.set(done.done_bytes, done.total_bytes);
+        let result = self.runtime.block_on(async {
+            let mut call = std::pin::pin!(call(&self.client, &show));
+            loop {
+                interrupt::check()?;
+                if let Ok(result) = tokio::time::timeout(CHECK_EVERY, &mut call).await {
+                    return Ok(result?);
+                }
+            }
+        });
+        bar.clear();
+        result
+    }
+
+    /// Runs `work` with the address of each named node. `verb` names the work in messages.
+    pub(crate) fn each(&self, verb: &str, mut work: impl FnMut(&str) -> Result<()>) -> Result<()> {
+        let mut failed = Vec::new();
+        for address in &self.named {
+            match work(address) {
+                Ok(()) => {}
+                Err(Failure::Interrupted) => {
+                    return Err(Failure::Interrupted.after(format!("{verb} has not finished on {address}")));
+                }
+                // The exit code has to tell the result, also if nobody reads the output.
+                Err(Failure::ClosedPipe) => {}
+                Err(failure) => {
+                    warn(&format!("{address}: {failure}"));
+                    failed.push(*address);
+                }
+            }
+        }
+        let mut members = self.client.addresses();
+        members.retain(|member| !self.named.contains(&member.as_str()));
+        if !members.is_empty() {
+            warn(&format!(
+                "{verb} works only on the nodes in --endpoints; not named there: {}",
+                members.join(", ")
+            ));
+        }
+        match failed.is_empty() {
+            true => Ok(()),
+            false => Err(Failure::Cluster(format!("{verb} has failed on {}", failed.join(", ")))),
+        }
+    }
+}
