@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::Reading;
-pub(super) use super::help::{EXPORT, IMPORT};
 use crate::decode;
 use crate::formats::Format;
 
@@ -99,3 +98,84 @@ fn separator(text: &str) -> Result<u8, String> {
         _ => Err("write one character, as in ';', or the word tab".to_owned()),
     }
 }
+
+pub(super) const IMPORT: &str = "\
+Formats. Without --format, the extension of PATH decides:
+  dir    a directory: one entry for each file. The key is the path inside the directory (with /), the value the contents.
+         .gitignore files inside the directory apply, those outside do not. .git and the store itself are skipped.
+         Links, devices, pipes and sockets are skipped with a note. Empty directories leave no entry. If a file cannot
+         be read, the import names it, continues, and ends with exit code 3.
+  lines  .lines, .txt: one entry for each line. The key is the line number in 12 digits, from 000000000001 on.
+  tsv    .tsv: key, tab, value. The first tab ends the key, the end of the line ends the value.
+  csv    .csv: two columns, quoted as usual. A first row with the names `key` and `value`, in any letter case and order, is
+         the header. Further columns under a header are skipped with a note.
+  jsonl  .jsonl, .ndjson: one object for each line, with \"key\" and \"value\" as strings or numbers, or \"key_base64\" and
+         \"value_base64\" for other bytes, and optionally \"expires_ns\" (nanoseconds since 1970). Other fields are refused.
+         A value that is an object or an array is stored as JSON. \"namespace\" names a namespace, which is created.
+  json   .json: an array of such objects, or one object whose members are the keys and values.
+  simd-r-drive
+         only with --format: a container of simd-r-drive, of any version. It has the hashes of keys instead of the keys, so
+         `get` and `scan` do not find its entries. --keys FILE names keys, one on each line, with escapes as in `scan`. Their
+         entries get these keys, also if you repeat the import. Every checksum is verified; damaged places are named and
+         skipped, and the import then ends with exit code 3.
+
+Columns. --key and --value choose among the columns of tsv and csv, or the fields of jsonl and json; the others are skipped
+with a note. A name implies a header. Fields of tsv may then be quoted, as in csv. --row-as-json stores all columns as one JSON
+object, those of tsv and csv as strings. The output of pandas' to_csv and to_json is recognised.
+  pentad --store demo import people.csv --key email --value name
+  pentad --store demo import log.tsv --key 3 --value 1
+  pentad --store demo import people.csv --key email --row-as-json
+A note on standard error names a row that may be a header, columns that may be swapped, and keys that repeat.
+
+UTF-16, byte-order marks, line ends of Windows and old Macs, semicolons or tabs in csv, `sep=` lines, empty rows and empty
+columns are recognised. An ambiguous file is refused with the line and the option that decides: --encoding for a code page,
+--separator for a separator. --exact changes no byte, for exports whose values end in a carriage return.
+  pentad --store demo import prices.csv --encoding windows-1252
+  pentad --store demo import copy.tsv --exact
+
+The output of `scan` is tsv with escapes, which --escaped reads:
+  pentad --store demo scan > rows.tsv
+  pentad --store copy import rows.tsv --escaped
+
+A URL as PATH is a store on object storage. Its entries are copied as of one commit, with their deadlines:
+  pentad --store demo import s3://bucket/demo
+
+An existing key gets the new value. Keys that the input does not contain do not change.
+
+A file of rows is checked before any row is stored, so a bad row leaves the store unchanged. From a pipe, the rows before the
+bad one are stored. Rows are committed in batches. After an error or Ctrl-C, a message says how many entries are durable. Rows are
+held in memory, so use dir for values over 256 MiB.
+
+With --json, standard output has one object for each line:
+  {\"committed\": ENTRIES, \"sequence\": SEQUENCE}   after each durable batch, counted from the start
+  {\"imported\": ENTRIES, \"bytes\", \"seconds\", \"first_sequence\", \"last_sequence\", \"skipped_links\",
+   \"skipped_special\", \"ignored\", \"unreadable\", \"damaged\", \"unnamed\", \"store\"}   once, at the end";
+
+pub(super) const EXPORT: &str = "\
+Exports the keyspace of the store, or with --namespace NAME that namespace. A note names the namespaces that are not exported.
+--all-namespaces writes the keyspace of the store and every namespace as of one commit, and import creates them again:
+  pentad --store demo export rescued.jsonl --all-namespaces
+  pentad --store copy import rescued.jsonl
+
+The formats are those of import, and import reads them back. If it needs an option for that, or if deadlines or entries without
+keys are lost, a note says so. Without --format, the extension of PATH decides; a path without one becomes a directory. PATH -
+writes to standard output.
+
+A spreadsheet runs a cell of tsv or csv that begins with =, +, - or @ as a formula, unless it is a number. The export warns of
+such cells. --formulas-as-text puts an apostrophe before them, and the same option of import takes it off.
+
+A URL as PATH is a store on object storage, which is created. It gets the entries with their deadlines, batch by batch:
+  pentad --store demo export s3://bucket/demo
+
+If a format cannot hold an entry, the export stops and names the key:
+  dir    cannot hold keys with empty, . or .. components, a leading /, or NUL, nor a key that would be both a file and a
+         directory. All keys are checked before the first file is written. Each file appears when it is complete.
+  lines  holds only the keys 000000000001, 000000000002, …, and values without newlines. --drop-keys writes the values alone, in
+         key order.
+  tsv    cannot hold tabs and newlines in keys, and newlines in values. --escaped writes them as \\xNN.
+  csv    cannot hold bytes that are not UTF-8. --escaped writes them as \\xNN. The first row is the header `key,value`.
+  jsonl, json  hold everything, also namespaces and the time when an entry expires.
+All formats but dir refuse values over 256 MiB. A file appears when it is complete.
+
+With --json, standard output has one object at the end:
+  {\"exported\": ENTRIES, \"bytes\", \"seconds\", \"sequence\", \"damaged\": SKIPPED ENTRIES, \"namespaces\": EXPORTED, \"path\"}";
