@@ -60,7 +60,6 @@ pub(crate) const EXCEPTIONS: &[Exception] = &[
         path: "crates/engine/tests/fork.rs",
         reason: "forks the test; no part of the store",
     },
-    Exception { rule: "forbid-unsafe", path: "crates/engine/tests/fork.rs", reason: "forks the test" },
     Exception {
         rule: "forbid-unsafe",
         path: "crates/engine/src/lib.rs",
