@@ -1,10 +1,13 @@
 """Backups, checks and the errors of files."""
 
+import subprocess
+import time
 from pathlib import Path
 
 import pytest
 
 import pentad
+from conftest import free_port, start_node, stop_node, the_command
 
 
 def test_backups_are_taken_listed_and_restored(db: pentad.Store, tmp_path: Path) -> None:
@@ -94,3 +97,29 @@ def test_a_node_that_is_not_there_is_a_connection_error() -> None:
         pentad.connect("127.0.0.1:1", deadline=0.5)
     with pytest.raises(ValueError, match="address"):
         pentad.connect()
+
+
+def test_the_backups_of_a_cluster_go_on_after_a_recovery(tmp_path: Path) -> None:
+    """A recovered cluster has a new id, so its directory of backups refused it."""
+    command, first, second = the_command(), f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
+    nodes = [start_node(command, tmp_path / "n1", first, "--insecure", "--new-cluster")]
+    try:
+        nodes.append(start_node(command, tmp_path / "n2", second, "--insecure", "--join", first))
+        deadline = time.monotonic() + 60
+        members = [command, "--endpoints", first, "--json", "cluster", "members"]
+        while b'"follower"' not in subprocess.run(members, capture_output=True, check=False).stdout:
+            assert time.monotonic() < deadline, "the second node does not vote"
+            time.sleep(0.1)
+        with pentad.connect(first) as db:
+            assert db.backup(tmp_path / "backups").number == 1
+        for node in nodes:
+            node.kill()
+            node.wait()
+        subprocess.run([command, "--store", tmp_path / "n1", "cluster", "recover", "--yes"], check=True)
+        nodes.append(start_node(command, tmp_path / "n1", first, "--insecure"))
+        with pentad.connect(first) as db:
+            db["after"] = b"1"
+            assert db.backup(tmp_path / "backups").number == 2
+    finally:
+        for node in nodes:
+            stop_node(node)

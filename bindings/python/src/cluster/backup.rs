@@ -63,7 +63,10 @@ fn receive(
 ) -> PyResult<BackupInfo> {
     let cluster_id = <[u8; 16]>::try_from(&sent.cluster_id()[..])
         .map_err(|_| MismatchError::new_err("the node does not say which cluster it is of"))?;
-    let mut arriving = Backups::receive(to, cluster_id, sent.record(), &Options::new()).map_err(of_engine)?;
+    let former =
+        connection.wait(async { Ok::<_, Failure>(connection.client().cluster().former_ids().await) })?;
+    let begun = Backups::receive_after_recovery(to, cluster_id, &former, sent.record(), &Options::new());
+    let mut arriving = begun.map_err(of_engine)?;
     let total = arriving.missing().map(|part| part.end - part.start).sum();
     sent.ask(arriving.missing().map(|part| BackupRequest {
         segment: part.name.clone(),

@@ -77,6 +77,22 @@ impl Backups {
         record: &[u8],
         options: &Options,
     ) -> Result<ArrivingBackup> {
+        Self::receive_after_recovery(dir, cluster_id, &[], record, options)
+    }
+
+    /// The same for a cluster that had the ids `former_ids` before its recoveries. Its backups go on in a
+    /// directory of any of these.
+    ///
+    /// # Errors
+    ///
+    /// As [`Backups::receive`].
+    pub fn receive_after_recovery(
+        dir: impl AsRef<Path>,
+        cluster_id: [u8; 16],
+        former_ids: &[[u8; 16]],
+        record: &[u8],
+        options: &Options,
+    ) -> Result<ArrivingBackup> {
         let mut record = BackupRecord::decode(record).map_err(|fault| {
             let what = match fault {
                 BackupFault::Version(_) => "the backup is of a newer version; use a newer Pentad",
@@ -84,7 +100,12 @@ impl Backups {
             };
             Error::new(ErrorKind::InvalidInput, what)
         })?;
-        let backups = Self::open_or_create(dir.as_ref(), Owner::Cluster(cluster_id), options)?;
+        let owner = match Self::open_with(dir.as_ref(), options).map(|backups| backups.owner) {
+            Ok(Owner::Cluster(id)) if former_ids.contains(&id) => id,
+            // The next call reports the errors.
+            _ => cluster_id,
+        };
+        let backups = Self::open_or_create(dir.as_ref(), Owner::Cluster(owner), options)?;
         let lock = backups.lock(LockMode::Exclusive)?;
         record.number = backups.next_number()?;
         let report = BackupReport { backup: info(&record), copied: 0, copied_bytes: 0, linked: 0, reused: 0 };

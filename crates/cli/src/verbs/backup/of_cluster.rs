@@ -4,12 +4,11 @@
 //! Invariant: the replica from which the newest backup came is asked first. Replicas have equal contents but
 //! different files, so only that replica can send just the new parts.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use pentad_client::wire::latest::{BackupRequest, Role, StatusResponse};
+use pentad_client::wire::latest::{BackupRequest, Role};
 use pentad_client::{BackupStream, Client, FailureKind};
-use pentad_engine::{ArrivingBackup, BackupReport, Backups, ErrorKind};
+use pentad_engine::{ArrivingBackup, BackupReport, Backups};
 
 use super::refusal;
 use crate::args::Global;
@@ -39,10 +38,8 @@ pub(super) fn take(
         let client = global.client().connect(endpoints.iter().cloned()).await?;
         let mut last = None;
         let members = in_order(&client, to).await?;
-        // A member of an older version knows no former ids, so those of all members count.
-        let former = members.iter().flat_map(|(_, status)| &status.former_cluster_ids);
-        let former: BTreeSet<[u8; 16]> = former.filter_map(|id| id[..].try_into().ok()).collect();
-        for (address, _) in members {
+        let former = client.cluster().former_ids().await;
+        for address in members {
             match bring(&client, &address, &former, to, progress).await {
                 // Another node may succeed.
                 Err(Failure::Remote(failure)) if failure.kind() != FailureKind::InvalidInput => {
@@ -61,7 +58,7 @@ pub(super) fn take(
 
 /// The members that answer: first the source of the newest backup, last the leader, which has the most other
 /// work.
-async fn in_order(client: &Client, to: &Repository<'_>) -> Result<Vec<(String, StatusResponse)>> {
+async fn in_order(client: &Client, to: &Repository<'_>) -> Result<Vec<String>> {
     let known = to.backups().and_then(|backups| backups.list()).ok();
     let newest = known.and_then(|backups| Some(backups.last()?.incarnation));
     let members = client.cluster().members().await?.members;
@@ -75,14 +72,14 @@ async fn in_order(client: &Client, to: &Repository<'_>) -> Result<Vec<(String, S
         let is_known = newest.is_some_and(|newest| status.replica == newest[..]);
         (!is_known, status.role() == Role::Leader)
     });
-    Ok(answering)
+    Ok(answering.into_iter().map(|(address, _)| address).collect())
 }
 
 /// Copies the replica at `address`. `former` has the ids that its cluster had before its recoveries.
 async fn bring(
     client: &Client,
     address: &str,
-    former: &BTreeSet<[u8; 16]>,
+    former: &[[u8; 16]],
     to: &Repository<'_>,
     progress: &Progress,
 ) -> Result<BackupReport> {
@@ -90,12 +87,7 @@ async fn bring(
     let cluster_id = <[u8; 16]>::try_from(&sent.cluster_id()[..]);
     let cluster_id =
         cluster_id.map_err(|_| Failure::Cluster(format!("{address} does not say which cluster it is of")))?;
-    let begin = |id| Backups::receive(to.path, id, sent.record(), &to.options);
-    // A repository refuses every id but the one of its first backup, and changes nothing then.
-    let begun = former.iter().fold(begin(cluster_id), |begun, id| match begun {
-        Err(error) if error.kind() == ErrorKind::InvalidInput => begin(*id),
-        begun => begun,
-    });
+    let begun = Backups::receive_after_recovery(to.path, cluster_id, former, sent.record(), &to.options);
     let mut arriving = begun.map_err(refusal)?;
     receive(&mut sent, &mut arriving, progress).await?;
     arriving.finish().map_err(refusal)
