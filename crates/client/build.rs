@@ -1,7 +1,7 @@
 //! Generates Rust code from the `.proto` files, without needing `protoc`.
 //!
-//! A new field breaks no peer, but it breaks Rust programs that name all fields of its message. So the module
-//! `wire` leaves such additions out, and `wire::latest` has the complete form of the affected items.
+//! A new field breaks no peer, but it breaks Rust programs that name all fields of its message. So the released
+//! modules `wire` and `wire::latest` leave later additions out, and `wire::complete` has them all.
 
 use std::path::PathBuf;
 
@@ -15,33 +15,32 @@ const FILES: [&str; 5] = [
     "pentad/v1/maintenance.proto",
 ];
 
-/// The fields and calls that messages and services have gained since 0.1.0. A message is also listed if it
-/// contains a listed one.
-const ADDITIONS: &[(&str, &[&str])] = &[
-    ("AppendRequest", &["time_ns", "acknowledged", "former_cluster_ids"]),
-    ("AppendResponse", &["is_full", "applied_index", "version"]),
+/// Messages and services, with their added fields and calls.
+type Additions = &'static [(&'static str, &'static [&'static str])];
+
+/// The additions of `wire::latest` to `wire`. A message is also listed if it contains a listed one.
+const OF_LATEST: Additions = &[
+    ("AppendRequest", &["time_ns"]),
+    ("AppendResponse", &["is_full"]),
     ("Cluster", &["Backup"]),
     ("Command", &["large_write"]),
-    ("MembersResponse", &["writability", "health"]),
+    ("MembersResponse", &["writability"]),
     ("Peer", &["Digest"]),
     ("RaftEntry", &[]),
-    (
-        "StatusResponse",
-        &[
-            "puts_refused",
-            "disk_free_bytes",
-            "replica",
-            "differing",
-            "health",
-            "why_no_commits",
-            "former_cluster_ids",
-        ],
-    ),
+    ("StatusResponse", &["puts_refused", "disk_free_bytes", "replica", "differing"]),
     ("VoteResponse", &["time_ns", "is_time_of_leader"]),
 ];
 
-fn additions(item: &str) -> Option<&'static [&'static str]> {
-    ADDITIONS.iter().find(|(name, _)| *name == item).map(|(_, added)| *added)
+/// The same for `wire::complete`. New additions go here.
+const OF_COMPLETE: Additions = &[
+    ("AppendRequest", &["acknowledged", "former_cluster_ids"]),
+    ("AppendResponse", &["applied_index", "version"]),
+    ("MembersResponse", &["health"]),
+    ("StatusResponse", &["health", "why_no_commits", "former_cluster_ids"]),
+];
+
+fn added(additions: Additions, item: &str) -> Option<&'static [&'static str]> {
+    additions.iter().find(|(name, _)| *name == item).map(|(_, added)| *added)
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -50,20 +49,22 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // The reflection service returns these descriptors unchanged.
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("pentad.v1.bin"), prost::Message::encode_to_vec(&descriptors))?;
-    generate_stable(descriptors.clone())?;
-    Ok(generate_latest(descriptors, out.join("latest"))?)
+    let latest = without(OF_COMPLETE, descriptors.clone());
+    generate_part(descriptors, &[OF_LATEST, OF_COMPLETE], out.join("complete"))?;
+    generate_part(latest.clone(), &[OF_LATEST], out.join("latest"))?;
+    Ok(tonic_prost_build::configure().bytes(".").compile_fds(without(OF_LATEST, latest))?)
 }
 
-fn generate_stable(mut descriptors: FileDescriptorSet) -> std::io::Result<()> {
+fn without(additions: Additions, mut descriptors: FileDescriptorSet) -> FileDescriptorSet {
     for file in &mut descriptors.file {
         for message in &mut file.message_type {
-            remove_last(additions(message.name()), &mut message.field, |field| field.name());
+            remove_last(added(additions, message.name()), &mut message.field, |field| field.name());
         }
         for service in &mut file.service {
-            remove_last(additions(service.name()), &mut service.method, |method| method.name());
+            remove_last(added(additions, service.name()), &mut service.method, |method| method.name());
         }
     }
-    tonic_prost_build::configure().bytes(".").compile_fds(descriptors)
+    descriptors
 }
 
 /// Comments are found by position, so additions have to stand last.
@@ -77,14 +78,20 @@ fn remove_last<T>(added: Option<&[&str]>, items: &mut Vec<T>, name: fn(&T) -> &s
     );
 }
 
-fn generate_latest(mut descriptors: FileDescriptorSet, out: PathBuf) -> std::io::Result<()> {
+/// Generates the items that `lists` name. All others refer to `wire`.
+fn generate_part(
+    mut descriptors: FileDescriptorSet,
+    lists: &[Additions],
+    out: PathBuf,
+) -> std::io::Result<()> {
+    let is_listed = |item: &str| lists.iter().any(|additions| added(additions, item).is_some());
     std::fs::create_dir_all(&out)?;
     let mut builder = tonic_prost_build::configure().bytes(".").out_dir(out);
     for file in &mut descriptors.file {
-        file.service.retain(|service| additions(service.name()).is_some());
+        file.service.retain(|service| is_listed(service.name()));
         let messages = file.message_type.iter().map(|message| message.name());
         let names = messages.chain(file.enum_type.iter().map(|list| list.name()));
-        for name in names.filter(|name| additions(name).is_none()) {
+        for name in names.filter(|name| !is_listed(name)) {
             builder = builder.extern_path(format!(".pentad.v1.{name}"), format!("crate::wire::{name}"));
         }
     }

@@ -2,7 +2,7 @@
 //! tonic.
 //!
 //! The files in `proto/pentad/v1` document every field with its unit. The Rust types here never gain
-//! fields, variants or methods, so that programs keep compiling; [`latest`] has the additions.
+//! fields, variants or methods, so that programs keep compiling. [`latest`] has some of the additions.
 
 #![expect(
     clippy::all,
@@ -16,26 +16,39 @@ tonic::include_proto!("pentad.v1");
 /// The descriptors of all messages and services, for reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/pentad.v1.bin"));
 
-/// The same, with the fields, variants and calls that the protocol has gained since 0.1.0.
-///
-/// Any version may add more of them here, so fill structs with `..Default::default()` and end matches with `_`.
-/// Both forms of a message have the same encoding.
+/// The same, with more fields, variants and calls. These types stay as they are too. Both forms of a message have
+/// the same encoding.
 pub mod latest {
-    use prost::Message;
-
     pub use super::*;
 
     include!(concat!(env!("OUT_DIR"), "/latest/pentad.v1.rs"));
+}
 
-    impl From<StatusResponse> for super::StatusResponse {
-        fn from(status: StatusResponse) -> Self {
-            Self::decode(&*status.encode_to_vec()).expect("a decoder skips unknown fields")
-        }
-    }
+/// The whole protocol, for the other crates of Pentad. Any version may add fields, variants and calls here.
+#[doc(hidden)]
+pub mod complete {
+    pub use super::*;
 
-    impl From<MembersResponse> for super::MembersResponse {
-        fn from(MembersResponse { members, leader_id, cluster_id, .. }: MembersResponse) -> Self {
-            Self { members, leader_id, cluster_id }
+    include!(concat!(env!("OUT_DIR"), "/complete/pentad.v1.rs"));
+}
+
+/// Converts a message into a form with fewer fields.
+macro_rules! narrow {
+    ($($from:ty => $to:ty,)*) => {$(
+        impl From<$from> for $to {
+            fn from(message: $from) -> Self {
+                let bytes = prost::Message::encode_to_vec(&message);
+                prost::Message::decode(&*bytes).expect("a decoder skips unknown fields")
+            }
         }
-    }
+    )*};
+}
+
+narrow! {
+    complete::MembersResponse => latest::MembersResponse,
+    complete::MembersResponse => MembersResponse,
+    latest::MembersResponse => MembersResponse,
+    complete::StatusResponse => latest::StatusResponse,
+    complete::StatusResponse => StatusResponse,
+    latest::StatusResponse => StatusResponse,
 }

@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
-use pentad_client::wire::latest::{self as wire, WatchRequest, WatchResponse, call, reply};
+use pentad_client::wire::complete::{self as wire, WatchRequest, WatchResponse, call, reply};
 use pentad_client::{Caller, Failure, FailureKind, InterfaceLimits};
 use pentad_engine::Store;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_client::security::{Connector, Credentials};
-use pentad_client::wire::latest::cluster_client::ClusterClient;
-use pentad_client::wire::latest::peer_client::PeerClient;
+use pentad_client::wire::complete::cluster_client::ClusterClient;
+use pentad_client::wire::complete::peer_client::PeerClient;
 use tonic::transport::Endpoint;
 
 use crate::seams::Channel;

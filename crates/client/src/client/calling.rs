@@ -16,7 +16,7 @@ use super::line::Outbound;
 use super::link::{Link, Unanswered};
 use super::session::Open;
 use crate::limits::CALL_BYTES_MAX;
-use crate::wire::latest::{
+use crate::wire::complete::{
     Consistency, Failure, FailureKind, MembersResponse, RequestId, WithinRequest, WriteRequest, call, reply,
     within_request,
 };

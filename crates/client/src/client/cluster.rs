@@ -4,6 +4,7 @@
 //! one refused it before starting, or could not be reached. If the connection breaks, the failure says that
 //! the outcome is unknown.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,10 +20,11 @@ use super::handle::Client;
 use super::link::Link;
 use crate::caller::Caller as _;
 use crate::failure::{heard, never_left};
-use crate::wire::latest::cluster_client::ClusterClient;
+use crate::wire::complete::cluster_client::ClusterClient;
 use crate::wire::{
     AddLearnerRequest, BootstrapRequest, Failure, FailureKind, LeaderHint, MembersResponse, PromoteRequest,
-    RemoveRequest, SnapshotRequest, SnapshotResponse, StatusResponse, TransferLeadershipRequest, latest,
+    RemoveRequest, SnapshotRequest, SnapshotResponse, StatusResponse, TransferLeadershipRequest, complete,
+    latest,
 };
 
 /// How long the client looks for a leader. A cluster with a majority elects one within this time.
@@ -64,10 +66,27 @@ impl<'c> Cluster<'c> {
     ///
     /// The same.
     pub async fn full_status_of(self, address: &str) -> Result<latest::StatusResponse, Failure> {
+        self.complete_status_of(address).await.map(Into::into)
+    }
+
+    /// As [`Self::full_status_of`], with every field of this version.
+    #[doc(hidden)]
+    pub async fn complete_status_of(self, address: &str) -> Result<complete::StatusResponse, Failure> {
         let known = self.client.inner.directory.links().into_iter().find(|link| link.address() == address);
         let link = known
             .map_or_else(|| Link::new(address, &self.client.inner.directory.dialer).map(Arc::new), Ok)?;
         status(link).await.1
+    }
+
+    /// The ids that the cluster had before its recoveries, according to the nodes that respond. Its backups go on
+    /// in a directory of any of these.
+    pub async fn former_ids(self) -> Vec<[u8; 16]> {
+        let links = self.client.inner.directory.links();
+        // A node of an older version knows no former ids, so those of all nodes count.
+        let answered = futures_util::future::join_all(links.into_iter().map(status)).await;
+        let ids =
+            answered.into_iter().flat_map(|(_, status)| status).flat_map(|status| status.former_cluster_ids);
+        Vec::from_iter(BTreeSet::from_iter(ids.filter_map(|id| id[..].try_into().ok())))
     }
 
     /// The present members.
@@ -85,6 +104,12 @@ impl<'c> Cluster<'c> {
     ///
     /// The same.
     pub async fn health(self) -> Result<latest::MembersResponse, Failure> {
+        self.complete_health().await.map(Into::into)
+    }
+
+    /// As [`Self::health`], with every field of this version.
+    #[doc(hidden)]
+    pub async fn complete_health(self) -> Result<complete::MembersResponse, Failure> {
         self.client.ask_for_members().await
     }
 

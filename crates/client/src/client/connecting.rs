@@ -17,7 +17,7 @@ use super::handle::{Client, Inner};
 use super::link::Link;
 use crate::failure::heard;
 use crate::limits::PROTOCOL_VERSION;
-use crate::wire::latest::{
+use crate::wire::complete::{
     Failure, FailureKind, LeaderHint, MembersRequest, MembersResponse, StatusRequest, StatusResponse,
 };
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::address::Dialer;
 use super::link::Link;
-use crate::wire::latest::{Failure, LeaderHint, MembersResponse};
+use crate::wire::complete::{Failure, LeaderHint, MembersResponse};
 
 /// The known nodes.
 #[derive(Debug)]

@@ -13,8 +13,8 @@ use super::address::{Dialer, Route};
 use super::backoff::Backoff;
 use super::line::{Line, Lost, Outbound};
 use crate::limits::MESSAGE_BYTES_MAX;
+use crate::wire::complete::cluster_client::ClusterClient;
 use crate::wire::keys_client::KeysClient;
-use crate::wire::latest::cluster_client::ClusterClient;
 use crate::wire::{Failure, FailureKind, reply};
 
 /// Timeout for opening a stream, including the connection.

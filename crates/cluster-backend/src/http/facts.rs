@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use pentad_client::wire::latest::{self as wire, Writability};
+use pentad_client::wire::complete::{self as wire, Writability};
 use pentad_engine::Stats;
 
 use crate::node::Shared;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_client::Failure;
-use pentad_client::wire::latest::{self as wire, call, command, command_result, operation, reply};
+use pentad_client::wire::complete::{self as wire, call, command, command_result, operation, reply};
 use pentad_engine::Store;
 use prost::Message as _;
 use tokio::time::Instant;

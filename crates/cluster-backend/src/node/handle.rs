@@ -182,7 +182,7 @@ impl Node {
 
     /// As [`Node::status`], with the room on the disk and the replicas that differ.
     pub fn full_status(&self) -> wire::latest::StatusResponse {
-        self.shared().status()
+        self.shared().status().into()
     }
 
     /// The present members of the cluster.
@@ -201,7 +201,7 @@ impl Node {
     /// The same.
     pub async fn health(&self) -> Result<wire::latest::MembersResponse> {
         let shared = Arc::clone(self.shared());
-        self.run(async move { shared.members().await }).await
+        self.run(async move { shared.members().await }).await.map(Into::into)
     }
 
     /// Adds the node at `address`, which must be waiting for an invitation, as a learner. With

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::wire::latest::{self as wire, command};
+use pentad_client::wire::complete::{self as wire, command};
 
 use super::calls::{Change, propose};
 use super::changes::may_be_promoted;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use pentad_client::wire::latest as wire;
+use pentad_client::wire::complete as wire;
 
 use super::changes::is_there;
 use super::member_health::{combine_health, is_behind, problem};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use pentad_client::wire::latest::{self as wire, append_response};
+use pentad_client::wire::complete::{self as wire, append_response};
 
 use super::convert::Wire;
 use super::group_state::{Refusal, Replication};

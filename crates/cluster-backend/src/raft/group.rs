@@ -15,7 +15,7 @@ use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::{Instant as _, LinearizerOption, Raft, ReadPolicy, ServerState};
-use pentad_client::wire::latest as wire;
+use pentad_client::wire::complete as wire;
 use tokio::time::Instant;
 
 use super::addresses::Addresses;

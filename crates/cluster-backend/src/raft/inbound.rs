@@ -13,7 +13,7 @@ use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
     VoteResponse,
 };
-use pentad_client::wire::latest::{self as wire, append_response, snapshot_chunk::Part};
+use pentad_client::wire::complete::{self as wire, append_response, snapshot_chunk::Part};
 
 use super::convert::{Malformed, Wire};
 use super::group::{Group, VERSION, stopped};

@@ -18,7 +18,7 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use pentad_client::security::Fault;
-use pentad_client::wire::latest::{self as wire, peer_client::PeerClient};
+use pentad_client::wire::complete::{self as wire, peer_client::PeerClient};
 use tonic::Code;
 
 use super::addresses::Addresses;

@@ -5,8 +5,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::wire::latest::peer_client::PeerClient;
-use pentad_client::wire::latest::{self as wire, snapshot_chunk::Part};
+use pentad_client::wire::complete::peer_client::PeerClient;
+use pentad_client::wire::complete::{self as wire, snapshot_chunk::Part};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};

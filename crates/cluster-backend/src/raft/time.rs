@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use pentad_client::wire::latest as wire;
+use pentad_client::wire::complete as wire;
 
 use super::replica::View;
 use crate::clock::Reading;

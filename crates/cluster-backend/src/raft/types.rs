@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_client::wire::latest as wire;
+use pentad_client::wire::complete as wire;
 use pentad_engine::SharedRecord;
 
 use super::cause::Cause;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pentad_client::{Failure, wire::latest as wire};
+use pentad_client::{Failure, wire::complete as wire};
 use tonic::{Request, Status};
 
 use crate::error::{Error, ErrorKind, Result};

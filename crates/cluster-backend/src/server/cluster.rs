@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pentad_client::wire::latest::{self as wire, cluster_server::Cluster};
+use pentad_client::wire::complete::{self as wire, cluster_server::Cluster};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::admitted::access_of;

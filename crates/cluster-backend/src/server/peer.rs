@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
-use pentad_client::wire::latest::{self as wire, peer_server::Peer};
+use pentad_client::wire::complete::{self as wire, peer_server::Peer};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::status::{error_of, status_of};

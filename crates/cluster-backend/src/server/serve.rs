@@ -4,8 +4,8 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::wire::latest::cluster_server::ClusterServer;
-use pentad_client::wire::latest::peer_server::PeerServer;
+use pentad_client::wire::complete::cluster_server::ClusterServer;
+use pentad_client::wire::complete::peer_server::PeerServer;
 use pentad_client::wire::maintenance_server::MaintenanceServer;
 use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::Server;

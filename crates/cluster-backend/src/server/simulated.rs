@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use http::{Request, Response};
-use pentad_client::wire::latest::cluster_server::ClusterServer;
-use pentad_client::wire::latest::peer_server::PeerServer;
+use pentad_client::wire::complete::cluster_server::ClusterServer;
+use pentad_client::wire::complete::peer_server::PeerServer;
 use tonic::body::Body;
 use tower_service::Service;
 

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pentad_client::wire::latest::{MemberHealth, MembersResponse, StatusResponse};
+use pentad_client::wire::complete::{MemberHealth, MembersResponse, StatusResponse};
 use pentad_client::{Client, FailureKind, wire};
 
 use super::{recovering, telling};
@@ -75,7 +75,7 @@ async fn changed(global: &Global, client: &Client, members: wire::MembersRespons
 /// The members and their condition. An older node reports no versions, so the members are asked for them: during
 /// an upgrade the leader is the last node to get the new version.
 async fn health(client: &Client) -> Result<MembersResponse, pentad_client::Failure> {
-    let mut answer = client.cluster().health().await?;
+    let mut answer = client.cluster().complete_health().await?;
     if answer.health.is_empty() {
         let asked = answer.members.iter().map(async |member| {
             let status = match member.reachable {
@@ -97,7 +97,7 @@ async fn health(client: &Client) -> Result<MembersResponse, pentad_client::Failu
 async fn first<'e>(client: &Client, endpoints: &'e [String]) -> Result<(&'e str, StatusResponse)> {
     let mut silent = pentad_client::Failure::new(FailureKind::Unavailable, "no node was named");
     for address in endpoints {
-        match client.cluster().full_status_of(address).await {
+        match client.cluster().complete_status_of(address).await {
             Ok(status) => return Ok((address, status)),
             Err(failure) => {
                 let message = format!("{address}: {}", failure.message);

@@ -1,7 +1,7 @@
 //! Determines whether a cluster accepts writes, which operators need to know first.
 
 use pentad_client::Failure;
-use pentad_client::wire::latest::{MemberStatus, MembersResponse};
+use pentad_client::wire::complete::{MemberStatus, MembersResponse};
 
 /// Whether a cluster accepts writes.
 #[derive(Clone, Debug, PartialEq, Eq)]

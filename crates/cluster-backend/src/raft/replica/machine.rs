@@ -11,7 +11,7 @@
 use std::io;
 
 use openraft::EntryPayload;
-use pentad_client::wire::latest::{self as wire, command::Kind, command_result};
+use pentad_client::wire::complete::{self as wire, command::Kind, command_result};
 use pentad_engine::{Batch, Durability, Outcome, Sequence, Store, Timestamp};
 use prost::Message;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_client::wire::latest::{condition, expiry, operation};
+use pentad_client::wire::complete::{condition, expiry, operation};
 use pentad_engine::Store;
 
 use super::super::directory::{GroupDirectory, open_store};

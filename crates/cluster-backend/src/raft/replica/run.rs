@@ -11,7 +11,7 @@
 use std::io;
 
 use openraft::EntryPayload;
-use pentad_client::wire::latest::{self as wire, command::Kind, operation};
+use pentad_client::wire::complete::{self as wire, command::Kind, operation};
 use pentad_engine::Batch;
 use prost::Message;
 

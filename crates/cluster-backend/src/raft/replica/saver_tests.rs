@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::stream;
 use openraft::EntryPayload;
 use openraft::storage::RaftStateMachine as _;
-use pentad_client::wire::latest::{self as wire, command, operation};
+use pentad_client::wire::complete::{self as wire, command, operation};
 use pentad_engine::Retention;
 
 use super::super::applier::Applier;

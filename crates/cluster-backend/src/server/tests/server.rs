@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use pentad_client::wire::latest::cluster_server::{Cluster, ClusterServer};
-use pentad_client::wire::latest::{
+use pentad_client::wire::complete::cluster_server::{Cluster, ClusterServer};
+use pentad_client::wire::complete::{
     self as wire, Member, MembersRequest, MembersResponse, NodeIdentity, Role, StatusRequest, StatusResponse,
 };
 use pentad_client::{Client, Failure, FailureKind};

@@ -1,6 +1,6 @@
 //! Sequences have no holes: each commit gets the next number, and only its repetitions get that number too.
 
-use pentad_client::wire::latest::{command, command_result, operation};
+use pentad_client::wire::complete::{command, command_result, operation};
 
 use super::{Changes, Ledger};
 use crate::raft::types::{CommandResult, Entry, Payload};

@@ -4,8 +4,8 @@ use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
+use pentad_client::wire::complete::cluster_client::ClusterClient;
 use pentad_client::wire::keys_client::KeysClient;
-use pentad_client::wire::latest::cluster_client::ClusterClient;
 use pentad_client::wire::{PutRequest, SnapshotRequest};
 use tonic::transport::Endpoint;
 

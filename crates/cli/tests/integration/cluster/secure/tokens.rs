@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use pentad_client::wire::latest::cluster_client::ClusterClient;
+use pentad_client::wire::complete::cluster_client::ClusterClient;
 use pentad_client::wire::{Bounds, StatusRequest, WithinRequest, call};
 use pentad_client::{Batch, Caller as _, Expect, PageRequest};
 use pentad_etcd::wire as etcd;
