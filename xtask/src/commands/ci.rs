@@ -23,7 +23,7 @@ use crate::{faults, layers, tidy};
 const DURATION: &str =
     "11 to 16 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
 /// The same for `--all`.
-const DURATION_OF_ALL: &str = "about 35 minutes from a fresh clone, most of them to build";
+const DURATION_OF_ALL: &str = "about 40 minutes from a fresh clone, most of them to build";
 
 /// The options of `ci`.
 #[derive(Debug, Args)]
