@@ -163,7 +163,12 @@ impl Shared {
             return Ok(());
         }
         // Wait without the lock, so that other members can be changed in the meantime.
-        group.wait_for(CATCH_UP_MAX, |state| !state.is_leader() || has_caught_up(state, id)).await;
+        // A learner that has the log and is silent will not report that it has applied it.
+        let is_silent =
+            |state: &State| !state.member(id).is_some_and(|it| is_there(it, self.timing.silent_max()));
+        let is_decided =
+            |state: &State| has_caught_up(state, id) && (state.has_applied_log(id) || is_silent(state));
+        group.wait_for(CATCH_UP_MAX, |state| !state.is_leader() || is_decided(state)).await;
         let shared = Arc::clone(self);
         self.change(async move { shared.promote_now(id).await }).await
     }
@@ -349,7 +354,6 @@ fn member(state: &State, id: u32) -> Result<&MemberState> {
 fn has_caught_up(state: &State, id: u32) -> bool {
     let matched = state.member(id).and_then(|member| member.matched);
     matched.is_some_and(|matched| matched + BEHIND_MAX >= state.last_log.unwrap_or(0))
-        && state.has_applied_log(id)
 }
 
 /// Checks whether a learner may become a voter: it has applied the log, it responds, and a majority of the new set of
@@ -365,6 +369,9 @@ pub(super) fn may_be_promoted(state: &State, id: u32, me: u32, silent_max: Durat
     }
     if !is_there(learner, silent_max) {
         return refused(format!("node {id} does not answer; start it, and try again"));
+    }
+    if !state.has_applied_log(id) {
+        return refused(format!("node {id} has not caught up: it has not applied its log yet; try again"));
     }
     let (others, there) = without(state, id, me, silent_max);
     let (voters, answer) = (others + 1, there + 1);
