@@ -10,4 +10,4 @@ mod ballast;
 mod room;
 
 pub(crate) use ballast::Ballast;
-pub(crate) use room::{DiskRoom, Taken};
+pub(crate) use room::DiskRoom;

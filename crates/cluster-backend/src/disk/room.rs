@@ -6,9 +6,10 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::seams::DiskPath;
+use crate::seams::{self, DiskPath};
 
 /// The reserve for everything except puts, on a large disk.
 const KEPT_BYTES_MAX: u64 = 256 << 20;
@@ -22,6 +23,8 @@ const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 /// Each write is stored twice: in the Raft log and in the store.
 const WRITTEN_TIMES: u64 = 2;
+/// The pause of a write that waits for room.
+const AGAIN: Duration = Duration::from_millis(20);
 
 /// The free space on the disk of a directory.
 #[derive(Debug)]
@@ -133,7 +136,7 @@ impl DiskRoom {
     }
 
     /// Whether a write should wait a moment, because the node is about to free space.
-    pub(crate) fn is_making_room(&self) -> bool {
+    fn is_making_room(&self) -> bool {
         self.is_making_room.load(Ordering::Relaxed) && !self.is_majority_low.load(Ordering::Relaxed)
     }
 
@@ -146,7 +149,7 @@ impl DiskRoom {
     /// # Errors
     ///
     /// [`ErrorKind::DiskFull`] if there is too little room. Nothing was written.
-    pub(crate) fn admit(&self, bytes: u64) -> Result<Taken<'_>> {
+    fn admit(&self, bytes: u64) -> Result<Taken<'_>> {
         let unseen = self.unseen_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if unseen > self.kept_bytes() / 16 {
             // If the measurement fails, the write itself will find out.
@@ -158,6 +161,17 @@ impl DiskRoom {
         match self.refusal(wanted) {
             Some(text) => Err(Error::new(ErrorKind::DiskFull, text)),
             None => Ok(taken),
+        }
+    }
+
+    /// The same, but waits up to `limit` while the node may still free space.
+    pub(crate) async fn admit_within(&self, bytes: u64, limit: Duration) -> Result<Taken<'_>> {
+        let until = seams::now() + limit;
+        loop {
+            match self.admit(bytes) {
+                Err(_) if self.is_making_room() && seams::now() < until => seams::sleep(AGAIN).await,
+                admitted => return admitted,
+            }
         }
     }
 
@@ -260,6 +274,16 @@ mod tests {
         assert_eq!(room.admit(1).unwrap_err().kind(), ErrorKind::DiskFull);
         room.set_majority_low(false);
         room.admit(1).unwrap();
+    }
+
+    /// A write that was larger than the room above the reserve waited until its call ended. Its client then heard
+    /// of an unknown outcome, and not of the full disk.
+    #[tokio::test]
+    async fn f09_a_write_that_never_fits_is_refused_as_that() {
+        let room = room(64, 9);
+        assert!(room.is_making_room() && !room.is_low());
+        let admitted = tokio::time::timeout(Duration::from_secs(60), room.admit_within(MIB, AGAIN)).await;
+        assert_eq!(admitted.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
     }
 
     #[test]

@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use super::shared::Shared;
 use crate::command::{check_kinds, fix_times, may_delete_many};
-use crate::disk::Taken;
 use crate::error::{Error, ErrorKind, Result};
 use crate::peers;
 use crate::planted::{Bug, planted};
@@ -28,6 +27,8 @@ use crate::{requests, server};
 const CALL_MAX: Duration = Duration::from_secs(10);
 /// The pause before the next attempt to reach a leader.
 const AGAIN: Duration = Duration::from_millis(20);
+/// How long a write waits for room on the disk. It is refused before its call ends, so the client learns the cause.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(7);
 
 impl Shared {
     /// Executes a call of a client.
@@ -285,7 +286,7 @@ pub(super) async fn propose(group: &Group, change: Change) -> Result<reply::Kind
     let Change { mut kind, request } = change;
     // A node that is not the leader refuses the change for that reason, so it needs no room.
     let _room = match group.is_leader() && takes_room(&kind) {
-        true => Some(admit(group, bytes_of(&kind)).await?),
+        true => Some(group.room().admit_within(bytes_of(&kind) as u64, ROOM_WAIT_MAX).await?),
         false => None,
     };
     let time_ns = group.time_now();
@@ -306,18 +307,6 @@ pub(super) async fn propose(group: &Group, change: Change) -> Result<reply::Kind
         Some(command_result::Result::Failure(failure)) => Err(failure.into()),
         // The command was applied, with an unknown result.
         None => Err(Error::new(ErrorKind::Unsupported, "the command got no result").with_unknown_outcome()),
-    }
-}
-
-/// Waits for the room on the disk that a write needs. While the node frees space, a full disk may be only
-/// temporary.
-async fn admit(group: &Group, bytes: usize) -> Result<Taken<'_>> {
-    let room = group.room();
-    loop {
-        match room.admit(u64::try_from(bytes).unwrap_or(u64::MAX)) {
-            Err(_) if room.is_making_room() => seams::sleep(AGAIN).await,
-            admitted => return admitted,
-        }
     }
 }
 
