@@ -206,5 +206,7 @@ fn a_million_lines_go_in_and_come_out() {
     assert_eq!(report["entries"], 1_000_000);
     assert_eq!(sandbox.done(&["get", "user:000000777777"]).bytes, b"value of row 777777");
     let stats = &sandbox.done(&["stats", "--json"]).json()[0];
-    assert_eq!((&stats["keys"], &stats["sequence"]), (&1_000_000.into(), &1_000.into()));
+    assert_eq!(stats["keys"], 1_000_000);
+    // A commit has 1,000 rows, unless a slow machine makes the import commit earlier.
+    assert!((1_000..2_000).contains(&stats["sequence"].as_u64().unwrap()), "{stats}");
 }
