@@ -167,6 +167,8 @@ fn start_log(form: LogForm) {
     let filter =
         EnvFilter::try_from_env("PENTAD_LOG").unwrap_or_else(|_| EnvFilter::new("info,openraft=off"));
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // The report of a failed write would go to the same pipe, and panic there.
+    let log = log.log_internal_errors(false);
     // Fails if a log has been started already, which then continues.
     drop(match form {
         LogForm::Text => log.with_ansi(false).try_init(),
