@@ -21,7 +21,7 @@ use crate::{faults, layers, tidy};
 
 /// Printed before the first check. Measured on two idle processors.
 const DURATION: &str =
-    "11 to 16 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
+    "12 to 18 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
 /// The same for `--all`.
 const DURATION_OF_ALL: &str = "about 40 minutes from a fresh clone, most of them to build";
 
