@@ -220,6 +220,8 @@ fn f25_running_out_of_descriptors_memory_locks_or_threads_at_any_call_is_told_an
     let mut hits = inject("syscalls::resources", &faults, true);
     // `verify` first asks for the lengths of the files, only for its progress bar.
     hits.retain(|hit| !hit.scenario.starts_with("verify"));
+    // A long stream starts a thread that syncs ahead. Without that thread, the last sync does the work.
+    hits.retain(|hit| !(hit.scenario == "put, streamed" && hit.call.starts_with("clone3(")));
     let reserve = ["\"reserve\"", "/store>, \".\", O_RDONLY"];
     // If unlocking fails, closing the descriptor right afterwards releases the lock.
     only_these_may_be_passed_over(&hits, &[&reserve[..], &["/proc/", "LOCK_UN"]].concat());
