@@ -13,7 +13,7 @@ use bytes::Bytes;
 pub(crate) use self::operation::{Content, Contents, Held, Operation, Span, StoreKeyspace, SystemValue};
 pub use self::payload::Payload;
 pub(crate) use self::payload::PayloadSource;
-pub(crate) use self::reads::{Bounds, Reads, is_between};
+pub(crate) use self::reads::{Bounds, RangeCondition, Reads, is_between};
 use crate::keyspace::Keyspace;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::options::Durability;
@@ -203,6 +203,22 @@ impl Batch {
     /// get an error instead.
     pub fn when(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
         self.contents.require(key.as_ref(), expect, false);
+        self
+    }
+
+    /// Applies the batch only if `bounds` hold exactly `keys` live keys, and no commit after `since` has written
+    /// one of them. [`Outcome::applied`] tells whether it did.
+    ///
+    /// With the count and the sequence of a snapshot, this means that the range still has the rows of that
+    /// snapshot. The snapshot need not be held. The cost follows the number of keys.
+    pub fn when_range<K: AsRef<[u8]>>(
+        &mut self,
+        bounds: impl RangeBounds<K>,
+        keys: u64,
+        since: Sequence,
+    ) -> &mut Self {
+        let owned = |bound: std::ops::Bound<&K>| bound.map(|key| key.as_ref().to_vec());
+        self.contents.require_range((owned(bounds.start_bound()), owned(bounds.end_bound())), keys, since);
         self
     }
 

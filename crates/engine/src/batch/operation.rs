@@ -10,8 +10,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::payload::{Payload, PayloadSource};
+use super::reads::{Bounds, RangeCondition, bytes_of};
 use super::{Expect, Expiry, Outcome};
 use crate::keyspace::Keyspace;
+use crate::numbers::Sequence;
 use crate::seams::{BURST, prefetch_bytes};
 use crate::shared_record::SharedValue;
 use crate::stream::StagedStream;
@@ -154,6 +156,7 @@ pub(crate) struct Contents {
     buffer: Vec<u8>,
     pub(crate) operations: Vec<Operation>,
     pub(crate) conditions: Vec<Condition>,
+    pub(crate) range_conditions: Vec<RangeCondition>,
     pub(crate) system: Vec<SystemOperation>,
     /// The keyspace of the next operation, if one was named.
     place: Option<StoreKeyspace>,
@@ -311,6 +314,12 @@ impl Contents {
         self.summary.looks = true;
         let key = self.copy(key);
         self.conditions.push(Condition { place: self.place, key, expect, is_ensured });
+    }
+
+    pub(super) fn require_range(&mut self, bounds: Bounds, keys: u64, since: Sequence) {
+        self.summary.condition_bytes += bytes_of(&bounds);
+        self.summary.looks = true;
+        self.range_conditions.push(RangeCondition { place: self.place, bounds, keys, since });
     }
 
     /// Notes the key of a user's system entry.

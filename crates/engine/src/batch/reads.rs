@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use super::StoreKeyspace;
 use crate::index::View;
+use crate::numbers::Sequence;
 
 /// The bounds of a range.
 pub(crate) type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
@@ -24,13 +26,27 @@ impl Reads {
 
     /// The approximate memory of the reads in bytes.
     pub(crate) fn bytes(&self) -> u64 {
-        let of_bound = |bound: &Bound<Vec<u8>>| match bound {
-            Bound::Included(key) | Bound::Excluded(key) => key.len() as u64 + 32,
-            Bound::Unbounded => 32,
-        };
         let keys: u64 = self.keys.iter().map(|key| key.len() as u64 + 32).sum();
-        keys + self.ranges.iter().map(|(lower, upper)| of_bound(lower) + of_bound(upper)).sum::<u64>()
+        keys + self.ranges.iter().map(bytes_of).sum::<u64>()
     }
+}
+
+/// A condition of [`Batch::when_range`](crate::Batch::when_range).
+#[derive(Clone, Debug)]
+pub(crate) struct RangeCondition {
+    pub(crate) place: Option<StoreKeyspace>,
+    pub(crate) bounds: Bounds,
+    pub(crate) keys: u64,
+    pub(crate) since: Sequence,
+}
+
+/// The approximate memory of bounds in bytes.
+pub(super) fn bytes_of((lower, upper): &Bounds) -> u64 {
+    let of_bound = |bound: &Bound<Vec<u8>>| match bound {
+        Bound::Included(key) | Bound::Excluded(key) => key.len() as u64 + 32,
+        Bound::Unbounded => 32,
+    };
+    of_bound(lower) + of_bound(upper)
 }
 
 /// Whether a key lies between the bounds.

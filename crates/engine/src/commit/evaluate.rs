@@ -215,6 +215,12 @@ impl<'g> Evaluation<'g> {
                 return if condition.is_ensured { refused() } else { Ok(Plan::default()) };
             }
         }
+        for condition in &contents.range_conditions {
+            self.enter(batch, condition.place, &[])?;
+            if !self.range_holds(condition)? {
+                return Ok(Plan::default());
+            }
+        }
         self.enter(batch, None, &[])?;
         if batch.reads.as_ref().is_some_and(|reads| !self.is_unchanged(reads)) {
             return Ok(Plan::default());

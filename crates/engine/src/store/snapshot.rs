@@ -79,6 +79,32 @@ impl Snapshot {
         self.pinned.view.time
     }
 
+    /// The same commit at the store time `time`, without the entries that have expired by then. An earlier time
+    /// than that of the snapshot changes nothing.
+    #[must_use]
+    pub fn later(&self, time: Timestamp) -> Self {
+        let PinnedView { core, view, keyspace } = &self.pinned;
+        let view = View { time: time.max(view.time), ..*view };
+        core.pins.repeat(view);
+        Self { pinned: PinnedView { core: Arc::clone(core), view, keyspace: *keyspace } }
+    }
+
+    /// The same view of the namespace `name`, or of the store's own keyspace if the name is empty. `None` if there
+    /// is no such namespace now.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::find_namespace`](crate::Store::find_namespace).
+    pub fn in_namespace(&self, name: &str) -> Result<Option<Self>> {
+        let found =
+            if name.is_empty() { Some(Keyspace::OWN) } else { self.pinned.core.namespaces.find(name)? };
+        Ok(found.map(|keyspace| {
+            let mut pinned = self.pinned.clone();
+            pinned.keyspace = keyspace;
+            Self { pinned }
+        }))
+    }
+
     /// The value of `key`, in place.
     ///
     /// # Errors
@@ -140,6 +166,26 @@ impl Snapshot {
     pub fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
         let core = &self.pinned.core;
         core.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| core.info_of(hit))
+    }
+
+    /// The metadata of the entry that [`Snapshot::get_hashed`] reads.
+    ///
+    /// # Errors
+    ///
+    /// As [`Snapshot::reader`].
+    pub fn entry_info_hashed(&self, hash: u64) -> Result<Option<EntryInfo>> {
+        let core = &self.pinned.core;
+        core.read_at(Target::Hash(hash), &self.pinned, |hit| core.info_of(hit))
+    }
+
+    /// The metadata of the entry that [`Snapshot::get_with_hashed`] reads.
+    ///
+    /// # Errors
+    ///
+    /// As [`Snapshot::reader`].
+    pub fn entry_info_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
+        let core = &self.pinned.core;
+        core.read_at(Target::KeyOrHash(key.as_ref()), &self.pinned, |hit| core.info_of(hit))
     }
 
     /// The rows with keys in `bounds`, in key order; see [`Store::range`](crate::Store::range).

@@ -134,7 +134,7 @@ impl<'g> Evaluation<'g> {
     }
 
     /// The commit that wrote an entry.
-    fn sequence_of(&self, key: &[u8], found: &LiveEntry<'g>) -> Result<Sequence> {
+    pub(super) fn sequence_of(&self, key: &[u8], found: &LiveEntry<'g>) -> Result<Sequence> {
         match &found.at {
             EntryPlace::Group(_, sequence) => Ok(*sequence),
             EntryPlace::Index(version) => self.where_it_is(version, key, |version, _| {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{Evaluation, Plan};
 use crate::address::Address;
-use crate::batch::Reads;
+use crate::batch::{RangeCondition, Reads};
 use crate::commit::item::ItemKey;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::range::{KeyList, RangeKey};
@@ -131,7 +131,7 @@ impl<'g> Evaluation<'g> {
             return Ok(());
         }
         let text = format!(
-            "{} has an entry in the range whose key cannot be read any more, so it is not known what is to be deleted",
+            "{} has an entry in the range whose key cannot be read any more, so the keys of the range are not known",
             self.core.dir.display()
         );
         Err(Error::new(ErrorKind::Damaged, text))
@@ -141,6 +141,30 @@ impl<'g> Evaluation<'g> {
     fn own_between<'e>(&'e self, span: &'e KeySpan) -> impl Iterator<Item = Bytes> + 'e {
         let (lower, upper) = span.bounds();
         self.overlay.keys_between(span.space, lower, upper).map(Bytes::copy_from_slice)
+    }
+
+    /// Whether a range has as many live keys as the condition says, and none that was written later.
+    pub(super) fn range_holds(&self, condition: &RangeCondition) -> Result<bool> {
+        let span = KeySpan::new(self.keyspace.keys(), self.keyspace.bounds(condition.bounds.clone()));
+        let mut keys: Vec<Bytes> = self.own_between(&span).collect();
+        // Each key of the group is listed at most twice, and may be dead.
+        let enough = condition.keys.saturating_add(2 * keys.len() as u64);
+        let is_whole = self.each_between(&span, |_, entry| {
+            keys.push(Bytes::copy_from_slice(entry.key));
+            if keys.len() as u64 > enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        self.check_whole(is_whole)?;
+        keys.sort_unstable();
+        keys.dedup();
+        let mut live = 0;
+        for key in keys.iter().map(|key| self.keyspace.strip(key)) {
+            let Some(found) = self.find_key(key) else { continue };
+            if self.sequence_of(key, &found)? > condition.since {
+                return Ok(false);
+            }
+            live += 1;
+        }
+        Ok(live == condition.keys)
     }
 
     /// Whether nothing that a transaction read has changed.
