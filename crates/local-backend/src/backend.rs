@@ -4,9 +4,12 @@
 //! win in every call. Features beyond the traits are left to [`Store`].
 
 use std::path::Path;
+use std::sync::Arc;
 
 use pentad_engine::{CommitFuture, Result, Store};
+use pentad_keyspace::Keyspace;
 
+use crate::keyspace::Directory;
 use crate::options::{Limits, LocalOptions};
 
 /// A store on this machine, behind all five interfaces.
@@ -85,6 +88,15 @@ impl LocalBackend {
     /// compaction and verification.
     pub fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// The store as a [`Keyspace`], for code that runs in every place.
+    pub fn keyspace(&self) -> Arc<dyn Keyspace> {
+        Arc::new(self.directory())
+    }
+
+    pub(crate) fn directory(&self) -> Directory {
+        Directory::with_limits(self.store.clone(), self.limits)
     }
 
     /// Finishes the running commits, syncs, and releases the lock on the directory.

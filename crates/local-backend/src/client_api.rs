@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_engine::{Expect, Expiry};
+use pentad_keyspace::Interfaces;
 use pentad_traits::{
-    ClientApi, ClientApiResult, NodeMeta, NodeRole, NodeStatus, ReadConsistencyPolicy, ScanResult,
+    BatchOp, ClientApi, ClientApiResult, NodeMeta, NodeRole, NodeStatus, ReadConsistencyPolicy, ScanResult,
     async_trait,
 };
 
@@ -66,6 +67,10 @@ impl ClientApi for LocalBackend {
         });
         commit.await.map_err(client_error)?;
         Ok(())
+    }
+
+    async fn batch(&self, ops: Vec<BatchOp>) -> ClientApiResult<()> {
+        Interfaces(self.keyspace()).batch(ops).await
     }
 
     async fn compare_and_swap(

@@ -1,11 +1,8 @@
 //! `AsyncDataStoreWriter` over the engine: plain writes, renames and deletes.
 //!
 //! Invariant: each call is one batch, and the call is refused before the batch is made if one of its values
-//! is empty. `streams` writes values from a reader, `copies` writes to another store, and `handoff` waits for
-//! the disk on a separate thread.
+//! is empty. `streams` writes values from a reader.
 
-mod copies;
-mod handoff;
 mod streams;
 
 use std::fmt;
@@ -190,11 +187,11 @@ impl AsyncDataStoreWriter for LocalBackend {
     }
 
     async fn copy(&self, key: &[u8], target: &Self) -> io::Result<u64> {
-        self.copy_entry(key, target).await
+        Ok(pentad_keyspace::copy(&self.directory(), key, &target.directory()).await?)
     }
 
     async fn transfer(&self, key: &[u8], target: &Self) -> io::Result<u64> {
-        self.transfer_entry(key, target).await
+        Ok(pentad_keyspace::transfer(&self.directory(), key, &target.directory()).await?)
     }
 
     async fn delete(&self, key: &[u8]) -> io::Result<u64> {

@@ -1,79 +1,58 @@
-//! Converts the engine's errors to the error types of the interfaces.
+//! Converts the engine's errors to those of the keyspace and of the five traits.
 //!
 //! Invariant: the engine's message arrives whole, except in three variants of `KvError` that have a fixed
-//! text.
-//!
-//! The data store traits return an [`io::Error`] with the kind that the engine maps its own kinds to, and a
-//! text that names the operation and the key. `StoreEngine` returns the message alone. The other two
-//! interfaces:
-//!
-//! | engine's kind | `KvError` | `ClientApiError` |
-//! | --- | --- | --- |
-//! | `InvalidInput` | `Storage`; a key or value that exceeds a limit is `InvalidKey` or `ValueTooLarge`, checked earlier | `Business`, `InvalidRequest` |
-//! | `WrongType` | `Storage`, the text begins with `invalid number: ` | `Business`, `InvalidRequest` |
-//! | `LimitExceeded` | `QuotaExceeded`, for the limit on the number of keys | `Business`, `InvalidRequest` |
-//! | `KeyNotFound` | `NotFound` | `Storage`, `KeyNotExist` |
-//! | `NotRetained` | `Storage` | `Business`, `StaleOperation` |
-//! | `ReadOnly` | `Storage` | `Business`, `InvalidRequest`, action: open it for writing |
-//! | `Closed` | `Storage` | `General`, `General`, action: open it again |
-//! | `DiskFull` | `Storage`, which names the disk; `QuotaExceeded` is for the limit on keys alone | `Storage`, `DiskFull` |
-//! | `Damaged`, `NotAStore` | `Storage` | `Storage`, `DataCorruption` |
-//! | `Io` | `Storage` | `Storage`, `StorageIoError`, or `StoragePermissionDenied` for missing permissions |
-//! | `Poisoned` | `Storage` | `Storage`, `StorageIoError`; the next open shows whether a running write took effect |
-//! | `StoreNotFound`, `Locked`, future kinds | `Storage` | `Storage`, `StorageIoError` |
+//! text. `pentad-keyspace` maps its kinds to those of the traits, for every place alike.
 
 use std::fmt;
 use std::io;
 
 use pentad_engine::{Error, ErrorKind};
-use pentad_traits::{ClientApiError, ErrorCode, KvError};
+use pentad_keyspace as keyspace;
+use pentad_traits::{ClientApiError, KvError};
 
-/// The engine's error with what was `attempted` in front, for example `cannot write "k"`.
+/// An error of the engine as one of the keyspace. [`keyspace::Error::cause`] returns the original.
+pub fn keyspace_error(error: Error) -> keyspace::Error {
+    use keyspace::ErrorKind as To;
+    let kind = match error.kind() {
+        ErrorKind::InvalidInput => To::InvalidInput,
+        ErrorKind::KeyNotFound => To::KeyNotFound,
+        ErrorKind::StoreNotFound => To::StoreNotFound,
+        ErrorKind::NotAStore => To::NotAStore,
+        ErrorKind::Locked => To::Locked,
+        ErrorKind::ReadOnly => To::ReadOnly,
+        ErrorKind::Closed => To::Closed,
+        ErrorKind::DiskFull => To::DiskFull,
+        ErrorKind::Io | ErrorKind::Poisoned => To::Io,
+        ErrorKind::Damaged => To::Damaged,
+        ErrorKind::NotRetained => To::NotRetained,
+        ErrorKind::LimitExceeded => To::LimitExceeded,
+        ErrorKind::Conflict => To::Conflict,
+        ErrorKind::WrongType => To::WrongType,
+        ErrorKind::ConditionFailed => To::ConditionFailed,
+        _ => To::Other,
+    };
+    let io_kind = error.io_kind();
+    keyspace::Error::wrap(kind, error).with_io_kind(io_kind)
+}
+
+/// The error of a reader or a writer of the engine.
+pub(crate) fn of_stream(error: io::Error) -> keyspace::Error {
+    error.downcast::<Error>().map_or_else(keyspace::Error::from, keyspace_error)
+}
+
+/// The error for the two data store traits. `attempted` names the operation and the key.
 pub(crate) fn io_error(attempted: impl fmt::Display, error: Error) -> io::Error {
-    let text = format!("{attempted}: {error}");
-    io::Error::new(io::Error::from(error).kind(), text)
+    keyspace_error(error).context(attempted).into()
 }
 
-/// The error for `KvBackend`.
 pub(crate) fn kv_error(error: Error) -> KvError {
-    match error.kind() {
-        ErrorKind::LimitExceeded => KvError::QuotaExceeded,
-        ErrorKind::KeyNotFound => KvError::NotFound,
-        _ => KvError::Storage(error.to_string()),
-    }
+    keyspace_error(error).into()
 }
 
-/// The error for `StoreEngine`.
 pub(crate) fn text(error: Error) -> String {
     error.to_string()
 }
 
-/// The error for `ClientApi`.
 pub(crate) fn client_error(error: Error) -> ClientApiError {
-    let message = error.to_string();
-    let refused = |code, action: Option<&str>| ClientApiError::Business {
-        code,
-        message: message.clone(),
-        required_action: action.map(str::to_owned),
-    };
-    let failed = |code| ClientApiError::Storage { code, message: message.clone() };
-    match error.kind() {
-        ErrorKind::InvalidInput | ErrorKind::WrongType | ErrorKind::LimitExceeded => {
-            refused(ErrorCode::InvalidRequest, None)
-        }
-        ErrorKind::NotRetained => refused(ErrorCode::StaleOperation, None),
-        ErrorKind::ReadOnly => refused(ErrorCode::InvalidRequest, Some("open the store for writing")),
-        ErrorKind::Closed => ClientApiError::General {
-            code: ErrorCode::General,
-            message,
-            required_action: Some("open the store again".to_owned()),
-        },
-        ErrorKind::KeyNotFound => failed(ErrorCode::KeyNotExist),
-        ErrorKind::DiskFull => failed(ErrorCode::DiskFull),
-        ErrorKind::Damaged | ErrorKind::NotAStore => failed(ErrorCode::DataCorruption),
-        ErrorKind::Io if error.io_kind() == Some(io::ErrorKind::PermissionDenied) => {
-            failed(ErrorCode::StoragePermissionDenied)
-        }
-        _ => failed(ErrorCode::StorageIoError),
-    }
+    keyspace_error(error).into()
 }

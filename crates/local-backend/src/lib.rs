@@ -41,6 +41,7 @@ mod client_api;
 mod data_store_reader;
 mod data_store_writer;
 mod errors;
+mod keyspace;
 mod kv_backend;
 mod options;
 #[cfg(doctest)]
@@ -48,12 +49,14 @@ mod page;
 mod store_engine;
 
 pub use backend::LocalBackend;
+pub use errors::keyspace_error;
+pub use keyspace::{Directory, DirectoryView};
 pub use options::LocalOptions;
 
 pub use pentad_engine::{
     Alignment, Durability, Error, ErrorKind, Options, Retention, Store, Value, VerifyReads, key_hash,
 };
 pub use pentad_traits::{
-    AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, ClientApiError, EntryMetadata, ErrorCode,
+    AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, EntryMetadata, ErrorCode,
     KvBackend, KvError, NodeMeta, ReadConsistencyPolicy, ScanResult, StoreEngine,
 };

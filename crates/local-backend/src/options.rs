@@ -36,7 +36,6 @@ pub(crate) struct Limits {
     /// Longest key in bytes.
     pub(crate) key_bytes_max: usize,
     /// Longest value outside a stream, in bytes.
-    pub(crate) value_bytes_max: u64,
     /// Longest value that `KvBackend` accepts, in bytes; never above `value_bytes_max`.
     pub(crate) kv_value_bytes_max: u64,
     /// The most live keys that `KvBackend` may leave in the store.
@@ -47,7 +46,6 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             key_bytes_max: KEY_BYTES_MAX,
-            value_bytes_max: VALUE_BYTES_MAX,
             kv_value_bytes_max: VALUE_BYTES_MAX,
             kv_keys_max: None,
         }
@@ -144,7 +142,6 @@ impl LocalOptions {
         let value_bytes_max = self.value_bytes_max.unwrap_or(VALUE_BYTES_MAX);
         Limits {
             key_bytes_max: self.key_bytes_max.unwrap_or(KEY_BYTES_MAX),
-            value_bytes_max,
             kv_value_bytes_max: self.kv_value_bytes_max.unwrap_or(u64::MAX).min(value_bytes_max),
             kv_keys_max: self.kv_keys_max,
         }

@@ -3,6 +3,7 @@
 //! Invariant: a read returns the state at one instant between call and return, unless the caller chose a
 //! weaker policy. A write with an unknown outcome is never reported as not applied.
 
+mod batch_op;
 mod error;
 mod error_code;
 mod node;
@@ -12,6 +13,7 @@ mod scan_result;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+pub use batch_op::BatchOp;
 pub use error::{ClientApiError, ClientApiResult, LeaderHint};
 pub use error_code::{ErrorCode, UnknownNumber};
 pub use node::{NodeMeta, NodeRole, NodeStatus};
@@ -86,6 +88,18 @@ pub trait ClientApi: Send + Sync {
     /// Deletes `key`. A missing key is no error.
     async fn delete(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<()>;
 
+    /// Applies `ops` in their order, in one commit: all of them or none. A batch that changes nothing takes no
+    /// sequence.
+    ///
+    /// # Errors
+    ///
+    /// The other methods cannot write several keys at once, so the default implementation refuses the call with
+    /// [`ErrorCode::InvalidRequest`]. Every store of Pentad overrides it.
+    async fn batch(&self, ops: Vec<BatchOp>) -> ClientApiResult<()> {
+        drop(ops);
+        Err(not_implemented::<Self>("batch"))
+    }
+
     /// Stores `new_value` under `key` without a deadline if the present value is `expected_value`. Returns
     /// whether it did.
     ///
@@ -132,13 +146,17 @@ pub trait ClientApi: Send + Sync {
     /// # Errors
     ///
     /// The other methods cannot list keys, so the default implementation refuses the call with
-    /// [`ErrorCode::InvalidRequest`]. `LocalBackend`, `Node` and `Client` override it.
+    /// [`ErrorCode::InvalidRequest`]. Every store of Pentad overrides it.
     async fn scan_prefix(&self, prefix: impl AsRef<[u8]> + Send) -> ClientApiResult<ScanResult> {
         drop(prefix);
-        Err(ClientApiError::Business {
-            code: ErrorCode::InvalidRequest,
-            message: format!("{} does not implement scan_prefix", std::any::type_name::<Self>()),
-            required_action: None,
-        })
+        Err(not_implemented::<Self>("scan_prefix"))
+    }
+}
+
+fn not_implemented<T: ?Sized>(method: &str) -> ClientApiError {
+    ClientApiError::Business {
+        code: ErrorCode::InvalidRequest,
+        message: format!("{} does not implement {method}", std::any::type_name::<T>()),
+        required_action: None,
     }
 }

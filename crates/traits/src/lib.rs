@@ -12,17 +12,13 @@
 //! }
 //! ```
 //!
-//! | trait | shape | comes from | `LocalBackend`, `ObjectBackend` | `Node` | `Client` |
-//! | --- | --- | --- | --- | --- | --- |
-//! | [`AsyncDataStoreReader`] | async | simd-r-drive, an append-only memory-mapped store | yes | | |
-//! | [`AsyncDataStoreWriter`] | async, generic over readers | simd-r-drive | yes | | |
-//! | [`StoreEngine`] | sync, dyn-compatible | exoware, an ordered store with a batch log | yes | yes | |
-//! | [`KvBackend`] | async, dyn-compatible | zlayer-agent, its key-value backend | yes | yes | yes |
-//! | [`ClientApi`] | async, generic over keys | d-engine, the clients of a Raft store | yes | yes | yes |
-//!
-//! The two data store traits return offsets in the log of one machine and accept streams of any length, so
-//! replicas cannot implement them. The methods of `StoreEngine` block, so the network client does not
-//! implement it.
+//! | trait | shape | comes from | `LocalBackend` | `Node` | `Client` | `ObjectBackend` |
+//! | --- | --- | --- | --- | --- | --- | --- |
+//! | [`AsyncDataStoreReader`] | async | simd-r-drive, an append-only memory-mapped store | yes | yes | yes | yes |
+//! | [`AsyncDataStoreWriter`] | async, generic over readers | simd-r-drive | yes | yes | yes | yes |
+//! | [`StoreEngine`] | sync, dyn-compatible | exoware, an ordered store with a batch log | yes | yes | yes | yes |
+//! | [`KvBackend`] | async, dyn-compatible | zlayer-agent, its key-value backend | yes | yes | yes | yes |
+//! | [`ClientApi`] | async, generic over keys | d-engine, the clients of a Raft store | yes | yes | yes | yes |
 //!
 //! # Rules that all five traits share
 //!
@@ -82,8 +78,8 @@ mod store_engine;
 /// The macro for implementations of the asynchronous traits, in the version that this crate uses.
 pub use async_trait::async_trait;
 pub use client_api::{
-    ClientApi, ClientApiError, ClientApiResult, ErrorCode, LeaderHint, NodeMeta, NodeRole, NodeStatus,
-    ReadConsistencyPolicy, ScanResult, UnknownNumber,
+    BatchOp, ClientApi, ClientApiError, ClientApiResult, ErrorCode, LeaderHint, NodeMeta, NodeRole,
+    NodeStatus, ReadConsistencyPolicy, ScanResult, UnknownNumber,
 };
 pub use data_store_reader::{AsyncDataStoreReader, EntryMetadata};
 pub use data_store_writer::AsyncDataStoreWriter;

@@ -6,13 +6,13 @@
 use std::io::{self, ErrorKind, Read, Write};
 
 use pentad_engine::{StagedStream, Store, StreamWriter};
+use pentad_keyspace::on_thread;
 
 use super::empty_payload;
-use super::handoff::on_thread;
 use crate::errors::io_error;
 
 /// How many bytes to request from a reader at a time.
-pub(super) const PIECE_BYTES: usize = 64 << 10;
+const PIECE_BYTES: usize = 64 << 10;
 
 /// Reads `reader` to its end into a stream of `store`. Blocks as long as the reader does, but syncs nothing.
 ///
@@ -34,7 +34,7 @@ pub(super) fn drain(store: &Store, reader: &mut impl Read, attempted: &str) -> i
 }
 
 /// Reads into `piece` and retries after a signal. Returns 0 at the end.
-pub(super) fn read_piece(reader: &mut impl Read, piece: &mut [u8]) -> io::Result<usize> {
+fn read_piece(reader: &mut impl Read, piece: &mut [u8]) -> io::Result<usize> {
     loop {
         match reader.read(piece) {
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -44,7 +44,7 @@ pub(super) fn read_piece(reader: &mut impl Read, piece: &mut [u8]) -> io::Result
 }
 
 /// Puts what was `attempted` in front of the message of the operating system.
-pub(super) fn in_words(attempted: &str, error: &io::Error) -> io::Error {
+fn in_words(attempted: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{attempted}: {error}"))
 }
 

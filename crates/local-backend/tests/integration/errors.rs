@@ -188,8 +188,8 @@ fn a_closed_store_says_so_in_every_interface() {
     backend.close().unwrap();
     backend.close().expect("closing again is no error");
     let path = backend.store().path().to_str().unwrap().to_owned();
-    Refused::writes(&backend, "k", b"new").is(&path, ErrorKind::NotConnected, ErrorCode::General);
-    Refused::reads(&backend, "k").is(&path, ErrorKind::NotConnected, ErrorCode::General);
+    Refused::writes(&backend, "k", b"new").is(&path, ErrorKind::NotConnected, ErrorCode::ConnectionTimeout);
+    Refused::reads(&backend, "k").is(&path, ErrorKind::NotConnected, ErrorCode::ConnectionTimeout);
     assert_eq!(&handle[..], b"v", "what was read outlives the store");
 }
 

@@ -11,14 +11,14 @@ use std::thread;
 
 /// The future result of work on another thread.
 #[derive(Debug)]
-pub(super) struct Handoff<T> {
+pub struct Handoff<T> {
     shared: Arc<Shared<T>>,
     name: &'static str,
 }
 
 /// Tells the work whether its caller still waits.
 #[derive(Debug)]
-pub(super) struct Caller<T> {
+pub struct Caller<T> {
     shared: Arc<Shared<T>>,
 }
 
@@ -47,7 +47,7 @@ impl<T> Shared<T> {
 /// # Errors
 ///
 /// When the operating system cannot start a thread.
-pub(super) fn on_thread<T: Send + 'static>(
+pub fn on_thread<T: Send + 'static>(
     name: &'static str,
     work: impl FnOnce(&Caller<T>) -> T + Send + 'static,
 ) -> io::Result<Handoff<T>> {
@@ -63,7 +63,7 @@ pub(super) fn on_thread<T: Send + 'static>(
 
 impl<T> Caller<T> {
     /// Whether the caller has dropped the future.
-    pub(super) fn is_gone(&self) -> bool {
+    pub fn is_gone(&self) -> bool {
         Arc::strong_count(&self.shared) == 1
     }
 }
@@ -103,15 +103,14 @@ impl<T> Future for Handoff<T> {
 mod tests {
     use std::sync::mpsc;
 
-    use pentad_traits::conformance::block_on;
-
     use super::on_thread;
+    use crate::wait;
 
     #[test]
     fn the_result_arrives_whether_it_is_there_before_the_poll_or_after() {
         let (release, released) = mpsc::channel::<()>();
         let late = on_thread("late", move |_| released.recv().map(|()| 1)).unwrap();
-        let waiter = std::thread::spawn(move || block_on(late));
+        let waiter = std::thread::spawn(move || wait(late));
         release.send(()).unwrap();
         assert_eq!(waiter.join().unwrap().unwrap(), Ok(1));
 
@@ -122,13 +121,13 @@ mod tests {
         })
         .unwrap();
         assert!(ended.recv().is_err());
-        assert_eq!(block_on(early).unwrap(), 2);
+        assert_eq!(wait(early).unwrap(), 2);
     }
 
     #[test]
     fn a_panic_in_the_work_is_an_error_and_not_a_wait_for_ever() {
         let handoff = on_thread::<()>("doomed", |_| panic!("a planned panic of the test")).unwrap();
-        let error = block_on(handoff).unwrap_err();
+        let error = wait(handoff).unwrap_err();
         assert_eq!(error.to_string(), "the thread doomed ended without a result");
     }
 

@@ -1,0 +1,362 @@
+//! `Batch`: the conditions and operations of one commit, and their outcome.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::range::KeyRange;
+
+/// The size of the buffers that copied keys and values share.
+const BUFFER_BYTES: std::ops::RangeInclusive<usize> = 256..=32 << 10;
+
+/// The state of a key that a condition requires.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Expect {
+    /// Absent or expired.
+    Absent,
+    /// Present.
+    Present,
+    /// Present with exactly this value.
+    Value(Bytes),
+    /// Present, and last written by the commit with this sequence.
+    Unmodified(u64),
+}
+
+/// When an entry expires.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Expiry {
+    /// Never, as after a plain write.
+    #[default]
+    Never,
+    /// This long after the commit is accepted. Saturates.
+    After(Duration),
+    /// At this time.
+    At(u64),
+}
+
+impl From<Duration> for Expiry {
+    fn from(time_to_live: Duration) -> Self {
+        Self::After(time_to_live)
+    }
+}
+
+impl From<Option<u64>> for Expiry {
+    fn from(deadline: Option<u64>) -> Self {
+        deadline.map_or(Self::Never, Self::At)
+    }
+}
+
+/// What a commit survives when it returns.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Durability {
+    /// As the options of the store say.
+    #[default]
+    Default,
+    /// A power cut, whatever the options say.
+    Durable,
+    /// The commit may wait for the next [`Keyspace::sync`](crate::Keyspace::sync), if that is faster.
+    Deferred,
+}
+
+/// A value that an [`Upload`](crate::Upload) has stored, and that no key refers to yet. It is removed when the last
+/// clone is dropped without a commit.
+#[derive(Clone, Debug)]
+pub struct Staged {
+    length: u64,
+    receipt: Arc<dyn Any + Send + Sync>,
+}
+
+impl Staged {
+    /// For implementations: a value of `length` bytes, which the place finds by `receipt`.
+    pub fn new(length: u64, receipt: impl Any + Send + Sync) -> Self {
+        Self { length, receipt: Arc::new(receipt) }
+    }
+
+    /// The length of the value.
+    pub fn length(&self) -> u64 {
+        self.length
+    }
+
+    /// For implementations: the receipt of [`Staged::new`].
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`] if another kind of place has staged the value.
+    pub fn receipt<T: Any>(&self) -> Result<&T> {
+        let text = "a staged value can be put only into the store that it was written to";
+        self.receipt.downcast_ref().ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
+    }
+}
+
+/// The value of a put.
+#[derive(Clone, Debug)]
+pub enum Content {
+    /// In memory.
+    Bytes(Bytes),
+    /// In the store.
+    Staged(Staged),
+}
+
+impl Content {
+    /// The length of the value.
+    pub fn length(&self) -> u64 {
+        match self {
+            Self::Bytes(bytes) => bytes.len() as u64,
+            Self::Staged(staged) => staged.length,
+        }
+    }
+}
+
+impl From<Bytes> for Content {
+    fn from(bytes: Bytes) -> Self {
+        Self::Bytes(bytes)
+    }
+}
+
+impl From<Vec<u8>> for Content {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self::Bytes(bytes.into())
+    }
+}
+
+impl From<Staged> for Content {
+    fn from(staged: Staged) -> Self {
+        Self::Staged(staged)
+    }
+}
+
+/// One condition or operation. The method of [`Batch`] with the same name describes it.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "the methods of `Batch` describe each step")]
+pub enum Step {
+    InNamespace(String),
+    When { key: Bytes, expect: Expect },
+    WhenRange { range: KeyRange, keys: u64, since: u64 },
+    Put { key: Bytes, value: Content, expiry: Expiry },
+    PutHashed { hash: u64, value: Content },
+    Delete { key: Bytes },
+    DeleteWithHashed { key: Bytes },
+    DeleteHashed { hash: u64 },
+    DeleteRange { range: KeyRange },
+    Increment { key: Bytes, delta: i64 },
+    SetExpiry { key: Bytes, expiry: Expiry },
+    Rename { from: Bytes, to: Bytes },
+    DropNamespace(String),
+}
+
+/// Operations that are committed together: all of them become visible with one sequence, or none.
+///
+/// All conditions are judged before the first operation. The operations apply in order, so the last one on a key
+/// wins. A batch that changes nothing takes no sequence.
+#[derive(Clone, Debug, Default)]
+pub struct Batch {
+    /// The conditions and operations.
+    pub steps: Vec<Step>,
+    /// Whether a condition that does not hold is an error; see [`Batch::ensure`].
+    pub is_ensured: bool,
+    /// Whether [`Outcome::previous`] is wanted.
+    pub previous: bool,
+    /// Whether [`Outcome::tail`] is wanted.
+    pub tail: bool,
+    /// Whether the commit takes a sequence even if it changes nothing.
+    pub always: bool,
+    /// Refuses the batch if it adds keys and leaves more live keys than this.
+    pub keys_max: Option<u64>,
+    /// What the commit survives when it returns.
+    pub durability: Durability,
+    /// The id of the [`Turn`](crate::Turn) that this commit ends.
+    pub turn: Option<u64>,
+    buffer: BytesMut,
+}
+
+impl Batch {
+    /// An empty batch.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Copies `bytes`. Short keys and values share buffers, so most of them need no allocation.
+    pub fn copy(&mut self, bytes: impl AsRef<[u8]>) -> Bytes {
+        let bytes = bytes.as_ref();
+        if self.buffer.capacity() < bytes.len() {
+            let wanted = (64 * self.steps.len()).clamp(*BUFFER_BYTES.start(), *BUFFER_BYTES.end());
+            self.buffer = BytesMut::with_capacity(wanted.max(bytes.len()));
+        }
+        self.buffer.extend_from_slice(bytes);
+        self.buffer.split().freeze()
+    }
+
+    /// Adds a condition or an operation.
+    pub fn push(&mut self, step: Step) -> &mut Self {
+        self.steps.push(step);
+        self
+    }
+
+    /// Applies the following steps to the namespace `name`, which must exist. The empty name means the store's own
+    /// keyspace. Steps before the first call go to the keyspace that commits the batch.
+    pub fn in_namespace(&mut self, name: &str) -> &mut Self {
+        self.push(Step::InNamespace(name.to_owned()))
+    }
+
+    /// Applies the batch only if `key` is in the state `expect`. [`Outcome::applied`] tells whether it was.
+    pub fn when(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
+        let key = self.copy(key);
+        self.push(Step::When { key, expect })
+    }
+
+    /// As [`Batch::when`], but the commit fails with [`ErrorKind::ConditionFailed`] if any condition of the batch
+    /// does not hold.
+    pub fn ensure(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
+        self.is_ensured = true;
+        self.when(key, expect)
+    }
+
+    /// Applies the batch only if `range` has exactly `keys` live keys, and no commit after `since` has written one
+    /// of them. With the count and the sequence of a view, the range then still has the rows of that view.
+    pub fn when_range(&mut self, range: KeyRange, keys: u64, since: u64) -> &mut Self {
+        self.push(Step::WhenRange { range, keys, since })
+    }
+
+    /// Stores a copy of `value` under `key`, and clears the deadline of the key.
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> &mut Self {
+        self.put_expiring(key, value, Expiry::Never)
+    }
+
+    /// Stores a copy of `value` under `key` until it expires.
+    pub fn put_expiring(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        expiry: impl Into<Expiry>,
+    ) -> &mut Self {
+        let value = self.copy(value);
+        self.put_content(key, value, expiry)
+    }
+
+    /// As [`Batch::put_expiring`], for owned bytes or a staged value. The value is not copied.
+    pub fn put_content(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl Into<Content>,
+        expiry: impl Into<Expiry>,
+    ) -> &mut Self {
+        let key = self.copy(key);
+        self.push(Step::Put { key, value: value.into(), expiry: expiry.into() })
+    }
+
+    /// Stores `value` under the hash of a key alone. Ranges, watches and the batch log do not show such entries.
+    pub fn put_hashed(&mut self, hash: u64, value: impl Into<Content>) -> &mut Self {
+        self.push(Step::PutHashed { hash, value: value.into() })
+    }
+
+    /// Deletes `key` if it exists.
+    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
+        let key = self.copy(key);
+        self.push(Step::Delete { key })
+    }
+
+    /// Deletes `key`, and the entry that was stored under its hash alone.
+    pub fn delete_with_hashed(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
+        let key = self.copy(key);
+        self.push(Step::DeleteWithHashed { key })
+    }
+
+    /// Deletes every entry with this hash, with or without a key.
+    pub fn delete_hashed(&mut self, hash: u64) -> &mut Self {
+        self.push(Step::DeleteHashed { hash })
+    }
+
+    /// Deletes every key in `range`.
+    pub fn delete_range(&mut self, range: KeyRange) -> &mut Self {
+        self.push(Step::DeleteRange { range })
+    }
+
+    /// Deletes every key that starts with `prefix`.
+    pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> &mut Self {
+        self.delete_range(KeyRange::prefix(prefix))
+    }
+
+    /// Adds `delta` to the decimal number at `key`, and clears its deadline. A missing key counts as 0, and the sum
+    /// saturates.
+    pub fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> &mut Self {
+        let key = self.copy(key);
+        self.push(Step::Increment { key, delta })
+    }
+
+    /// Changes the deadline of `key` and keeps its value. A missing key stays absent.
+    pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> &mut Self {
+        let key = self.copy(key);
+        self.push(Step::SetExpiry { key, expiry: expiry.into() })
+    }
+
+    /// Moves an entry with its deadline, and replaces the entry of `to`. The commit fails with
+    /// [`ErrorKind::KeyNotFound`] if `from` is absent.
+    pub fn rename(&mut self, from: impl AsRef<[u8]>, to: impl AsRef<[u8]>) -> &mut Self {
+        let (from, to) = (self.copy(from), self.copy(to));
+        self.push(Step::Rename { from, to })
+    }
+
+    /// Drops a namespace with its contents. If it existed, it counts as one in [`Outcome::deleted`].
+    pub fn drop_namespace(&mut self, name: &str) -> &mut Self {
+        self.push(Step::DropNamespace(name.to_owned()))
+    }
+
+    /// Asks for [`Outcome::previous`].
+    pub fn with_previous(&mut self) -> &mut Self {
+        self.previous = true;
+        self
+    }
+
+    /// The number of operations. This counts the steps.
+    pub fn len(&self) -> usize {
+        self.steps.iter().filter(|step| step.is_operation()).count()
+    }
+
+    /// Whether the batch has no operation.
+    pub fn is_empty(&self) -> bool {
+        !self.steps.iter().any(Step::is_operation)
+    }
+}
+
+impl Step {
+    fn is_operation(&self) -> bool {
+        !matches!(self, Self::InNamespace(_) | Self::When { .. } | Self::WhenRange { .. })
+    }
+}
+
+/// The result of a commit.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// Whether the conditions held. If not, nothing has changed.
+    pub applied: bool,
+    /// The sequence of the commit; `None` if it changed nothing.
+    pub sequence: Option<u64>,
+    /// The end of the log after the commit, if [`Batch::tail`] asked for it. It grows with every write.
+    pub tail: u64,
+    /// How many live entries the operations deleted. The old key of a rename does not count.
+    pub deleted: u64,
+    /// How many live entries got another deadline by [`Batch::set_expiry`].
+    pub renewed: u64,
+    /// The result of the last increment.
+    pub counter: Option<i64>,
+    /// The previous value for each put and delete by key, in their order, if [`Batch::previous`] asked for it.
+    pub previous: Vec<Option<Bytes>>,
+}
+
+impl Outcome {
+    /// For implementations: turns a failed condition into an error if the batch [`is_ensured`](Batch::is_ensured).
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::ConditionFailed`].
+    pub fn ensured(self, is_ensured: bool) -> Result<Self> {
+        if is_ensured && !self.applied {
+            let text = "a condition of the batch does not hold; nothing was written";
+            return Err(Error::new(ErrorKind::ConditionFailed, text));
+        }
+        Ok(self)
+    }
+}

@@ -1,0 +1,109 @@
+//! Blocking calls for threads that have no runtime, or that may block it.
+
+use std::io::{self, Read};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _};
+
+use crate::view::Items;
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+thread_local! {
+    static WAKER: Waker = new_waker();
+}
+
+fn new_waker() -> Waker {
+    Waker::from(Arc::new(Unpark(thread::current())))
+}
+
+/// Polls `future` until it is ready, or `pause` returns `false`.
+#[inline]
+fn drive<F: Future>(future: F, mut pause: impl FnMut() -> bool) -> Option<F::Output> {
+    let mut future = pin!(future);
+    let mut run = |waker: &Waker| loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(waker)) {
+            return Some(output);
+        }
+        if !pause() {
+            return None;
+        }
+    };
+    // A thread that is ending has lost its waker.
+    WAKER.try_with(&mut run).unwrap_or_else(|_| run(&new_waker()))
+}
+
+/// Runs `future` to its end on the calling thread, which sleeps between the polls.
+#[inline]
+pub fn wait<F: Future>(future: F) -> F::Output {
+    let pause = || {
+        thread::park();
+        true
+    };
+    drive(future, pause).expect("the pause never gives up")
+}
+
+/// As [`wait`], but gives up after `time`. Pass a pinned reference to try again later.
+pub fn wait_for<F: Future>(future: F, time: Duration) -> Option<F::Output> {
+    let mut began = None;
+    drive(future, || {
+        let left = time.saturating_sub(began.get_or_insert_with(Instant::now).elapsed());
+        thread::park_timeout(left);
+        !left.is_zero()
+    })
+}
+
+/// A stream as an iterator that blocks.
+#[derive(Debug)]
+pub struct Blocking<S>(pub S);
+
+impl<S: Stream + Unpin> Iterator for Blocking<S> {
+    type Item = S::Item;
+
+    #[inline]
+    fn next(&mut self) -> Option<S::Item> {
+        wait(self.0.next())
+    }
+}
+
+/// The [pieces](crate::View::pieces) of a value as a reader that blocks.
+pub struct ValueReader {
+    piece: Bytes,
+    rest: Blocking<Items<Bytes>>,
+}
+
+impl ValueReader {
+    /// A reader of `pieces`.
+    pub fn new(pieces: Items<Bytes>) -> Self {
+        Self { piece: Bytes::new(), rest: Blocking(pieces.fuse().boxed()) }
+    }
+}
+
+impl std::fmt::Debug for ValueReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ValueReader").finish_non_exhaustive()
+    }
+}
+
+impl Read for ValueReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.piece.is_empty() {
+            let Some(piece) = self.rest.next() else { return Ok(0) };
+            self.piece = piece?;
+        }
+        let length = buffer.len().min(self.piece.len());
+        buffer[..length].copy_from_slice(&self.piece.split_to(length));
+        Ok(length)
+    }
+}

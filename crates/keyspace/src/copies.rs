@@ -1,0 +1,102 @@
+//! Moves entries between two keyspaces, in any two places.
+//!
+//! Invariant: at every moment of a transfer at least one of the two has the entry. An overwrite between the copy and
+//! the delete is not lost, because the delete depends on the version that was copied.
+
+use crate::batch::{Batch, Content, Durability, Expect};
+use crate::blocking::Blocking;
+use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::handoff::on_thread;
+use crate::keyspace::{At, Keyspace};
+use crate::view::{Info, Lookup, SHORT_BYTES_MAX, View};
+
+/// Copies the entry of `key` with its deadline, and returns the end of the target's log.
+///
+/// # Errors
+///
+/// Those of both places. [`ErrorKind::KeyNotFound`] if the key is absent, and [`ErrorKind::InvalidInput`] if the
+/// target is the source.
+pub async fn copy(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> Result<u64> {
+    let copy =
+        async { Ok(put(source, key, target, Durability::Default).await?.ok_or_else(|| missing(source))?.0) };
+    copy.await.map_err(attempted("copy", key, target))
+}
+
+/// As [`copy`], and deletes the entry from `source` when it is durable in `target`.
+///
+/// # Errors
+///
+/// As [`copy`].
+pub async fn transfer(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> Result<u64> {
+    let transfer = async {
+        let mut copied = None;
+        // If the entry is gone after a copy, another caller has deleted it. The transfer has succeeded then.
+        while let Some((tail, info)) = put(source, key, target, Durability::Durable).await? {
+            copied = Some(tail);
+            let mut delete = Batch::new();
+            delete.when(key, Expect::Unmodified(info.sequence)).delete(key);
+            if source.commit(delete).await?.applied {
+                break;
+            }
+        }
+        copied.ok_or_else(|| missing(source))
+    };
+    transfer.await.map_err(attempted("transfer", key, target))
+}
+
+/// A value of `view`, ready for a batch of `target`. A long value is uploaded in bounded memory, by another thread.
+///
+/// # Errors
+///
+/// Those of both places.
+pub async fn carry(
+    view: &dyn View,
+    lookup: Lookup<'_>,
+    target: &dyn Keyspace,
+) -> Result<Option<(Content, Info)>> {
+    let Some(info) = view.info(lookup).await? else { return Ok(None) };
+    if info.length <= SHORT_BYTES_MAX.min(target.capabilities().kv_value_bytes_max) {
+        return Ok(view.get(lookup).await?.map(|value| (value.into(), info)));
+    }
+    let Some(pieces) = view.pieces(lookup).await? else { return Ok(None) };
+    let mut upload = target.upload()?;
+    let staged = on_thread("pentad-copy", move |caller| {
+        for piece in Blocking(pieces) {
+            if caller.is_gone() {
+                return Err(Error::new(ErrorKind::Other, "the caller has dropped the copy"));
+            }
+            upload.write(&piece?)?;
+        }
+        upload.finish()
+    });
+    Ok(Some((staged?.await??.into(), info)))
+}
+
+/// Writes the present entry into `target`. Returns the end of its log, and the version that was copied.
+async fn put(
+    source: &dyn Keyspace,
+    key: &[u8],
+    target: &dyn Keyspace,
+    durability: Durability,
+) -> Result<Option<(u64, Info)>> {
+    if source.store_id() == target.store_id() && source.name() == target.name() {
+        return Err(Error::new(
+            ErrorKind::InvalidInput,
+            "that is the store that it is in; nothing was written",
+        ));
+    }
+    let view = source.view(At::NOW).await?;
+    let Some((value, info)) = carry(&*view, Lookup::Key(key), target).await? else { return Ok(None) };
+    let mut batch = Batch::new();
+    batch.put_content(key, value, info.deadline);
+    (batch.durability, batch.tail) = (durability, true);
+    Ok(Some((target.commit(batch).await?.tail, info)))
+}
+
+fn missing(source: &dyn Keyspace) -> Error {
+    Error::new(ErrorKind::KeyNotFound, format!("there is no such key in {}", source.place()))
+}
+
+fn attempted(verb: &str, key: &[u8], target: &dyn Keyspace) -> impl FnOnce(Error) -> Error {
+    move |error| error.context(format_args!("cannot {verb} {} to {}", escape_key(key), target.place()))
+}

@@ -1,0 +1,258 @@
+//! The error type of every place, and its conversions to the errors of the five traits.
+//!
+//! Invariant: a write with an unknown outcome is never reported as not applied.
+
+use std::fmt::{self, Write as _};
+use std::io;
+use std::sync::Arc;
+
+use pentad_traits::{ClientApiError, ErrorCode, KvError};
+
+/// A result of this crate.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The kind of an error. Nothing was written, unless [`Error::is_outcome_unknown`] says otherwise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// An argument is too long or contradictory. Fix the input.
+    InvalidInput,
+    /// The operation needs a key or a namespace that does not exist.
+    KeyNotFound,
+    /// There is no store at the address.
+    StoreNotFound,
+    /// The address holds something else than a store, or a store that this version cannot read.
+    NotAStore,
+    /// Another handle or process has the store open.
+    Locked,
+    /// The store is open for reading only.
+    ReadOnly,
+    /// The store was closed, or another writer has taken it over. Open it again.
+    Closed,
+    /// The disk or a quota is full.
+    DiskFull,
+    /// A read, write or sync of a disk failed.
+    Io,
+    /// Acknowledged bytes fail their checksum or are missing.
+    Damaged,
+    /// The commit is no longer retained, or does not exist yet.
+    NotRetained,
+    /// The operation would exceed a limit that an option or the batch sets.
+    LimitExceeded,
+    /// The value of a counter is not a number.
+    WrongType,
+    /// Another commit has changed data that the transaction read. Run it again.
+    Conflict,
+    /// A condition of [`Batch::ensure`](crate::Batch::ensure) does not hold.
+    ConditionFailed,
+    /// The cluster or the object store did not answer, has no leader, or is overloaded. Try again later.
+    Unavailable,
+    /// The token does not permit the call.
+    PermissionDenied,
+    /// The place cannot do this, or a node is too old for it.
+    Unsupported,
+    /// None of the others. The message has the cause.
+    Other,
+}
+
+/// An error of a place. Cheap to clone.
+#[derive(Clone)]
+pub struct Error(Box<Inner>);
+
+#[derive(Clone)]
+struct Inner {
+    kind: ErrorKind,
+    text: Arc<str>,
+    is_outcome_unknown: bool,
+    io_kind: Option<io::ErrorKind>,
+    cause: Option<Arc<dyn std::error::Error + Send + Sync>>,
+    for_client_api: Option<ClientApiError>,
+}
+
+impl Error {
+    /// An error with a message for people.
+    pub fn new(kind: ErrorKind, text: impl Into<Arc<str>>) -> Self {
+        let text = text.into();
+        Self(Box::new(Inner {
+            kind,
+            text,
+            is_outcome_unknown: false,
+            io_kind: None,
+            cause: None,
+            for_client_api: None,
+        }))
+    }
+
+    /// For implementations: wraps the error of a place, and takes its message.
+    pub fn wrap(kind: ErrorKind, cause: impl std::error::Error + Send + Sync + 'static) -> Self {
+        let mut error = Self::new(kind, cause.to_string());
+        error.0.cause = Some(Arc::new(cause));
+        error
+    }
+
+    /// For implementations: says whether the write may have been applied.
+    #[must_use]
+    pub fn with_unknown_outcome(mut self, is_unknown: bool) -> Self {
+        self.0.is_outcome_unknown = is_unknown;
+        self
+    }
+
+    /// For implementations: the kind of the system call's error behind [`ErrorKind::Io`].
+    #[must_use]
+    pub fn with_io_kind(mut self, kind: Option<io::ErrorKind>) -> Self {
+        self.0.io_kind = kind;
+        self
+    }
+
+    /// For implementations: the error for `ClientApi`, if it has more than the kind tells, such as the leader.
+    #[must_use]
+    pub fn with_client_api_error(mut self, error: ClientApiError) -> Self {
+        self.0.for_client_api = Some(error);
+        self
+    }
+
+    /// The same error, with the attempted action in front of its message.
+    #[must_use]
+    pub fn context(mut self, attempted: impl fmt::Display) -> Self {
+        self.0.text = format!("{attempted}: {}", self.0.text).into();
+        self
+    }
+
+    /// The kind of the error.
+    pub fn kind(&self) -> ErrorKind {
+        self.0.kind
+    }
+
+    /// Whether the write may have been applied, or may still be.
+    pub fn is_outcome_unknown(&self) -> bool {
+        self.0.is_outcome_unknown
+    }
+
+    /// The error of the place, if it has the type `T`.
+    pub fn cause<T: std::error::Error + 'static>(&self) -> Option<&T> {
+        self.0.cause.as_ref()?.downcast_ref()
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.text)
+    }
+}
+
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}: {self}", self.kind())
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        let error = match error.downcast::<Self>() {
+            Ok(own) => return own,
+            Err(error) => error,
+        };
+        let kind = match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorKind::DiskFull,
+            io::ErrorKind::InvalidInput => ErrorKind::InvalidInput,
+            _ => ErrorKind::Io,
+        };
+        let io_kind = Some(error.kind());
+        Self::wrap(kind, error).with_io_kind(io_kind)
+    }
+}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        use io::ErrorKind as Io;
+        let kind = match error.kind() {
+            ErrorKind::InvalidInput | ErrorKind::WrongType => Io::InvalidInput,
+            ErrorKind::KeyNotFound | ErrorKind::StoreNotFound | ErrorKind::NotRetained => Io::NotFound,
+            ErrorKind::NotAStore | ErrorKind::Damaged => Io::InvalidData,
+            ErrorKind::Locked => Io::WouldBlock,
+            ErrorKind::ReadOnly => Io::ReadOnlyFilesystem,
+            ErrorKind::Closed => Io::NotConnected,
+            ErrorKind::DiskFull => Io::StorageFull,
+            ErrorKind::LimitExceeded => Io::QuotaExceeded,
+            ErrorKind::Unavailable => Io::TimedOut,
+            ErrorKind::PermissionDenied => Io::PermissionDenied,
+            ErrorKind::Unsupported => Io::Unsupported,
+            ErrorKind::Io => error.0.io_kind.unwrap_or(Io::Other),
+            ErrorKind::Conflict | ErrorKind::ConditionFailed | ErrorKind::Other => Io::Other,
+        };
+        Self::new(kind, error)
+    }
+}
+
+impl From<Error> for String {
+    fn from(error: Error) -> Self {
+        error.to_string()
+    }
+}
+
+impl From<Error> for KvError {
+    fn from(error: Error) -> Self {
+        match error.kind() {
+            ErrorKind::LimitExceeded => Self::QuotaExceeded,
+            ErrorKind::KeyNotFound => Self::NotFound,
+            _ => Self::Storage(error.to_string()),
+        }
+    }
+}
+
+impl From<Error> for ClientApiError {
+    fn from(mut error: Error) -> Self {
+        if let Some(error) = error.0.for_client_api.take() {
+            return error;
+        }
+        let message = || error.to_string();
+        let network =
+            |code| Self::Network { code, message: message(), retry_after_ms: None, leader_hint: None };
+        let failed = |code| Self::Storage { code, message: message() };
+        let refused = |code, action: Option<&str>| Self::Business {
+            code,
+            message: message(),
+            required_action: action.map(str::to_owned),
+        };
+        match error.kind() {
+            _ if error.is_outcome_unknown() => network(ErrorCode::ConnectionTimeout),
+            // The seed counts a store that shuts down among the errors of the network.
+            ErrorKind::Unavailable | ErrorKind::Closed => network(ErrorCode::ConnectionTimeout),
+            ErrorKind::InvalidInput
+            | ErrorKind::WrongType
+            | ErrorKind::LimitExceeded
+            | ErrorKind::ConditionFailed
+            | ErrorKind::PermissionDenied
+            | ErrorKind::Unsupported => refused(ErrorCode::InvalidRequest, None),
+            ErrorKind::Conflict => refused(ErrorCode::RetryRequired, None),
+            ErrorKind::NotRetained => refused(ErrorCode::StaleOperation, None),
+            ErrorKind::ReadOnly => refused(ErrorCode::InvalidRequest, Some("open the store for writing")),
+            ErrorKind::KeyNotFound => failed(ErrorCode::KeyNotExist),
+            ErrorKind::DiskFull => failed(ErrorCode::DiskFull),
+            ErrorKind::Damaged | ErrorKind::NotAStore => failed(ErrorCode::DataCorruption),
+            ErrorKind::Io if error.0.io_kind == Some(io::ErrorKind::PermissionDenied) => {
+                failed(ErrorCode::StoragePermissionDenied)
+            }
+            ErrorKind::Io | ErrorKind::StoreNotFound | ErrorKind::Locked => failed(ErrorCode::StorageIoError),
+            ErrorKind::Other => {
+                Self::General { code: ErrorCode::General, message: message(), required_action: None }
+            }
+        }
+    }
+}
+
+/// A key for a message: in quotes, escaped, and cut after 64 bytes.
+pub fn escape_key(key: &[u8]) -> String {
+    const SHOWN: usize = 64;
+    let shown = key[..key.len().min(SHOWN)].iter().fold(String::new(), |mut text, &byte| {
+        match byte {
+            b'\\' | b'"' => text.extend(['\\', char::from(byte)]),
+            0x20..=0x7e => text.push(char::from(byte)),
+            _ => write!(text, "\\x{byte:02x}").expect("a string takes any text"),
+        }
+        text
+    });
+    if key.len() > SHOWN { format!("\"{shown}\" … ({} bytes)", key.len()) } else { format!("\"{shown}\"") }
+}

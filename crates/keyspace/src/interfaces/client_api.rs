@@ -1,0 +1,118 @@
+//! `ClientApi` over a keyspace.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use pentad_traits::{BatchOp, ClientApi, ClientApiResult, NodeMeta, ReadConsistencyPolicy, ScanResult};
+
+use super::Interfaces;
+use crate::batch::{Batch, Expect, Expiry};
+use crate::keyspace::{At, Consistency};
+use crate::range::KeyRange;
+use crate::view::{Lookup, Row, Scan};
+
+impl Interfaces {
+    async fn applies(&self, fill: impl FnOnce(&mut Batch) -> &mut Batch) -> ClientApiResult<bool> {
+        let mut batch = Batch::new();
+        fill(&mut batch);
+        Ok(self.0.commit(batch).await?.applied)
+    }
+
+    async fn get_with(&self, key: &[u8], consistency: Consistency) -> ClientApiResult<Option<Bytes>> {
+        Ok(self.0.get(Lookup::Key(key), consistency).await?)
+    }
+}
+
+#[async_trait]
+impl ClientApi for Interfaces {
+    async fn put(&self, key: impl AsRef<[u8]> + Send, value: impl AsRef<[u8]> + Send) -> ClientApiResult<()> {
+        self.put_with_ttl(key, value, 0).await
+    }
+
+    async fn put_with_ttl(
+        &self,
+        key: impl AsRef<[u8]> + Send,
+        value: impl AsRef<[u8]> + Send,
+        ttl_secs: u64,
+    ) -> ClientApiResult<()> {
+        let expiry = if ttl_secs == 0 { Expiry::Never } else { Duration::from_secs(ttl_secs).into() };
+        self.applies(|batch| batch.put_expiring(key, value, expiry)).await.map(drop)
+    }
+
+    async fn get(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
+        self.get_linearizable(key).await
+    }
+
+    async fn get_multi(&self, keys: &[Bytes]) -> ClientApiResult<Vec<Option<Bytes>>> {
+        self.get_multi_with_policy(keys, None).await
+    }
+
+    async fn delete(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<()> {
+        self.applies(|batch| batch.delete(key)).await.map(drop)
+    }
+
+    async fn batch(&self, ops: Vec<BatchOp>) -> ClientApiResult<()> {
+        let mut batch = Batch::new();
+        for op in ops {
+            match op {
+                BatchOp::Insert { key, value } => batch.put(key, value),
+                BatchOp::Delete { key } => batch.delete(key),
+            };
+        }
+        Ok(self.0.commit(batch).await.map(drop)?)
+    }
+
+    async fn compare_and_swap(
+        &self,
+        key: impl AsRef<[u8]> + Send,
+        expected_value: Option<impl AsRef<[u8]> + Send>,
+        new_value: impl AsRef<[u8]> + Send,
+    ) -> ClientApiResult<bool> {
+        let expect =
+            expected_value.map_or(Expect::Absent, |value| Expect::Value(value.as_ref().to_vec().into()));
+        self.applies(move |batch| batch.when(&key, expect).put(&key, new_value)).await
+    }
+
+    async fn list_members(&self) -> ClientApiResult<Vec<NodeMeta>> {
+        Ok(self.0.members().await?.nodes)
+    }
+
+    async fn get_leader_id(&self) -> ClientApiResult<Option<u32>> {
+        Ok(self.0.members().await?.leader)
+    }
+
+    async fn get_multi_with_policy(
+        &self,
+        keys: &[Bytes],
+        consistency_policy: Option<ReadConsistencyPolicy>,
+    ) -> ClientApiResult<Vec<Option<Bytes>>> {
+        let consistency = match consistency_policy.unwrap_or_default() {
+            ReadConsistencyPolicy::LinearizableRead => Consistency::Linearizable,
+            ReadConsistencyPolicy::LeaseRead => Consistency::Lease,
+            ReadConsistencyPolicy::EventualConsistency => Consistency::Eventual,
+        };
+        let lookups: Vec<_> = keys.iter().map(|key| Lookup::Key(key)).collect();
+        Ok(self.0.get_many(&lookups, consistency).await?)
+    }
+
+    async fn get_linearizable(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
+        self.get_with(key.as_ref(), Consistency::Linearizable).await
+    }
+
+    async fn get_lease(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
+        self.get_with(key.as_ref(), Consistency::Lease).await
+    }
+
+    async fn get_eventual(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
+        self.get_with(key.as_ref(), Consistency::Eventual).await
+    }
+
+    async fn scan_prefix(&self, prefix: impl AsRef<[u8]> + Send) -> ClientApiResult<ScanResult> {
+        let scan = Scan::new(KeyRange::prefix(prefix));
+        let view = self.0.view(At::NOW).await?;
+        let entries = view.scan(scan).map_ok(Row::into_pair).try_collect().await?;
+        Ok(ScanResult { entries, revision: view.sequence() })
+    }
+}

@@ -1,0 +1,110 @@
+//! `AsyncDataStoreReader` over a keyspace. Its reads are linearizable.
+
+use std::fmt::Display;
+use std::io;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use pentad_traits::{AsyncDataStoreReader, EntryMetadata};
+
+use super::{Interfaces, hash_text};
+use crate::error::{Error, escape_key};
+use crate::key_hash;
+use crate::keyspace::{At, Consistency::Linearizable};
+use crate::view::{Info, Lookup};
+
+impl Interfaces {
+    fn unread(&self, subject: impl Display, error: Error) -> io::Error {
+        error.context(format_args!("cannot read {subject} in {}", self.0.place())).into()
+    }
+
+    fn unread_entry(&self, lookup: Lookup<'_>, error: Error) -> io::Error {
+        match lookup {
+            Lookup::Key(key) | Lookup::KeyOrHash(key) => self.unread(escape_key(key), error),
+            Lookup::Hash(hash) => self.unread(hash_text(hash), error),
+        }
+    }
+
+    async fn info(&self, lookup: Lookup<'_>) -> io::Result<Option<Info>> {
+        let info = async { self.0.view(At::NOW).await?.info(lookup).await };
+        info.await.map_err(|error| self.unread_entry(lookup, error))
+    }
+
+    async fn value(&self, lookup: Lookup<'_>) -> io::Result<Option<Bytes>> {
+        self.0.get(lookup, Linearizable).await.map_err(|error| self.unread_entry(lookup, error))
+    }
+
+    async fn values(&self, lookups: Vec<Lookup<'_>>) -> io::Result<Vec<Option<Bytes>>> {
+        let values = self.0.get_many(&lookups, Linearizable).await;
+        values.map_err(|error| self.unread(format_args!("{} keys", lookups.len()), error))
+    }
+}
+
+#[async_trait]
+impl AsyncDataStoreReader for Interfaces {
+    type EntryHandleType = Bytes;
+
+    async fn exists(&self, key: &[u8]) -> io::Result<bool> {
+        Ok(self.info(Lookup::KeyOrHash(key)).await?.is_some())
+    }
+
+    async fn exists_with_key_hash(&self, prehashed_key: u64) -> io::Result<bool> {
+        Ok(self.info(Lookup::Hash(prehashed_key)).await?.is_some())
+    }
+
+    async fn read(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        self.value(Lookup::KeyOrHash(key)).await
+    }
+
+    async fn read_with_key_hash(&self, prehashed_key: u64) -> io::Result<Option<Bytes>> {
+        self.value(Lookup::Hash(prehashed_key)).await
+    }
+
+    async fn read_last_entry(&self) -> io::Result<Option<Bytes>> {
+        self.0.last_value().await.map_err(|error| self.unread("the last entry", error))
+    }
+
+    async fn batch_read(&self, keys: &[&[u8]]) -> io::Result<Vec<Option<Bytes>>> {
+        self.values(keys.iter().map(|key| Lookup::KeyOrHash(key)).collect()).await
+    }
+
+    async fn batch_read_hashed_keys(
+        &self,
+        prehashed_keys: &[u64],
+        non_hashed_keys: Option<&[&[u8]]>,
+    ) -> io::Result<Vec<Option<Bytes>>> {
+        let Some(keys) = non_hashed_keys else {
+            return self.values(prehashed_keys.iter().copied().map(Lookup::Hash).collect()).await;
+        };
+        if prehashed_keys.len() != keys.len() {
+            let (place, hashes, keys) = (self.0.place(), prehashed_keys.len(), keys.len());
+            let text = format!("cannot read from {place}: {hashes} key hashes were given with {keys} keys");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+        }
+        let values = self.batch_read(keys).await?.into_iter().zip(keys.iter().zip(prehashed_keys));
+        // A value does not belong to a hash that is not the hash of its key.
+        Ok(values.map(|(value, (key, hash))| value.filter(|_| key_hash(key) == *hash)).collect())
+    }
+
+    async fn read_metadata(&self, key: &[u8]) -> io::Result<Option<EntryMetadata>> {
+        Ok(self.info(Lookup::KeyOrHash(key)).await?.map(|info| EntryMetadata {
+            key_hash: key_hash(key),
+            prev_offset: info.offset,
+            checksum: info.checksum.to_le_bytes(),
+        }))
+    }
+
+    async fn len(&self) -> io::Result<usize> {
+        let status =
+            self.0.status(Linearizable).await.map_err(|error| self.unread("the number of keys", error))?;
+        usize::try_from(status.entries).map_err(io::Error::other)
+    }
+
+    async fn is_empty(&self) -> io::Result<bool> {
+        Ok(self.len().await? == 0)
+    }
+
+    async fn file_size(&self) -> io::Result<u64> {
+        self.0.stored_bytes().await.map_err(|error| self.unread("the size", error))
+    }
+}

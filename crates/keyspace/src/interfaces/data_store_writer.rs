@@ -1,0 +1,210 @@
+//! `AsyncDataStoreWriter` over a keyspace.
+//!
+//! Invariant: each call is one commit. A stream is invisible until that commit, and a stream that fails or is
+//! dropped leaves nothing behind.
+
+use std::fmt::{self, Display};
+use std::io::{self, ErrorKind, Read};
+
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use pentad_traits::AsyncDataStoreWriter;
+
+use super::{Interfaces, hash_text};
+use crate::batch::{Batch, Expiry, Staged};
+use crate::error::{Error, escape_key};
+use crate::handoff::on_thread;
+use crate::keyspace::Upload;
+
+/// The bytes that a stream reads at a time.
+const PIECE_BYTES: usize = 64 << 10;
+const BATCH_OPERATIONS_MAX: usize = 1 << 20;
+const BATCH_BYTES_MAX: usize = 1 << 30;
+
+fn refused(attempted: impl Display, cause: impl Display) -> io::Error {
+    io::Error::new(ErrorKind::InvalidInput, format!("{attempted}: {cause}; nothing was written"))
+}
+
+fn refuse_empty(payload: &[u8], attempted: impl Display) -> io::Result<()> {
+    match payload {
+        [] => Err(refused(attempted, "the payload is empty, which this interface does not store")),
+        _ => Ok(()),
+    }
+}
+
+impl Interfaces {
+    async fn tail_after(&self, attempted: impl Display, fill: impl FnOnce(&mut Batch)) -> io::Result<u64> {
+        let mut batch = Batch::new();
+        batch.tail = true;
+        fill(&mut batch);
+        Ok(self.0.commit(batch).await.map_err(|error| error.context(attempted))?.tail)
+    }
+
+    fn cannot(&self, action: &'static str) -> impl Display + '_ {
+        fmt::from_fn(move |f| write!(f, "cannot {action} {}", self.0.place()))
+    }
+
+    /// Refuses a batch beyond the limits before it is copied.
+    fn check_size(&self, lengths: impl ExactSizeIterator<Item = usize>) -> io::Result<()> {
+        let (measure, actual, limit) = match (lengths.len(), lengths.sum()) {
+            (entries, _) if entries > BATCH_OPERATIONS_MAX => {
+                ("number of entries", entries, BATCH_OPERATIONS_MAX)
+            }
+            (2.., bytes) if bytes > BATCH_BYTES_MAX => ("length in bytes", bytes, BATCH_BYTES_MAX),
+            _ => return Ok(()),
+        };
+        let cause = format_args!("its {measure} is {actual}, and the limit is {limit}");
+        Err(refused(self.cannot("write a batch to"), cause))
+    }
+
+    /// Reads `reader` to its end on this thread. An error of the reader is returned as it is.
+    fn drain(&self, reader: &mut dyn Read, attempted: &str) -> io::Result<Box<dyn Upload>> {
+        let failed = |error: Error| io::Error::from(error.context(attempted));
+        let mut piece = vec![0; PIECE_BYTES];
+        let mut upload = None;
+        loop {
+            let length = match reader.read(&mut piece) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                length => length?,
+            };
+            let mut begun = match upload {
+                Some(begun) if length == 0 => return Ok(begun),
+                Some(begun) => begun,
+                None => refuse_empty(&piece[..length], attempted)
+                    .and_then(|()| self.0.upload().map_err(failed))?,
+            };
+            begun.write(&piece[..length]).map_err(failed)?;
+            upload = Some(begun);
+        }
+    }
+
+    fn stream<'k>(
+        &'k self,
+        reader: &mut dyn Read,
+        subject: String,
+        put: impl FnOnce(&mut Batch, Staged) + Send + 'k,
+    ) -> BoxFuture<'k, io::Result<u64>> {
+        let attempted = format!("cannot write a stream to {subject}");
+        let upload = self.drain(reader, &attempted);
+        Box::pin(async move {
+            let upload = upload?;
+            let staged = on_thread("pentad-stream", move |_| upload.finish())?.await?;
+            let staged = staged.map_err(|error| error.context(&attempted))?;
+            self.tail_after(attempted, |batch| put(batch, staged)).await
+        })
+    }
+}
+
+#[async_trait]
+impl AsyncDataStoreWriter for Interfaces {
+    type DataStoreType = Self;
+
+    fn write_stream<'life0, 'life1, 'life2, 'async_trait, R>(
+        &'life0 self,
+        key: &'life1 [u8],
+        reader: &'life2 mut R,
+    ) -> BoxFuture<'async_trait, io::Result<u64>>
+    where
+        R: 'async_trait + Read,
+        Self: 'async_trait,
+        'life0: 'async_trait,
+        'life1: 'async_trait,
+        'life2: 'async_trait,
+    {
+        self.stream(reader, escape_key(key), move |batch, staged| {
+            _ = batch.put_content(key, staged, Expiry::Never)
+        })
+    }
+
+    fn write_stream_with_key_hash<'life0, 'life1, 'async_trait, R>(
+        &'life0 self,
+        key_hash: u64,
+        reader: &'life1 mut R,
+    ) -> BoxFuture<'async_trait, io::Result<u64>>
+    where
+        R: 'async_trait + Read,
+        Self: 'async_trait,
+        'life0: 'async_trait,
+        'life1: 'async_trait,
+    {
+        self.stream(reader, hash_text(key_hash), move |batch, staged| _ = batch.put_hashed(key_hash, staged))
+    }
+
+    async fn write(&self, key: &[u8], payload: &[u8]) -> io::Result<u64> {
+        let attempted = fmt::from_fn(|f| write!(f, "cannot write {}", escape_key(key)));
+        refuse_empty(payload, &attempted)?;
+        self.tail_after(attempted, |batch| _ = batch.put(key, payload)).await
+    }
+
+    async fn write_with_key_hash(&self, key_hash: u64, payload: &[u8]) -> io::Result<u64> {
+        let attempted = fmt::from_fn(|f| write!(f, "cannot write {}", hash_text(key_hash)));
+        refuse_empty(payload, &attempted)?;
+        self.tail_after(attempted, |batch| _ = batch.put_hashed(key_hash, payload.to_vec())).await
+    }
+
+    async fn batch_write(&self, entries: &[(&[u8], &[u8])]) -> io::Result<u64> {
+        self.check_size(entries.iter().map(|(key, payload)| key.len() + payload.len()))?;
+        for (key, payload) in entries {
+            refuse_empty(
+                payload,
+                fmt::from_fn(|f| write!(f, "cannot write a batch with {}", escape_key(key))),
+            )?;
+        }
+        let fill = |batch: &mut Batch| entries.iter().for_each(|(key, payload)| _ = batch.put(key, payload));
+        self.tail_after(self.cannot("write a batch to"), fill).await
+    }
+
+    async fn batch_write_with_key_hashes(
+        &self,
+        prehashed_keys: Vec<(u64, &[u8])>,
+        allow_null_bytes: bool,
+    ) -> io::Result<u64> {
+        self.check_size(prehashed_keys.iter().map(|(_, payload)| payload.len()))?;
+        for (hash, payload) in &prehashed_keys {
+            let attempted = fmt::from_fn(|f| write!(f, "cannot write a batch with {}", hash_text(*hash)));
+            refuse_empty(payload, &attempted)?;
+            if !allow_null_bytes && *payload == b"\0" {
+                return Err(refused(
+                    attempted,
+                    "the payload is one NUL byte, which the caller does not allow",
+                ));
+            }
+        }
+        let fill = |batch: &mut Batch| {
+            for (hash, payload) in prehashed_keys {
+                let payload = batch.copy(payload);
+                batch.put_hashed(hash, payload);
+            }
+        };
+        self.tail_after(self.cannot("write a batch to"), fill).await
+    }
+
+    async fn rename(&self, old_key: &[u8], new_key: &[u8]) -> io::Result<u64> {
+        let attempted =
+            fmt::from_fn(|f| write!(f, "cannot move {} to {}", escape_key(old_key), escape_key(new_key)));
+        self.tail_after(attempted, |batch| _ = batch.rename(old_key, new_key)).await
+    }
+
+    async fn copy(&self, key: &[u8], target: &Self) -> io::Result<u64> {
+        Ok(crate::copy(&*self.0, key, &*target.0).await?)
+    }
+
+    async fn transfer(&self, key: &[u8], target: &Self) -> io::Result<u64> {
+        Ok(crate::transfer(&*self.0, key, &*target.0).await?)
+    }
+
+    async fn delete(&self, key: &[u8]) -> io::Result<u64> {
+        let attempted = fmt::from_fn(|f| write!(f, "cannot delete {}", escape_key(key)));
+        self.tail_after(attempted, |batch| _ = batch.delete_with_hashed(key)).await
+    }
+
+    async fn batch_delete(&self, keys: &[&[u8]]) -> io::Result<u64> {
+        let fill = |batch: &mut Batch| keys.iter().for_each(|key| _ = batch.delete_with_hashed(key));
+        self.tail_after(self.cannot("delete a batch from"), fill).await
+    }
+
+    async fn batch_delete_key_hashes(&self, prehashed_keys: &[u64]) -> io::Result<u64> {
+        let fill = |batch: &mut Batch| prehashed_keys.iter().for_each(|hash| _ = batch.delete_hashed(*hash));
+        self.tail_after(self.cannot("delete a batch from"), fill).await
+    }
+}

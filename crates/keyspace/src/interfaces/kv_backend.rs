@@ -1,0 +1,85 @@
+//! `KvBackend` over a keyspace.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use pentad_traits::{KvBackend, KvError};
+
+use super::Interfaces;
+use crate::batch::{Batch, Expect, Outcome};
+use crate::keyspace::{At, Consistency::Linearizable};
+use crate::range::KeyRange;
+use crate::view::{Lookup, Scan};
+
+impl Interfaces {
+    fn check_kv(&self, key: &str, value: &[u8]) -> Result<(), KvError> {
+        let limits = self.0.capabilities();
+        if key.is_empty() || key.len() > limits.key_bytes_max {
+            return Err(KvError::InvalidKey);
+        }
+        if value.len() as u64 > limits.kv_value_bytes_max { Err(KvError::ValueTooLarge) } else { Ok(()) }
+    }
+
+    async fn commit_kv(
+        &self,
+        key: &str,
+        value: &[u8],
+        fill: impl FnOnce(&mut Batch) -> &mut Batch,
+    ) -> Result<Outcome, KvError> {
+        self.check_kv(key, value)?;
+        let mut batch = Batch::new();
+        fill(&mut batch).keys_max = self.0.capabilities().kv_keys_max;
+        Ok(self.0.commit(batch).await?)
+    }
+}
+
+#[async_trait]
+impl KvBackend for Interfaces {
+    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, KvError> {
+        self.check_kv(key, &[])?;
+        Ok(self.0.get(Lookup::Key(key.as_bytes()), Linearizable).await?.map(Vec::from))
+    }
+
+    async fn set(&self, key: &str, value: &[u8]) -> Result<(), KvError> {
+        self.commit_kv(key, value, |batch| batch.put(key, value)).await.map(drop)
+    }
+
+    async fn set_with_ttl(&self, key: &str, value: &[u8], ttl_ns: u64) -> Result<(), KvError> {
+        let ttl = Duration::from_nanos(ttl_ns);
+        self.commit_kv(key, value, |batch| batch.put_expiring(key, value, ttl)).await.map(drop)
+    }
+
+    async fn delete(&self, key: &str) -> Result<bool, KvError> {
+        Ok(self.commit_kv(key, &[], |batch| batch.delete(key)).await?.deleted > 0)
+    }
+
+    async fn exists(&self, key: &str) -> Result<bool, KvError> {
+        self.check_kv(key, &[])?;
+        Ok(self.0.view(At::NOW).await?.info(Lookup::Key(key.as_bytes())).await?.is_some())
+    }
+
+    async fn list_keys(&self, prefix: &str) -> Result<Vec<String>, KvError> {
+        let rows = self.0.view(At::NOW).await?.scan(Scan::keys(KeyRange::prefix(prefix)));
+        let text = |key: Bytes| String::from_utf8(key.into()).ok().filter(|key| !key.is_empty());
+        Ok(rows.try_filter_map(|row| std::future::ready(Ok(text(row.key)))).try_collect().await?)
+    }
+
+    async fn increment(&self, key: &str, delta: i64) -> Result<i64, KvError> {
+        let counter = self.commit_kv(key, &[], |batch| batch.increment(key, delta)).await?.counter;
+        counter.ok_or_else(|| {
+            KvError::Storage(format!("the increment of {key:?} was acknowledged without a result"))
+        })
+    }
+
+    async fn compare_and_swap(
+        &self,
+        key: &str,
+        expected: Option<&[u8]>,
+        new: &[u8],
+    ) -> Result<bool, KvError> {
+        let expect = expected.map_or(Expect::Absent, |value| Expect::Value(Bytes::copy_from_slice(value)));
+        Ok(self.commit_kv(key, new, |batch| batch.when(key, expect).put(key, new)).await?.applied)
+    }
+}

@@ -1,0 +1,79 @@
+//! `StoreEngine` over a keyspace. Its calls block, inside and outside a runtime.
+
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use pentad_traits::{StoreEngine, scan_bounds};
+
+use super::Interfaces;
+use crate::batch::Batch;
+use crate::blocking::wait;
+use crate::keyspace::{At, Consistency::Linearizable};
+use crate::range::KeyRange;
+use crate::view::{Lookup, Row, Scan};
+
+impl Interfaces {
+    fn commit_numbered(&self, mut batch: Batch) -> Result<u64, String> {
+        batch.always = true;
+        let sequence = self.0.commit_blocking(batch)?.sequence;
+        sequence.ok_or_else(|| format!("a commit to {} was acknowledged without a sequence", self.0.place()))
+    }
+}
+
+impl StoreEngine for Interfaces {
+    fn put_batch(&self, kvs: &[(Bytes, Bytes)]) -> Result<u64, String> {
+        let mut batch = Batch::new();
+        for (key, value) in kvs {
+            // A copy, because a place may keep the bytes, and with them the caller's whole buffer.
+            batch.put(key, value);
+        }
+        self.commit_numbered(batch)
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        Ok(wait(self.0.get(Lookup::Key(key), Linearizable))?.map(Vec::from))
+    }
+
+    fn range_scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        limit: usize,
+        forward: bool,
+    ) -> Result<Vec<(Bytes, Bytes)>, String> {
+        let Some(bounds) = scan_bounds(start, end, limit) else { return Ok(Vec::new()) };
+        let scan = Scan { reverse: !forward, limit, ..Scan::new(KeyRange::new::<&[u8]>(bounds)) };
+        Ok(wait(wait(self.0.view(At::NOW))?.scan(scan).map_ok(Row::into_pair).try_collect())?)
+    }
+
+    fn delete_batch(&self, keys: &[&[u8]]) -> Result<u64, String> {
+        let mut batch = Batch::new();
+        for key in keys {
+            batch.delete(key);
+        }
+        self.commit_numbered(batch)
+    }
+
+    fn current_sequence(&self) -> u64 {
+        // The method cannot fail. If the place does not answer, the highest sequence so far is still true.
+        let now = wait(self.0.view(At::NOW)).map_or(0, |view| view.sequence());
+        now.max(self.0.sequence_seen())
+    }
+
+    fn get_batch(&self, sequence_number: u64) -> Result<Option<Vec<(Bytes, Bytes)>>, String> {
+        Ok(wait(self.0.pairs(sequence_number))?)
+    }
+
+    fn oldest_retained_batch(&self) -> Result<Option<u64>, String> {
+        Ok(wait(self.0.status(Linearizable))?.oldest_commit)
+    }
+
+    fn prune_batch_log(&self, cutoff_exclusive: u64) -> Result<u64, String> {
+        Ok(wait(self.0.prune(cutoff_exclusive))?)
+    }
+
+    fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<(Vec<u8>, Option<Vec<u8>>)>, String> {
+        let lookups: Vec<_> = keys.iter().map(|key| Lookup::Key(key)).collect();
+        let values = wait(self.0.get_many(&lookups, Linearizable))?;
+        Ok(keys.iter().zip(values).map(|(key, value)| (key.to_vec(), value.map(Vec::from))).collect())
+    }
+}

@@ -1,0 +1,242 @@
+//! `Keyspace`: the trait that every place implements.
+//!
+//! Invariants of every implementation:
+//! - Its futures and streams need no runtime of the caller. Any thread may poll them or [`wait`] for them, also
+//!   a thread of an asynchronous runtime.
+//! - Polling never waits for a sync.
+//! - A failed commit has changed nothing, unless the error says that its outcome is unknown.
+
+use std::any::Any;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use pentad_traits::{NodeMeta, NodeRole, NodeStatus};
+
+use crate::batch::{Batch, Outcome, Staged};
+use crate::blocking::wait;
+use crate::error::Result;
+use crate::range::KeyRange;
+use crate::view::{Items, Lookup, View};
+use crate::watch::{Commit, Watch, WatchRequest};
+
+/// How recent a read must be. A place with one copy of the data always reads the newest commit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Consistency {
+    /// The read sees every commit that was acknowledged before it began.
+    #[default]
+    Linearizable,
+    /// The same, as long as the leader holds its lease.
+    Lease,
+    /// The read may lag behind.
+    Eventual,
+}
+
+/// The state that a view shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum At {
+    /// The newest commit, at the present time.
+    Now(Consistency),
+    /// A retained commit, at the time of that commit.
+    Commit(u64),
+}
+
+impl At {
+    /// The present state, linearizable.
+    pub const NOW: Self = Self::Now(Consistency::Linearizable);
+}
+
+/// The limits of a place, and the calls that it refuses with [`ErrorKind::Unsupported`](crate::ErrorKind).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Capabilities {
+    /// Whether [`At::Commit`] reads older commits than the newest, and watches have previous values.
+    pub history: bool,
+    /// Whether [`View::estimate`] works.
+    pub estimates: bool,
+    /// The longest key in bytes.
+    pub key_bytes_max: usize,
+    /// The longest value that `KvBackend` takes, in bytes.
+    pub kv_value_bytes_max: u64,
+    /// The most keys that a write through `KvBackend` may leave.
+    pub kv_keys_max: Option<u64>,
+}
+
+impl Default for Capabilities {
+    fn default() -> Self {
+        Self {
+            history: true,
+            estimates: true,
+            key_bytes_max: 65_535,
+            kv_value_bytes_max: 1 << 30,
+            kv_keys_max: None,
+        }
+    }
+}
+
+/// The extent of a keyspace and of the batch log of its store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// The newest commit; 0 in a new store.
+    pub sequence: u64,
+    /// The oldest commit in the batch log; `None` if the log is empty.
+    pub oldest_commit: Option<u64>,
+    /// The oldest commit that [`At::Commit`] can read; `None` if the place does not tell.
+    pub oldest_view: Option<u64>,
+    /// The live entries of this keyspace, prehashed ones included.
+    pub entries: u64,
+}
+
+/// The namespaces of a store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Namespaces {
+    /// The names, in order.
+    pub names: Vec<String>,
+    /// The reason why some may be missing, in a damaged store.
+    pub fault: Option<String>,
+}
+
+/// The members of a cluster. The default describes a place with one copy: node 1, which leads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Members {
+    /// All members, learners included.
+    pub nodes: Vec<NodeMeta>,
+    /// The id of the leader, if there is one.
+    pub leader: Option<u32>,
+}
+
+impl Default for Members {
+    fn default() -> Self {
+        let (role, status) = (NodeRole::Leader.into(), NodeStatus::Active.into());
+        Self { nodes: vec![NodeMeta { id: 1, address: String::new(), role, status }], leader: Some(1) }
+    }
+}
+
+/// The right of a transaction to commit next on some keys; see [`Keyspace::turn`].
+#[derive(Debug)]
+pub struct Turn {
+    /// The value for [`Batch::turn`].
+    pub id: u64,
+    /// Ends the turn when it is dropped.
+    pub guard: Box<dyn Any + Send + Sync>,
+}
+
+/// A value of any length on its way into a store. Both methods block. A dropped upload leaves nothing behind.
+pub trait Upload: Send {
+    /// Appends a piece.
+    ///
+    /// # Errors
+    ///
+    /// The store did not take it. The upload is over then.
+    fn write(&mut self, piece: &[u8]) -> Result<()>;
+
+    /// Ends the value. A batch of the same store then puts it.
+    ///
+    /// # Errors
+    ///
+    /// As [`Upload::write`].
+    fn finish(self: Box<Self>) -> Result<Staged>;
+}
+
+/// The keys of a store, or of one of its namespaces, in any place.
+#[async_trait]
+pub trait Keyspace: Debug + Send + Sync + 'static {
+    /// The place in messages: a path, the addresses of nodes, or a URL.
+    fn place(&self) -> String;
+
+    /// Bytes that are equal for two handles of one store, and only for them.
+    fn store_id(&self) -> Vec<u8>;
+
+    /// The name of this namespace; empty for the store's own keyspace.
+    fn name(&self) -> &str;
+
+    /// The limits of the place.
+    fn capabilities(&self) -> Capabilities;
+
+    /// Holds a view. It stays readable until it is dropped, whatever is written or pruned meanwhile. In a cluster it
+    /// outlives the node that holds it only while the other nodes retain its commit.
+    async fn view(&self, at: At) -> Result<Arc<dyn View>>;
+
+    /// The present value. This is cheaper than a view.
+    async fn get(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Bytes>> {
+        self.view(At::Now(consistency)).await?.get(lookup).await
+    }
+
+    /// The present values in the order of `lookups`, all of one view.
+    async fn get_many(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
+        self.view(At::Now(consistency)).await?.get_many(lookups).await
+    }
+
+    /// The value of the live entry that was written last.
+    async fn last_value(&self) -> Result<Option<Bytes>>;
+
+    /// Commits a batch.
+    async fn commit(&self, batch: Batch) -> Result<Outcome>;
+
+    /// The same on the calling thread, which blocks. A directory saves two wakeups this way.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keyspace::commit`].
+    fn commit_blocking(&self, batch: Batch) -> Result<Outcome> {
+        wait(self.commit(batch))
+    }
+
+    /// Queues a transaction that has lost a conflict on `ranges`, and returns when it is its turn. Until its commit,
+    /// or for a short time, other writes to these keys wait. Conditions are judged as ever, so a lost turn costs only
+    /// another attempt. `None` if the place keeps no queue.
+    async fn turn(&self, _ranges: &[KeyRange]) -> Result<Option<Turn>> {
+        Ok(None)
+    }
+
+    /// Begins a value of any length.
+    ///
+    /// # Errors
+    ///
+    /// The store takes no writes.
+    fn upload(&self) -> Result<Box<dyn Upload>>;
+
+    /// Makes all [deferred](crate::Durability::Deferred) commits durable.
+    async fn sync(&self) -> Result<()>;
+
+    /// Streams changes. Commits that are acknowledged after the call returns are among them.
+    async fn watch(&self, request: WatchRequest) -> Result<Box<dyn Watch>>;
+
+    /// The retained commits from `from` to the newest one, also those that changed no key here. Their changes need
+    /// not have deadlines.
+    async fn commits(&self, from: u64) -> Result<Items<Commit>>;
+
+    /// The pairs that a commit wrote, in its order; `None` if the batch log does not have it.
+    async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>>;
+
+    /// Drops the commits before `before` from the batch log, and returns their number.
+    async fn prune(&self, before: u64) -> Result<u64>;
+
+    /// The present extent.
+    async fn status(&self, consistency: Consistency) -> Result<Status>;
+
+    /// The highest sequence that this handle has seen. It never decreases, and the call never waits.
+    fn sequence_seen(&self) -> u64;
+
+    /// The bytes that one copy of the whole store takes.
+    async fn stored_bytes(&self) -> Result<u64>;
+
+    /// The namespace `name` of the same store, or the store's own keyspace if the name is empty. Creates a missing
+    /// namespace if `create` is set, which takes no sequence, and returns `None` for it otherwise.
+    async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>>;
+
+    /// The namespaces of the store.
+    async fn namespaces(&self) -> Result<Namespaces>;
+
+    /// The members and the leader.
+    async fn members(&self) -> Result<Members> {
+        Ok(Members::default())
+    }
+
+    /// Closes a directory or a bucket for all its handles, and blocks meanwhile. A cluster goes on.
+    ///
+    /// # Errors
+    ///
+    /// The last commits could not be made durable.
+    fn close(&self) -> Result<()>;
+}

@@ -1,0 +1,70 @@
+//! The keyspace of Pentad as one trait.
+//!
+//! A directory, a node, a client of a cluster and a bucket each implement [`Keyspace`] once. The command, the
+//! Python package and the protocol servers are written against it, and so is everything else in this crate:
+//!
+//! | item | what it does in every place |
+//! | --- | --- |
+//! | [`Transaction`] | optimistic read-write transactions |
+//! | [`page`] | listings that continue from a token |
+//! | [`copy`], [`transfer`] | an entry from one place to another |
+//! | [`Interfaces`], [`forward!`] | the five traits of `pentad-traits` |
+//! | [`wait`], [`Blocking`] | blocking calls, without a runtime |
+//!
+//! The crate names no engine, no runtime and no protocol. Programs usually open a store with `pentad-any`.
+//!
+//! ```
+//! use pentad_keyspace::{At, Batch, Expect, Keyspace, Lookup, Result};
+//!
+//! /// Moves a value, unless another client changes it first.
+//! async fn archive(keyspace: &dyn Keyspace, key: &str) -> Result<bool> {
+//!     let view = keyspace.view(At::NOW).await?;
+//!     let Some((value, info)) = view.entry(Lookup::Key(key.as_bytes())).await? else { return Ok(false) };
+//!     let mut batch = Batch::new();
+//!     batch.when(key, Expect::Unmodified(info.sequence)).delete(key).put(format!("old/{key}"), value);
+//!     Ok(keyspace.commit(batch).await?.applied)
+//! }
+//! ```
+//!
+//! Times are nanoseconds since 1970-01-01 UTC. The enums and structs are exhaustive on purpose: a new condition or
+//! operation does not compile until every place implements it.
+
+#![forbid(unsafe_code)]
+
+mod address;
+mod batch;
+mod blocking;
+mod copies;
+mod error;
+mod handoff;
+mod interfaces;
+mod keyspace;
+mod page;
+mod range;
+mod transaction;
+mod view;
+mod watch;
+
+pub use address::Address;
+pub use batch::{Batch, Content, Durability, Expect, Expiry, Outcome, Staged, Step};
+pub use blocking::{Blocking, ValueReader, wait, wait_for};
+pub use copies::{carry, copy, transfer};
+pub use error::{Error, ErrorKind, Result, escape_key};
+pub use handoff::{Caller, on_thread};
+pub use interfaces::Interfaces;
+pub use keyspace::{At, Capabilities, Consistency, Keyspace, Members, Namespaces, Status, Turn, Upload};
+pub use page::{Page, PageToken, page};
+pub use range::KeyRange;
+pub use transaction::{Pending, Transaction};
+pub use view::{Aged, Estimate, Info, Items, Lookup, Row, SHORT_BYTES_MAX, Scan, Values, View};
+pub use watch::{Change, Commit, Event, Watch, WatchFilter, WatchRequest};
+
+pub use async_trait::async_trait;
+pub use bytes::Bytes;
+#[doc(hidden)]
+pub use pentad_traits as traits;
+
+/// The hash under which prehashed entries are stored: XXH3 with 64 bits and the seed 0.
+pub fn key_hash(key: &[u8]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(key)
+}

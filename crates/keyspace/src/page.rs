@@ -1,0 +1,190 @@
+//! Pages: a listing that continues from a token, in another call, process or node.
+//!
+//! Invariant: a token is accepted only for the listing that it was made for, and its key must lie in the range of
+//! that listing. So it is no secret and grants nothing.
+//!
+//! Tokens pass between nodes of different versions, so their layout is fixed. Each field has a tag byte. Empty
+//! fields are left out, and numbers other than the checksum are varints.
+
+use std::ops::Bound;
+
+use bytes::{Buf as _, Bytes};
+use futures_util::TryStreamExt as _;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::key_hash;
+use crate::range::KeyRange;
+use crate::view::{Row, Scan, View};
+
+const KEY: u8 = 0x0a;
+const SEQUENCE: u8 = 0x10;
+const TIME: u8 = 0x18;
+const CHECKSUM: u8 = 0x21;
+
+/// One page of a listing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Page {
+    /// The rows.
+    pub rows: Vec<Row>,
+    /// The token for the next page; `None` on the last one.
+    pub next: Option<Bytes>,
+}
+
+/// At most `scan.limit` rows of `view`, behind the page whose token is `token`. The pages of a listing may come
+/// from different views. Together they have every key that existed throughout, in order and once.
+///
+/// # Errors
+///
+/// Those of the view. [`ErrorKind::InvalidInput`] if the token is for another range or direction.
+pub async fn page(view: &dyn View, mut scan: Scan, token: Option<&[u8]>) -> Result<Page> {
+    let (listing, limit) = (listing_of(&scan), scan.limit);
+    if let Some(token) = token {
+        let key = PageToken::decode(token, &listing, &scan.range)?.key;
+        scan.range.pass(key, scan.reverse);
+    }
+    if limit == 0 {
+        return Ok(Page { rows: Vec::new(), next: token.map(Bytes::copy_from_slice) });
+    }
+    // One more row tells whether this is the last page.
+    let mut rows: Vec<Row> = view.scan(Scan { limit: limit.saturating_add(1), ..scan }).try_collect().await?;
+    let has_more = rows.len() > limit;
+    rows.truncate(limit);
+    let last = rows.last().filter(|_| has_more);
+    let next = last.map(|last| PageToken { key: last.key.clone(), view: None }.encode(&listing));
+    Ok(Page { rows, next })
+}
+
+/// The position of a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PageToken {
+    /// The last key of the page.
+    pub key: Bytes,
+    /// The sequence and the time of the view that all pages share, if they do.
+    pub view: Option<(u64, u64)>,
+}
+
+impl PageToken {
+    /// The token as bytes. `listing` is any encoding of the direction and the range.
+    pub fn encode(&self, listing: &[u8]) -> Bytes {
+        let mut fields = Vec::new();
+        put_bytes(&mut fields, KEY, &self.key);
+        if let Some((sequence, time)) = self.view {
+            put_number(&mut fields, SEQUENCE, sequence);
+            if time > 0 {
+                put_number(&mut fields, TIME, time);
+            }
+        }
+        let mut length = Vec::new();
+        put_varint(&mut length, fields.len() as u64);
+        let checksum = key_hash(&[&length, &fields, listing].concat());
+        [&fields[..], &[CHECKSUM], &checksum.to_le_bytes()].concat().into()
+    }
+
+    /// Reads a token of `listing`, whose keys are `range`.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`] if the bytes are no token of that listing.
+    pub fn decode(bytes: &[u8], listing: &[u8], range: &KeyRange) -> Result<Self> {
+        let token =
+            Self::parse(bytes).filter(|token| token.encode(listing) == bytes && range.holds(&token.key));
+        let text = "the page token was not made for these bounds and this direction; begin the listing anew";
+        token.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
+    }
+
+    fn parse(mut bytes: &[u8]) -> Option<Self> {
+        let length = usize::try_from(take_number(&mut bytes, KEY).unwrap_or(0)).ok()?;
+        let key = Bytes::copy_from_slice(bytes.split_off(..length)?);
+        let sequence = take_number(&mut bytes, SEQUENCE);
+        Some(Self {
+            key,
+            view: sequence.map(|sequence| (sequence, take_number(&mut bytes, TIME).unwrap_or(0))),
+        })
+    }
+}
+
+/// The direction and the range of a scan, as nodes have always encoded them.
+fn listing_of(scan: &Scan) -> Vec<u8> {
+    let mut listing = vec![u8::from(scan.reverse)];
+    let (start, end) = scan.range.as_slices();
+    for (tag, bound) in [(0x0a, start), (0x12, end)] {
+        if let Bound::Included(key) | Bound::Excluded(key) = bound {
+            put_bytes(&mut listing, tag, key);
+        }
+    }
+    if matches!(end, Bound::Included(_)) {
+        put_number(&mut listing, 0x18, 1);
+    }
+    if matches!(start, Bound::Excluded(_)) {
+        put_number(&mut listing, 0x20, 1);
+    }
+    listing
+}
+
+fn put_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
+    if !bytes.is_empty() {
+        put_number(out, tag, bytes.len() as u64);
+        out.extend_from_slice(bytes);
+    }
+}
+
+fn put_number(out: &mut Vec<u8>, tag: u8, number: u64) {
+    out.push(tag);
+    put_varint(out, number);
+}
+
+fn put_varint(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push(number.to_le_bytes()[0] | 0x80);
+        number >>= 7;
+    }
+    out.push(number.to_le_bytes()[0]);
+}
+
+/// Takes the next field if it has this tag.
+fn take_number(bytes: &mut &[u8], tag: u8) -> Option<u64> {
+    *bytes = bytes.strip_prefix(&[tag])?;
+    let mut number = 0;
+    for shift in (0..64).step_by(7) {
+        let byte = bytes.try_get_u8().ok()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_with_any_changed_or_missing_byte_is_refused() {
+        for (key, view) in [("", None), ("key", Some((0, 0))), ("key", Some((300, u64::MAX)))] {
+            let token = PageToken { key: key.into(), view };
+            let bytes = token.encode(b"listing");
+            let decode = |bytes: &[u8]| PageToken::decode(bytes, b"listing", &KeyRange::ALL).ok();
+            assert_eq!(decode(&bytes), Some(token));
+            assert!(PageToken::decode(&bytes, b"another", &KeyRange::ALL).is_err());
+            for at in 0..bytes.len() {
+                let mut changed = bytes.to_vec();
+                changed[at] ^= 0x81;
+                assert_eq!((decode(&changed), decode(&bytes[..at])), (None, None));
+            }
+        }
+    }
+
+    /// Anybody can compute the checksum. A client that was limited to a prefix once read all keys that way.
+    #[test]
+    fn f16_a_token_cannot_lead_out_of_the_range() {
+        let is_accepted = |key: &'static str| {
+            let token = PageToken { key: key.into(), view: None }.encode(b"");
+            PageToken::decode(&token, b"", &KeyRange::prefix("shop/")).is_ok()
+        };
+        assert_eq!(
+            ["", "secret", "shop/", "shop/a", "shop0"].map(is_accepted),
+            [false, false, true, true, false]
+        );
+    }
+}

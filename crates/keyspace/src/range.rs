@@ -1,0 +1,80 @@
+//! `KeyRange`: a range of keys in the order of unsigned bytes.
+
+use std::ops::{Bound, RangeBounds};
+
+use bytes::Bytes;
+
+/// A range of keys. It is empty if its start lies behind its end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyRange {
+    /// The lower bound.
+    pub start: Bound<Bytes>,
+    /// The upper bound.
+    pub end: Bound<Bytes>,
+}
+
+impl KeyRange {
+    /// Every key.
+    pub const ALL: Self = Self { start: Bound::Unbounded, end: Bound::Unbounded };
+
+    /// The keys in `bounds`.
+    pub fn new<K: AsRef<[u8]>>(bounds: impl RangeBounds<K>) -> Self {
+        let owned = |bound: Bound<&K>| bound.map(|key| Bytes::copy_from_slice(key.as_ref()));
+        Self { start: owned(bounds.start_bound()), end: owned(bounds.end_bound()) }
+    }
+
+    /// One key.
+    pub fn only(key: Bytes) -> Self {
+        Self { start: Bound::Included(key.clone()), end: Bound::Included(key) }
+    }
+
+    /// The keys that start with `prefix`.
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
+        let prefix = prefix.as_ref();
+        let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(Bound::Unbounded, |last| {
+            Bound::Excluded([&prefix[..last], &[prefix[last] + 1]].concat().into())
+        });
+        Self { start: Bound::Included(Bytes::copy_from_slice(prefix)), end }
+    }
+
+    /// Whether `key` lies in the range.
+    pub fn holds(&self, key: &[u8]) -> bool {
+        RangeBounds::<[u8]>::contains(&self.as_slices(), key)
+    }
+
+    /// The bounds, borrowed.
+    pub fn as_slices(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
+        (self.start.as_ref().map(|key| &key[..]), self.end.as_ref().map(|key| &key[..]))
+    }
+
+    /// Drops `key` and all keys that a listing in this direction has before it.
+    pub fn pass(&mut self, key: Bytes, reverse: bool) {
+        *(if reverse { &mut self.end } else { &mut self.start }) = Bound::Excluded(key);
+    }
+}
+
+impl RangeBounds<Bytes> for KeyRange {
+    fn start_bound(&self) -> Bound<&Bytes> {
+        self.start.as_ref()
+    }
+
+    fn end_bound(&self) -> Bound<&Bytes> {
+        self.end.as_ref()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn f16_a_prefix_of_the_greatest_bytes_has_no_upper_bound() {
+        assert_eq!(KeyRange::prefix(b"a\xff\xff").end, Bound::Excluded("b".into()));
+        assert_eq!(KeyRange::prefix(b"\xff\xff").end, Bound::Unbounded);
+        assert!(KeyRange::prefix("").holds(b""));
+        assert_eq!(
+            [&b"a"[..], b"ab", b"ab\xff", b"ac"].map(|key| KeyRange::prefix("ab").holds(key)),
+            [false, true, true, false]
+        );
+    }
+}

@@ -1,0 +1,183 @@
+//! `View`: one state of a keyspace, and the reads on it.
+//!
+//! Invariant: all reads of a view see the same commit, and judge deadlines at the same time.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::future::try_join;
+use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
+
+use crate::error::Result;
+use crate::range::KeyRange;
+
+/// The longest value that [`Values::Short`] always lists.
+pub const SHORT_BYTES_MAX: u64 = 1 << 20;
+
+/// A stream that holds its view. After the error of a damaged entry, further items may follow.
+pub type Items<T> = BoxStream<'static, Result<T>>;
+
+/// How a read finds its entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lookup<'k> {
+    /// The entry of a key.
+    Key(&'k [u8]),
+    /// The entry of a key, or else the entry that was stored under its hash alone.
+    KeyOrHash(&'k [u8]),
+    /// The newest entry with this hash, with or without a key.
+    Hash(u64),
+}
+
+/// The metadata of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Info {
+    /// The commit that wrote it.
+    pub sequence: u64,
+    /// The commit that created the key; `None` if an older version did not record it.
+    pub created: Option<u64>,
+    /// The number of versions since then, this one included; `None` as for `created`.
+    pub versions: Option<u32>,
+    /// The length of the value.
+    pub length: u64,
+    /// The CRC-32 of the value.
+    pub checksum: u32,
+    /// When the entry expires.
+    pub deadline: Option<u64>,
+    /// Where the log stood before the entry.
+    pub offset: u64,
+}
+
+/// Which values a listing has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Values {
+    /// All.
+    #[default]
+    All,
+    /// At least those of up to [`SHORT_BYTES_MAX`]. [`View::pieces`] reads the others in bounded memory.
+    Short,
+    /// None.
+    None,
+}
+
+/// A request for rows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scan {
+    /// The keys.
+    pub range: KeyRange,
+    /// Whether the highest key comes first.
+    pub reverse: bool,
+    /// Which values the rows have.
+    pub values: Values,
+    /// Whether the rows have their deadlines.
+    pub deadlines: bool,
+    /// The most rows to list.
+    pub limit: usize,
+}
+
+impl Scan {
+    /// All rows of `range` with their values, ascending.
+    pub fn new(range: KeyRange) -> Self {
+        Self { range, reverse: false, values: Values::All, deadlines: false, limit: usize::MAX }
+    }
+
+    /// All keys of `range`, ascending.
+    pub fn keys(range: KeyRange) -> Self {
+        Self { values: Values::None, ..Self::new(range) }
+    }
+}
+
+/// A row of a scan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Row {
+    /// The key.
+    pub key: Bytes,
+    /// `None` if [`Scan::values`] left it out.
+    pub value: Option<Bytes>,
+    /// When the entry expires, if [`Scan::deadlines`] asked for it.
+    pub deadline: Option<u64>,
+}
+
+impl Row {
+    /// The key and the value. A value that was left out is empty.
+    pub fn into_pair(self) -> (Bytes, Bytes) {
+        (self.key, self.value.unwrap_or_default())
+    }
+}
+
+/// An entry in a listing by age.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Aged {
+    /// `None` if the entry was stored under a hash alone.
+    pub key: Option<Bytes>,
+    /// The hash of the key.
+    pub hash: u64,
+    /// `None` if the listing left it out.
+    pub value: Option<Bytes>,
+    /// The commit that wrote the entry.
+    pub sequence: u64,
+}
+
+/// The approximate size of a range.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Estimate {
+    /// The number of keys.
+    pub keys: u64,
+    /// The bytes of these keys and their values on disk.
+    pub bytes: u64,
+}
+
+/// A keyspace at one sequence and one time. It keeps old versions from being freed, so drop it soon.
+#[async_trait]
+pub trait View: Debug + Send + Sync + 'static {
+    /// The last commit that the view sees.
+    fn sequence(&self) -> u64;
+
+    /// The time at which the view judges deadlines.
+    fn time(&self) -> u64;
+
+    /// The value of an entry.
+    async fn get(&self, lookup: Lookup<'_>) -> Result<Option<Bytes>>;
+
+    /// The values of several entries, in the order of `lookups`.
+    async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
+        let mut values = Vec::with_capacity(lookups.len());
+        for lookup in lookups {
+            values.push(self.get(*lookup).await?);
+        }
+        Ok(values)
+    }
+
+    /// The metadata of an entry. Its value is not read.
+    async fn info(&self, lookup: Lookup<'_>) -> Result<Option<Info>>;
+
+    /// The value of an entry, and its metadata.
+    async fn entry(&self, lookup: Lookup<'_>) -> Result<Option<(Bytes, Info)>> {
+        let (value, info) = try_join(self.get(lookup), self.info(lookup)).await?;
+        Ok(value.zip(info))
+    }
+
+    /// The value of an entry piece by piece, in bounded memory.
+    async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
+        Ok(self.get(lookup).await?.map(|value| stream::iter([Ok(value)]).boxed()))
+    }
+
+    /// Rows in the order of their keys. The place reads them as they are taken.
+    fn scan(&self, scan: Scan) -> Items<Row>;
+
+    /// The number of keys in `range`.
+    async fn count(&self, range: KeyRange) -> Result<u64> {
+        self.scan(Scan::keys(range)).try_fold(0, |count, _| std::future::ready(Ok(count + 1))).await
+    }
+
+    /// The approximate size of `range`. The cost does not depend on that size.
+    async fn estimate(&self, range: KeyRange) -> Result<Estimate>;
+
+    /// At most `limit` entries, newest first, prehashed ones included.
+    fn newest_first(&self, values: Values, limit: usize) -> Items<Aged>;
+
+    /// The same view of the namespace `name`, or of the store's own keyspace if the name is empty. `None` if there
+    /// is no such namespace.
+    async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>>;
+}

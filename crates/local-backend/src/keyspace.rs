@@ -1,0 +1,191 @@
+//! `Directory`: the keyspace of a store on this machine.
+//!
+//! Invariants: reads are ready at their first poll and copy no value. Deadlines go in and come out on the wall
+//! clock, even if store time is ahead of it.
+
+mod batch;
+mod view;
+mod watch;
+
+use std::io::Write as _;
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, stream};
+use pentad_engine::{Sequence, Store, StreamWriter};
+use pentad_keyspace::{
+    At, Batch, Bytes, Capabilities, Change, Commit, Consistency, Items, Keyspace, Lookup, Namespaces,
+    Outcome, Result, Staged, Status, Upload, View, Watch, WatchRequest, async_trait, on_thread,
+};
+
+pub use self::view::DirectoryView;
+use crate::errors::keyspace_error;
+use crate::options::Limits;
+
+/// A store of the engine, or one of its namespaces, as a [`Keyspace`].
+#[derive(Clone, Debug)]
+pub struct Directory {
+    store: Store,
+    name: String,
+    limits: Limits,
+}
+
+impl Directory {
+    /// The keyspace of `store`.
+    pub fn new(store: Store) -> Self {
+        Self::with_limits(store, Limits::default())
+    }
+
+    pub(crate) fn with_limits(store: Store, limits: Limits) -> Self {
+        Self { name: store.namespace_name().unwrap_or_default(), store, limits }
+    }
+
+    /// The store with the whole API of the engine.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Runs work that waits for the disk on another thread.
+    async fn waiting<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(Store) -> pentad_engine::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let store = self.store.clone();
+        on_thread("pentad-sync", move |_| work(store))?.await?.map_err(keyspace_error)
+    }
+}
+
+#[async_trait]
+impl Keyspace for Directory {
+    fn place(&self) -> String {
+        self.store.path().display().to_string()
+    }
+
+    fn store_id(&self) -> Vec<u8> {
+        // A copy of the directory has the same incarnation.
+        [&self.store.incarnation(), self.store.path().as_os_str().as_encoded_bytes()].concat()
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let Limits { key_bytes_max, kv_value_bytes_max, kv_keys_max, .. } = self.limits;
+        Capabilities { key_bytes_max, kv_value_bytes_max, kv_keys_max, ..Capabilities::default() }
+    }
+
+    async fn view(&self, at: At) -> Result<Arc<dyn View>> {
+        let snapshot = match at {
+            At::Now(_) => self.store.snapshot(),
+            At::Commit(sequence) => self.store.at(Sequence(sequence)),
+        };
+        Ok(Arc::new(DirectoryView(snapshot.map_err(keyspace_error)?)))
+    }
+
+    async fn get(&self, lookup: Lookup<'_>, _: Consistency) -> Result<Option<Bytes>> {
+        let value = match lookup {
+            Lookup::Key(key) => self.store.get(key),
+            Lookup::KeyOrHash(key) => self.store.get_with_hashed(key),
+            Lookup::Hash(hash) => self.store.get_hashed(hash),
+        };
+        Ok(value.map_err(keyspace_error)?.map(Bytes::from))
+    }
+
+    async fn last_value(&self) -> Result<Option<Bytes>> {
+        Ok(self.store.last_entry().map_err(keyspace_error)?.map(Bytes::from))
+    }
+
+    async fn commit(&self, batch: Batch) -> Result<Outcome> {
+        let is_ensured = batch.is_ensured;
+        let commit = self.store.submit(batch::of_engine(&self.store, batch)?);
+        batch::outcome(commit.await)?.ensured(is_ensured)
+    }
+
+    fn commit_blocking(&self, batch: Batch) -> Result<Outcome> {
+        let is_ensured = batch.is_ensured;
+        batch::outcome(self.store.commit(batch::of_engine(&self.store, batch)?))?.ensured(is_ensured)
+    }
+
+    fn upload(&self) -> Result<Box<dyn Upload>> {
+        Ok(Box::new(Stream(self.store.stream().map_err(keyspace_error)?)))
+    }
+
+    async fn sync(&self) -> Result<()> {
+        self.waiting(|store| store.sync()).await
+    }
+
+    async fn watch(&self, request: WatchRequest) -> Result<Box<dyn Watch>> {
+        Ok(Box::new(watch::DirectoryWatch::open(&self.store, request).map_err(keyspace_error)?))
+    }
+
+    async fn commits(&self, from: u64) -> Result<Items<Commit>> {
+        let commits = self.store.commits(Sequence(from)).map_err(keyspace_error)?.map(|commit| {
+            let commit = commit.map_err(keyspace_error)?;
+            let changes = commit.changes.into_iter();
+            let changes = changes.map(|(key, value)| Change {
+                key,
+                value: value.map(Bytes::from),
+                deadline: None,
+                previous: None,
+            });
+            Ok(Commit { sequence: commit.sequence.0, time: commit.time.0, changes: changes.collect() })
+        });
+        Ok(stream::iter(commits).boxed())
+    }
+
+    async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
+        let pairs = self.store.batch(Sequence(sequence)).map_err(keyspace_error)?;
+        Ok(pairs.map(|pairs| pairs.into_iter().map(|(key, value)| (key, value.into())).collect()))
+    }
+
+    async fn prune(&self, before: u64) -> Result<u64> {
+        self.waiting(move |store| store.prune(Sequence(before))).await
+    }
+
+    async fn status(&self, _: Consistency) -> Result<Status> {
+        Ok(Status {
+            sequence: self.store.sequence().0,
+            oldest_commit: self.store.oldest_batch().map(u64::from),
+            oldest_view: Some(self.store.oldest_view().0),
+            entries: self.store.len(),
+        })
+    }
+
+    fn sequence_seen(&self) -> u64 {
+        self.store.sequence().0
+    }
+
+    async fn stored_bytes(&self) -> Result<u64> {
+        Ok(self.store.disk_bytes())
+    }
+
+    async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
+        let mut found = batch::find(&self.store, name)?;
+        if found.is_none() && create {
+            let name = name.to_owned();
+            found = Some(self.waiting(move |store| store.namespace(&name)).await?);
+        }
+        Ok(found.map(|store| Arc::new(Self::with_limits(store, self.limits)) as _))
+    }
+
+    async fn namespaces(&self) -> Result<Namespaces> {
+        Ok(Namespaces { names: self.store.namespaces(), fault: self.store.stats().namespaces_fault })
+    }
+
+    fn close(&self) -> Result<()> {
+        self.store.close().map_err(keyspace_error)
+    }
+}
+
+struct Stream(StreamWriter);
+
+impl Upload for Stream {
+    fn write(&mut self, piece: &[u8]) -> Result<()> {
+        self.0.write_all(piece).map_err(crate::errors::of_stream)
+    }
+
+    fn finish(self: Box<Self>) -> Result<Staged> {
+        let staged = self.0.finish().map_err(keyspace_error)?;
+        Ok(Staged::new(staged.length(), staged))
+    }
+}

@@ -1,0 +1,97 @@
+//! Converts a batch to one of the engine, and its outcome back.
+
+use pentad_engine::{self as engine, Payload, Sequence, StagedStream, Store, Timestamp};
+use pentad_keyspace::{
+    Batch, Content, Durability, Error, ErrorKind, Expect, Expiry, Outcome, Result, Step, escape_key,
+};
+
+use crate::errors::keyspace_error;
+
+/// The namespace `name` of the store. The empty name is the store's own keyspace.
+pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
+    if name.is_empty() {
+        Ok(Some(store.own_keyspace()))
+    } else {
+        store.find_namespace(name).map_err(keyspace_error)
+    }
+}
+
+pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
+    let mut made = engine::Batch::with_capacity(batch.steps.len(), 0);
+    let expiry_of = |expiry| match expiry {
+        Expiry::Never => engine::Expiry::Never,
+        Expiry::After(time) => engine::Expiry::After(time),
+        Expiry::At(deadline) => engine::Expiry::At(store.to_store_time(Timestamp(deadline))),
+    };
+    for step in batch.steps {
+        match step {
+            Step::InNamespace(name) => {
+                made.in_namespace(&find(store, &name)?.ok_or_else(|| absent(store, &name))?)
+            }
+            // The engine's error names the key.
+            Step::When { key, expect } if batch.is_ensured => made.ensure(key, expect_of(expect)),
+            Step::When { key, expect } => made.when(key, expect_of(expect)),
+            Step::WhenRange { range, keys, since } => made.when_range(range, keys, Sequence(since)),
+            Step::Put { key, value, expiry } => made.put_expiring(key, payload(value)?, expiry_of(expiry)),
+            Step::PutHashed { hash, value } => made.put_hashed(hash, payload(value)?),
+            Step::Delete { key } => made.delete(key),
+            Step::DeleteWithHashed { key } => made.delete_with_hashed(key),
+            Step::DeleteHashed { hash } => made.delete_hashed(hash),
+            Step::DeleteRange { range } => made.delete_range(range),
+            Step::Increment { key, delta } => made.increment(key, delta),
+            Step::SetExpiry { key, expiry } => made.set_expiry(key, expiry_of(expiry)),
+            Step::Rename { from, to } => made.rename(from, to),
+            Step::DropNamespace(name) => made.drop_namespace(&name),
+        };
+    }
+    if batch.previous {
+        made.with_previous();
+    }
+    if batch.always {
+        made.always();
+    }
+    if let Some(keys) = batch.keys_max {
+        made.limit_keys(keys);
+    }
+    match batch.durability {
+        Durability::Default => &mut made,
+        Durability::Durable => made.durability(engine::Durability::Disk),
+        Durability::Deferred => made.durability(engine::Durability::Os),
+    };
+    Ok(made)
+}
+
+fn absent(store: &Store, name: &str) -> Error {
+    let (name, path) = (escape_key(name.as_bytes()), store.path().display());
+    Error::new(ErrorKind::KeyNotFound, format!("there is no namespace {name} in {path}; nothing was written"))
+}
+
+fn expect_of(expect: Expect) -> engine::Expect {
+    match expect {
+        Expect::Absent => engine::Expect::Absent,
+        Expect::Present => engine::Expect::Present,
+        Expect::Value(value) => engine::Expect::Value(value),
+        Expect::Unmodified(sequence) => engine::Expect::Unmodified(Sequence(sequence)),
+    }
+}
+
+fn payload(value: Content) -> Result<Payload<'static>> {
+    Ok(match value {
+        Content::Bytes(bytes) => bytes.into(),
+        Content::Staged(staged) => staged.receipt::<StagedStream>()?.clone().into(),
+    })
+}
+
+pub(super) fn outcome(outcome: engine::Result<engine::Outcome>) -> Result<Outcome> {
+    let engine::Outcome { applied, sequence, tail, deleted, counter, renewed, previous, .. } =
+        outcome.map_err(keyspace_error)?;
+    Ok(Outcome {
+        applied,
+        sequence: sequence.map(u64::from),
+        tail: tail.0,
+        deleted,
+        renewed,
+        counter,
+        previous,
+    })
+}

@@ -1,0 +1,161 @@
+//! `DirectoryView`: a snapshot of the engine as a view.
+
+use std::io::Read as _;
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pentad_engine::{Entry, Snapshot, Timestamp, Value};
+use pentad_keyspace::{
+    Aged, Bytes, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan, Values, View, async_trait,
+};
+
+use crate::errors::{keyspace_error, of_stream};
+
+/// The length of the pieces of a value.
+const PIECE_BYTES: u64 = 1 << 20;
+
+/// A snapshot of the engine as a [`View`]. Its values are read in place.
+#[derive(Clone, Debug)]
+pub struct DirectoryView(pub Snapshot);
+
+impl DirectoryView {
+    fn rows(
+        &self,
+        scan: &Scan,
+        rows: impl DoubleEndedIterator<Item = pentad_engine::Result<Row>> + Send + 'static,
+    ) -> Items<Row> {
+        let snapshot = scan.deadlines.then(|| self.0.clone());
+        let row = move |row: pentad_engine::Result<Row>| {
+            let mut row = row.map_err(keyspace_error)?;
+            if let Some(snapshot) = &snapshot {
+                let info = snapshot.entry_info(&row.key).map_err(keyspace_error)?;
+                row.deadline = on_the_wall_clock(snapshot, info.and_then(|info| info.deadline));
+            }
+            Ok(row)
+        };
+        if scan.reverse {
+            stream::iter(rows.rev().take(scan.limit).map(row)).boxed()
+        } else {
+            stream::iter(rows.take(scan.limit).map(row)).boxed()
+        }
+    }
+}
+
+#[async_trait]
+impl View for DirectoryView {
+    fn sequence(&self) -> u64 {
+        self.0.sequence().0
+    }
+
+    fn time(&self) -> u64 {
+        self.0.to_wall_time(self.0.time()).0
+    }
+
+    async fn get(&self, lookup: Lookup<'_>) -> Result<Option<Bytes>> {
+        let value = match lookup {
+            Lookup::Key(key) => self.0.get(key),
+            Lookup::KeyOrHash(key) => self.0.get_with_hashed(key),
+            Lookup::Hash(hash) => self.0.get_hashed(hash),
+        };
+        Ok(value.map_err(keyspace_error)?.map(Bytes::from))
+    }
+
+    async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
+        // The joint lookup of keys is much faster than single ones.
+        let keys: Vec<&[u8]> = lookups.iter().filter_map(key_of).collect();
+        let mut found = self.0.get_many(&keys).map_err(keyspace_error)?.into_iter();
+        let mut values = Vec::with_capacity(lookups.len());
+        for lookup in lookups {
+            values.push(match (lookup, key_of(lookup).and_then(|_| found.next()?)) {
+                (Lookup::Key(_), value) | (_, value @ Some(_)) => value.map(Bytes::from),
+                (_, None) => self.get(*lookup).await?,
+            });
+        }
+        Ok(values)
+    }
+
+    async fn info(&self, lookup: Lookup<'_>) -> Result<Option<Info>> {
+        let info = match lookup {
+            Lookup::Key(key) => self.0.entry_info(key),
+            Lookup::KeyOrHash(key) => self.0.entry_info_with_hashed(key),
+            Lookup::Hash(hash) => self.0.entry_info_hashed(hash),
+        };
+        Ok(info.map_err(keyspace_error)?.map(|info| Info {
+            sequence: info.sequence.0,
+            created: info.created.map(u64::from),
+            versions: info.versions,
+            length: info.length,
+            checksum: u32::from_le_bytes(info.checksum),
+            deadline: on_the_wall_clock(&self.0, info.deadline),
+            offset: info.log_offset.0,
+        }))
+    }
+
+    async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
+        let Lookup::Key(key) = lookup else {
+            return Ok(self.get(lookup).await?.map(|value| stream::iter([Ok(value)]).boxed()));
+        };
+        // A reader verifies piece by piece, so the first byte does not wait for the checksum of the last.
+        let Some(reader) = self.0.reader(key).map_err(keyspace_error)? else { return Ok(None) };
+        let pieces = stream::try_unfold(reader, async |mut reader| {
+            let mut piece =
+                Vec::with_capacity(usize::try_from(reader.length().min(PIECE_BYTES)).unwrap_or(0));
+            (&mut reader).take(PIECE_BYTES).read_to_end(&mut piece).map_err(of_stream)?;
+            Ok((!piece.is_empty()).then(|| (piece.into(), reader)))
+        });
+        Ok(Some(pieces.boxed()))
+    }
+
+    fn scan(&self, scan: Scan) -> Items<Row> {
+        let range = self.0.range(scan.range.clone());
+        let row = |key, value: Option<Value>| Row { key, value: value.map(Bytes::from), deadline: None };
+        match scan.values {
+            Values::None => self.rows(&scan, range.keys().map(move |key| Ok(row(key?, None)))),
+            // A value in place takes no memory, however long it is.
+            Values::All | Values::Short => {
+                self.rows(&scan, range.map(move |pair| pair.map(|(key, value)| row(key, Some(value)))))
+            }
+        }
+    }
+
+    async fn count(&self, range: KeyRange) -> Result<u64> {
+        self.0.count(range).map_err(keyspace_error)
+    }
+
+    async fn estimate(&self, range: KeyRange) -> Result<Estimate> {
+        let estimate = self.0.estimate(range).map_err(keyspace_error)?;
+        Ok(Estimate { keys: estimate.keys, bytes: estimate.bytes })
+    }
+
+    fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {
+        let snapshot = self.0.clone();
+        // The engine sorts all entries first, and may have to wait for a compaction.
+        let sorted = async move {
+            let entries =
+                pentad_keyspace::on_thread("pentad-list", move |_| snapshot.newest_first())?.await?;
+            Ok::<_, pentad_keyspace::Error>(stream::iter(entries.map_err(keyspace_error)?.take(limit).map(
+                move |entry| {
+                    let Entry { key, key_hash, value, sequence, .. } = entry.map_err(keyspace_error)?;
+                    let value = (values != Values::None).then(|| value.into());
+                    Ok(Aged { key, hash: key_hash, value, sequence: sequence.0 })
+                },
+            )))
+        };
+        stream::once(sorted).try_flatten().boxed()
+    }
+
+    async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
+        Ok(self.0.in_namespace(name).map_err(keyspace_error)?.map(|snapshot| Arc::new(Self(snapshot)) as _))
+    }
+}
+
+fn key_of<'k>(lookup: &Lookup<'k>) -> Option<&'k [u8]> {
+    match lookup {
+        Lookup::Key(key) | Lookup::KeyOrHash(key) => Some(key),
+        Lookup::Hash(_) => None,
+    }
+}
+
+fn on_the_wall_clock(snapshot: &Snapshot, deadline: Option<Timestamp>) -> Option<u64> {
+    deadline.map(|deadline| snapshot.to_wall_time(deadline).0)
+}
