@@ -12,7 +12,7 @@ use futures_util::stream::{self, StreamExt as _};
 
 use crate::batch::{Batch, Content, Durability, Expect, Expiry, Outcome, Step};
 use crate::error::{Error, ErrorKind, Result};
-use crate::keyspace::{At, Keyspace, Turn};
+use crate::keyspace::{At, Consistency, Keyspace, Turn};
 use crate::range::KeyRange;
 use crate::view::{Info, Items, Lookup, Row, Scan, View};
 
@@ -46,6 +46,9 @@ pub struct Transaction {
     ranges: Vec<KeyRange>,
     /// Each write has the rank of the first change to its key, so that the commit lists them in that order.
     writes: BTreeMap<Bytes, (usize, Write)>,
+    written_bytes: u64,
+    /// The keys that the commit has tried to write. The turn of the next attempt covers them.
+    targets: Vec<KeyRange>,
     durability: Durability,
     attempt: u32,
     turn: Option<Turn>,
@@ -56,6 +59,15 @@ enum Write {
     Put(Bytes, Expiry),
     SetExpiry(Expiry),
     Delete,
+}
+
+impl Write {
+    fn bytes(&self) -> u64 {
+        match self {
+            Self::Put(value, _) => value.len() as u64,
+            Self::SetExpiry(_) | Self::Delete => 0,
+        }
+    }
 }
 
 /// An entry as a transaction would leave it, without its value.
@@ -76,28 +88,64 @@ impl Transaction {
     ///
     /// As [`Keyspace::view`].
     pub async fn begin(keyspace: Arc<dyn Keyspace>) -> Result<Self> {
-        let view = keyspace.view(At::NOW).await?;
-        let (keys, ranges, writes, durability) = Default::default();
-        Ok(Self { keyspace, view, keys, ranges, writes, durability, attempt: 1, turn: None })
+        Self::begin_with(keyspace, Consistency::Linearizable).await
+    }
+
+    /// As [`Transaction::begin`], on a view that may lag behind. This saves a round trip if the transaction reads
+    /// nothing. A commit after a stale read is a conflict.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keyspace::view`].
+    pub async fn begin_with(keyspace: Arc<dyn Keyspace>, consistency: Consistency) -> Result<Self> {
+        let view = keyspace.view(At::Now(consistency)).await?;
+        let (keys, ranges, writes, written_bytes, targets, durability, turn) = Default::default();
+        Ok(Self {
+            keyspace,
+            view,
+            keys,
+            ranges,
+            writes,
+            written_bytes,
+            targets,
+            durability,
+            attempt: 1,
+            turn,
+        })
     }
 
     /// Begins the next attempt after a conflict. It first waits for [its turn](Keyspace::turn) on the keys that
-    /// this attempt has read.
+    /// this attempt has read or written.
     ///
     /// # Errors
     ///
     /// As [`Keyspace::view`]. [`ErrorKind::Conflict`] after a hundred attempts.
     pub async fn again(self) -> Result<Self> {
-        let Self { keyspace, view, keys, mut ranges, attempt, turn, .. } = self;
+        let Self { keyspace, view, keys, mut ranges, targets, attempt, turn, .. } = self;
         drop((view, turn));
         if attempt >= ATTEMPTS_MAX {
             let text =
                 format!("other commits changed the same keys {attempt} times meanwhile; nothing was written");
             return Err(Error::new(ErrorKind::Conflict, text));
         }
-        ranges.extend(keys.into_keys().map(KeyRange::only));
+        ranges.extend(keys.into_keys().map(KeyRange::only).chain(targets));
         let turn = keyspace.turn(&ranges).await?;
         Ok(Self { attempt: attempt + 1, turn, ..Self::begin(keyspace).await? })
+    }
+
+    /// The keyspace of the transaction.
+    pub fn keyspace(&self) -> &Arc<dyn Keyspace> {
+        &self.keyspace
+    }
+
+    /// Whether the transaction has changed `key`.
+    pub fn has_written(&self, key: impl AsRef<[u8]>) -> bool {
+        self.writes.contains_key(key.as_ref())
+    }
+
+    /// The bytes of the values that the commit will write.
+    pub fn written_bytes(&self) -> u64 {
+        self.written_bytes
     }
 
     /// The view of the transaction, without its writes. The commit does not depend on reads from it.
@@ -235,7 +283,9 @@ impl Transaction {
 
     fn write(&mut self, key: &[u8], write: Write) -> &mut Self {
         let rank = self.writes.get(key).map_or(self.writes.len(), |(rank, _)| *rank);
-        self.writes.insert(Bytes::copy_from_slice(key), (rank, write));
+        self.written_bytes += write.bytes();
+        let replaced = self.writes.insert(Bytes::copy_from_slice(key), (rank, write));
+        self.written_bytes -= replaced.map_or(0, |(_, write)| write.bytes());
         self
     }
 
@@ -293,6 +343,10 @@ impl Transaction {
             Write::Delete => Step::Delete { key },
         }));
         batch.steps.extend(more);
+        self.written_bytes = 0;
+        if !(self.keys.is_empty() && self.ranges.is_empty()) {
+            self.targets = targets_of(&batch);
+        }
         (batch.durability, batch.turn) = (self.durability, self.turn.as_ref().map(|turn| turn.id));
         Ok(Some(batch))
     }
@@ -302,6 +356,29 @@ impl Transaction {
         let text = "another commit has changed what the transaction read; nothing was written, run it again";
         Some(outcome?).filter(|outcome| outcome.applied).ok_or_else(|| Error::new(ErrorKind::Conflict, text))
     }
+}
+
+/// The keys that a batch writes before it selects another namespace.
+fn targets_of(batch: &Batch) -> Vec<KeyRange> {
+    let mut targets = Vec::new();
+    for step in &batch.steps {
+        match step {
+            Step::InNamespace(_) => break,
+            Step::Put { key, .. }
+            | Step::Delete { key }
+            | Step::DeleteWithHashed { key }
+            | Step::Increment { key, .. }
+            | Step::SetExpiry { key, .. } => targets.push(KeyRange::only(key.clone())),
+            Step::Rename { from, to } => targets.extend([from, to].map(|key| KeyRange::only(key.clone()))),
+            Step::DeleteRange { range } => targets.push(range.clone()),
+            Step::When { .. }
+            | Step::WhenRange { .. }
+            | Step::PutHashed { .. }
+            | Step::DeleteHashed { .. }
+            | Step::DropNamespace(_) => {}
+        }
+    }
+    targets
 }
 
 fn nothing_written() -> Outcome {
