@@ -7,8 +7,10 @@ use std::path::PathBuf;
 
 use prost_types::FileDescriptorSet;
 
-const FILES: [&str; 5] = [
+const FILES: [&str; 7] = [
     "pentad/v1/command.proto",
+    "pentad/v1/turn.proto",
+    "pentad/v1/view.proto",
     "pentad/v1/keys.proto",
     "pentad/v1/cluster.proto",
     "pentad/v1/peer.proto",
@@ -34,9 +36,35 @@ const OF_LATEST: Additions = &[
 /// The same for `wire::complete`. New additions go here.
 const OF_COMPLETE: Additions = &[
     ("AppendRequest", &["acknowledged", "former_cluster_ids"]),
-    ("AppendResponse", &["applied_index", "version"]),
+    ("AppendResponse", &["applied_index", "version", "level"]),
+    ("Call", &["view", "turn"]),
+    ("Calls", &[]),
+    ("Command", &["extended_write", "known_level"]),
+    ("CommandResult", &[]),
+    ("Condition", &["range", "staged_value"]),
+    ("ForwardRequest", &[]),
+    ("Greeting", &["level"]),
+    ("JoinRequest", &["level"]),
+    ("Keys", &[]),
     ("MembersResponse", &["health"]),
+    (
+        "Operation",
+        &["put_hashed", "delete_with_hashed", "delete_hashed", "put_staged", "stage", "staged_write", "tail"],
+    ),
+    ("Replies", &[]),
+    ("Reply", &["view", "turn"]),
     ("StatusResponse", &["health", "why_no_commits", "former_cluster_ids"]),
+    ("Write", &[]),
+    ("WriteRequest", &["turn"]),
+    ("WriteResult", &["tail", "last_sequence"]),
+];
+
+/// The files whose last messages only `wire::complete` has, each with the last message that `wire` has too.
+const LAST_RELEASED: [(&str, Option<&str>); 4] = [
+    ("pentad/v1/command.proto", Some("LeaderHint")),
+    ("pentad/v1/keys.proto", Some("Reply")),
+    ("pentad/v1/turn.proto", None),
+    ("pentad/v1/view.proto", None),
 ];
 
 fn added(additions: Additions, item: &str) -> Option<&'static [&'static str]> {
@@ -49,9 +77,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // The reflection service returns these descriptors unchanged.
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("pentad.v1.bin"), prost::Message::encode_to_vec(&descriptors))?;
-    let latest = without(OF_COMPLETE, descriptors.clone());
-    generate_part(descriptors, &[OF_LATEST, OF_COMPLETE], out.join("complete"))?;
-    generate_part(latest.clone(), &[OF_LATEST], out.join("latest"))?;
+    let mut latest = without(OF_COMPLETE, descriptors.clone());
+    let unreleased = take_unreleased(&mut latest);
+    let is_latest = |item: &str| added(OF_LATEST, item).is_some();
+    let is_complete = |item: &str| {
+        is_latest(item) || added(OF_COMPLETE, item).is_some() || unreleased.iter().any(|name| name == item)
+    };
+    generate_part(descriptors, is_complete, out.join("complete"))?;
+    generate_part(latest.clone(), is_latest, out.join("latest"))?;
     Ok(tonic_prost_build::configure().bytes(".").compile_fds(without(OF_LATEST, latest))?)
 }
 
@@ -67,6 +100,20 @@ fn without(additions: Additions, mut descriptors: FileDescriptorSet) -> FileDesc
     descriptors
 }
 
+/// Removes the messages and enums that only `wire::complete` has, and returns their names.
+fn take_unreleased(descriptors: &mut FileDescriptorSet) -> Vec<String> {
+    let mut names = Vec::new();
+    for file in &mut descriptors.file {
+        let Some((_, last)) = LAST_RELEASED.iter().find(|(name, _)| *name == file.name()) else { continue };
+        let kept = file.message_type.iter().position(|message| Some(message.name()) == *last);
+        names.extend(file.message_type.drain(kept.map_or(0, |last| last + 1)..).filter_map(|item| item.name));
+        if last.is_none() {
+            names.extend(file.enum_type.drain(..).filter_map(|item| item.name));
+        }
+    }
+    names
+}
+
 /// Comments are found by position, so additions have to stand last.
 fn remove_last<T>(added: Option<&[&str]>, items: &mut Vec<T>, name: fn(&T) -> &str) {
     let added = added.unwrap_or_default();
@@ -78,13 +125,12 @@ fn remove_last<T>(added: Option<&[&str]>, items: &mut Vec<T>, name: fn(&T) -> &s
     );
 }
 
-/// Generates the items that `lists` name. All others refer to `wire`.
+/// Generates the items that `is_listed` accepts. All others refer to `wire`.
 fn generate_part(
     mut descriptors: FileDescriptorSet,
-    lists: &[Additions],
+    is_listed: impl Fn(&str) -> bool,
     out: PathBuf,
 ) -> std::io::Result<()> {
-    let is_listed = |item: &str| lists.iter().any(|additions| added(additions, item).is_some());
     std::fs::create_dir_all(&out)?;
     let mut builder = tonic_prost_build::configure().bytes(".").out_dir(out);
     for file in &mut descriptors.file {

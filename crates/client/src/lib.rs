@@ -24,6 +24,7 @@ mod batch;
 mod caller;
 mod client;
 mod client_api;
+mod complete;
 mod failure;
 mod keys;
 mod kv_backend;
@@ -40,6 +41,7 @@ pub use client::{
     BackupStream, Client, ClientBuilder, Cluster, NewestFirst, Watch, WatchEvent, WatchFilter, WatchFrom,
 };
 pub use client_api::Members;
+pub use complete::CompleteCaller;
 pub use keys::{Keys, Page, PageRequest};
 pub use kv_backend::TextKeys;
 pub use limits::{

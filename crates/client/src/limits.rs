@@ -5,7 +5,7 @@
 
 use prost::Message as _;
 
-use crate::wire::{self, Failure, Write, condition, operation};
+use crate::wire::complete::{self as wire, Failure, Write, condition, operation};
 
 /// Maximum length of a message with its framing: 64 MiB. It limits writes and responses.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -30,6 +30,17 @@ pub const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// The version of the protocol that this crate speaks.
 pub const PROTOCOL_VERSION: u32 = 1;
+
+impl crate::wire::Write {
+    /// Refuses a write that does not fit into one message. The message gives the limit and the actual size.
+    ///
+    /// # Errors
+    ///
+    /// `INVALID_INPUT`.
+    pub fn check_limits(&self) -> Result<(), Failure> {
+        Write::from(self.clone()).check_limits()
+    }
+}
 
 impl Write {
     /// Refuses a write beyond a limit. The message gives the limit and the actual size.
@@ -56,6 +67,8 @@ impl Write {
                     bytes += put.key.len() + put.value.len();
                 }
                 Some(operation::Kind::Delete(wire::Delete { key }))
+                | Some(operation::Kind::DeleteWithHashed(wire::Delete { key }))
+                | Some(operation::Kind::PutStaged(wire::PutStaged { key, .. }))
                 | Some(operation::Kind::Increment(wire::Increment { key, .. }))
                 | Some(operation::Kind::SetExpiry(wire::SetExpiry { key, .. })) => {
                     check_key(key)?;
@@ -71,7 +84,18 @@ impl Write {
                     | operation::Kind::MakeNamespace(namespace)
                     | operation::Kind::DropNamespace(namespace),
                 ) => bytes += namespace.name.len(),
-                Some(operation::Kind::DeleteRange(_)) | None => {}
+                Some(operation::Kind::PutHashed(put)) => {
+                    check("bytes in a value", put.value.len(), VALUE_BYTES_MAX)?;
+                    bytes += put.value.len();
+                }
+                Some(
+                    operation::Kind::DeleteRange(_)
+                    | operation::Kind::DeleteHashed(_)
+                    | operation::Kind::Stage(_)
+                    | operation::Kind::StagedWrite(_)
+                    | operation::Kind::Tail(_),
+                )
+                | None => {}
             }
         }
         check("bytes of keys and values in a write", bytes, WRITE_BYTES_MAX)?;
@@ -93,6 +117,7 @@ fn check(what: &str, actual: usize, limit: usize) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::Write;
     use crate::{Batch, Expect};
 
     fn refusal(fill: impl FnOnce(&mut Batch) -> &mut Batch) -> String {

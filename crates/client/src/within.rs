@@ -91,7 +91,7 @@ impl call::Kind {
 }
 
 impl within_request::Kind {
-    fn consistency(&self) -> Consistency {
+    pub(crate) fn consistency(&self) -> Consistency {
         match self {
             Self::Get(request) => request.consistency(),
             Self::GetMulti(request) => request.consistency(),

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use pentad_client::wire::{self, call, reply};
-use pentad_client::{Caller, Failure, InterfaceLimits};
+use pentad_client::wire;
+use pentad_client::wire::complete::{Call, call, reply};
+use pentad_client::{Caller, CompleteCaller, Failure, InterfaceLimits};
 
 use crate::error::{Error, ErrorKind};
 use crate::node::Node;
 
-impl Caller for Node {
-    async fn call(&self, kind: call::Kind) -> Result<reply::Kind, Failure> {
-        match Self::call(self, wire::Call { number: 0, timeout_ms: 0, kind: Some(kind) }).await.kind {
+impl CompleteCaller for Node {
+    async fn call_complete(&self, kind: call::Kind) -> Result<reply::Kind, Failure> {
+        match self.answer(Call { number: 0, timeout_ms: 0, kind: Some(kind) }).await.kind {
             Some(reply::Kind::Failure(failure)) => Err(failure),
             Some(kind) => Ok(kind),
             None => {
@@ -18,6 +19,15 @@ impl Caller for Node {
                 Err(error.with_unknown_outcome().into())
             }
         }
+    }
+}
+
+impl Caller for Node {
+    fn call(
+        &self,
+        kind: wire::call::Kind,
+    ) -> impl Future<Output = Result<wire::reply::Kind, Failure>> + Send {
+        self.call_released(kind)
     }
 
     async fn members(&self) -> Result<wire::MembersResponse, Failure> {

@@ -11,8 +11,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
-use pentad_client::wire::complete::{self as wire, WatchRequest, WatchResponse, call, reply};
-use pentad_client::{Caller, Failure, FailureKind, InterfaceLimits};
+use pentad_client::wire::complete::{self as wire, WatchRequest, WatchResponse};
+use pentad_client::wire::{call, reply};
+use pentad_client::{Caller, CompleteCaller, Failure, FailureKind, InterfaceLimits};
 use pentad_engine::Store;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -174,7 +175,7 @@ impl Guest {
     ///
     /// The token does not permit the call, or the node cannot be sure to have everything.
     pub async fn replica_for(&self, call: &call::Kind) -> std::result::Result<Store, Failure> {
-        self.access.check(call)?;
+        self.access.check(&call.clone().into())?;
         self.access.count()?;
         let until = Instant::now() + READ_MAX;
         let store = self.shared.store_for(call.consistency(), until).await?;
@@ -187,7 +188,7 @@ impl Guest {
     ///
     /// It does not.
     pub fn permits(&self, call: &call::Kind) -> std::result::Result<(), Failure> {
-        self.access.check(call)
+        self.access.check(&call.clone().into())
     }
 
     /// The same client for a protocol that looks at keys before it writes them, for example to count the keys
@@ -231,14 +232,23 @@ impl Guest {
     }
 }
 
-impl Caller for Guest {
-    async fn call(&self, kind: call::Kind) -> std::result::Result<reply::Kind, Failure> {
+impl CompleteCaller for Guest {
+    async fn call_complete(&self, kind: wire::call::Kind) -> std::result::Result<wire::reply::Kind, Failure> {
         let call = wire::Call { number: 0, timeout_ms: 0, kind: Some(kind) };
         match self.answers.call(call).await.kind {
-            Some(reply::Kind::Failure(failure)) => Err(failure),
+            Some(wire::reply::Kind::Failure(failure)) => Err(failure),
             Some(kind) => Ok(kind),
             None => Err(Failure::new(FailureKind::Unsupported, "the call got no answer")),
         }
+    }
+}
+
+impl Caller for Guest {
+    fn call(
+        &self,
+        kind: call::Kind,
+    ) -> impl Future<Output = std::result::Result<reply::Kind, Failure>> + Send {
+        self.call_released(kind)
     }
 
     async fn members(&self) -> std::result::Result<pentad_client::wire::MembersResponse, Failure> {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::wire::{self, call, operation, reply};
+use pentad_client::wire::complete::{self as wire, call, operation, reply};
 use pentad_engine::{Sequence, Store, Value};
 use pentad_traits::{StoreEngine, scan_bounds};
 
@@ -67,8 +67,7 @@ impl Node {
     fn decide_numbered(&self, operations: Vec<operation::Kind>) -> Result<u64, String> {
         let operations = operations.into_iter().map(|kind| wire::Operation { kind: Some(kind) }).collect();
         let write = wire::Write { operations, always: true, ..wire::Write::default() };
-        let decided =
-            self.decide(call::Kind::Write(wire::WriteRequest { write: Some(write), request: None }))?;
+        let decided = self.decide(write.into())?;
         match decided {
             reply::Kind::Write(wire::WriteResult { sequence: Some(sequence), .. }) => Ok(sequence),
             _ => Err("a commit was acknowledged without a sequence".to_owned()),

@@ -44,11 +44,7 @@ pub(crate) struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self {
-            key_bytes_max: KEY_BYTES_MAX,
-            kv_value_bytes_max: VALUE_BYTES_MAX,
-            kv_keys_max: None,
-        }
+        Self { key_bytes_max: KEY_BYTES_MAX, kv_value_bytes_max: VALUE_BYTES_MAX, kv_keys_max: None }
     }
 }
 

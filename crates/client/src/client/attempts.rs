@@ -10,7 +10,7 @@ use pentad_traits::ErrorCode;
 
 use super::backoff::Backoff;
 use super::link::Unanswered;
-use crate::wire::{Failure, FailureKind, reply};
+use crate::wire::complete::{Failure, FailureKind, reply};
 
 /// The attempts of one call.
 #[derive(Debug, Default)]

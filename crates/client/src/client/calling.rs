@@ -31,7 +31,7 @@ impl Client {
         let until = Instant::now() + self.deadline;
         let (is_write, open) = self.number(&mut kind);
         let bytes = checked_length(&kind)?;
-        let is_eventual = consistency(&kind) == Some(Consistency::Eventual);
+        let is_eventual = kind.consistency() == Consistency::Eventual;
         let mut attempts = Attempts::new(is_write);
         loop {
             let link = match is_eventual {
@@ -176,6 +176,8 @@ fn fitting(call: &call::Kind, reply: reply::Kind) -> Result<reply::Kind, Unanswe
             | (call::Kind::Batch(_), reply::Kind::Batch(_))
             | (call::Kind::PruneBatches(_), reply::Kind::PruneBatches(_))
             | (call::Kind::Namespaces(_), reply::Kind::Namespaces(_))
+            | (call::Kind::View(_), reply::Kind::View(_))
+            | (call::Kind::Turn(_), reply::Kind::Turn(_))
     ) || matches!(
         (call, &reply),
         (call::Kind::Within(WithinRequest { kind: Some(kind), .. }), reply) if is_read_by(kind, reply)
@@ -196,14 +198,6 @@ fn is_read_by(kind: &within_request::Kind, reply: &reply::Kind) -> bool {
             | (Kind::Extent(_), reply::Kind::Extent(_))
             | (Kind::Batch(_), reply::Kind::Batch(_))
     )
-}
-
-/// The consistency that a call needs; `None` for a write.
-fn consistency(kind: &call::Kind) -> Option<Consistency> {
-    match kind {
-        call::Kind::Write(_) | call::Kind::PruneBatches(_) => None,
-        read => Some(read.consistency()),
-    }
 }
 
 /// Whether a call asks for a further page of a listing.
@@ -233,6 +227,8 @@ fn checked_length(kind: &call::Kind) -> Result<usize, Failure> {
         call::Kind::PruneBatches(request) => request.encoded_len(),
         call::Kind::Within(request) => request.encoded_len(),
         call::Kind::Namespaces(request) => request.encoded_len(),
+        call::Kind::View(request) => request.encoded_len(),
+        call::Kind::Turn(request) => request.encoded_len(),
     };
     if bytes > CALL_BYTES_MAX {
         return Err(Failure::invalid(format!(

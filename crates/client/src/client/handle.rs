@@ -13,9 +13,10 @@ use super::newest_first::NewestFirst;
 use super::session::Session;
 use super::watch::{Watch, WatchFilter, WatchFrom};
 use crate::caller::{Caller, InterfaceLimits};
+use crate::complete::CompleteCaller;
 use crate::keys::Keys;
 use crate::tokens::Tokens;
-use crate::wire::{Failure, MembersResponse, NewestFirstRequest, call, reply};
+use crate::wire::{Failure, MembersResponse, NewestFirstRequest, call, complete, reply};
 
 /// A client of a cluster. It can use any node.
 ///
@@ -126,9 +127,18 @@ impl Client {
     }
 }
 
+impl CompleteCaller for Client {
+    fn call_complete(
+        &self,
+        kind: complete::call::Kind,
+    ) -> impl Future<Output = Result<complete::reply::Kind, Failure>> + Send {
+        self.see_through(kind)
+    }
+}
+
 impl Caller for Client {
-    async fn call(&self, kind: call::Kind) -> Result<reply::Kind, Failure> {
-        self.see_through(kind).await
+    fn call(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send {
+        self.call_released(kind)
     }
 
     async fn members(&self) -> Result<MembersResponse, Failure> {

@@ -21,8 +21,8 @@ use tonic::{Status, Streaming};
 use super::address::Route;
 use crate::failure::heard;
 use crate::limits::MESSAGE_BYTES_MAX;
-use crate::wire::keys_client::KeysClient;
-use crate::wire::{Call, Calls, Failure, FailureKind, Replies, call, reply};
+use crate::wire::complete::keys_client::KeysClient;
+use crate::wire::complete::{Call, Calls, Failure, FailureKind, Replies, call, reply};
 
 /// Maximum bytes of calls in one message, if it has more than one call.
 const SEND_BYTES_MAX: usize = 1 << 20;

@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pentad_client::security::{Scope, TOKENS, Token, TokenRecord, date};
-use pentad_client::wire::complete::StatusResponse;
-use pentad_client::wire::{NamespacesResponse, call};
+use pentad_client::wire::complete::{NamespacesResponse, StatusResponse, call};
 use pentad_client::{Failure, FailureKind};
 
 use super::rate::{Rate, Rates};

@@ -5,10 +5,12 @@
 //! here.
 
 use pentad_client::security::{Scope, TokenRecord};
-use pentad_client::wire::{
-    Bounds, Write, call, condition::Expect, operation::Kind as Change, within_request::Kind as Read,
+use pentad_client::wire::complete::{
+    Bounds, Write, call, condition::Expect, operation::Kind as Change, stage::Step,
+    within_request::Kind as Read,
 };
 use pentad_engine::escape_key;
+use prost::Message as _;
 
 use super::bearer::is_closed;
 
@@ -64,6 +66,9 @@ fn allows_with(record: &TokenRecord, call: &call::Kind, metadata: Scope) -> Verd
         call::Kind::Extent(_) => own.reached(),
         call::Kind::Batch(_) => own.read_bounds(None),
         call::Kind::PruneBatches(_) => has(record, Scope::Admin),
+        call::Kind::View(_) => has(record, Scope::Admin),
+        // Turns delay other writers.
+        call::Kind::Turn(_) => has(record, Scope::Admin),
         // The reply later omits the namespaces that the token does not cover.
         call::Kind::Namespaces(_) => Ok(()),
         call::Kind::Within(within) => {
@@ -109,14 +114,33 @@ fn allows_write(record: &TokenRecord, write: &Write, metadata: Scope) -> Verdict
             Some(Expect::Absent(_) | Expect::Present(_) | Expect::UnmodifiedSince(_)) => {
                 space.key_with(metadata, &condition.key)?;
             }
-            Some(Expect::Value(_)) | None => space.read(&condition.key)?,
+            Some(Expect::Value(_) | Expect::StagedValue(_)) | None => space.read(&condition.key)?,
+            // The outcome reveals the number of keys in the range.
+            Some(Expect::Range(range)) => {
+                has(record, metadata)?;
+                space.bounds(range.bounds.as_ref())?;
+            }
         }
     }
     space.namespace = "";
     for operation in &write.operations {
         match &operation.kind {
             Some(Change::Put(put)) => space.key(&put.key)?,
-            Some(Change::Delete(delete)) => space.key(&delete.key)?,
+            Some(Change::PutStaged(put)) => space.key(&put.key)?,
+            // A hash may belong to any key.
+            Some(Change::PutHashed(_) | Change::DeleteHashed(_)) => space.bounds(None)?,
+            Some(Change::Stage(stage)) => {
+                // The node refuses a part that it cannot decode, or that stages another.
+                if let Some(Step::Part(part)) = &stage.step
+                    && let Ok(part) = Write::decode(part.clone())
+                    && !part.kinds().any(|kind| matches!(kind, Change::Stage(_)))
+                {
+                    allows_write(record, &part, metadata)?;
+                }
+            }
+            // Each part of the write was checked when it was staged.
+            Some(Change::StagedWrite(_) | Change::Tail(_)) => {}
+            Some(Change::Delete(delete) | Change::DeleteWithHashed(delete)) => space.key(&delete.key)?,
             Some(Change::DeleteRange(delete)) => space.bounds(delete.bounds.as_ref())?,
             // The result reveals the value of the key.
             Some(Change::Increment(increment)) => space.read(&increment.key)?,

@@ -1,7 +1,7 @@
 //! Tests every kind of call and operation inside and outside the rights of a token.
 
 use pentad_client::security::TOKENS;
-use pentad_client::wire::{
+use pentad_client::wire::complete::{
     DeleteRange, GetRequest, Namespace, Operation, PruneBatchesRequest, RangeRequest, WithinRequest,
     WriteRequest, operation,
 };
@@ -40,7 +40,7 @@ fn range(bounds: Bounds) -> call::Kind {
 fn write(fill: impl FnOnce(&mut Batch) -> &mut Batch) -> call::Kind {
     let mut batch = Batch::new();
     fill(&mut batch);
-    call::Kind::Write(WriteRequest { write: Some(batch.into()), request: None })
+    Write::from(pentad_client::wire::Write::from(batch)).into()
 }
 
 fn bounds(start: &'static str, end: &'static str) -> Bounds {

@@ -1,6 +1,6 @@
 //! Replaces durations in a write by times on the leader, so that replicas need no clock of their own.
 
-use pentad_client::wire::{Expiry, Write, expiry::When, operation::Kind};
+use pentad_client::wire::complete::{Expiry, Write, expiry::When, operation::Kind};
 
 /// Replaces every `after_ns` in `write` by a time, counted from `now_ns`; saturates.
 pub(crate) fn fix_times(write: &mut Write, now_ns: u64) {
@@ -20,7 +20,7 @@ pub(crate) fn fix_times(write: &mut Write, now_ns: u64) {
 
 #[cfg(test)]
 mod tests {
-    use pentad_client::wire::{Operation, Put, SetExpiry};
+    use pentad_client::wire::complete::{Operation, Put, SetExpiry};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 //! Invariant: only the leader decides this, before it proposes the write. Replicas follow the kind of the
 //! command.
 
-use pentad_client::wire::{Write, operation::Kind};
+use pentad_client::wire::complete::{Write, operation::Kind};
 use pentad_engine::{BATCH_OPERATIONS_MAX, Store};
 
 use crate::requests::engine_bounds;

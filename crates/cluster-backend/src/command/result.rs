@@ -1,6 +1,6 @@
 //! Converts the outcome of a batch to a message.
 
-use pentad_client::wire::{Previous, WriteResult};
+use pentad_client::wire::complete::{Previous, WriteResult};
 use pentad_engine::Outcome;
 
 /// The result of a write. It omits everything that differs between nodes, such as the tail of the log.
@@ -12,5 +12,6 @@ pub(crate) fn write_result(outcome: &Outcome) -> WriteResult {
         counter: outcome.counter,
         renewed: outcome.renewed,
         previous: outcome.previous.iter().map(|value| Previous { value: value.clone() }).collect(),
+        ..WriteResult::default()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pentad_client::wire::{self, condition, expiry::When, operation::Kind};
+use pentad_client::wire::complete::{self as wire, condition, expiry::When, operation::Kind};
 use pentad_engine::{Batch, Expect, Expiry, Sequence, SharedRecord, Store, Timestamp};
 
 use super::long_put;
@@ -53,7 +53,7 @@ pub(crate) fn batch_of(write: &wire::Write, record: Option<&SharedRecord>, find:
 
 /// Returns the error that [`batch_of`] would find in the write itself, without copying keys or values.
 pub(crate) fn check_kinds(write: &wire::Write) -> Result<()> {
-    if write.conditions.iter().any(|condition| condition.expect.is_none()) {
+    if write.level() > 0 || write.conditions.iter().any(|condition| condition.expect.is_none()) {
         return Err(unknown("condition"));
     }
     write.operations.iter().try_for_each(|operation| {
@@ -67,6 +67,7 @@ pub(crate) fn check_kinds(write: &wire::Write) -> Result<()> {
             | Kind::Within(_)
             | Kind::MakeNamespace(_)
             | Kind::DropNamespace(_) => Ok(()),
+            _ => Err(unknown("operation")),
         }
     })
 }
@@ -80,7 +81,9 @@ fn select_namespace(batch: &mut Batch, namespace: &wire::Namespace, find: Find<'
 
 fn expect_of(expect: &condition::Expect) -> Result<Expect> {
     Ok(match expect {
-        condition::Expect::Within(_) => return Err(unknown("condition")),
+        condition::Expect::Within(_) | condition::Expect::Range(_) | condition::Expect::StagedValue(_) => {
+            return Err(unknown("condition"));
+        }
         condition::Expect::Absent(_) => Expect::Absent,
         condition::Expect::Present(_) => Expect::Present,
         condition::Expect::Value(value) => Expect::Value(value.clone()),
@@ -108,6 +111,7 @@ fn add(
         Kind::Within(namespace) => return select_namespace(batch, namespace, find),
         Kind::MakeNamespace(_) => batch,
         Kind::DropNamespace(namespace) => batch.drop_namespace(&namespace.name),
+        _ => return Err(unknown("operation")),
     };
     Ok(())
 }

@@ -47,19 +47,14 @@ impl Shared {
     async fn answer_kind(self: &Arc<Self>, kind: call::Kind, until: Instant) -> Result<reply::Kind> {
         self.check_belongs()?;
         match kind {
-            call::Kind::Write(write) => {
-                let wire::WriteRequest { write, request } = write;
-                let write = write.unwrap_or_default();
-                check_write(&write)?;
+            call::Kind::Write(_) | call::Kind::PruneBatches(_) => {
                 // Boxed, like every path that only some calls take: the future of each call is as large as
                 // its largest path.
-                Box::pin(self.command(Change { kind: command::Kind::Write(write), request }, until)).await
+                Box::pin(self.command(Change::of(kind)?, until)).await
             }
-            call::Kind::PruneBatches(prune) => {
-                let wire::PruneBatchesRequest { prune, request } = prune;
-                let kind = command::Kind::PruneBatches(prune.unwrap_or_default());
-                Box::pin(self.command(Change { kind, request }, until)).await
-            }
+            call::Kind::View(_) => Err(Error::new(ErrorKind::Unsupported, "this node holds no views")),
+            // The leader keeps the queue of turns.
+            call::Kind::Turn(_) => Err(Error::new(ErrorKind::Unsupported, "this node gives no turns")),
             read => self.read(read, until).await,
         }
     }
@@ -101,16 +96,8 @@ impl Shared {
     /// Executes a write that another node has forwarded to this leader.
     pub(crate) async fn answer_as_leader(self: &Arc<Self>, call: wire::Call) -> wire::Reply {
         let (number, until) = (call.number, end_of(&call));
-        let change = match call.kind {
-            Some(call::Kind::Write(wire::WriteRequest { write, request })) => {
-                let write = write.unwrap_or_default();
-                check_write(&write).map(|()| Change { kind: command::Kind::Write(write), request })
-            }
-            Some(call::Kind::PruneBatches(wire::PruneBatchesRequest { prune, request })) => {
-                Ok(Change { kind: command::Kind::PruneBatches(prune.unwrap_or_default()), request })
-            }
-            _ => Err(Error::new(ErrorKind::Unsupported, "only writes are passed on to the leader")),
-        };
+        let Some(kind) = call.kind else { return server::unknown_kind(number) };
+        let change = Change::of(kind);
         let answered = match (change, self.group()) {
             (Ok(change), Ok(group)) => match seams::timeout_at(until, propose(&group, change)).await {
                 Ok(answered) => answered,
@@ -158,16 +145,16 @@ impl Shared {
         }
         let state = group.state();
         match state.leader_hint() {
-            Some(leader) => Box::pin(self.forward(leader, change, until)).await,
+            Some(leader) => Box::pin(self.forward(leader, change.clone().into_call(), until)).await,
             None => Err(no_leader(&state)),
         }
     }
 
-    /// Forwards a change to the leader.
-    async fn forward(
+    /// Forwards a call to the leader.
+    pub(super) async fn forward(
         &self,
         leader: wire::LeaderHint,
-        change: &Change,
+        kind: call::Kind,
         until: Instant,
     ) -> Result<reply::Kind> {
         let mut client = peers::client(self.channel(&leader.address)?);
@@ -175,7 +162,7 @@ impl Shared {
         let call = wire::Call {
             number: 0,
             timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
-            kind: Some(change.clone().into_call()),
+            kind: Some(kind),
         };
         let request = wire::ForwardRequest { header: Some(self.me.header(leader.id)), call: Some(call) };
         let answer = client.forward(request).await.map_err(|status| {
@@ -262,28 +249,45 @@ impl Shared {
 pub(super) struct Change {
     pub(super) kind: command::Kind,
     pub(super) request: Option<wire::RequestId>,
+    /// The turn that the write ends.
+    pub(super) turn: Option<u64>,
 }
 
 impl Change {
-    fn into_call(self) -> call::Kind {
-        let request = self.request;
-        match self.kind {
-            command::Kind::PruneBatches(prune) => {
-                call::Kind::PruneBatches(wire::PruneBatchesRequest { prune: Some(prune), request })
+    /// Refuses unknown operations and oversized writes before they enter any log.
+    fn of(kind: call::Kind) -> Result<Self> {
+        match kind {
+            call::Kind::Write(wire::WriteRequest { write, request, turn }) => {
+                let write = write.unwrap_or_default();
+                write.check_limits()?;
+                check_kinds(&write)?;
+                Ok(Self { kind: command::Kind::Write(write), request, turn })
             }
-            command::Kind::Write(write) | command::Kind::LargeWrite(write) => {
-                call::Kind::Write(wire::WriteRequest { write: Some(write), request })
+            call::Kind::PruneBatches(wire::PruneBatchesRequest { prune, request }) => {
+                Ok(Self { kind: command::Kind::PruneBatches(prune.unwrap_or_default()), request, turn: None })
             }
-            command::Kind::Clock(_) => {
-                call::Kind::Write(wire::WriteRequest { write: Some(wire::Write::default()), request })
-            }
+            _ => Err(Error::new(ErrorKind::Unsupported, "only writes are passed on to the leader")),
         }
+    }
+
+    fn into_call(self) -> call::Kind {
+        let Self { kind, request, turn } = self;
+        let write = match kind {
+            command::Kind::PruneBatches(prune) => {
+                return call::Kind::PruneBatches(wire::PruneBatchesRequest { prune: Some(prune), request });
+            }
+            command::Kind::Write(write)
+            | command::Kind::LargeWrite(write)
+            | command::Kind::ExtendedWrite(write) => write,
+            command::Kind::Clock(_) => wire::Write::default(),
+        };
+        call::Kind::Write(wire::WriteRequest { write: Some(write), request, turn })
     }
 }
 
 /// Proposes a change on this node, after replacing all durations by times.
 pub(super) async fn propose(group: &Group, change: Change) -> Result<reply::Kind> {
-    let Change { mut kind, request } = change;
+    let Change { mut kind, request, .. } = change;
     // A node that is not the leader refuses the change for that reason, so it needs no room.
     let _room = match group.is_leader() && takes_room(&kind) {
         true => Some(group.room().admit_within(bytes_of(&kind) as u64, ROOM_WAIT_MAX).await?),
@@ -299,7 +303,8 @@ pub(super) async fn propose(group: &Group, change: Change) -> Result<reply::Kind
             kind = command::Kind::LargeWrite(std::mem::take(write));
         }
     }
-    let result = group.propose(wire::Command { time_ns, request, kind: Some(kind) }).await?;
+    let result =
+        group.propose(wire::Command { time_ns, request, kind: Some(kind), known_level: None }).await?;
     match result.result {
         Some(command_result::Result::Write(write)) => Ok(reply::Kind::Write(write)),
         Some(command_result::Result::PruneBatches(pruned)) => Ok(reply::Kind::PruneBatches(pruned)),
@@ -320,14 +325,18 @@ fn takes_room(kind: &command::Kind) -> bool {
         )
     };
     match kind {
-        command::Kind::Write(write) | command::Kind::LargeWrite(write) => !write.operations.iter().all(gives),
+        command::Kind::Write(write)
+        | command::Kind::LargeWrite(write)
+        | command::Kind::ExtendedWrite(write) => !write.operations.iter().all(gives),
         command::Kind::Clock(_) | command::Kind::PruneBatches(_) => false,
     }
 }
 
 fn bytes_of(kind: &command::Kind) -> usize {
     match kind {
-        command::Kind::Write(write) | command::Kind::LargeWrite(write) => write.encoded_len(),
+        command::Kind::Write(write)
+        | command::Kind::LargeWrite(write)
+        | command::Kind::ExtendedWrite(write) => write.encoded_len(),
         command::Kind::Clock(_) | command::Kind::PruneBatches(_) => 0,
     }
 }
@@ -341,14 +350,9 @@ fn end_of(call: &wire::Call) -> Instant {
     seams::now() + limit
 }
 
-/// Refuses unknown operations and oversized writes before they enter any log.
-fn check_write(write: &wire::Write) -> Result<()> {
-    write.check_limits()?;
-    check_kinds(write)
-}
-
+/// Whether the store alone answers a call.
 fn is_read(kind: &call::Kind) -> bool {
-    !matches!(kind, call::Kind::Write(_) | call::Kind::PruneBatches(_))
+    !kind.is_write() && !matches!(kind, call::Kind::View(_) | call::Kind::Turn(_))
 }
 
 /// The certainty that a read needs of the read index; `None` for an eventual read.

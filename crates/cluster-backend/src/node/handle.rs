@@ -101,6 +101,10 @@ impl Node {
 
     /// Executes a call of a client.
     pub async fn call(&self, call: wire::Call) -> wire::Reply {
+        self.answer(call.into()).await.into()
+    }
+
+    pub(crate) async fn answer(&self, call: wire::complete::Call) -> wire::complete::Reply {
         let call = match self.shared().answer_here(call).await {
             Ok(reply) => return reply,
             Err(call) => call,
@@ -109,7 +113,7 @@ impl Node {
         let reply = self.running.handle.spawn(async move { shared.answer(call).await }).await;
         reply.unwrap_or_else(|_| {
             let failure = closed().with_unknown_outcome().into();
-            wire::Reply { number, kind: Some(wire::reply::Kind::Failure(failure)) }
+            crate::server::reply(number, wire::complete::reply::Kind::Failure(failure))
         })
     }
 

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::wire;
+use pentad_client::wire::complete as wire;
 
 use super::identity::{Identity, Stage};
 use super::shared::Shared;
@@ -96,7 +96,7 @@ impl Shared {
 
     async fn ask_to_join(&self, address: &str, becomes_voter: bool) -> Result<wire::JoinResponse> {
         let mut client = peers::cluster_client(self.channel(address)?);
-        let request = wire::JoinRequest { node: Some(self.me.now().to_wire()), becomes_voter };
+        let request = wire::JoinRequest { node: Some(self.me.now().to_wire()), becomes_voter, level: 0 };
         let answer = seams::timeout(GREETING_MAX * 2, client.join(request)).await;
         let answer =
             answer.map_err(|_| Error::new(ErrorKind::Unavailable, format!("{address} gave no answer")))?;
@@ -287,6 +287,7 @@ impl Shared {
             versions: VERSIONS.to_vec(),
             node: Some(self.me.now().to_wire()),
             expected_node_id: 0,
+            level: 0,
         };
         let answer = seams::timeout(GREETING_MAX, client.greet(greeting)).await;
         let unavailable = |why: &str| {

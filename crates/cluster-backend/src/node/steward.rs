@@ -44,7 +44,7 @@ async fn clock(shared: Arc<Shared>) {
         }
         let store = group.view().store();
         if store.next_deadline().is_some_and(|deadline| deadline.0 <= group.time_now()) {
-            let change = Change { kind: command::Kind::Clock(wire::Nothing {}), request: None };
+            let change = Change { kind: command::Kind::Clock(wire::Nothing {}), request: None, turn: None };
             if let Err(error) = propose(&group, change).await {
                 tracing::debug!(%error, "time did not go on");
             }

@@ -51,7 +51,12 @@ fn command() -> wire::Command {
         ..Default::default()
     };
     let request = wire::RequestId { client: Bytes::from(vec![1; 16]), number: 5, settled_below: 4 };
-    wire::Command { time_ns: 1 << 60, request: Some(request), kind: Some(wire::command::Kind::Write(write)) }
+    wire::Command {
+        time_ns: 1 << 60,
+        request: Some(request),
+        kind: Some(wire::command::Kind::Write(write)),
+        known_level: None,
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Dispatches each read to the function that answers it.
 
 use pentad_client::Failure;
-use pentad_client::wire::{WithinRequest, call, reply, within_request};
+use pentad_client::wire::complete::{WithinRequest, call, reply, within_request};
 use pentad_engine::Store;
 
 use super::{log, namespaces, pages, points};
@@ -17,10 +17,12 @@ pub(crate) fn answer(store: &Store, kind: &call::Kind) -> reply::Kind {
         call::Kind::Batch(request) => log::batch(store, request).map(reply::Kind::Batch),
         call::Kind::Namespaces(_) => namespaces::list(store).map(reply::Kind::Namespaces),
         call::Kind::Within(request) => within(store, request),
-        call::Kind::Write(_) | call::Kind::PruneBatches(_) => Err(Failure::new(
-            pentad_client::FailureKind::Unsupported,
-            "a write is not answered from one store",
-        )),
+        call::Kind::Write(_) | call::Kind::PruneBatches(_) | call::Kind::View(_) | call::Kind::Turn(_) => {
+            Err(Failure::new(
+                pentad_client::FailureKind::Unsupported,
+                "this call is not answered from one store",
+            ))
+        }
     };
     answered.unwrap_or_else(reply::Kind::Failure)
 }

@@ -71,7 +71,8 @@ pub(super) fn describe(store: &Store, request: &DescribeRequest) -> Result<Descr
 
 #[cfg(test)]
 mod tests {
-    use pentad_client::{FailureKind, wire::call, wire::reply};
+    use pentad_client::FailureKind;
+    use pentad_client::wire::complete::{call, reply};
 
     use prost::Message as _;
 

@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use futures_util::future::Either;
 use futures_util::{Stream, StreamExt as _};
 use pentad_client::Failure;
-use pentad_client::wire::{
+use pentad_client::wire::complete::{
     Call, NewestFirstRequest, Reply, WatchRequest, reply::Kind, watch_request::Filter,
 };
 use tonic::Request;

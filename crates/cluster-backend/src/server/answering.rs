@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
 use pentad_client::Failure;
-use pentad_client::wire::{Call, NewestFirstRequest, Reply, WatchRequest, WatchResponse};
+use pentad_client::wire::complete::{Call, NewestFirstRequest, Reply, WatchRequest, WatchResponse};
 
 use super::Answers;
 use super::limits::ServiceLimits;

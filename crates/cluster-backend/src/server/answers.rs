@@ -2,8 +2,8 @@
 //! plain store instead.
 
 use futures_util::Stream;
-use pentad_client::wire::{
-    self, Call, NewestFirstRequest, NewestFirstResponse, Reply, WatchRequest, WatchResponse,
+use pentad_client::wire::complete::{
+    self as wire, Call, NewestFirstRequest, NewestFirstResponse, Reply, WatchRequest, WatchResponse,
 };
 use pentad_client::{Failure, FailureKind};
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt as _};
-use pentad_client::wire::{Call, Calls, Replies, Reply, call, reply};
+use pentad_client::wire::complete::{Call, Calls, Replies, Reply, call, reply};
 use pentad_client::{Failure, FailureKind, MESSAGE_BYTES_MAX};
 use prost::Message as _;
 use tokio::time::Instant;
@@ -121,7 +121,7 @@ impl<A: Answers> Work<A> {
     }
 
     fn run(&mut self, call: Call) {
-        let is_write = matches!(call.kind, Some(call::Kind::Write(_) | call::Kind::PruneBatches(_)));
+        let is_write = call.kind.as_ref().is_some_and(call::Kind::is_write);
         let (answer, held) = (self.answers.call(call), self.held.clone());
         self.running.push(Box::pin(async move {
             let reply = fitting(answer.await, is_write);

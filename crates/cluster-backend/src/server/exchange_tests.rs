@@ -3,7 +3,9 @@
 use std::task::Waker;
 
 use futures_util::stream::Empty;
-use pentad_client::wire::{GetRequest, NewestFirstRequest, NewestFirstResponse, WatchRequest, WatchResponse};
+use pentad_client::wire::complete::{
+    GetRequest, NewestFirstRequest, NewestFirstResponse, WatchRequest, WatchResponse,
+};
 
 use super::super::room::Room;
 use super::*;

@@ -9,8 +9,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::Stream;
-use pentad_client::wire::keys_server::{Keys, KeysServer};
-use pentad_client::wire::{
+use pentad_client::wire::complete::keys_server::{Keys, KeysServer};
+use pentad_client::wire::complete::{
     BatchRequest, BatchResponse, Call, Calls, CompareAndSwapRequest, Condition, Delete, DeleteRequest,
     DescribeRequest, DescribeResponse, ExtentRequest, ExtentResponse, GetMultiRequest, GetMultiResponse,
     GetRequest, GetResponse, Increment, IncrementRequest, NewestFirstRequest, Nothing, Operation, Put,
@@ -264,7 +264,7 @@ fn operation(
 ) -> WriteRequest {
     let operations = vec![Operation { kind: Some(kind) }];
     let conditions = condition.into_iter().collect();
-    WriteRequest { write: Some(Write { conditions, operations, ..Write::default() }), request }
+    WriteRequest { write: Some(Write { conditions, operations, ..Write::default() }), request, turn: None }
 }
 
 fn unfit() -> Status {

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use pentad_client::Failure;
-use pentad_client::wire::{
+use pentad_client::wire::complete::{
     Bounds, Call, Consistency, Estimate, ExtentRequest, RangeRequest, RangeResponse, Reply, WithinRequest,
     call, reply::Kind, within_request::Kind as Read,
 };

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::wire::{self, Consistency, call, condition, operation, reply};
+use pentad_client::wire::complete::{self as wire, Consistency, call, condition, operation, reply};
 
 use super::cluster::{cluster, on_node};
 use super::executor::{below, chance, count, pick};
@@ -50,7 +50,7 @@ impl Client {
         let id = wire::RequestId { client: self.id.clone(), number: self.number, settled_below: self.number };
         let (request, attempts) = if chance(700) { (Some(id), 3) } else { (None, 1) };
         let write = Some(wire::Write { conditions, operations, ..Default::default() });
-        let call = call::Kind::Write(wire::WriteRequest { write, request });
+        let call = call::Kind::Write(wire::WriteRequest { write, request, turn: None });
         let mut outcome = Outcome::Refused;
         for _ in 0..attempts {
             let process = cluster().any();

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use pentad_client::wire::{self, Consistency, call, reply};
+use pentad_client::wire::complete::{self as wire, Consistency, call, reply};
 
 use super::client::{ask, put, read};
 use super::cluster::{Cluster, address_of, cluster, machine_at, on_node};
@@ -93,7 +93,7 @@ async fn all_members_serve() -> Option<()> {
 /// Whether a node acknowledges a put.
 pub(super) async fn write_at(process: &Rc<Process>) -> bool {
     let write = wire::Write { operations: vec![put("probe".into(), "".into(), None)], ..Default::default() };
-    let call = call::Kind::Write(wire::WriteRequest { write: Some(write), request: None });
+    let call = call::Kind::from(write);
     matches!(ask(process, call).await, Some(reply::Kind::Write(_)))
 }
 

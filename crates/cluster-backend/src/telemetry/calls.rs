@@ -4,13 +4,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use pentad_client::FailureKind;
-use pentad_client::wire::{call, reply, within_request};
+use pentad_client::wire::complete::{call, reply, within_request};
 
 use super::durations::{Counted, Durations};
 
 /// The kinds of calls, under their names in metrics. A read in a namespace counts as a read of its kind.
-pub(crate) const CALLS: [&str; 9] =
-    ["get", "get_multi", "range", "describe", "extent", "batch", "namespaces", "write", "prune_batches"];
+pub(crate) const CALLS: [&str; 11] = [
+    "get",
+    "get_multi",
+    "range",
+    "describe",
+    "extent",
+    "batch",
+    "namespaces",
+    "write",
+    "prune_batches",
+    "view",
+    "turn",
+];
 
 /// Above the number of failure kinds. A higher number counts as 0, which is unspecified.
 const FAILURES_MAX: usize = 32;
@@ -86,6 +97,8 @@ fn number_of(call: &call::Kind) -> usize {
         call::Kind::Namespaces(_) => "namespaces",
         call::Kind::Write(_) => "write",
         call::Kind::PruneBatches(_) => "prune_batches",
+        call::Kind::View(_) => "view",
+        call::Kind::Turn(_) => "turn",
         call::Kind::Within(within) => match within.kind {
             None | Some(Within::Get(_)) => "get",
             Some(Within::GetMulti(_)) => "get_multi",
@@ -100,7 +113,7 @@ fn number_of(call: &call::Kind) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use pentad_client::wire;
+    use pentad_client::wire::complete as wire;
 
     use super::*;
 

@@ -189,7 +189,12 @@ mod tests {
             let write =
                 wire::Write { conditions, operations, previous: true, always: true, keys_max: Some(0) };
             let kind = if shift % 2 == 0 { Kind::Write(write) } else { Kind::LargeWrite(write) };
-            let command = wire::Command { time_ns: 7, request: Some(Default::default()), kind: Some(kind) };
+            let command = wire::Command {
+                time_ns: 7,
+                request: Some(Default::default()),
+                kind: Some(kind),
+                known_level: None,
+            };
             let log_id = LogId { leader_id: LeaderId { term: 3, node_id: NodeId(2) }, index: 5 };
             let entry = Entry { log_id, payload: EntryPayload::Normal(command.into()) };
             let bytes = encode(&entry);

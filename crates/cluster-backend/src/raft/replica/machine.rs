@@ -168,7 +168,7 @@ impl Machine {
                 }
                 Ok(result)
             }
-            None => {
+            Some(Kind::ExtendedWrite(_)) | None => {
                 let text = "the entry holds a command of no known kind: the leader is newer than this node";
                 // Nodes that know this command change the store by it. Continuing without it would make this
                 // replica differ.

@@ -30,7 +30,7 @@ fn command(index: u64, request: Option<(u8, u64)>, kind: Kind) -> Entry {
         number,
         settled_below: number.saturating_sub(3),
     });
-    let command = wire::Command { time_ns: 1_000 + index * 10, request, kind: Some(kind) };
+    let command = wire::Command { time_ns: 1_000 + index * 10, request, kind: Some(kind), known_level: None };
     entry(index, EntryPayload::Normal(command.into()))
 }
 

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use pentad_client::wire::{Write, operation::Kind};
+use pentad_client::wire::complete::{Write, operation::Kind};
 use pentad_engine::Store;
 
 use crate::error::{Error, ErrorKind};
@@ -59,6 +59,10 @@ fn bytes(store: &Store, write: &Write) -> pentad_engine::Result<u64> {
                 total += length(&put.key, within)? + AROUND_BYTES;
                 within.insert(&put.key, u64::try_from(put.value.len()).unwrap_or(u64::MAX));
             }
+            Some(Kind::PutStaged(put)) => {
+                total += length(&put.key, within)? + AROUND_BYTES;
+                within.insert(&put.key, put.value.as_ref().map_or(0, |value| value.length));
+            }
             Some(Kind::Delete(delete)) => {
                 total += length(&delete.key, within)? + AROUND_BYTES;
                 within.insert(&delete.key, 0);
@@ -72,6 +76,12 @@ fn bytes(store: &Store, write: &Write) -> pentad_engine::Result<u64> {
             }
             Some(
                 Kind::SetExpiry(_)
+                | Kind::PutHashed(_)
+                | Kind::DeleteWithHashed(_)
+                | Kind::DeleteHashed(_)
+                | Kind::Stage(_)
+                | Kind::StagedWrite(_)
+                | Kind::Tail(_)
                 | Kind::DeleteRange(_)
                 | Kind::Within(_)
                 | Kind::MakeNamespace(_)

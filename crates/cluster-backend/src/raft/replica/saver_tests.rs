@@ -31,7 +31,7 @@ fn entry(index: u64, key: Option<String>) -> Entry {
     let operations = vec![wire::Operation { kind: Some(operation::Kind::Put(put)) }];
     let write = wire::Write { operations, ..wire::Write::default() };
     let kind = Some(command::Kind::Write(write));
-    let command = wire::Command { time_ns: 1_000 + index, request: None, kind };
+    let command = wire::Command { time_ns: 1_000 + index, request: None, kind, known_level: None };
     Entry { log_id, payload: EntryPayload::Normal(command.into()) }
 }
 

@@ -5,7 +5,7 @@
 //! started from a snapshot does not know namespaces that were dropped before it. These numbers therefore
 //! never leave a node.
 
-use pentad_client::wire::{Write, operation::Kind};
+use pentad_client::wire::complete::{Write, operation::Kind};
 use pentad_engine::Store;
 
 use crate::error::{Error, ErrorKind, Result};

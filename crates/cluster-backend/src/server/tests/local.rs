@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pentad_client::wire::{
-    self, Call, NewestFirstRequest, Reply, RequestId, WatchRequest, Write, WriteResult, call, condition,
-    expiry, operation, reply,
+use pentad_client::wire::complete::{
+    self as wire, Call, NewestFirstRequest, Reply, RequestId, WatchRequest, Write, WriteResult, call,
+    condition, expiry, operation, reply,
 };
 use pentad_client::{Failure, FailureKind};
 use pentad_engine::{Batch, Expect, Expiry, Sequence, Store, Timestamp};
@@ -70,6 +70,7 @@ impl Local {
                     counter: outcome.counter,
                     renewed: outcome.renewed,
                     previous,
+                    ..WriteResult::default()
                 }
             }
         };
@@ -162,6 +163,7 @@ fn batch_of(store: &Store, write: &Write) -> Result<Batch, Failure> {
                 batch.in_namespace(&keyspace(store, &namespace.name)?);
                 continue;
             }
+            _ => return Err(missing()),
         };
         batch.when(&condition.key, expect);
     }
@@ -180,6 +182,7 @@ fn batch_of(store: &Store, write: &Write) -> Result<Batch, Failure> {
                 &mut batch
             }
             Kind::DropNamespace(namespace) => batch.drop_namespace(&namespace.name),
+            _ => return Err(missing()),
         };
     }
     if write.previous {

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use pentad_client::wire::{self, Consistency, operation};
+use pentad_client::wire::complete::{self as wire, Consistency, operation};
 use pentad_traits::conformance::history::{Action, Operation, Value, is_linearizable, print};
 
 use crate::simulation::client::{Client, Outcome, holds, put, read, read_surely};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pentad_client::wire::CommandResult;
+use pentad_client::wire::complete::CommandResult;
 
 use super::*;
 

@@ -1,0 +1,188 @@
+//! Calls in the form of [`wire::complete`](crate::wire::complete), which client and node use inside, and their
+//! conversions from and to the released forms.
+//!
+//! Invariant: a conversion moves keys and values, and copies none.
+
+use crate::wire::complete::{self, call, condition, operation, reply};
+use crate::wire::{self, Consistency, Failure};
+
+/// As [`Caller`](crate::Caller), for every call of the protocol. For the other crates of Pentad.
+#[doc(hidden)]
+pub trait CompleteCaller: Send + Sync {
+    /// Executes one call. The reply has the kind of the call.
+    fn call_complete(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send;
+
+    /// Executes a call in its released form.
+    fn call_released(
+        &self,
+        kind: wire::call::Kind,
+    ) -> impl Future<Output = Result<wire::reply::Kind, Failure>> + Send {
+        async move { self.call_complete(kind.into()).await?.try_into() }
+    }
+}
+
+impl call::Kind {
+    /// Whether the call goes through the log of the cluster.
+    pub fn is_write(&self) -> bool {
+        matches!(self, Self::Write(_) | Self::PruneBatches(_))
+    }
+
+    /// The consistency that a call needs. A write sees the latest commit.
+    pub fn consistency(&self) -> Consistency {
+        match self {
+            Self::Get(request) => request.consistency(),
+            Self::GetMulti(request) => request.consistency(),
+            Self::Range(request) => request.consistency(),
+            Self::Describe(request) => request.consistency(),
+            Self::Extent(request) => request.consistency(),
+            Self::Batch(request) => request.consistency(),
+            Self::Namespaces(request) => request.consistency(),
+            Self::View(request) => request.consistency(),
+            Self::Within(request) => request
+                .kind
+                .as_ref()
+                .map_or(Consistency::Linearizable, wire::within_request::Kind::consistency),
+            Self::Write(_) | Self::PruneBatches(_) | Self::Turn(_) => Consistency::Linearizable,
+        }
+    }
+}
+
+/// Converts a released enum to the complete one, variant by variant.
+macro_rules! widen {
+    ($($from:ty => $to:ty { $($variant:ident),* })*) => {$(
+        impl From<$from> for $to {
+            fn from(released: $from) -> Self {
+                type Released = $from;
+                match released {
+                    $(Released::$variant(inner) => Self::$variant(inner.into()),)*
+                }
+            }
+        }
+    )*};
+}
+
+widen! {
+    wire::call::Kind => call::Kind {
+        Write, Get, GetMulti, Range, Describe, Extent, Batch, PruneBatches, Within, Namespaces
+    }
+    wire::condition::Expect => condition::Expect { Absent, Present, Value, UnmodifiedSince, Within }
+    wire::operation::Kind => operation::Kind {
+        Put, Delete, DeleteRange, Increment, SetExpiry, Rename, Within, MakeNamespace, DropNamespace
+    }
+}
+
+impl From<wire::Call> for complete::Call {
+    fn from(wire::Call { number, timeout_ms, kind }: wire::Call) -> Self {
+        Self { number, timeout_ms, kind: kind.map(Into::into) }
+    }
+}
+
+impl From<wire::WriteRequest> for complete::WriteRequest {
+    fn from(wire::WriteRequest { write, request }: wire::WriteRequest) -> Self {
+        Self { write: write.map(Into::into), request, turn: None }
+    }
+}
+
+impl From<wire::Write> for complete::Write {
+    fn from(wire::Write { conditions, operations, previous, always, keys_max }: wire::Write) -> Self {
+        let conditions = conditions
+            .into_iter()
+            .map(|wire::Condition { key, expect }| complete::Condition {
+                key,
+                expect: expect.map(Into::into),
+            })
+            .collect();
+        let operations = operations
+            .into_iter()
+            .map(|operation| complete::Operation { kind: operation.kind.map(Into::into) })
+            .collect();
+        Self { conditions, operations, previous, always, keys_max }
+    }
+}
+
+impl From<operation::Kind> for complete::Operation {
+    fn from(kind: operation::Kind) -> Self {
+        Self { kind: Some(kind) }
+    }
+}
+
+impl From<complete::Write> for call::Kind {
+    fn from(write: complete::Write) -> Self {
+        Self::Write(complete::WriteRequest { write: Some(write), request: None, turn: None })
+    }
+}
+
+impl From<complete::WriteResult> for wire::WriteResult {
+    fn from(result: complete::WriteResult) -> Self {
+        let complete::WriteResult { applied, sequence, deleted, counter, renewed, previous, .. } = result;
+        Self { applied, sequence, deleted, counter, renewed, previous }
+    }
+}
+
+impl TryFrom<reply::Kind> for wire::reply::Kind {
+    type Error = Failure;
+
+    fn try_from(reply: reply::Kind) -> Result<Self, Failure> {
+        Ok(match reply {
+            reply::Kind::Failure(failure) => Self::Failure(failure),
+            reply::Kind::Write(result) => Self::Write(result.into()),
+            reply::Kind::Get(response) => Self::Get(response),
+            reply::Kind::GetMulti(response) => Self::GetMulti(response),
+            reply::Kind::Range(response) => Self::Range(response),
+            reply::Kind::Describe(response) => Self::Describe(response),
+            reply::Kind::Extent(response) => Self::Extent(response),
+            reply::Kind::Batch(response) => Self::Batch(response),
+            reply::Kind::PruneBatches(result) => Self::PruneBatches(result),
+            reply::Kind::Namespaces(response) => Self::Namespaces(response),
+            reply::Kind::View(_) | reply::Kind::Turn(_) => {
+                return Err(Failure::malformed("the reply is of another kind than the call"));
+            }
+        })
+    }
+}
+
+impl From<complete::Reply> for wire::Reply {
+    fn from(complete::Reply { number, kind }: complete::Reply) -> Self {
+        Self { number, kind: kind.map(|kind| kind.try_into().unwrap_or_else(wire::reply::Kind::Failure)) }
+    }
+}
+
+impl complete::Write {
+    /// The level of commands that every member must know for this write.
+    pub fn level(&self) -> u32 {
+        use operation::Kind;
+        let of_conditions = self.conditions.iter().filter_map(|condition| condition.expect.as_ref());
+        let of_conditions = of_conditions.map(|expect| match expect {
+            condition::Expect::Absent(_)
+            | condition::Expect::Present(_)
+            | condition::Expect::Value(_)
+            | condition::Expect::UnmodifiedSince(_)
+            | condition::Expect::Within(_) => 0,
+            condition::Expect::Range(_) | condition::Expect::StagedValue(_) => 1,
+        });
+        let of_operations = self.kinds().map(|kind| match kind {
+            Kind::Put(_)
+            | Kind::Delete(_)
+            | Kind::DeleteRange(_)
+            | Kind::Increment(_)
+            | Kind::SetExpiry(_)
+            | Kind::Rename(_)
+            | Kind::Within(_)
+            | Kind::MakeNamespace(_)
+            | Kind::DropNamespace(_) => 0,
+            Kind::PutHashed(_)
+            | Kind::DeleteWithHashed(_)
+            | Kind::DeleteHashed(_)
+            | Kind::PutStaged(_)
+            | Kind::Stage(_)
+            | Kind::StagedWrite(_)
+            | Kind::Tail(_) => 1,
+        });
+        of_conditions.chain(of_operations).max().unwrap_or(0)
+    }
+
+    /// The operations of a known kind.
+    pub fn kinds(&self) -> impl Iterator<Item = &operation::Kind> {
+        self.operations.iter().filter_map(|operation| operation.kind.as_ref())
+    }
+}
