@@ -2,8 +2,13 @@
 //!
 //! Invariant: no inherent method has the name of a trait method, because it would shadow it.
 
+use std::sync::Arc;
+
+use pentad_keyspace::{Interfaces, Keyspace};
+
 use crate::error::Result;
-use crate::options::{Limits, ObjectOptions};
+use crate::keyspace::{Bucket, Reads};
+use crate::options::ObjectOptions;
 use crate::store::Store;
 
 /// A store on object storage, behind all five interfaces.
@@ -13,10 +18,16 @@ use crate::store::Store;
 #[derive(Clone, Debug)]
 pub struct ObjectBackend {
     pub(crate) store: Store,
-    pub(crate) limits: Limits,
+    pub(crate) as_requested: Interfaces,
+    pub(crate) eventual: Interfaces,
 }
 
 impl ObjectBackend {
+    pub(crate) fn new(store: Store) -> Self {
+        let interfaces = |reads| Interfaces(Arc::new(Bucket::new(store.clone(), reads)));
+        Self { as_requested: interfaces(Reads::AsRequested), eventual: interfaces(Reads::Eventual), store }
+    }
+
     /// Opens the store at `url` with default options, as its only writer: `s3://bucket/prefix`, `file:///directory` or
     /// `memory:///`. Creates a missing store.
     ///
@@ -44,6 +55,13 @@ impl ObjectBackend {
     /// The same store without the traits: conditional batches, snapshots, streams.
     pub fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// The same store behind the trait that all places implement. It keeps the store open, like a clone.
+    ///
+    /// A bucket keeps no older states and has no estimates; its capabilities say so.
+    pub fn keyspace(&self) -> Arc<dyn Keyspace> {
+        Arc::clone(&self.as_requested.0)
     }
 
     /// Closes the store; see [`Store::close`].

@@ -4,10 +4,9 @@
 //! can use any other one, and can make blocking calls inside it.
 
 use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, Thread};
+use std::task::{Context, Poll};
 
+use futures_util::{Stream, StreamExt as _};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::error::{Error, ErrorKind, Result};
@@ -47,23 +46,19 @@ pub(crate) struct Background(pub(crate) Handle);
 impl Background {
     /// Runs `future` to its end on the calling thread, which sleeps between the polls.
     pub(crate) fn wait<F: Future>(&self, future: F) -> F::Output {
-        let _around = self.0.enter();
-        // A task of Tokio gets a new budget only when it yields, and this call does not yield.
-        let mut future = pin!(tokio::task::unconstrained(future));
-        let waker = Waker::from(Arc::new(Unpark(thread::current())));
-        let mut context = Context::from_waker(&waker);
-        loop {
-            match future.as_mut().poll(&mut context) {
-                Poll::Ready(output) => return output,
-                // If the wake comes before this call, the call returns at once.
-                Poll::Pending => thread::park(),
-            }
-        }
+        pentad_keyspace::wait(self.around(future))
     }
 
-    /// Wraps `future`, so that any executor can poll it.
-    pub(crate) fn around<F: Future>(&self, future: F) -> Around<F> {
-        Around { background: self.clone(), future: Box::pin(future) }
+    /// Wraps a future or a stream, so that any executor can poll it.
+    pub(crate) fn around<F>(&self, inner: F) -> Around<F> {
+        Around { background: self.clone(), inner: Box::pin(inner) }
+    }
+
+    /// Polls `future` once, inside the context of the runtime.
+    fn poll<F: Future>(&self, future: F, context: &mut Context<'_>) -> Poll<F::Output> {
+        let _around = self.0.enter();
+        // A task of Tokio gets a new budget only when it yields, and a caller that blocks does not yield.
+        pin!(tokio::task::unconstrained(future)).poll(context)
     }
 
     /// Runs `future` on the threads of the runtime.
@@ -72,26 +67,26 @@ impl Background {
     }
 }
 
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
-}
-
-/// A future that is polled inside the context of the runtime.
+/// A future or a stream that is polled inside the context of the runtime.
 pub(crate) struct Around<F> {
     background: Background,
-    future: Pin<Box<F>>,
+    inner: Pin<Box<F>>,
 }
 
 impl<F: Future> Future for Around<F> {
     type Output = F::Output;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = &mut *self;
-        let _around = this.background.0.enter();
-        this.future.as_mut().poll(context)
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let Self { background, inner } = self.get_mut();
+        background.poll(inner, context)
+    }
+}
+
+impl<S: Stream> Stream for Around<S> {
+    type Item = S::Item;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<S::Item>> {
+        let Self { background, inner } = self.get_mut();
+        background.poll(inner.next(), context)
     }
 }

@@ -1,10 +1,12 @@
 //! The error type of this crate.
 //!
-//! Invariant: a message names the store by its URL and never contains credentials.
+//! Invariants: a message names the store by its URL and never contains credentials. A write with an unknown outcome
+//! is never reported as refused.
 
 use std::fmt::{self, Write as _};
 use std::io;
 
+use pentad_traits::{ClientApiError, ErrorCode};
 use slatedb::CloseReason;
 
 /// A result of this crate.
@@ -46,11 +48,22 @@ pub enum ErrorKind {
 pub struct Error {
     kind: ErrorKind,
     text: Box<str>,
+    is_outcome_unknown: bool,
 }
 
 impl Error {
     pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Self {
-        Self { kind, text: text.into().into_boxed_str() }
+        Self { kind, text: text.into().into_boxed_str(), is_outcome_unknown: false }
+    }
+
+    /// Whether the write may have taken place.
+    pub(crate) fn is_outcome_unknown(&self) -> bool {
+        self.is_outcome_unknown
+    }
+
+    /// The same error for a write that may have taken place.
+    pub(crate) fn with_unknown_outcome(self) -> Self {
+        Self { is_outcome_unknown: true, ..self }
     }
 
     /// Converts an error of SlateDB. `doing` is the failed action.
@@ -129,24 +142,47 @@ impl From<Error> for io::Error {
     }
 }
 
-/// User bytes in a message: printable ASCII as it is, the rest as `\xNN`, at most 64 bytes of it.
-pub(crate) fn escape_key(key: &[u8]) -> String {
-    const SHOWN: usize = 64;
-    let mut text = format!("\"{}\"", key[..key.len().min(SHOWN)].escape_ascii());
-    if key.len() > SHOWN {
-        write!(text, " … ({} bytes)", key.len()).expect("writing to a string");
+impl From<Error> for pentad_keyspace::Error {
+    /// Keeps the message, and the error as the [cause](pentad_keyspace::Error::cause).
+    fn from(error: Error) -> Self {
+        use pentad_keyspace::ErrorKind as Kind;
+        let kind = match error.kind {
+            ErrorKind::InvalidInput => Kind::InvalidInput,
+            ErrorKind::KeyNotFound => Kind::KeyNotFound,
+            ErrorKind::StoreNotFound => Kind::StoreNotFound,
+            ErrorKind::NotAStore => Kind::NotAStore,
+            ErrorKind::ReadOnly => Kind::ReadOnly,
+            ErrorKind::Closed | ErrorKind::Fenced => Kind::Closed,
+            ErrorKind::Unavailable => Kind::Unavailable,
+            ErrorKind::Damaged => Kind::Damaged,
+            ErrorKind::LimitExceeded => Kind::LimitExceeded,
+            ErrorKind::WrongType => Kind::WrongType,
+            ErrorKind::Internal => Kind::Other,
+        };
+        let (is_unknown, for_client_api) = (error.is_outcome_unknown, error.for_client_api());
+        let wrapped = Self::wrap(kind, error).with_unknown_outcome(is_unknown);
+        match for_client_api {
+            Some(error) => wrapped.with_client_api_error(error),
+            None => wrapped,
+        }
     }
-    text
 }
 
-#[cfg(test)]
-mod tests {
-    use super::escape_key;
-
-    #[test]
-    fn keys_are_shown_escaped_and_bounded() {
-        assert_eq!(escape_key(b"a\"\n\xff"), r#""a\"\n\xff""#);
-        let long = escape_key(&[b'k'; 100]);
-        assert!(long.ends_with("\" … (100 bytes)") && long.len() < 100, "{long}");
+impl Error {
+    /// The error for `ClientApi`, where it differs from the error for the same kind in other places.
+    fn for_client_api(&self) -> Option<ClientApiError> {
+        match self.kind {
+            _ if self.is_outcome_unknown => None,
+            // A client repeats a call after an error of the network, and no repetition helps here.
+            ErrorKind::Fenced => Some(ClientApiError::General {
+                code: ErrorCode::General,
+                message: self.to_string(),
+                required_action: Some("open the store again".to_owned()),
+            }),
+            ErrorKind::Internal => {
+                Some(ClientApiError::Storage { code: ErrorCode::StorageIoError, message: self.to_string() })
+            }
+            _ => None,
+        }
     }
 }

@@ -29,12 +29,14 @@
 //! ```
 //!
 //! [`ObjectBackend::store`] has more than the traits: conditional batches, snapshots, entries by age.
+//! [`ObjectBackend::keyspace`] has the API that all places share: namespaces, transactions, watches.
 //! [`Archive`] keeps files in a bucket; the command stores backups with it.
 //!
 //! # One writer, any number of readers
 //!
 //! A store has one writer: the program that opened it last. Writes of the previous writer fail with
 //! [`ErrorKind::Fenced`]. Readers ([`ObjectBackend::open_reader`]) run on any machine and are about a second behind.
+//! Before a linearizable read of [`ClientApi`] or of the keyspace, a reader catches up with the object store.
 //!
 //! # Limits
 //!
@@ -48,17 +50,13 @@
 mod archive;
 mod backend;
 mod background;
-mod client_api;
 mod clock;
-mod data_store_reader;
-mod data_store_writer;
 mod error;
-mod kv_backend;
+mod interfaces;
+mod keyspace;
 mod location;
 mod options;
 mod store;
-mod store_engine;
-mod trait_errors;
 
 pub use archive::{Archive, ArchiveFile};
 pub use backend::ObjectBackend;

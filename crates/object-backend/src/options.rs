@@ -258,7 +258,7 @@ impl ObjectOptions {
     /// If the URL has another form, if the place holds something else than a store, or if the object store does not answer
     /// or refuses the credentials.
     pub fn open(&self, url: impl AsRef<str>) -> Result<ObjectBackend> {
-        Ok(self.backend(Store::open(url.as_ref(), None, self)?))
+        Ok(ObjectBackend::new(Store::open(url.as_ref(), None, self)?))
     }
 
     /// Opens the store below `prefix` of the caller's object store. This is for services that have no URL here.
@@ -267,18 +267,19 @@ impl ObjectOptions {
     ///
     /// Those of [`ObjectOptions::open`].
     pub fn open_on(&self, objects: Arc<dyn ObjectStore>, prefix: &str) -> Result<ObjectBackend> {
-        Ok(self.backend(Store::open(prefix, Some(objects), self)?))
+        Ok(ObjectBackend::new(Store::open(prefix, Some(objects), self)?))
     }
 
     /// Opens the store at `url` for reading. The writer and other readers can be on any machine.
     ///
-    /// A reader looks for new durable commits at every [`refresh`](Self::refresh).
+    /// A reader looks for new durable commits at every [`refresh`](Self::refresh). It also does so before each
+    /// read of `ClientApi` or of its keyspace that is not eventual, which costs a few requests.
     ///
     /// # Errors
     ///
     /// Those of [`ObjectOptions::open`], and if there is no store.
     pub fn open_reader(&self, url: impl AsRef<str>) -> Result<ObjectBackend> {
-        Ok(self.backend(Store::open_reader(url.as_ref(), None, self)?))
+        Ok(ObjectBackend::new(Store::open_reader(url.as_ref(), None, self)?))
     }
 
     /// The same as [`open_reader`](Self::open_reader), on the caller's object store.
@@ -287,7 +288,7 @@ impl ObjectOptions {
     ///
     /// Those of [`ObjectOptions::open_reader`].
     pub fn open_reader_on(&self, objects: Arc<dyn ObjectStore>, prefix: &str) -> Result<ObjectBackend> {
-        Ok(self.backend(Store::open_reader(prefix, Some(objects), self)?))
+        Ok(ObjectBackend::new(Store::open_reader(prefix, Some(objects), self)?))
     }
 
     /// Opens the store at `url` as of its last durable commit. Writes nothing, so credentials for
@@ -310,11 +311,5 @@ impl ObjectOptions {
     /// If the place holds other objects, if its index is damaged, or if the object store fails.
     pub fn open_archive(&self, url: impl AsRef<str>) -> Result<Archive> {
         Archive::open(Location::of_url(url.as_ref(), self, self.create)?)
-    }
-
-    fn backend(&self, store: Store) -> ObjectBackend {
-        let Limits { value_bytes_max, kv_value_bytes_max, .. } = self.limits;
-        let limits = Limits { kv_value_bytes_max: kv_value_bytes_max.min(value_bytes_max), ..self.limits };
-        ObjectBackend { store, limits }
     }
 }

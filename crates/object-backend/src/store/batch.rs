@@ -5,15 +5,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use pentad_keyspace::{self as keyspace, Content, KeyRange, Step, escape_key};
 
 use super::stream::Staged;
-use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::error::{Error, ErrorKind, Result};
 use crate::options::{Durability, Limits};
 
 /// Most operations in a batch.
-pub(crate) const BATCH_OPERATIONS_MAX: usize = 1_048_576;
+pub(super) const BATCH_OPERATIONS_MAX: usize = 1_048_576;
 /// Most bytes of keys and values in a batch, without streams.
-pub(crate) const BATCH_BYTES_MAX: u64 = 1 << 30;
+const BATCH_BYTES_MAX: u64 = 1 << 30;
 
 /// The condition on a key for [`Batch::when`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +41,27 @@ pub enum Expiry {
     AtNs(u64),
 }
 
+impl From<Expect> for keyspace::Expect {
+    fn from(expect: Expect) -> Self {
+        match expect {
+            Expect::Absent => Self::Absent,
+            Expect::Present => Self::Present,
+            Expect::Value(value) => Self::Value(value),
+            Expect::Unmodified(sequence) => Self::Unmodified(sequence),
+        }
+    }
+}
+
+impl From<Expiry> for keyspace::Expiry {
+    fn from(expiry: Expiry) -> Self {
+        match expiry {
+            Expiry::Never => Self::Never,
+            Expiry::After(time) => Self::After(time),
+            Expiry::AtNs(deadline_ns) => Self::At(deadline_ns),
+        }
+    }
+}
+
 /// Operations that are committed together. All of them become visible and durable with one sequence, or none.
 ///
 /// The store applies them in their order, so the last operation on a key wins. A batch that changes nothing takes no
@@ -56,38 +78,9 @@ pub enum Expiry {
 /// ```
 #[derive(Debug, Default)]
 pub struct Batch {
-    pub(super) conditions: Vec<(Bytes, Expect)>,
-    pub(super) changes: Vec<Change>,
-    pub(super) always: bool,
-    pub(super) keys_max: Option<u64>,
-    pub(super) durability: Option<Durability>,
-}
-
-/// One operation.
-#[derive(Debug)]
-pub(super) enum Change {
-    Put { key: Bytes, value: Content, expiry: Expiry },
-    PutHashed { hash: u64, value: Content },
-    Delete { key: Bytes, with_hashed: bool },
-    DeleteHashed { hash: u64 },
-    DeleteRange { bounds: super::KeyBounds },
-    Rename { from: Bytes, to: Bytes },
-    Increment { key: Bytes, by: i64 },
-    SetExpiry { key: Bytes, expiry: Expiry },
-}
-
-/// A value of a batch.
-#[derive(Debug)]
-pub(crate) enum Content {
-    Bytes(Bytes),
-    /// The pieces of the value are in the store already, but no entry refers to them.
-    Staged(Staged),
-}
-
-impl<T: Into<Bytes>> From<T> for Content {
-    fn from(bytes: T) -> Self {
-        Self::Bytes(bytes.into())
-    }
+    pub(super) inner: keyspace::Batch,
+    /// How many of its steps are conditions.
+    conditions: usize,
 }
 
 /// The outcome of a batch.
@@ -108,31 +101,38 @@ pub struct Outcome {
     pub counter: Option<i64>,
 }
 
+impl Outcome {
+    pub(super) fn of(outcome: keyspace::Outcome) -> Self {
+        let keyspace::Outcome { applied, sequence, tail, deleted, renewed, counter, previous: _ } = outcome;
+        Self { applied, sequence, tail, deleted, renewed, counter }
+    }
+}
+
 impl Batch {
     /// A batch without operations.
     pub fn new() -> Self {
         Self::default()
     }
 
-    fn add(&mut self, change: Change) -> &mut Self {
-        self.changes.push(change);
+    fn add(&mut self, step: Step) -> &mut Self {
+        self.inner.push(step);
         self
     }
 
     /// How many operations it has.
     pub fn len(&self) -> usize {
-        self.changes.len()
+        self.inner.steps.len() - self.conditions
     }
 
     /// Whether it has no operation.
     pub fn is_empty(&self) -> bool {
-        self.changes.is_empty()
+        self.len() == 0
     }
 
     /// Applies the batch only if the condition on `key` holds. [`Outcome::applied`] tells whether it did.
     pub fn when(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
-        self.conditions.push((copied(key), expect));
-        self
+        self.conditions += 1;
+        self.add(Step::When { key: copied(key), expect: expect.into() })
     }
 
     /// Stores `value` under `key` without a deadline.
@@ -147,127 +147,114 @@ impl Batch {
         value: impl Into<Bytes>,
         expiry: Expiry,
     ) -> &mut Self {
-        self.put_content(copied(key), Content::Bytes(value.into()), expiry)
+        self.add(Step::Put { key: copied(key), value: Content::Bytes(value.into()), expiry: expiry.into() })
     }
 
     /// Stores the value of a [`Stream`](crate::Stream) under `key` until it expires.
     pub fn put_staged(&mut self, key: impl AsRef<[u8]>, value: Staged, expiry: Expiry) -> &mut Self {
-        self.put_content(copied(key), Content::Staged(value), expiry)
-    }
-
-    pub(crate) fn put_content(&mut self, key: Bytes, value: Content, expiry: Expiry) -> &mut Self {
-        self.add(Change::Put { key, value, expiry })
-    }
-
-    pub(crate) fn put_hashed(&mut self, hash: u64, value: impl Into<Content>) -> &mut Self {
-        self.add(Change::PutHashed { hash, value: value.into() })
+        self.add(Step::Put { key: copied(key), value: value.into_receipt().into(), expiry: expiry.into() })
     }
 
     /// Deletes `key`; a missing one is no error.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-        self.add(Change::Delete { key: copied(key), with_hashed: false })
-    }
-
-    /// Deletes `key` and the entry without a key under its hash.
-    pub(crate) fn delete_with_hashed(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-        self.add(Change::Delete { key: copied(key), with_hashed: true })
-    }
-
-    /// Deletes every entry with this hash, with a key or without.
-    pub(crate) fn delete_hashed(&mut self, hash: u64) -> &mut Self {
-        self.add(Change::DeleteHashed { hash })
+        self.add(Step::Delete { key: copied(key) })
     }
 
     /// Deletes every key in `bounds`, 1,048,576 at most.
     pub fn delete_range(&mut self, bounds: super::KeyBounds) -> &mut Self {
-        self.add(Change::DeleteRange { bounds })
+        self.add(Step::DeleteRange { range: KeyRange::new(bounds) })
     }
 
     /// Deletes every key that begins with `prefix`, 1,048,576 at most.
     pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> &mut Self {
-        self.delete_range(super::reading::beginning_with(prefix.as_ref().to_vec()))
+        self.add(Step::DeleteRange { range: KeyRange::prefix(prefix) })
     }
 
     /// Moves the entry of `from` to `to`, with its deadline.
     pub fn rename(&mut self, from: impl AsRef<[u8]>, to: impl AsRef<[u8]>) -> &mut Self {
-        self.add(Change::Rename { from: copied(from), to: copied(to) })
+        self.add(Step::Rename { from: copied(from), to: copied(to) })
     }
 
     /// Adds `by` to the decimal number at `key`; a missing key counts as 0, and the sum saturates.
     pub fn increment(&mut self, key: impl AsRef<[u8]>, by: i64) -> &mut Self {
-        self.add(Change::Increment { key: copied(key), by })
+        self.add(Step::Increment { key: copied(key), delta: by })
     }
 
     /// Changes the deadline of `key`, and keeps its value.
     pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: Expiry) -> &mut Self {
-        self.add(Change::SetExpiry { key: copied(key), expiry })
+        self.add(Step::SetExpiry { key: copied(key), expiry: expiry.into() })
     }
 
     /// Takes a sequence even if nothing changes.
     pub fn always(&mut self) -> &mut Self {
-        self.always = true;
-        self
-    }
-
-    /// Refuses the batch if it would add a key beyond this number of live keys.
-    pub(crate) fn limit_keys(&mut self, keys: Option<u64>) -> &mut Self {
-        self.keys_max = keys;
+        self.inner.always = true;
         self
     }
 
     /// Replaces the durability of the store's options for this batch.
     pub fn durability(&mut self, durability: Durability) -> &mut Self {
-        self.durability = Some(durability);
+        self.inner.durability = match durability {
+            Durability::Memory => keyspace::Durability::Deferred,
+            Durability::Disk => keyspace::Durability::Durable,
+        };
         self
     }
+}
 
-    /// Checks the limits.
-    pub(super) fn check(&self, limits: &Limits) -> Result<()> {
-        let operations = self.changes.len();
-        if operations > BATCH_OPERATIONS_MAX {
-            return Err(beyond(
-                "a batch",
-                "number of operations",
-                operations as u64,
-                BATCH_OPERATIONS_MAX as u64,
-            ));
-        }
-        let mut bytes = 0;
-        for change in &self.changes {
-            let (key, value): (&[u8], Option<&Content>) = match change {
-                Change::Put { key, value, .. } => (key, Some(value)),
-                Change::PutHashed { value, .. } => (&[], Some(value)),
-                Change::Rename { to, .. } => (to, None),
-                Change::Increment { key, .. } => (key, None),
-                // No key beyond the limit exists, so these change nothing.
-                Change::Delete { .. }
-                | Change::DeleteHashed { .. }
-                | Change::DeleteRange { .. }
-                | Change::SetExpiry { .. } => continue,
-            };
-            check_length("the key", key, key.len() as u64, limits.key_bytes_max as u64)?;
-            let length = match value {
-                Some(Content::Bytes(value)) => value.len() as u64,
-                Some(Content::Staged(_)) | None => 0,
-            };
-            check_length("the value of", key, length, limits.value_bytes_max)?;
-            bytes += key.len() as u64 + length;
-        }
-        if operations > 1 && bytes > BATCH_BYTES_MAX {
-            return Err(beyond("a batch", "length in bytes", bytes, BATCH_BYTES_MAX));
-        }
-        Ok(())
+/// The key and the value that a step stores, if it stores an entry.
+pub(super) fn stored_by(step: &Step) -> Option<(&[u8], Option<&Content>)> {
+    match step {
+        Step::Put { key, value, .. } => Some((key, Some(value))),
+        Step::PutHashed { value, .. } => Some((&[], Some(value))),
+        Step::Rename { to: key, .. } | Step::Increment { key, .. } => Some((key, None)),
+        Step::InNamespace(_)
+        | Step::When { .. }
+        | Step::WhenRange { .. }
+        | Step::Delete { .. }
+        | Step::DeleteWithHashed { .. }
+        | Step::DeleteHashed { .. }
+        | Step::DeleteRange { .. }
+        | Step::SetExpiry { .. }
+        | Step::DropNamespace(_) => None,
     }
+}
 
-    /// The approximate number of bytes in memory.
-    pub(super) fn weight(&self) -> usize {
-        let weight = |change: &Change| match change {
-            Change::Put { key, value: Content::Bytes(value), .. } => key.len() + value.len(),
-            Change::PutHashed { value: Content::Bytes(value), .. } => value.len(),
-            _ => 0,
-        };
-        self.changes.iter().map(|change| 64 + weight(change)).sum()
+/// The length of a value in memory.
+fn held_bytes(value: Option<&Content>) -> u64 {
+    match value {
+        Some(Content::Bytes(value)) => value.len() as u64,
+        Some(Content::Staged(_)) | None => 0,
     }
+}
+
+/// Checks the limits. No key beyond the limit exists, so only new keys are measured.
+pub(super) fn check(batch: &keyspace::Batch, limits: &Limits) -> Result<()> {
+    let operations = batch.len();
+    if operations > BATCH_OPERATIONS_MAX {
+        return Err(beyond(
+            "a batch",
+            "number of operations",
+            operations as u64,
+            BATCH_OPERATIONS_MAX as u64,
+        ));
+    }
+    let mut bytes = 0;
+    for (key, value) in batch.steps.iter().filter_map(stored_by) {
+        check_length("the key", key, key.len() as u64, limits.key_bytes_max as u64)?;
+        check_length("the value of", key, held_bytes(value), limits.value_bytes_max)?;
+        bytes += key.len() as u64 + held_bytes(value);
+    }
+    if operations > 1 && bytes > BATCH_BYTES_MAX {
+        return Err(beyond("a batch", "length in bytes", bytes, BATCH_BYTES_MAX));
+    }
+    Ok(())
+}
+
+/// The approximate number of bytes of a batch in memory.
+pub(super) fn weight(batch: &keyspace::Batch) -> u64 {
+    let stored =
+        batch.steps.iter().filter_map(stored_by).map(|(key, value)| key.len() as u64 + held_bytes(value));
+    64 * batch.steps.len() as u64 + stored.sum::<u64>()
 }
 
 fn copied(bytes: impl AsRef<[u8]>) -> Bytes {
@@ -282,7 +269,7 @@ fn check_length(what: &str, key: &[u8], length: u64, limit: u64) -> Result<()> {
 }
 
 /// The error for a value beyond a limit.
-pub(crate) fn beyond(what: &str, measure: &str, actual: u64, limit: u64) -> Error {
+fn beyond(what: &str, measure: &str, actual: u64, limit: u64) -> Error {
     let text = format!(
         "{what} is too large: its {measure} is {actual}, and the limit is {limit}; nothing was written"
     );

@@ -3,20 +3,22 @@
 //! Invariant: dropping the last handle closes the store and ends its threads.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use slatedb::DbReader;
-use tokio::sync::{mpsc, oneshot};
+use pentad_keyspace::{self as keyspace, KeyRange, Turn};
+use tokio::sync::{mpsc, oneshot, watch};
 
-use super::batch::{Batch, Outcome};
-use super::leader::{Answer, Published, Request};
+use super::batch::{self, Batch, Outcome};
+use super::follower;
+use super::layout::{Space, State};
+use super::queue::{Answer, Job, Request, Submitted, TurnGuard};
 use super::snapshot::Snapshot;
-use super::source::Source;
+use super::source::Published;
 use super::stream::{Pieces, Stream};
-use super::view::{self, View};
+use super::view::View;
 use crate::background::{Around, Background, Threads};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
@@ -25,8 +27,6 @@ use crate::options::Limits;
 
 /// How long dropping the last handle waits for the store to close.
 const CLOSING_MAX: Duration = Duration::from_secs(30);
-/// How often a read is repeated because a reader has refreshed during it.
-const LOOKS_MAX: usize = 10;
 
 /// An open store. Clones share it.
 ///
@@ -38,27 +38,27 @@ pub struct Store {
 
 struct Shared {
     location: Location,
+    id: String,
+    limits: Limits,
+    side: Side,
+    published: watch::Receiver<Published>,
+    clock: Clock,
+    is_closed: AtomicBool,
     background: Background,
     _threads: Threads,
-    side: Side,
+}
+
+/// The parts of a store that its open has started.
+pub(super) struct Opened {
+    pub(super) side: Side,
+    pub(super) published: watch::Receiver<Published>,
+    pub(super) clock: Clock,
 }
 
 /// Whether a store was opened for writing or reading.
 pub(super) enum Side {
-    Writer {
-        requests: mpsc::UnboundedSender<Request>,
-        published: Arc<RwLock<Published>>,
-        pieces: Pieces,
-        clock: Clock,
-        limits: Limits,
-        is_closed: AtomicBool,
-    },
-    Reader {
-        rows: Arc<DbReader>,
-        clock: Clock,
-        /// The last known commit.
-        sequence: AtomicU64,
-    },
+    Writer { requests: mpsc::UnboundedSender<Request>, pieces: Pieces, next_turn: AtomicU64 },
+    Reader { requests: mpsc::UnboundedSender<follower::Request> },
 }
 
 impl fmt::Debug for Store {
@@ -68,9 +68,18 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    pub(super) fn new(location: Location, threads: Threads, side: Side) -> Self {
-        let background = threads.background.clone();
-        Self { shared: Arc::new(Shared { location, background, _threads: threads, side }) }
+    pub(super) fn new(
+        location: Location,
+        id: String,
+        limits: Limits,
+        threads: Threads,
+        opened: Opened,
+    ) -> Self {
+        let Opened { side, published, clock } = opened;
+        let (background, is_closed) = (threads.background.clone(), AtomicBool::new(false));
+        let shared =
+            Shared { location, id, limits, side, published, clock, is_closed, background, _threads: threads };
+        Self { shared: Arc::new(shared) }
     }
 
     /// The URL of the store.
@@ -78,9 +87,17 @@ impl Store {
         &self.shared.location.name
     }
 
-    /// Whether both are handles to one open store.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.shared, &other.shared)
+    /// A text that is equal for the writer and the readers of one store.
+    pub(crate) fn id(&self) -> &str {
+        &self.shared.id
+    }
+
+    pub(crate) fn limits(&self) -> Limits {
+        self.shared.limits
+    }
+
+    pub(crate) fn is_writer(&self) -> bool {
+        matches!(self.shared.side, Side::Writer { .. })
     }
 
     /// Runs a future of this store on the calling thread.
@@ -88,95 +105,100 @@ impl Store {
         self.shared.background.wait(future)
     }
 
-    /// A future of this store that any executor can poll.
-    pub(crate) fn around<F: Future>(&self, future: F) -> Around<F> {
-        self.shared.background.around(future)
-    }
-
-    /// Runs `work` on a thread that may block.
-    pub(crate) async fn on_thread<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> Result<T> + Send + 'static,
-    ) -> Result<T> {
-        match self.shared.background.0.spawn_blocking(work).await {
-            Ok(result) => result,
-            Err(error) => {
-                Err(Error::new(ErrorKind::Internal, format!("work on {} ended early: {error}", self.url())))
-            }
-        }
+    /// A future or a stream of this store that any executor can poll.
+    pub(crate) fn around<F>(&self, inner: F) -> Around<F> {
+        self.shared.background.around(inner)
     }
 
     fn closed(&self) -> Error {
         Error::new(ErrorKind::Closed, format!("{} is closed", self.url()))
     }
 
-    /// The store as it is now.
-    pub(crate) async fn view(&self) -> Result<View> {
+    pub(crate) fn read_only(&self) -> Error {
+        Error::new(ErrorKind::ReadOnly, format!("{} was opened for reading only", self.url()))
+    }
+
+    pub(crate) fn check_open(&self) -> Result<()> {
+        if self.shared.is_closed.load(Ordering::Acquire) { Err(self.closed()) } else { Ok(()) }
+    }
+
+    /// The store's own keyspace at the last visible commit.
+    pub(crate) fn view(&self) -> Result<View> {
+        self.check_open()?;
+        let Published { rows, state, failure } = self.shared.published.borrow().clone();
+        let now_ns = self.shared.clock.now_ns().max(state.time_ns);
+        failure.map_or(Ok(View { rows, state, now_ns, space: Space::OWN }), Err)
+    }
+
+    /// Makes every commit visible that is in the object store now. A writer is never behind.
+    pub(crate) async fn catch_up(&self) -> Result<()> {
         match &self.shared.side {
-            Side::Writer { published, clock, is_closed, .. } => {
-                if is_closed.load(Ordering::Acquire) {
-                    return Err(self.closed());
-                }
-                let Published { rows, state } =
-                    published.read().unwrap_or_else(PoisonError::into_inner).clone();
-                Ok(View { rows: Source::Snapshot(rows), state, now_ns: clock.now_ns() })
-            }
-            Side::Reader { rows, clock, sequence } => {
-                let rows = Source::Reader(Arc::clone(rows));
-                let state = view::state(&rows).await?;
-                sequence.fetch_max(state.sequence, Ordering::Relaxed);
-                Ok(View { rows, state, now_ns: clock.now_ns().max(state.time_ns) })
-            }
+            Side::Writer { .. } => Ok(()),
+            Side::Reader { requests } => self.ask(requests, follower::Request::CatchUp).await,
         }
     }
 
-    /// Runs `look` on one consistent view.
-    pub(crate) async fn read<T, F: Future<Output = Result<T>>>(&self, look: impl Fn(View) -> F) -> Result<T> {
-        for _ in 0..LOOKS_MAX {
-            let view = self.view().await?;
-            let found = look(view.clone()).await;
-            if view.is_steady().await? {
-                return found;
-            }
-        }
-        let text = format!(
-            "{} changed {LOOKS_MAX} times while it was read; a longer `refresh` gives a reader more time",
-            self.url()
-        );
-        Err(Error::new(ErrorKind::Unavailable, text))
+    /// Returns when the visible state is no longer `seen`, or a refresh has failed.
+    pub(crate) async fn changed(&self, seen: State) -> Result<()> {
+        let mut published = self.shared.published.clone();
+        let changed = published.wait_for(|now| now.state != seen || now.failure.is_some()).await;
+        changed.map(drop).map_err(|_| self.closed())
     }
 
-    /// Sends a request to the leader immediately. The future returns the answer.
-    fn ask<T, R: FnOnce(Answer<T>) -> Request>(
+    /// Sends a request immediately. The future returns the answer.
+    fn ask<T, R, F: FnOnce(Answer<T>) -> R>(
         &self,
-        request: R,
-    ) -> impl Future<Output = Result<T>> + use<T, R> {
+        requests: &mpsc::UnboundedSender<R>,
+        request: F,
+    ) -> impl Future<Output = Result<T>> + use<T, R, F> {
         let (answer, answered) = oneshot::channel();
+        // A closed channel drops the request, and with it the sender of the answer.
+        let _closed = requests.send(request(answer));
         let closed = self.closed();
-        let refused = match &self.shared.side {
-            Side::Writer { requests, .. } => requests.send(request(answer)).err().map(|_| closed.clone()),
-            Side::Reader { .. } => {
-                let text = format!("{} was opened for reading only", self.url());
-                Some(Error::new(ErrorKind::ReadOnly, text))
-            }
+        self.around(async move { answered.await.unwrap_or(Err(closed)) })
+    }
+
+    /// Sends a job to the leader immediately. The future returns the answer.
+    fn order<T, F: FnOnce(Answer<T>) -> Job>(&self, job: F) -> impl Future<Output = Result<T>> + use<T, F> {
+        let sent = match &self.shared.side {
+            Side::Writer { requests, .. } => Ok(self.ask(requests, |answer| Request::Job(job(answer)))),
+            Side::Reader { .. } => Err(self.read_only()),
         };
-        async move {
-            match refused {
-                Some(error) => Err(error),
-                None => answered.await.unwrap_or(Err(closed)),
-            }
-        }
+        async move { sent?.await }
     }
 
     /// Sends a batch immediately. The future returns the outcome. The store commits the batch even if the future is
     /// dropped.
     pub fn submit(&self, batch: Batch) -> impl Future<Output = Result<Outcome>> + Send + use<> {
-        let checked = match &self.shared.side {
-            Side::Writer { limits, .. } => batch.check(limits),
-            Side::Reader { .. } => Ok(()),
-        };
-        let sent = checked.map(|()| self.ask(|answer| Request::Commit(batch, answer)));
+        let outcome = self.submit_in(Space::OWN, batch.inner);
+        async move { outcome.await.map(Outcome::of) }
+    }
+
+    /// As [`Store::submit`], for a batch that begins in `space`.
+    pub(crate) fn submit_in(
+        &self,
+        space: Space,
+        batch: keyspace::Batch,
+    ) -> impl Future<Output = Result<keyspace::Outcome>> + Send + use<> {
+        let checked = if self.is_writer() { batch::check(&batch, &self.shared.limits) } else { Ok(()) };
+        let sent =
+            checked.map(|()| self.order(move |answer| Job::Commit(Submitted { space, batch, answer })));
         async move { sent?.await }
+    }
+
+    /// Waits for a turn on `ranges`. A reader has none.
+    pub(crate) async fn turn(&self, ranges: Vec<KeyRange>) -> Result<Option<Turn>> {
+        let Side::Writer { requests, next_turn, .. } = &self.shared.side else { return Ok(None) };
+        let id = next_turn.fetch_add(1, Ordering::Relaxed);
+        // The guard exists before the wait, so a caller that gives up leaves the queue.
+        let guard = Box::new(TurnGuard { id, requests: requests.clone() });
+        self.ask(requests, |answer| Request::BeginTurn { id, ranges, answer }).await?;
+        Ok(Some(Turn { id, guard }))
+    }
+
+    /// The namespace `name`, which is created if it is missing.
+    pub(crate) async fn create_namespace(&self, name: String) -> Result<Space> {
+        self.order(|answer| Job::CreateNamespace(name, answer)).await
     }
 
     /// Commits a batch.
@@ -191,28 +213,19 @@ impl Store {
 
     /// A view of the store at this moment.
     ///
-    /// A snapshot of a reader changes when the reader [refreshes](crate::ObjectOptions::refresh).
-    /// [`open_snapshot`](crate::ObjectOptions::open_snapshot) returns one that does not.
+    /// A snapshot of a reader shows its last [refresh](crate::ObjectOptions::refresh), and stays there. The reader keeps
+    /// up to 32 such states. Beside a busy writer, reads of a state can fail after 15 minutes.
     ///
     /// # Errors
     ///
     /// If the store is closed, or if a reader cannot read it.
     pub fn snapshot(&self) -> Result<Snapshot> {
-        Ok(Snapshot { store: self.clone(), view: self.wait(self.view())? })
+        Ok(Snapshot { store: self.clone(), view: self.view()? })
     }
 
     /// The last visible commit.
     pub fn sequence(&self) -> u64 {
-        match &self.shared.side {
-            Side::Writer { published, .. } => {
-                published.read().unwrap_or_else(PoisonError::into_inner).state.sequence
-            }
-            // Without an answer from the object store, this is the last known commit.
-            Side::Reader { sequence, .. } => match self.wait(self.view()) {
-                Ok(view) => view.state.sequence,
-                Err(_) => sequence.load(Ordering::Relaxed),
-            },
-        }
+        self.shared.published.borrow().state.sequence
     }
 
     /// Begins to write a value of any length.
@@ -222,12 +235,8 @@ impl Store {
     /// If the store is closed, or was opened for reading only.
     pub fn stream(&self) -> Result<Stream> {
         match &self.shared.side {
-            Side::Writer { is_closed, .. } if is_closed.load(Ordering::Acquire) => Err(self.closed()),
-            Side::Writer { pieces, .. } => Ok(Stream::new(pieces.clone())),
-            Side::Reader { .. } => {
-                let text = format!("{} was opened for reading only", self.url());
-                Err(Error::new(ErrorKind::ReadOnly, text))
-            }
+            Side::Writer { pieces, .. } => self.check_open().map(|()| Stream::new(pieces.clone())),
+            Side::Reader { .. } => Err(self.read_only()),
         }
     }
 
@@ -237,7 +246,11 @@ impl Store {
     ///
     /// As [`Store::commit`].
     pub fn prune(&self, before: u64) -> Result<u64> {
-        self.wait(self.ask(|answer| Request::Prune(before, answer)))
+        self.wait(self.submit_prune(before))
+    }
+
+    pub(crate) async fn submit_prune(&self, before: u64) -> Result<u64> {
+        self.order(|answer| Job::Prune(before, answer)).await
     }
 
     /// Makes all commits with [`Durability::Memory`](crate::Durability::Memory) durable.
@@ -246,7 +259,11 @@ impl Store {
     ///
     /// As [`Store::commit`].
     pub fn sync(&self) -> Result<()> {
-        self.wait(self.ask(Request::Sync))
+        self.wait(self.submit_sync())
+    }
+
+    pub(crate) async fn submit_sync(&self) -> Result<()> {
+        self.order(Job::Sync).await
     }
 
     /// The size of all objects of the store, including unused ones.
@@ -264,27 +281,23 @@ impl Store {
     ///
     /// If something could not be written. Commits with [`Durability::Disk`](crate::Durability::Disk) are not affected.
     pub fn close(&self) -> Result<()> {
+        if self.shared.is_closed.swap(true, Ordering::AcqRel) {
+            return Ok(());
+        }
         match &self.shared.side {
-            Side::Writer { is_closed, .. } => {
-                if is_closed.swap(true, Ordering::AcqRel) {
-                    return Ok(());
-                }
-                self.wait(self.ask(Request::Close))
-            }
-            Side::Reader { rows, .. } => self
-                .wait(rows.close())
-                .map_err(|error| Error::slate(format!("cannot close {}", self.url()), &error)),
+            Side::Writer { .. } => self.wait(self.order(Job::Close)),
+            Side::Reader { requests } => self.wait(self.ask(requests, follower::Request::Close)),
         }
     }
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        if let Side::Writer { requests, is_closed, .. } = &self.side
-            && !is_closed.load(Ordering::Acquire)
+        if let Side::Writer { requests, .. } = &self.side
+            && !self.is_closed.load(Ordering::Acquire)
         {
             let (answer, answered) = oneshot::channel();
-            if requests.send(Request::Close(answer)).is_ok() {
+            if requests.send(Request::Job(Job::Close(answer))).is_ok() {
                 let closing =
                     self.background.wait(async { tokio::time::timeout(CLOSING_MAX, answered).await });
                 if let Ok(Ok(Err(error))) = closing {

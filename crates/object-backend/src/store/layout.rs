@@ -11,11 +11,17 @@
 //! | `n` | key hash | the [`Entry`] that has no key |
 //! | `h` | key hash, [`Position`] | the [`Owner`] of an entry with that hash |
 //! | `r` | [`Position`] | the [`Owner`] of the entry written there |
-//! | `x` | deadline, [`Position`] | the key that expires then |
+//! | `x` | deadline, [`Position`] | the [`Owner`] of the entry that expires then, in any namespace |
 //! | `l` | sequence, number of the part | a part of the commit in the batch log, see `log.rs` |
 //! | `v` | id, number of the piece | a piece of a long value |
-//! | `c` | id | how many entries and commits refer to a long value, and its length |
+//! | `c` | id | how many entries and commits refer to a long value |
 //! | `u` | id | nothing: the long value is being written and no commit refers to it |
+//! | `m` | name | the number of the namespace, a [`Space`] |
+//! | `t` | number of a namespace | how many entries it has, including expired ones that are not removed yet |
+//! | `w` | number of a namespace, the key of a row `e`, `n`, `h` or `r` | as that row, for the namespace |
+//! | `g` | number of a namespace | nothing: it was dropped, and its rows `w` are not all removed yet |
+//!
+//! The last four kinds exist only in [`FORMAT_WITH_NAMESPACES`].
 
 use bytes::{BufMut as _, Bytes};
 
@@ -33,9 +39,15 @@ pub(super) const LOG: u8 = b'l';
 pub(super) const PIECE: u8 = b'v';
 pub(super) const REFERENCES: u8 = b'c';
 pub(super) const UNFINISHED: u8 = b'u';
+pub(super) const NAME: u8 = b'm';
+pub(super) const TOTAL: u8 = b't';
+const WITHIN: u8 = b'w';
+pub(super) const GARBAGE: u8 = b'g';
 
-/// The version of this layout. [`State`] and the marker of a store contain it.
-pub(crate) const FORMAT: u8 = 1;
+/// The version of the layout of a new store. [`State`] and the marker of a store contain it.
+pub(super) const FORMAT: u8 = 1;
+/// The version from the first namespace on. Programs that know no namespaces refuse it.
+pub(super) const FORMAT_WITH_NAMESPACES: u8 = 2;
 
 /// The key of a row: its kind, then numbers or bytes.
 pub(super) fn row(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
@@ -48,6 +60,28 @@ pub(super) fn row(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
 /// The key of a row that begins with a number.
 pub(super) fn numbered(kind: u8, number: u64) -> Vec<u8> {
     row(kind, &[&number.to_be_bytes()])
+}
+
+/// The number of a namespace. It comes from the ids of long values, so it is never used again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Space(pub(super) u64);
+
+impl Space {
+    /// The store's own keyspace.
+    pub(crate) const OWN: Self = Self(0);
+    /// A namespace without rows. Views read it in place of a dropped one.
+    pub(super) const DROPPED: Self = Self(u64::MAX);
+
+    /// The key of a row of this namespace.
+    pub(super) fn row(self, kind: u8, parts: &[&[u8]]) -> Vec<u8> {
+        let own = row(kind, parts);
+        if self == Self::OWN { own } else { row(WITHIN, &[&self.0.to_be_bytes(), &own]) }
+    }
+
+    /// The parts that [`Space::row`] got, from the key of the row without its first byte.
+    pub(super) fn parts(self, rest: Bytes) -> Bytes {
+        if self == Self::OWN { rest } else { rest.slice(size_of::<u64>() + 1..) }
+    }
 }
 
 /// A commit and one of its operations. This orders everything that was ever written.
@@ -69,33 +103,51 @@ impl Position {
 /// The key of an entry, or the hash of an entry without a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
-    Key(Bytes),
+    Key(Space, Bytes),
     /// The entry was stored under a hash alone.
-    Hash(u64),
+    Hash(Space, u64),
 }
 
 impl Owner {
     /// The key of the row that the entry is in.
     pub(super) fn row(&self) -> Vec<u8> {
         match self {
-            Self::Key(key) => row(ENTRY, &[key]),
-            Self::Hash(hash) => numbered(BARE, *hash),
+            Self::Key(space, key) => space.row(ENTRY, &[key]),
+            Self::Hash(space, hash) => space.row(BARE, &[&hash.to_be_bytes()]),
         }
     }
 
-    pub(super) fn key_hash(&self) -> u64 {
+    pub(super) fn space(&self) -> Space {
+        let (Self::Key(space, _) | Self::Hash(space, _)) = self;
+        *space
+    }
+
+    pub(crate) fn key_hash(&self) -> u64 {
         match self {
-            Self::Key(key) => key_hash(key),
-            Self::Hash(hash) => *hash,
+            Self::Key(_, key) => key_hash(key),
+            Self::Hash(_, hash) => *hash,
         }
+    }
+
+    /// The keys of the rows that index `entry`. Each has the owner as its value.
+    pub(super) fn index_rows(&self, entry: &Entry) -> impl Iterator<Item = Vec<u8>> + use<> {
+        let (space, at) = (self.space(), entry.position.to_bytes());
+        let expiring = entry.deadline().map(|deadline_ns| row(EXPIRING, &[&deadline_ns.to_be_bytes(), &at]));
+        [space.row(HASHED, &[&self.key_hash().to_be_bytes(), &at]), space.row(RECENT, &[&at])]
+            .into_iter()
+            .chain(expiring)
     }
 
     /// The same bytes as the key of the row.
     pub(super) fn from_bytes(bytes: &Bytes) -> Result<Self> {
         let mut fields = Fields(bytes.clone());
-        match fields.u8()? {
-            ENTRY => Ok(Self::Key(fields.0)),
-            BARE => Ok(Self::Hash(u64::from_be_bytes(fields.array()?))),
+        let (space, kind) = match fields.u8()? {
+            WITHIN => (Space(u64::from_be_bytes(fields.array()?)), fields.u8()?),
+            kind => (Space::OWN, kind),
+        };
+        match kind {
+            ENTRY => Ok(Self::Key(space, fields.0)),
+            BARE => Ok(Self::Hash(space, u64::from_be_bytes(fields.array()?))),
             kind => Err(damaged(format!("no entry belongs to a row of the kind {kind:#04x}"))),
         }
     }
@@ -109,6 +161,8 @@ pub fn key_hash(key: &[u8]) -> u64 {
 /// The counters of the store. Every commit writes them in the same atomic write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct State {
+    /// The version of the layout.
+    pub(crate) format: u8,
     /// The last commit.
     pub(crate) sequence: u64,
     /// The first commit in the batch log; `sequence` + 1 if the log is empty.
@@ -117,11 +171,11 @@ pub(crate) struct State {
     pub(crate) oldest_end: u64,
     /// The length of everything that was ever logged.
     pub(crate) tail: u64,
-    /// The number of entries, including expired ones that are not removed yet.
+    /// The number of entries outside namespaces, including expired ones that are not removed yet.
     pub(crate) entries: u64,
     /// The latest store time, in nanoseconds since 1970.
     pub(crate) time_ns: u64,
-    /// The first unused id for long values.
+    /// The first unused id for long values and namespaces.
     pub(crate) next_id: u64,
     /// The number of writes, so that no two states are equal.
     pub(crate) writes: u64,
@@ -129,11 +183,11 @@ pub(crate) struct State {
 
 impl State {
     pub(super) fn empty() -> Self {
-        Self { oldest: 1, next_id: 1, ..Self::default() }
+        Self { format: FORMAT, oldest: 1, next_id: 1, ..Self::default() }
     }
 
     pub(super) fn to_bytes(self) -> Vec<u8> {
-        let mut bytes = vec![FORMAT];
+        let mut bytes = vec![self.format];
         for number in [
             self.sequence,
             self.oldest,
@@ -152,11 +206,14 @@ impl State {
     pub(super) fn from_bytes(bytes: Bytes) -> Result<Self> {
         let mut fields = Fields(bytes);
         let format = fields.u8()?;
-        if format != FORMAT {
-            let text = format!("the store has format {format}, and this version reads format {FORMAT}");
+        if !matches!(format, FORMAT | FORMAT_WITH_NAMESPACES) {
+            let text = format!(
+                "the store has format {format}, and this version reads formats up to {FORMAT_WITH_NAMESPACES}"
+            );
             return Err(Error::new(ErrorKind::NotAStore, text));
         }
         Ok(Self {
+            format,
             sequence: fields.u64()?,
             oldest: fields.u64()?,
             oldest_end: fields.u64()?,
@@ -259,6 +316,11 @@ pub(crate) struct Entry {
 pub(crate) const NEVER: u64 = u64::MAX;
 
 impl Entry {
+    /// The deadline in nanoseconds since 1970, if there is one.
+    pub(crate) fn deadline(&self) -> Option<u64> {
+        Some(self.deadline_ns).filter(|deadline_ns| *deadline_ns != NEVER)
+    }
+
     pub(crate) fn is_live(&self, now_ns: u64) -> bool {
         self.deadline_ns == NEVER || self.deadline_ns > now_ns
     }
@@ -333,6 +395,7 @@ mod tests {
     #[test]
     fn rows_are_read_as_they_were_written() {
         let state = State {
+            format: FORMAT_WITH_NAMESPACES,
             sequence: 1,
             oldest: 2,
             oldest_end: 3,
@@ -349,8 +412,12 @@ mod tests {
                 Entry { position, offset: 7, created: 6, versions: 5, checksum: 4, deadline_ns: 3, value };
             assert_eq!(Entry::from_bytes(entry.to_bytes().into()), Ok(entry));
         }
-        for owner in [Owner::Key(Bytes::from("k")), Owner::Key(Bytes::new()), Owner::Hash(0x0102)] {
-            assert_eq!(Owner::from_bytes(&owner.row().into()), Ok(owner));
+        for space in [Space::OWN, Space(7)] {
+            for owner in
+                [Owner::Key(space, "k".into()), Owner::Key(space, Bytes::new()), Owner::Hash(space, 0x0102)]
+            {
+                assert_eq!(Owner::from_bytes(&owner.row().into()), Ok(owner));
+            }
         }
     }
 
@@ -361,7 +428,7 @@ mod tests {
             let cut = Bytes::copy_from_slice(&state[..length]);
             assert_eq!(State::from_bytes(cut).map_err(|error| error.kind()), Err(ErrorKind::Damaged));
         }
-        let later = [&[FORMAT + 1], &state[1..]].concat();
+        let later = [&[FORMAT_WITH_NAMESPACES + 1], &state[1..]].concat();
         assert_eq!(State::from_bytes(later.into()).map_err(|error| error.kind()), Err(ErrorKind::NotAStore));
     }
 

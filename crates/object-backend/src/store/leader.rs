@@ -1,68 +1,55 @@
 //! The leader: the only task that writes. It commits all waiting batches as one group.
 //!
-//! Invariants: sequences follow the order of requests, and a failed commit takes none. A commit is acknowledged and
+//! Invariants: sequences follow the order of the queue, and a failed commit takes none. A commit is acknowledged and
 //! visible only when it is as durable as requested. A refusal waits as well, because it can depend on an earlier commit
 //! of the group. After a write with an unknown outcome the leader writes nothing more. The next open finds out.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, PoisonError, RwLock};
 
-use slatedb::{Db, DbSnapshot, DbTransaction, IsolationLevel};
-use tokio::sync::{mpsc, oneshot};
+use pentad_keyspace::{self as keyspace, Batch, Content, Outcome, Step};
+use slatedb::{Db, DbTransaction, IsolationLevel};
+use tokio::sync::{mpsc, watch};
 
-use super::batch::{Batch, Change, Content, Outcome};
-use super::layout::{self, State};
-use super::reading;
-use super::writer::Writer;
+use super::batch::stored_by;
+use super::layout::{self, FORMAT_WITH_NAMESPACES, Space, State};
+use super::queue::{Answer, Job, Queue, Request, Submitted, reply};
+use super::source::{Published, Source};
+use super::stream::Staged;
+use super::writer::{Purge, Writer};
+use super::{open, reading};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
+use crate::location::Location;
 use crate::options::{Durability, Retention};
 
-/// The most commits and bytes of a group.
-const GROUP_COMMITS_MAX: usize = 4_096;
-const GROUP_BYTES_MAX: usize = 32 << 20;
 /// The most expired entries that a group removes.
 const SWEPT_MAX: usize = 256;
 /// The most commits that one write of a prune removes from the batch log.
 const PRUNED_MAX: u64 = 1_024;
 
-/// The channel for the result of a request.
-pub(super) type Answer<T> = oneshot::Sender<Result<T>>;
-
-/// A request to the leader.
-pub(super) enum Request {
-    Commit(Batch, Answer<Outcome>),
-    /// Drops the commits below a sequence from the batch log.
-    Prune(u64, Answer<u64>),
-    /// Makes all commits with [`Durability::Memory`] durable.
-    Sync(Answer<()>),
-    Close(Answer<()>),
-}
-
-/// The visible state.
-#[derive(Clone)]
-pub(super) struct Published {
-    pub(super) rows: Arc<DbSnapshot>,
-    pub(super) state: State,
-}
+/// The most entries of a dropped namespace that one write removes.
+const PURGED_MAX: usize = 256;
 
 /// The writing side of a store.
 pub(super) struct Leader {
     pub(super) db: Db,
-    /// The store's URL.
-    pub(super) name: Arc<str>,
+    pub(super) location: Location,
     pub(super) ids: Arc<AtomicU64>,
     pub(super) clock: Clock,
     pub(super) durability: Durability,
     pub(super) retention: Retention,
     pub(super) state: State,
-    pub(super) published: Arc<RwLock<Published>>,
+    pub(super) published: watch::Sender<Published>,
+    /// `None` if no dropped namespace has rows left.
+    pub(super) purge: Option<Purge>,
     /// The error after which the leader writes nothing more.
     pub(super) failed: Option<Error>,
 }
 
 /// A commit in a group.
 struct Pending {
+    space: Space,
     batch: Batch,
     answer: Answer<Outcome>,
     result: Option<Result<Outcome>>,
@@ -85,52 +72,47 @@ impl Leader {
 
     /// Serves requests until the store is closed or all handles are gone.
     pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
-        let mut next = None;
+        let mut queue = Queue::default();
         loop {
-            let request = match next.take() {
-                Some(request) => request,
-                None => match requests.recv().await {
-                    Some(request) => request,
-                    None => return,
-                },
-            };
-            match request {
-                Request::Commit(batch, answer) => {
-                    let mut weight = batch.weight();
-                    let mut group = vec![Pending { batch, answer, result: None }];
-                    while group.len() < GROUP_COMMITS_MAX && weight < GROUP_BYTES_MAX {
-                        match requests.try_recv() {
-                            Ok(Request::Commit(batch, answer)) => {
-                                weight += batch.weight();
-                                group.push(Pending { batch, answer, result: None });
-                            }
-                            Ok(other) => {
-                                next = Some(other);
-                                break;
-                            }
-                            Err(_) => break,
-                        }
-                    }
-                    self.commit(group).await;
-                }
-                Request::Prune(before, answer) => tell(answer, self.prune(before).await),
-                Request::Sync(answer) => tell(answer, self.sync().await),
-                Request::Close(answer) => {
+            // Every commit so far is visible, so the holder of a turn reads the newest values.
+            queue.begin_turns();
+            if !queue.receive(&mut requests, self.purge.is_none()).await {
+                return;
+            }
+            match queue.pop() {
+                Some(Job::Commit(first)) => self.commit(queue.group(first)).await,
+                Some(Job::CreateNamespace(name, answer)) => reply(answer, self.create_namespace(&name).await),
+                Some(Job::Prune(before, answer)) => reply(answer, self.prune(before).await),
+                Some(Job::Sync(answer)) => reply(answer, self.sync().await),
+                Some(Job::Close(answer)) => {
                     // Later requests get the error that the store is closed.
                     requests.close();
-                    tell(answer, self.close().await);
+                    reply(answer, self.close().await);
                     return;
                 }
+                None => {}
+            }
+            if let Err(error) = self.purge().await {
+                tracing::warn!("the rows of a dropped namespace stay until the next open: {error}");
             }
         }
     }
 
-    async fn commit(&mut self, mut group: Vec<Pending>) {
+    async fn commit(&mut self, group: Vec<Submitted>) {
+        let pending = |Submitted { space, batch, answer }| Pending { space, batch, answer, result: None };
+        let mut group: Vec<_> = group.into_iter().map(pending).collect();
+        if group
+            .iter()
+            .flat_map(|pending| &pending.batch.steps)
+            .any(|step| matches!(step, Step::DropNamespace(_)))
+        {
+            self.purge.get_or_insert_default();
+        }
         let written = self.write(&mut group).await;
         // The batches are dropped before the answers go out, because callers expect to have their buffers back.
         let answers: Vec<_> = group
             .into_iter()
-            .map(|Pending { batch, answer, result }| {
+            .map(|Pending { batch, answer, result, .. }| {
                 let result = match (&written, result) {
                     (Ok(()), Some(result)) => result,
                     (Ok(()), None) => {
@@ -138,15 +120,16 @@ impl Leader {
                     }
                     (Err(error), _) => Err(error.clone()),
                 };
-                let may_be_there = written.is_err() || result.as_ref().is_ok_and(|outcome| outcome.applied);
+                let may_be_there =
+                    result.as_ref().map_or_else(Error::is_outcome_unknown, |outcome| outcome.applied);
                 if may_be_there {
-                    let_go_of_streams(&batch);
+                    let_go_of_streams(&batch, &self.ids);
                 }
                 (answer, result)
             })
             .collect();
         for (answer, result) in answers {
-            tell(answer, result);
+            reply(answer, result);
         }
     }
 
@@ -166,8 +149,12 @@ impl Leader {
             // More commits than the group adds, so that a log beyond its window becomes shorter.
             writer.retain(self.retention, 2 * group.len() as u64 + 32).await?;
             let state = writer.seal()?;
-            let durability =
-                group.iter().map(|pending| pending.batch.durability.unwrap_or(self.durability)).max();
+            let durability = group.iter().map(|pending| match pending.batch.durability {
+                keyspace::Durability::Default => self.durability,
+                keyspace::Durability::Durable => Durability::Disk,
+                keyspace::Durability::Deferred => Durability::Memory,
+            });
+            let durability = durability.max();
             return self.settle(rows, state, durability.unwrap_or(self.durability)).await;
         }
     }
@@ -180,7 +167,7 @@ impl Leader {
     }
 
     fn doing(&self) -> String {
-        format!("cannot write to {}", self.name)
+        format!("cannot write to {}", self.location.name)
     }
 
     /// Commits the transaction, waits until it is durable, and publishes it.
@@ -198,7 +185,7 @@ impl Leader {
         match settled.await {
             Ok(rows) => {
                 self.state = state;
-                *self.published.write().unwrap_or_else(PoisonError::into_inner) = Published { rows, state };
+                self.published.send_replace(Published { rows: Source::Snapshot(rows), state, failure: None });
                 Ok(())
             }
             Err(error) => {
@@ -209,9 +196,38 @@ impl Leader {
                     error.kind(),
                     format!("{error}; the store takes no more writes until it is opened again"),
                 ));
-                Err(Error::new(error.kind(), text))
+                Err(Error::new(error.kind(), text).with_unknown_outcome())
             }
         }
+    }
+
+    /// The namespace `name`, which is created if it is missing.
+    async fn create_namespace(&mut self, name: &str) -> Result<Space> {
+        let rows = self.begin()?;
+        if let Some(space) = reading::namespace(&rows, name).await? {
+            return Ok(space);
+        }
+        let mut writer = Writer::new(&rows, &self.ids, self.state, self.state.time_ns);
+        let space = writer.create_namespace(name)?;
+        let state = writer.seal()?;
+        if self.state.format != state.format {
+            // An older program reads the marker first, so it gives up before it shuts out this writer.
+            open::raise_marker(&self.location, FORMAT_WITH_NAMESPACES).await?;
+        }
+        self.settle(rows, state, self.durability).await?;
+        Ok(space)
+    }
+
+    /// Removes some rows of dropped namespaces. No view shows them, so the write need not be durable.
+    async fn purge(&mut self) -> Result<()> {
+        let Some(purge) = self.purge.take() else { return Ok(()) };
+        let rows = self.begin()?;
+        let mut writer = Writer::new(&rows, &self.ids, self.state, self.state.time_ns);
+        let Some(rest) = writer.purge(purge, PURGED_MAX).await? else { return Ok(()) };
+        let state = writer.seal()?;
+        self.settle(rows, state, Durability::Memory).await?;
+        self.purge = Some(rest);
+        Ok(())
     }
 
     async fn prune(&mut self, before: u64) -> Result<u64> {
@@ -236,15 +252,20 @@ impl Leader {
             return Err(error.clone());
         }
         self.db.flush().await.map_err(|error| {
-            let error =
-                Error::slate(format!("cannot make the last commits to {} durable", self.name), &error);
+            let error = Error::slate(
+                format!("cannot make the last commits to {} durable", self.location.name),
+                &error,
+            );
             self.failed = Some(error.clone());
-            error
+            error.with_unknown_outcome()
         })
     }
 
     async fn close(&mut self) -> Result<()> {
-        self.db.close().await.map_err(|error| Error::slate(format!("cannot close {}", self.name), &error))
+        self.db
+            .close()
+            .await
+            .map_err(|error| Error::slate(format!("cannot close {}", self.location.name), &error))
     }
 }
 
@@ -256,7 +277,7 @@ async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<bool> {
             continue;
         }
         let (state, written) = (writer.state, writer.written);
-        match writer.apply(&pending.batch).await {
+        match writer.apply(pending.space, &pending.batch).await {
             Ok(outcome) => pending.result = Some(Ok(outcome)),
             Err(error) if is_refusal(&error) => {
                 pending.result = Some(Err(error));
@@ -279,17 +300,12 @@ fn is_refusal(error: &Error) -> bool {
     )
 }
 
-fn let_go_of_streams(batch: &Batch) {
-    for change in &batch.changes {
-        if let Change::Put { value: Content::Staged(staged), .. }
-        | Change::PutHashed { value: Content::Staged(staged), .. } = change
+fn let_go_of_streams(batch: &Batch, ids: &AtomicU64) {
+    for (_, value) in batch.steps.iter().filter_map(stored_by) {
+        if let Some(Content::Staged(staged)) = value
+            && let Ok(staged) = Staged::of_receipt(staged, ids)
         {
             staged.let_go();
         }
     }
-}
-
-/// Sends an answer. The caller may have stopped waiting, which is no error.
-fn tell<T>(answer: Answer<T>, result: Result<T>) {
-    let _nobody_waits = answer.send(result);
 }

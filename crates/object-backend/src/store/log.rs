@@ -5,16 +5,21 @@
 //! The first row of a commit begins with its time and with the length of the log behind it, 8 bytes each. Then, in every
 //! row, come changes: a byte (0 delete, 1 put), the length of the key (4 bytes) and the key; a put goes on with its
 //! deadline (8 bytes), a byte that says where the value is, and its length and bytes (0) or its id and length (1).
+//! A byte 2 and the number of a namespace (8 bytes) put the following changes of the commit into that namespace.
 
 use bytes::{BufMut as _, Bytes};
 
-use super::layout::{Fields, Long, Stored, damaged};
+use super::layout::{Fields, Long, Space, Stored, damaged};
 use crate::error::Result;
 
 /// A row that is this long takes no further change.
 const PART_BYTES: usize = 1 << 20;
 /// Time and end of the log.
 const HEAD_BYTES: usize = 16;
+
+const DELETE: u8 = 0;
+const PUT: u8 = 1;
+const IN_NAMESPACE: u8 = 2;
 
 /// A commit of the batch log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +33,7 @@ pub(crate) struct Logged {
 /// A commit's change to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LoggedChange {
+    pub(crate) space: Space,
     pub(crate) key: Bytes,
     /// `None` for a delete; else the value with its deadline.
     pub(crate) put: Option<(Stored, u64)>,
@@ -37,16 +43,18 @@ pub(crate) struct LoggedChange {
 #[derive(Debug)]
 pub(super) struct LogWriter {
     parts: Vec<Vec<u8>>,
+    /// The namespace of the last change.
+    space: Space,
 }
 
 impl LogWriter {
     pub(super) fn new() -> Self {
-        Self { parts: vec![vec![0; HEAD_BYTES]] }
+        Self { parts: vec![vec![0; HEAD_BYTES]], space: Space::OWN }
     }
 
-    pub(super) fn put(&mut self, key: &[u8], value: &Stored, deadline_ns: u64) {
-        let part = self.part();
-        part.put_u8(1);
+    pub(super) fn put(&mut self, space: Space, key: &[u8], value: &Stored, deadline_ns: u64) {
+        let part = self.part(space);
+        part.put_u8(PUT);
         write_bytes(part, key);
         part.put_u64_le(deadline_ns);
         match value {
@@ -62,17 +70,23 @@ impl LogWriter {
         }
     }
 
-    pub(super) fn delete(&mut self, key: &[u8]) {
-        let part = self.part();
-        part.put_u8(0);
+    pub(super) fn delete(&mut self, space: Space, key: &[u8]) {
+        let part = self.part(space);
+        part.put_u8(DELETE);
         write_bytes(part, key);
     }
 
-    fn part(&mut self) -> &mut Vec<u8> {
+    /// The row for the next change, which is in `space`.
+    fn part(&mut self, space: Space) -> &mut Vec<u8> {
         if self.parts.last().is_none_or(|part| part.len() >= PART_BYTES) {
             self.parts.push(Vec::new());
         }
-        self.parts.last_mut().expect("one was just added")
+        let part = self.parts.last_mut().expect("one was just added");
+        if std::mem::replace(&mut self.space, space) != space {
+            part.put_u8(IN_NAMESPACE);
+            part.put_u64_le(space.0);
+        }
+        part
     }
 
     /// The values of the rows, in their order.
@@ -105,19 +119,24 @@ impl Logged {
         };
         let mut fields = Fields(first.clone());
         let mut logged = Self { time_ns: fields.u64()?, end: fields.u64()?, changes: Vec::new() };
-        read_changes(fields, &mut logged.changes)?;
+        let mut space = Space::OWN;
+        read_changes(fields, &mut space, &mut logged.changes)?;
         for part in rest {
-            read_changes(Fields(part.clone()), &mut logged.changes)?;
+            read_changes(Fields(part.clone()), &mut space, &mut logged.changes)?;
         }
         Ok(logged)
     }
 }
 
-fn read_changes(mut fields: Fields, changes: &mut Vec<LoggedChange>) -> Result<()> {
+fn read_changes(mut fields: Fields, space: &mut Space, changes: &mut Vec<LoggedChange>) -> Result<()> {
     while !fields.0.is_empty() {
-        let is_put = fields.u8()? == 1;
+        let kind = fields.u8()?;
+        if kind == IN_NAMESPACE {
+            *space = Space(fields.u64()?);
+            continue;
+        }
         let key = read_bytes(&mut fields)?;
-        let put = if is_put {
+        let put = if kind == PUT {
             let deadline_ns = fields.u64()?;
             let value = match fields.u8()? {
                 0 => Stored::Here(read_bytes(&mut fields)?),
@@ -127,7 +146,7 @@ fn read_changes(mut fields: Fields, changes: &mut Vec<LoggedChange>) -> Result<(
         } else {
             None
         };
-        changes.push(LoggedChange { key, put });
+        changes.push(LoggedChange { space: *space, key, put });
     }
     Ok(())
 }
@@ -148,18 +167,18 @@ mod tests {
         let large = Stored::Here(vec![b'x'; PART_BYTES].into());
         let mut writer = LogWriter::new();
         let mut changes = Vec::new();
-        for (key, put) in [
-            ("a", Some((large.clone(), NEVER))),
-            ("", Some((Stored::Here(Bytes::new()), 5))),
-            ("a", None),
-            ("b", Some((large, 6))),
-            ("c", Some((long, NEVER))),
+        for (space, key, put) in [
+            (Space(3), "a", Some((large.clone(), NEVER))),
+            (Space(3), "", Some((Stored::Here(Bytes::new()), 5))),
+            (Space::OWN, "a", None),
+            (Space::OWN, "b", Some((large, 6))),
+            (Space(4), "c", Some((long, NEVER))),
         ] {
             match &put {
-                Some((value, deadline)) => writer.put(key.as_bytes(), value, *deadline),
-                None => writer.delete(key.as_bytes()),
+                Some((value, deadline)) => writer.put(space, key.as_bytes(), value, *deadline),
+                None => writer.delete(space, key.as_bytes()),
             }
-            changes.push(LoggedChange { key: key.into(), put });
+            changes.push(LoggedChange { space, key: key.into(), put });
         }
         let parts: Vec<Bytes> = writer.finish(3, 4).into_iter().map(Bytes::from).collect();
         assert_eq!(parts.len(), 3);

@@ -4,8 +4,8 @@
 //! distinguishes a store of Pentad from other databases of SlateDB.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -15,16 +15,19 @@ use slatedb::config::{
     CompactionWorkerOptions, CompactorOptions, DbReaderOptions, GarbageCollectorOptions,
     ObjectStoreCacheOptions, Settings,
 };
-use slatedb::{Db, DbReader, DbReaderMode};
-use tokio::sync::mpsc;
+use slatedb::{Db, DbReaderMode};
+use tokio::sync::{mpsc, watch};
 
 use super::block_cache::BlockCache;
-use super::handle::{Side, Store};
-use super::layout::FORMAT;
-use super::leader::{Leader, Published};
+use super::follower::{self, Follower};
+use super::handle::{Opened, Side, Store};
+use super::layout::{FORMAT, FORMAT_WITH_NAMESPACES};
+use super::leader::Leader;
+use super::reading;
+use super::replica::Opener;
+use super::source::{Published, Source};
 use super::stream::{self, Pieces};
-use super::tickless::Tickless;
-use super::view;
+use super::writer::Purge;
 use crate::background::{Background, Threads};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
@@ -48,14 +51,10 @@ impl Store {
         objects: Option<Arc<dyn ObjectStore>>,
         options: &ObjectOptions,
     ) -> Result<Self> {
-        let location = match objects {
-            Some(objects) => Location::on(objects, place)?,
-            None => Location::of_url(place, options, options.create)?,
-        };
+        let (location, id) = locate(place, objects, options, options.create)?;
         let threads = Threads::start(&location.name)?;
-        let background = threads.background.clone();
-        let side = background.wait(writing_side(&location, options, &background))?;
-        Ok(Self::new(location, threads, side))
+        let opened = threads.background.wait(writing_side(&location, options, &threads.background))?;
+        Ok(Self::new(location, id, options.limits, threads, opened))
     }
 
     /// Opens the store at `place`, a URL, or a prefix of `objects`, for reading.
@@ -64,18 +63,40 @@ impl Store {
         objects: Option<Arc<dyn ObjectStore>>,
         options: &ObjectOptions,
     ) -> Result<Self> {
-        let location = match objects {
-            Some(objects) => Location::on(objects, place)?,
-            None => Location::of_url(place, options, false)?,
-        };
+        let (location, id) = locate(place, objects, options, false)?;
         let threads = Threads::start(&location.name)?;
-        let background = threads.background.clone();
-        let side = background.wait(reading_side(&location, options))?;
-        Ok(Self::new(location, threads, side))
+        let opened = threads.background.wait(reading_side(&location, options, &threads.background))?;
+        Ok(Self::new(location, id, options.limits, threads, opened))
     }
 }
 
-async fn writing_side(location: &Location, options: &ObjectOptions, background: &Background) -> Result<Side> {
+/// The location of a store, and a text that identifies it however its URL is spelled.
+fn locate(
+    place: &str,
+    objects: Option<Arc<dyn ObjectStore>>,
+    options: &ObjectOptions,
+    create: bool,
+) -> Result<(Location, String)> {
+    // Object stores in memory all have one name, and the caller's can have any.
+    let is_named = objects.is_none() && !place.trim_start().to_ascii_lowercase().starts_with("memory:");
+    let location = match objects {
+        Some(objects) => Location::on(objects, place)?,
+        None => Location::of_url(place, options, create)?,
+    };
+    let Location { objects, prefix, .. } = &location;
+    let id = if is_named {
+        format!("{objects} {:?} {prefix}", options.endpoint)
+    } else {
+        format!("{:p} {prefix}", Arc::as_ptr(objects).cast::<()>())
+    };
+    Ok((location, id))
+}
+
+async fn writing_side(
+    location: &Location,
+    options: &ObjectOptions,
+    background: &Background,
+) -> Result<Opened> {
     let name = &location.name;
     mark(location, options.create).await?;
     let failed = |error| Error::slate(format!("cannot open {name}"), &error);
@@ -101,34 +122,28 @@ async fn writing_side(location: &Location, options: &ObjectOptions, background: 
         .await
         .map_err(failed)?;
 
-    let state = view::state(&db).await?;
+    let state = reading::state(&db).await?;
     let ids = Arc::new(AtomicU64::new(state.next_id.max(stream::recover(&db).await?)));
     let clock = Clock::new(Arc::clone(&options.clock), state.time_ns);
-    let published = Published { rows: db.snapshot().map_err(failed)?, state };
-    let published = Arc::new(RwLock::new(published));
+    let rows = Source::Snapshot(db.snapshot().map_err(failed)?);
+    let (publisher, published) = watch::channel(Published { rows, state, failure: None });
     let mut leader = Leader {
         db: db.clone(),
-        name: Arc::clone(name),
+        location: location.clone(),
         ids: Arc::clone(&ids),
         clock: clock.clone(),
         durability: options.durability,
         retention: Retention::default(),
         state,
-        published: Arc::clone(&published),
+        published: publisher,
+        purge: (state.format == FORMAT_WITH_NAMESPACES).then(Purge::default),
         failed: None,
     };
     leader.load_retention(options.retention).await?;
     let (requests, received) = mpsc::unbounded_channel();
     background.spawn(leader.run(received));
     let pieces = Pieces { db, background: background.clone(), ids };
-    Ok(Side::Writer {
-        requests,
-        published,
-        pieces,
-        clock,
-        limits: options.limits,
-        is_closed: AtomicBool::new(false),
-    })
+    Ok(Opened { side: Side::Writer { requests, pieces, next_turn: AtomicU64::new(1) }, published, clock })
 }
 
 /// Compaction in bounded memory. Its parts talk through the object store, and poll at `interval`.
@@ -151,30 +166,33 @@ fn compactor(interval: Duration) -> CompactorOptions {
     }
 }
 
-async fn reading_side(location: &Location, options: &ObjectOptions) -> Result<Side> {
-    let name = &location.name;
+async fn reading_side(
+    location: &Location,
+    options: &ObjectOptions,
+    background: &Background,
+) -> Result<Opened> {
     mark(location, false).await?;
     let reader_options = DbReaderOptions {
         manifest_poll_interval: options.refresh,
-        checkpoint_lifetime: options.refresh.saturating_mul(3).max(Duration::from_secs(600)),
+        checkpoint_lifetime: follower::checkpoint_lifetime(options.refresh),
         object_store_cache_options: disk_cache(options.disk_cache.as_ref()),
         object_store_max_retries: Some(RETRIES),
         ..DbReaderOptions::default()
     };
-    let builder = DbReader::builder(location.prefix.clone(), Arc::clone(&location.objects));
-    let builder = if options.follows {
-        builder.with_reader_mode(DbReaderMode::ManagedCheckpoint)
-    } else {
-        builder.with_reader_mode(DbReaderMode::FollowLatest).with_system_clock(Arc::new(Tickless::default()))
+    let opener = Opener {
+        location: location.clone(),
+        options: reader_options,
+        mode: if options.follows { DbReaderMode::ManagedCheckpoint } else { DbReaderMode::FollowLatest },
+        cache: Arc::new(BlockCache::new(options.cache_bytes)),
     };
-    let reader = builder
-        .with_options(reader_options)
-        .with_db_cache(Arc::new(BlockCache::new(options.cache_bytes)), 0)
-        .build()
-        .await
-        .map_err(|error| Error::slate(format!("cannot open {name} for reading"), &error))?;
-    let clock = Clock::new(Arc::clone(&options.clock), 0);
-    Ok(Side::Reader { rows: Arc::new(reader), clock, sequence: AtomicU64::new(0) })
+    let (follower, published) = Follower::open(opener).await?;
+    let (requests, received) = mpsc::unbounded_channel();
+    background.spawn(follower.run(received, options.follows.then_some(options.refresh)));
+    Ok(Opened {
+        side: Side::Reader { requests },
+        published,
+        clock: Clock::new(Arc::clone(&options.clock), 0),
+    })
 }
 
 /// `object_store` repeats requests itself. The retries of SlateDB also recognize a put that took place although its answer
@@ -211,22 +229,33 @@ async fn mark(location: &Location, create: bool) -> Result<()> {
     if !create {
         return Err(Error::new(ErrorKind::StoreNotFound, format!("there is no store at {name}")));
     }
-    let text = format!("Pentad store on object storage, format {FORMAT}\n");
-    match objects.put_opts(&marker, text.into(), PutMode::Create.into()).await {
+    match objects.put_opts(&marker, marker_text(FORMAT).into(), PutMode::Create.into()).await {
         // Another process has created the same store at the same time.
         Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
         Err(error) => Err(failed(error)),
     }
 }
 
+/// Replaces the marker, so that programs refuse the store unless they know `format`.
+pub(super) async fn raise_marker(location: &Location, format: u8) -> Result<()> {
+    let Location { objects, prefix, name, .. } = location;
+    let put = objects.put(&prefix.clone().join(MARKER), marker_text(format).into()).await;
+    put.map(drop).map_err(|error| Error::object(format!("cannot raise {name} to format {format}"), &error))
+}
+
+fn marker_text(format: u8) -> String {
+    format!("Pentad store on object storage, format {format}\n")
+}
+
 fn check_marker(name: &str, text: &[u8]) -> Result<()> {
     let format = str::from_utf8(text).ok().and_then(|text| text.trim_end().rsplit(' ').next());
     match format.and_then(|format| format.parse::<u8>().ok()) {
-        Some(FORMAT) => Ok(()),
+        Some(FORMAT | FORMAT_WITH_NAMESPACES) => Ok(()),
         found => {
             let found = found.map_or("an unknown format".to_owned(), |format| format!("format {format}"));
-            let text =
-                format!("{name} has {found}, and this version reads format {FORMAT}; nothing was changed");
+            let text = format!(
+                "{name} has {found}, and this version reads formats up to {FORMAT_WITH_NAMESPACES}; nothing was changed"
+            );
             Err(Error::new(ErrorKind::NotAStore, text))
         }
     }
@@ -245,9 +274,9 @@ mod tests {
     #[test]
     fn a_marker_of_another_format_is_refused_by_its_number() {
         assert!(check_marker("s", b"Pentad store on object storage, format 1\n").is_ok());
-        let later = check_marker("s", b"Pentad store on object storage, format 2\n").unwrap_err();
+        let later = check_marker("s", b"Pentad store on object storage, format 3\n").unwrap_err();
         assert_eq!(later.kind(), ErrorKind::NotAStore);
-        assert!(later.to_string().contains("format 2"), "{later}");
+        assert!(later.to_string().contains("format 3"), "{later}");
         assert!(check_marker("s", b"\xff").is_err());
     }
 }

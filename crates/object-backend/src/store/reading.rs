@@ -3,10 +3,11 @@
 use std::ops::Bound;
 
 use bytes::{Bytes, BytesMut};
+use pentad_keyspace::KeyRange;
 use slatedb::config::ScanOptions;
 use slatedb::{DbIterator, DbReadOps, IterationOrder};
 
-use super::layout::{self, Entry, Long, Owner, Stored, damaged};
+use super::layout::{self, Entry, Fields, Long, Owner, Space, State, Stored, damaged};
 use crate::error::{Error, Result};
 
 /// How far a scan of many rows reads ahead.
@@ -30,6 +31,50 @@ pub(super) fn beginning_with(prefix: Vec<u8>) -> RowBounds {
         }
     }
     (Bound::Included(prefix), Bound::Unbounded)
+}
+
+/// The rows of the entries within a range of keys; `None` if the range is empty, because SlateDB refuses such bounds.
+pub(super) fn rows_of_keys(space: Space, range: &KeyRange) -> Option<RowBounds> {
+    let (first, last) = beginning_with(space.row(layout::ENTRY, &[]));
+    let row = |bound: &Bound<Bytes>, unbounded| match bound {
+        Bound::Unbounded => unbounded,
+        bound => bound.as_ref().map(|key| space.row(layout::ENTRY, &[key])),
+    };
+    let bounds = (row(&range.start, first), row(&range.end, last));
+    (!is_empty(&bounds.0, &bounds.1)).then_some(bounds)
+}
+
+/// Whether nothing can lie within the bounds.
+pub(super) fn is_empty<K: Ord>(start: &Bound<K>, end: &Bound<K>) -> bool {
+    match (start, end) {
+        (Bound::Included(start), Bound::Included(end)) => start > end,
+        (Bound::Included(start) | Bound::Excluded(start), Bound::Excluded(end) | Bound::Included(end)) => {
+            start >= end
+        }
+        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
+    }
+}
+
+/// The counters of a store. A store without commits has those of [`State::empty`].
+pub(super) async fn state<R: DbReadOps + Sync>(rows: &R) -> Result<State> {
+    get(rows, &[layout::STATE]).await?.map_or_else(|| Ok(State::empty()), State::from_bytes)
+}
+
+/// The namespace `name`. The empty name is the store's own keyspace.
+pub(super) async fn namespace<R: DbReadOps + Sync>(rows: &R, name: &str) -> Result<Option<Space>> {
+    if name.is_empty() {
+        return Ok(Some(Space::OWN));
+    }
+    let row = get(rows, &layout::row(layout::NAME, &[name.as_bytes()])).await?;
+    row.map(|row| Fields(row).u64().map(Space)).transpose()
+}
+
+/// The number of entries in `space`, expired ones included; `None` if the namespace was dropped.
+pub(super) async fn total<R: DbReadOps + Sync>(rows: &R, state: &State, space: Space) -> Result<Option<u64>> {
+    if space == Space::OWN {
+        return Ok(Some(state.entries));
+    }
+    get(rows, &layout::numbered(layout::TOTAL, space.0)).await?.map(|row| Fields(row).u64()).transpose()
 }
 
 /// The rows within `bounds`. With `few`, the scan does not read ahead.
@@ -62,8 +107,12 @@ pub(super) async fn entry<R: DbReadOps + Sync>(rows: &R, owner: &Owner) -> Resul
 }
 
 /// All entries with the hash, expired ones too, the newest first.
-pub(super) async fn owners_of_hash<R: DbReadOps + Sync>(rows: &R, hash: u64) -> Result<Vec<Owner>> {
-    let bounds = beginning_with(layout::numbered(layout::HASHED, hash));
+pub(super) async fn owners_of_hash<R: DbReadOps + Sync>(
+    rows: &R,
+    space: Space,
+    hash: u64,
+) -> Result<Vec<Owner>> {
+    let bounds = beginning_with(space.row(layout::HASHED, &[&hash.to_be_bytes()]));
     let mut found = scan(rows, bounds, IterationOrder::Descending, true).await?;
     let mut owners = Vec::new();
     while let Some((_, owner)) = next(&mut found).await? {
@@ -72,14 +121,20 @@ pub(super) async fn owners_of_hash<R: DbReadOps + Sync>(rows: &R, hash: u64) -> 
     Ok(owners)
 }
 
-/// The number of entries that have expired but are not removed yet.
-pub(super) async fn expired<R: DbReadOps + Sync>(rows: &R, now_ns: u64) -> Result<u64> {
+/// The number of live entries in `space` at `now_ns`.
+pub(super) async fn live<R: DbReadOps + Sync>(
+    rows: &R,
+    state: &State,
+    space: Space,
+    now_ns: u64,
+) -> Result<u64> {
+    let Some(total) = total(rows, state, space).await? else { return Ok(0) };
     let mut found = scan(rows, expired_by(now_ns), IterationOrder::Ascending, true).await?;
-    let mut count = 0;
-    while next(&mut found).await?.is_some() {
-        count += 1;
+    let mut expired = 0;
+    while let Some((_, owner)) = next(&mut found).await? {
+        expired += u64::from(Owner::from_bytes(&owner)?.space() == space);
     }
-    Ok(count)
+    total.checked_sub(expired).ok_or_else(|| damaged(format!("{expired} of {total} entries have expired")))
 }
 
 /// The rows of the deadlines up to `now_ns`.

@@ -1,19 +1,19 @@
 //! `Snapshot`: reads a store without the traits. It also lists entries by age, shows deletes in commits, and reads
 //! values piece by piece.
 //!
-//! Invariant: all methods of a writer's snapshot see the same commit. They block.
+//! Invariant: all methods of a snapshot see the same commit. They block.
 
 use std::io::{self, Read};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use slatedb::DbIterator;
+use pentad_keyspace::{Change, KeyRange, Keyspace, Lookup};
 
 use super::handle::Store;
-use super::layout::{Entry, NEVER, Owner, Stored, damaged};
-use super::reading;
-use super::stream::Stream;
-use super::view::{KeyBounds, Newest, Range, View};
+use super::layout::{Entry, Owner, Space};
+use super::view::{KeyBounds, Newest, Range, ValuePieces, View};
 use crate::error::Result;
+use crate::keyspace::{Bucket, Reads};
 
 /// A store as it was at one moment.
 #[derive(Clone, Debug)]
@@ -84,16 +84,18 @@ impl From<&Entry> for EntryInfo {
             versions: entry.versions,
             length: entry.value.length(),
             checksum: entry.checksum,
-            deadline_ns: end_of(entry.deadline_ns),
+            deadline_ns: entry.deadline(),
         }
     }
 }
 
-fn end_of(deadline_ns: u64) -> Option<u64> {
-    Some(deadline_ns).filter(|deadline_ns| *deadline_ns != NEVER)
-}
-
 impl Snapshot {
+    /// The snapshot as a keyspace that refuses writes. All its views show this commit at the time of the snapshot,
+    /// and its watches end behind this commit.
+    pub fn keyspace(&self) -> Arc<dyn Keyspace> {
+        Arc::new(Bucket::new(self.store.clone(), Reads::Fixed(self.view.clone())))
+    }
+
     /// The last commit that it includes.
     pub fn sequence(&self) -> u64 {
         self.view.state.sequence
@@ -101,8 +103,7 @@ impl Snapshot {
 
     /// The oldest commit that the batch log holds.
     pub fn oldest_commit(&self) -> Option<u64> {
-        let state = &self.view.state;
-        Some(state.oldest).filter(|oldest| *oldest <= state.sequence)
+        self.view.oldest_commit()
     }
 
     /// The value of `key`.
@@ -111,7 +112,7 @@ impl Snapshot {
     ///
     /// If the store cannot be read.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        self.store.wait(self.view.get(key.as_ref()))
+        self.store.wait(self.view.get(Lookup::Key(key.as_ref())))
     }
 
     /// The entry of `key` without its value.
@@ -120,7 +121,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
-        Ok(self.store.wait(self.view.entry_of_key(key.as_ref()))?.as_ref().map(EntryInfo::from))
+        Ok(self.store.wait(self.view.find(Lookup::Key(key.as_ref())))?.as_ref().map(EntryInfo::from))
     }
 
     /// A reader for the value of `key`.
@@ -130,19 +131,18 @@ impl Snapshot {
     /// As [`Snapshot::get`].
     pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
         let open = async {
-            let Some(entry) = self.view.entry_of_key(key.as_ref()).await? else { return Ok(None) };
+            let Some(entry) = self.view.find(Lookup::Key(key.as_ref())).await? else { return Ok(None) };
             self.reader_of(entry).await.map(Some)
         };
         self.store.wait(open)
     }
 
     async fn reader_of(&self, entry: Entry) -> Result<ValueReader> {
-        let left = entry.value.length();
-        let (piece, rest) = match entry.value {
-            Stored::Here(value) => (value, None),
-            Stored::Long(long) => (Bytes::new(), Some(self.view.pieces(long).await?)),
-        };
-        Ok(ValueReader { store: self.store.clone(), piece, rest, left })
+        Ok(ValueReader {
+            store: self.store.clone(),
+            piece: Bytes::new(),
+            rest: self.view.pieces(entry).await?,
+        })
     }
 
     /// How many live entries there are.
@@ -169,7 +169,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn range(&self, bounds: &KeyBounds, reverse: bool, with_values: bool) -> Result<Rows> {
-        let range = self.store.wait(self.view.range(bounds, reverse, false))?;
+        let range = self.store.wait(self.view.range(&KeyRange::new(bounds.clone()), reverse, false))?;
         Ok(Rows { snapshot: self.clone(), range, with_values })
     }
 
@@ -191,17 +191,14 @@ impl Snapshot {
     pub fn commit(&self, sequence: u64) -> Result<Option<Commit>> {
         let read = async {
             let Some(logged) = self.view.commit(sequence).await? else { return Ok(None) };
-            let mut changes = Vec::with_capacity(logged.changes.len());
-            for change in logged.changes {
-                let (value, deadline_ns) = match change.put {
-                    Some((value, deadline_ns)) => {
-                        (Some(reading::value(&self.view.rows, &value).await?), end_of(deadline_ns))
-                    }
-                    None => (None, None),
-                };
-                changes.push(CommitChange { key: change.key, value, deadline_ns });
-            }
-            Ok(Some(Commit { sequence, time_ns: logged.time_ns, changes }))
+            let time_ns = logged.time_ns;
+            let changes = self.view.changes(logged, Space::OWN, |_| true).await?.into_iter();
+            let changes = changes.map(|Change { key, value, deadline, .. }| CommitChange {
+                key,
+                value,
+                deadline_ns: deadline,
+            });
+            Ok(Some(Commit { sequence, time_ns, changes: changes.collect() }))
         };
         self.store.wait(read)
     }
@@ -258,8 +255,8 @@ impl Iterator for NewestFirst {
         let next = async {
             let Some((owner, entry)) = newest.next(view).await? else { return Ok(None) };
             let owner = match owner {
-                Owner::Key(key) => Ok(key),
-                Owner::Hash(hash) => Err(hash),
+                Owner::Key(_, key) => Ok(key),
+                Owner::Hash(_, hash) => Err(hash),
             };
             Ok(Some((owner, view.value(&entry).await?)))
         };
@@ -271,47 +268,17 @@ impl Iterator for NewestFirst {
 pub struct ValueReader {
     store: Store,
     piece: Bytes,
-    rest: Option<DbIterator>,
-    /// How many bytes are still to come.
-    left: u64,
-}
-
-impl ValueReader {
-    /// Reads the next piece if necessary. Returns false at the end.
-    fn fill(&mut self) -> Result<bool> {
-        while self.piece.is_empty() {
-            let next = match &mut self.rest {
-                Some(rest) => self.store.wait(reading::next(rest))?,
-                None => None,
-            };
-            match next {
-                Some((_, piece)) => self.piece = piece,
-                None if self.left == 0 => return Ok(false),
-                None => return Err(damaged(format!("a value ends {} bytes early", self.left))),
-            }
-        }
-        Ok(true)
-    }
-
-    /// Writes all of it into a stream of another store.
-    pub(crate) fn copy_into(&mut self, stream: &mut Stream) -> Result<()> {
-        while self.fill()? {
-            let piece = std::mem::take(&mut self.piece);
-            self.left = self.left.saturating_sub(piece.len() as u64);
-            stream.add(&piece)?;
-        }
-        Ok(())
-    }
+    rest: ValuePieces,
 }
 
 impl Read for ValueReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if !self.fill()? {
-            return Ok(0);
+        while self.piece.is_empty() {
+            let Some(piece) = self.store.wait(self.rest.next())? else { return Ok(0) };
+            self.piece = piece;
         }
         let length = buffer.len().min(self.piece.len());
         buffer[..length].copy_from_slice(&self.piece.split_to(length));
-        self.left = self.left.saturating_sub(length as u64);
         Ok(length)
     }
 }

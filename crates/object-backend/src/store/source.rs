@@ -8,12 +8,24 @@ use bytes::Bytes;
 use slatedb::config::{ReadOptions, ScanOptions};
 use slatedb::{ByteRangeBounds, DbIterator, DbReadOps, DbReader, DbSnapshot, KeyValue};
 
-/// The rows of a store.
+use super::layout::State;
+use crate::error::Error;
+
+/// The visible state of a store.
+#[derive(Clone)]
+pub(super) struct Published {
+    pub(super) rows: Source,
+    pub(super) state: State,
+    /// The error of a reader's last refresh.
+    pub(super) failure: Option<Error>,
+}
+
+/// The rows of a store. They never change.
 #[derive(Clone)]
 pub(crate) enum Source {
     /// The rows after a commit.
     Snapshot(Arc<DbSnapshot>),
-    /// The rows at the last refresh of a reader.
+    /// The rows of a replica, which is not refreshed while a source refers to it.
     Reader(Arc<DbReader>),
 }
 

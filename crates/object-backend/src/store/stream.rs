@@ -7,13 +7,15 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use bytes::Bytes;
+use pentad_keyspace::Upload;
 use slatedb::{Db, IterationOrder, WriteBatch};
 
 use super::layout::{self, Long};
 use super::reading;
-use super::writer::{PIECE_BYTES, piece_row};
+use super::writer::{HERE_BYTES_MAX, PIECE_BYTES, piece_row};
 use crate::background::Background;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 
 /// How many rows are deleted at a time.
 const SWEEP_ROWS: usize = 10_000;
@@ -40,6 +42,8 @@ pub struct Stream {
 pub struct Staged {
     pub(super) long: Long,
     pub(super) checksum: u32,
+    /// The whole value, if it fits into the row of an entry. It has no pieces then.
+    pub(super) short: Option<Bytes>,
     pieces: Pieces,
     /// Whether the pieces must be removed when this is dropped.
     is_left_over: AtomicBool,
@@ -61,7 +65,7 @@ impl Stream {
     pub(super) fn new(pieces: Pieces) -> Self {
         let long = Long { id: pieces.ids.fetch_add(1, Ordering::Relaxed), length: 0 };
         let is_left_over = AtomicBool::new(false);
-        let staged = Staged { long, checksum: 0, pieces: pieces.clone(), is_left_over };
+        let staged = Staged { long, checksum: 0, short: None, pieces: pieces.clone(), is_left_over };
         Self { pieces, piece: Vec::with_capacity(PIECE_BYTES), checksum: crc32fast::Hasher::new(), staged }
     }
 
@@ -71,7 +75,10 @@ impl Stream {
     ///
     /// If the object store does not accept the piece, or if the store was closed.
     pub fn finish(mut self) -> Result<Staged> {
-        if !self.piece.is_empty() {
+        if self.staged.long.length == 0 && self.piece.len() <= HERE_BYTES_MAX {
+            self.staged.long.length = self.piece.len() as u64;
+            self.staged.short = Some(Bytes::copy_from_slice(&self.piece));
+        } else if !self.piece.is_empty() {
             self.send()?;
         }
         self.staged.checksum = self.checksum.finalize();
@@ -79,7 +86,7 @@ impl Stream {
     }
 
     /// Adds bytes to the end.
-    pub(crate) fn add(&mut self, mut bytes: &[u8]) -> Result<()> {
+    fn add(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
             if self.piece.len() == PIECE_BYTES {
                 self.send()?;
@@ -120,7 +127,30 @@ impl Write for Stream {
     }
 }
 
+impl Upload for Stream {
+    fn write(&mut self, piece: &[u8]) -> pentad_keyspace::Result<()> {
+        Ok(self.add(piece)?)
+    }
+
+    fn finish(self: Box<Self>) -> pentad_keyspace::Result<pentad_keyspace::Staged> {
+        Ok(Self::finish(*self)?.into_receipt())
+    }
+}
+
 impl Staged {
+    /// The value for a batch of the keyspace.
+    pub(super) fn into_receipt(self) -> pentad_keyspace::Staged {
+        pentad_keyspace::Staged::new(self.length(), self)
+    }
+
+    /// The value behind `staged`, if the writer with these `ids` has staged it.
+    pub(super) fn of_receipt<'s>(staged: &'s pentad_keyspace::Staged, ids: &AtomicU64) -> Result<&'s Self> {
+        let text =
+            "a staged value can be put only into the store that it was written to, until that is closed";
+        let own = staged.receipt::<Self>().ok().filter(|staged| std::ptr::eq(&*staged.pieces.ids, ids));
+        own.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
+    }
+
     /// How many bytes it has.
     pub fn length(&self) -> u64 {
         self.long.length

@@ -17,7 +17,7 @@ use crate::backend::ObjectBackend;
 /// The kinds of all rows, one letter each.
 fn rows(backend: &ObjectBackend) -> String {
     backend.store.wait(async {
-        let view = backend.store.view().await.unwrap();
+        let view = backend.store.view().unwrap();
         let all = (Bound::Included(vec![0]), Bound::Unbounded);
         let mut rows = reading::scan(&view.rows, all, IterationOrder::Ascending, true).await.unwrap();
         let mut kinds = String::new();

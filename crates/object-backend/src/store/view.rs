@@ -5,50 +5,54 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pentad_keyspace::{Change, KeyRange, Lookup};
 use slatedb::{DbIterator, IterationOrder};
 
-use super::layout::{self, Entry, Owner, State};
+use super::layout::{self, Entry, Fields, NEVER, Owner, Space, State, Stored, damaged};
 use super::log::Logged;
 use super::reading;
 use super::source::Source;
 use crate::error::Result;
 
-/// How many keys are looked up at the same time.
-const LOOKUPS_AT_ONCE: usize = 32;
-
 /// A range of keys.
 pub type KeyBounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
-/// The rows of the entries within a range of keys.
-pub(super) fn rows_of_keys((start, end): &KeyBounds) -> reading::RowBounds {
-    let row = |key: &Vec<u8>| layout::row(layout::ENTRY, &[key]);
-    let start = match start {
-        Bound::Unbounded => Bound::Included(vec![layout::ENTRY]),
-        start => start.as_ref().map(row),
-    };
-    let end = match end {
-        Bound::Unbounded => Bound::Excluded(vec![layout::ENTRY + 1]),
-        end => end.as_ref().map(row),
-    };
-    (start, end)
-}
-
-/// A store at one moment.
+/// One keyspace of a store at one moment.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     pub(super) rows: Source,
     pub(crate) state: State,
-    pub(super) now_ns: u64,
+    pub(crate) now_ns: u64,
+    pub(super) space: Space,
 }
 
 impl View {
-    /// Whether the rows are still those of the view. Only a reader's rows can change.
-    pub(super) async fn is_steady(&self) -> Result<bool> {
-        match &self.rows {
-            Source::Snapshot(_) => Ok(true),
-            Source::Reader(_) => Ok(state(&self.rows).await? == self.state),
+    /// The same view of `space`. A dropped namespace has no entries.
+    pub(crate) async fn enter(self, space: Space) -> Result<Self> {
+        let total = reading::total(&self.rows, &self.state, space).await?;
+        Ok(Self { space: total.map_or(Space::DROPPED, |_| space), ..self })
+    }
+
+    /// Whether the view has entered a namespace that was dropped.
+    pub(crate) fn is_dropped(&self) -> bool {
+        self.space == Space::DROPPED
+    }
+
+    /// The namespace `name`. The empty name is the store's own keyspace.
+    pub(crate) async fn namespace(&self, name: &str) -> Result<Option<Space>> {
+        reading::namespace(&self.rows, name).await
+    }
+
+    /// The names of all namespaces, in order.
+    pub(crate) async fn namespaces(&self) -> Result<Vec<String>> {
+        let bounds = reading::beginning_with(vec![layout::NAME]);
+        let mut found = reading::scan(&self.rows, bounds, IterationOrder::Ascending, false).await?;
+        let mut names = Vec::new();
+        while let Some((name, _)) = reading::next(&mut found).await? {
+            let name = String::from_utf8(name.into());
+            names.push(name.map_err(|_| damaged("the name of a namespace is not UTF-8"))?);
         }
+        Ok(names)
     }
 
     /// The entry of `owner`.
@@ -56,22 +60,15 @@ impl View {
         Ok(reading::entry(&self.rows, owner).await?.filter(|entry| entry.is_live(self.now_ns)))
     }
 
-    /// The entry of `key`.
-    pub(crate) async fn entry_of_key(&self, key: &[u8]) -> Result<Option<Entry>> {
-        self.entry(&Owner::Key(Bytes::copy_from_slice(key))).await
-    }
-
-    /// The entry of `key`, or else the entry without a key under its hash.
-    pub(crate) async fn entry_of_key_or_hash(&self, key: &[u8]) -> Result<Option<Entry>> {
-        match self.entry_of_key(key).await? {
-            None => self.entry(&Owner::Hash(layout::key_hash(key))).await,
-            found => Ok(found),
-        }
-    }
-
-    /// The newest entry with the hash.
-    pub(crate) async fn entry_of_hash(&self, hash: u64) -> Result<Option<Entry>> {
-        for owner in reading::owners_of_hash(&self.rows, hash).await? {
+    /// The entry that `lookup` finds.
+    pub(crate) async fn find(&self, lookup: Lookup<'_>) -> Result<Option<Entry>> {
+        let keyed = |key| Owner::Key(self.space, Bytes::copy_from_slice(key));
+        let owners = match lookup {
+            Lookup::Key(key) => vec![keyed(key)],
+            Lookup::KeyOrHash(key) => vec![keyed(key), Owner::Hash(self.space, layout::key_hash(key))],
+            Lookup::Hash(hash) => reading::owners_of_hash(&self.rows, self.space, hash).await?,
+        };
+        for owner in owners {
             if let Some(entry) = self.entry(&owner).await? {
                 return Ok(Some(entry));
             }
@@ -79,14 +76,9 @@ impl View {
         Ok(None)
     }
 
-    /// The entry that was written last, with its owner.
-    pub(crate) async fn last(&self) -> Result<Option<(Owner, Entry)>> {
-        self.newest_first().await?.next(self).await
-    }
-
     /// All entries, the one written last first.
     pub(crate) async fn newest_first(&self) -> Result<Newest> {
-        let bounds = reading::beginning_with(vec![layout::RECENT]);
+        let bounds = reading::beginning_with(self.space.row(layout::RECENT, &[]));
         Ok(Newest(reading::scan(&self.rows, bounds, IterationOrder::Descending, true).await?))
     }
 
@@ -95,34 +87,44 @@ impl View {
         reading::value(&self.rows, &entry.value).await
     }
 
-    /// The value of `key`.
-    pub(crate) async fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        match self.entry_of_key(key).await? {
+    /// The value of the entry that `lookup` finds.
+    pub(crate) async fn get(&self, lookup: Lookup<'_>) -> Result<Option<Bytes>> {
+        match self.find(lookup).await? {
             Some(entry) => self.value(&entry).await.map(Some),
             None => Ok(None),
         }
     }
 
-    /// The values of `keys`, in their order.
-    pub(crate) async fn get_many(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>> {
-        let get = |key: Bytes| async move { self.get(&key).await };
-        stream::iter(keys).map(get).buffered(LOOKUPS_AT_ONCE).try_collect().await
-    }
-
     /// How many live entries there are.
     pub(crate) async fn len(&self) -> Result<u64> {
-        // The rows of a reader can be newer than its counters; its caller then reads again.
-        Ok(self.state.entries.saturating_sub(reading::expired(&self.rows, self.now_ns).await?))
+        reading::live(&self.rows, &self.state, self.space, self.now_ns).await
     }
 
     /// The entries in a range of keys. With `few`, the scan does not read ahead.
-    pub(crate) async fn range(&self, bounds: &KeyBounds, reverse: bool, few: bool) -> Result<Range> {
+    pub(crate) async fn range(&self, range: &KeyRange, reverse: bool, few: bool) -> Result<Range> {
         let order = if reverse { IterationOrder::Descending } else { IterationOrder::Ascending };
-        let bounds = rows_of_keys(bounds);
-        if is_empty(&bounds) {
-            return Ok(Range(None));
-        }
+        let Some(bounds) = reading::rows_of_keys(self.space, range) else { return Ok(Range(None)) };
         Ok(Range(Some(reading::scan(&self.rows, bounds, order, few).await?)))
+    }
+
+    /// Calls `each` with every live key that has a deadline.
+    pub(crate) async fn deadlines(&self, mut each: impl FnMut(&[u8], u64)) -> Result<()> {
+        let first = layout::numbered(layout::EXPIRING, self.now_ns.saturating_add(1));
+        let bounds = (Bound::Included(first), Bound::Excluded(vec![layout::EXPIRING + 1]));
+        let mut found = reading::scan(&self.rows, bounds, IterationOrder::Ascending, false).await?;
+        while let Some((deadline, owner)) = reading::next(&mut found).await? {
+            if let Owner::Key(space, key) = Owner::from_bytes(&owner)?
+                && space == self.space
+            {
+                each(&key, u64::from_be_bytes(Fields(deadline).array()?));
+            }
+        }
+        Ok(())
+    }
+
+    /// The oldest commit in the batch log.
+    pub(crate) fn oldest_commit(&self) -> Option<u64> {
+        Some(self.state.oldest).filter(|oldest| *oldest <= self.state.sequence)
     }
 
     /// A commit of the batch log; `None` if it does not exist, or is no longer retained.
@@ -139,38 +141,60 @@ impl View {
         Logged::from_parts(&parts).map(Some)
     }
 
-    /// The pairs that a commit put, in the order given.
-    pub(crate) async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
-        let Some(logged) = self.commit(sequence).await? else { return Ok(None) };
-        let mut pairs = Vec::new();
+    /// The changes of a commit to the keys in `space` that `is_wanted` selects, with their values.
+    pub(crate) async fn changes(
+        &self,
+        logged: Logged,
+        space: Space,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<Vec<Change>> {
+        let mut changes = Vec::new();
         for change in logged.changes {
-            if let Some((value, _)) = change.put {
-                pairs.push((change.key, reading::value(&self.rows, &value).await?));
+            if change.space != space || !is_wanted(&change.key) {
+                continue;
             }
+            let (value, deadline_ns) = match change.put {
+                Some((value, deadline_ns)) => (Some(reading::value(&self.rows, &value).await?), deadline_ns),
+                None => (None, NEVER),
+            };
+            let deadline = (deadline_ns != NEVER).then_some(deadline_ns);
+            changes.push(Change { key: change.key, value, deadline, previous: None });
         }
-        Ok(Some(pairs))
+        Ok(changes)
     }
 
-    /// The pieces of a long value, in their order.
-    pub(crate) async fn pieces(&self, long: layout::Long) -> Result<DbIterator> {
-        reading::pieces(&self.rows, long).await
+    /// The value of an entry, piece by piece.
+    pub(crate) async fn pieces(&self, entry: Entry) -> Result<ValuePieces> {
+        let left = entry.value.length();
+        Ok(match entry.value {
+            Stored::Here(value) => ValuePieces { short: Some(value), rows: None, left },
+            Stored::Long(long) => {
+                ValuePieces { short: None, rows: Some(reading::pieces(&self.rows, long).await?), left }
+            }
+        })
     }
 }
 
-/// The counters of a store. A store without commits has those of [`State::empty`].
-pub(super) async fn state<R: slatedb::DbReadOps + Sync>(rows: &R) -> Result<State> {
-    let row = reading::get(rows, &[layout::STATE]).await?;
-    row.map_or_else(|| Ok(State::empty()), State::from_bytes)
+/// The pieces of a value, in their order.
+pub(crate) struct ValuePieces {
+    short: Option<Bytes>,
+    rows: Option<DbIterator>,
+    /// How many bytes are still to come.
+    left: u64,
 }
 
-/// Whether no row can be within the bounds. SlateDB refuses such bounds.
-pub(super) fn is_empty((start, end): &reading::RowBounds) -> bool {
-    match (start, end) {
-        (Bound::Included(start), Bound::Included(end)) => start > end,
-        (Bound::Included(start) | Bound::Excluded(start), Bound::Excluded(end) | Bound::Included(end)) => {
-            start >= end
+impl ValuePieces {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>> {
+        let piece = match &mut self.rows {
+            Some(rows) => reading::next(rows).await?.map(|(_, piece)| piece),
+            None => self.short.take(),
+        };
+        match &piece {
+            Some(piece) => self.left = self.left.saturating_sub(piece.len() as u64),
+            None if self.left > 0 => return Err(damaged(format!("a value ends {} bytes early", self.left))),
+            None => {}
         }
-        _ => false,
+        Ok(piece)
     }
 }
 
@@ -184,7 +208,7 @@ impl Range {
         while let Some((key, entry)) = reading::next(rows).await? {
             let entry = Entry::from_bytes(entry)?;
             if entry.is_live(view.now_ns) {
-                return Ok(Some((key, entry)));
+                return Ok(Some((view.space.parts(key), entry)));
             }
         }
         Ok(None)

@@ -3,16 +3,22 @@
 //! Invariants: an entry, its index rows, its commit in the batch log and the counters of the store are written together.
 //! [`Writer::written`] shows whether a refused batch has written rows.
 
+mod conditions;
+mod namespaces;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use pentad_keyspace::{Batch, Content, Expiry, KeyRange, Outcome, Step, escape_key};
 use slatedb::{DbTransaction, IterationOrder};
 
-use super::batch::{BATCH_OPERATIONS_MAX, Batch, Change, Content, Expect, Expiry, Outcome};
-use super::layout::{self, Entry, Long, NEVER, Owner, Position, State, Stored};
+pub(super) use self::namespaces::Purge;
+use super::batch::BATCH_OPERATIONS_MAX;
+use super::layout::{self, Entry, Long, NEVER, Owner, Position, Space, State, Stored};
 use super::log::{LogWriter, Logged};
 use super::reading::{self, beginning_with, unread};
-use crate::error::{Error, ErrorKind, Result, escape_key};
+use super::stream::Staged;
+use crate::error::{Error, ErrorKind, Result};
 use crate::options::Retention;
 
 /// The row of an entry contains a value of up to this length, and so does the batch log. Longer values are stored once, in
@@ -40,8 +46,17 @@ struct Commit {
     ordinal: u32,
     log: LogWriter,
     changed: bool,
-    keys_max: Option<u64>,
+    /// The namespace of the current step.
+    space: Space,
+    /// The namespaces that the batch has dropped so far.
+    dropped: Vec<Space>,
     outcome: Outcome,
+}
+
+impl Commit {
+    fn owner(&self, key: &Bytes) -> Owner {
+        Owner::Key(self.space, key.clone())
+    }
 }
 
 impl<'t> Writer<'t> {
@@ -64,42 +79,47 @@ impl<'t> Writer<'t> {
         Ok(reading::entry(self.rows, owner).await?.filter(|entry| entry.is_live(self.now_ns)))
     }
 
-    /// Applies a batch, or refuses it.
-    pub(super) async fn apply(&mut self, batch: &Batch) -> Result<Outcome> {
-        for (key, expect) in &batch.conditions {
-            if !self.holds(key, expect).await? {
+    /// Applies a batch that begins in `home`, or refuses it.
+    pub(super) async fn apply(&mut self, home: Space, batch: &Batch) -> Result<Outcome> {
+        let spaces = self.spaces_of(home, batch).await?;
+        for (step, space) in batch.steps.iter().zip(&spaces) {
+            if !self.holds(*space, step).await? {
                 return Ok(Outcome { tail: self.state.tail, ..Outcome::default() });
             }
         }
+        let quota = match batch.keys_max {
+            Some(keys_max) => Some((keys_max, self.live_entries(home).await?)),
+            None => None,
+        };
         let mut commit = Commit {
             sequence: self.state.sequence + 1,
             ordinal: 0,
             log: LogWriter::new(),
             changed: batch.always,
-            keys_max: batch.keys_max,
+            space: home,
+            dropped: Vec::new(),
             outcome: Outcome { applied: true, ..Outcome::default() },
         };
-        for change in &batch.changes {
-            self.change(&mut commit, change).await?;
+        for (step, space) in batch.steps.iter().zip(spaces) {
+            commit.enter(space, step)?;
+            if batch.previous
+                && let Step::Put { key, .. } | Step::Delete { key } = step
+            {
+                let previous = match self.live(&commit.owner(key)).await? {
+                    Some(entry) => Some(reading::value(self.rows, &entry.value).await?),
+                    None => None,
+                };
+                commit.outcome.previous.push(previous);
+            }
+            self.change(&mut commit, step).await?;
+        }
+        if let Some((keys_max, before)) = quota {
+            self.check_quota(home, keys_max, before).await?;
         }
         if commit.changed {
             self.finish(&mut commit)?;
         }
         Ok(Outcome { tail: self.state.tail, ..commit.outcome })
-    }
-
-    async fn holds(&self, key: &Bytes, expect: &Expect) -> Result<bool> {
-        let found = self.live(&Owner::Key(key.clone())).await?;
-        Ok(match (expect, found) {
-            (Expect::Absent, found) => found.is_none(),
-            (_, None) => false,
-            (Expect::Present, Some(_)) => true,
-            (Expect::Unmodified(sequence), Some(found)) => found.position.sequence == *sequence,
-            (Expect::Value(value), Some(found)) => {
-                found.value.length() == value.len() as u64
-                    && reading::value(self.rows, &found.value).await? == *value
-            }
-        })
     }
 
     /// Gives the commit its sequence, and adds it to the batch log.
@@ -118,55 +138,41 @@ impl<'t> Writer<'t> {
         Ok(())
     }
 
-    async fn change(&mut self, commit: &mut Commit, change: &Change) -> Result<()> {
-        match change {
-            Change::Put { key, value, expiry } => {
-                let owner = Owner::Key(key.clone());
+    async fn change(&mut self, commit: &mut Commit, step: &Step) -> Result<()> {
+        let space = commit.space;
+        match step {
+            Step::InNamespace(_) | Step::When { .. } | Step::WhenRange { .. } => Ok(()),
+            Step::Put { key, value, expiry } => {
+                let owner = commit.owner(key);
                 let old = reading::entry(self.rows, &owner).await?;
-                self.check_quota(commit, old.as_ref()).await?;
-                let (value, checksum) = self.keep(value, 2)?;
+                let (value, checksum) = self.keep(value, 2).await?;
                 let deadline_ns = self.deadline(*expiry);
-                commit.log.put(key, &value, deadline_ns);
+                commit.log.put(space, key, &value, deadline_ns);
                 self.insert(commit, &owner, old, value, checksum, deadline_ns).await
             }
-            Change::PutHashed { hash, value } => {
-                let owner = Owner::Hash(*hash);
+            Step::PutHashed { hash, value } => {
+                let owner = Owner::Hash(space, *hash);
                 let old = reading::entry(self.rows, &owner).await?;
-                let (value, checksum) = self.keep(value, 1)?;
+                let (value, checksum) = self.keep(value, 1).await?;
                 self.insert(commit, &owner, old, value, checksum, NEVER).await
             }
-            Change::Delete { key, with_hashed } => {
-                self.delete(commit, Owner::Key(key.clone())).await?;
-                if *with_hashed {
-                    self.delete(commit, Owner::Hash(layout::key_hash(key))).await?;
-                }
-                Ok(())
+            Step::Delete { key } => self.delete(commit, commit.owner(key)).await,
+            Step::DeleteWithHashed { key } => {
+                self.delete(commit, commit.owner(key)).await?;
+                self.delete(commit, Owner::Hash(space, layout::key_hash(key))).await
             }
-            Change::DeleteHashed { hash } => {
-                for owner in reading::owners_of_hash(self.rows, *hash).await? {
+            Step::DeleteHashed { hash } => {
+                for owner in reading::owners_of_hash(self.rows, space, *hash).await? {
                     self.delete(commit, owner).await?;
                 }
                 Ok(())
             }
-            Change::DeleteRange { bounds } => self.delete_range(commit, bounds).await,
-            Change::Rename { from, to } => self.rename(commit, from, to).await,
-            Change::Increment { key, by } => self.increment(commit, key, *by).await,
-            Change::SetExpiry { key, expiry } => self.set_expiry(commit, key, *expiry).await,
+            Step::DeleteRange { range } => self.delete_range(commit, range).await,
+            Step::Rename { from, to } => self.rename(commit, from, to).await,
+            Step::Increment { key, delta } => self.increment(commit, key, *delta).await,
+            Step::SetExpiry { key, expiry } => self.set_expiry(commit, key, *expiry).await,
+            Step::DropNamespace(name) => self.drop_namespace(commit, name).await,
         }
-    }
-
-    /// Refuses a new key beyond the limit.
-    async fn check_quota(&self, commit: &Commit, old: Option<&Entry>) -> Result<()> {
-        let Some(keys_max) = commit.keys_max else { return Ok(()) };
-        if old.is_some_and(|old| old.is_live(self.now_ns)) {
-            return Ok(());
-        }
-        let live = self.state.entries - reading::expired(self.rows, self.now_ns).await?;
-        if live < keys_max {
-            return Ok(());
-        }
-        let text = format!("the store has {live} keys, and the limit is {keys_max}; nothing was written");
-        Err(Error::new(ErrorKind::LimitExceeded, text))
     }
 
     fn deadline(&self, expiry: Expiry) -> u64 {
@@ -176,17 +182,16 @@ impl<'t> Writer<'t> {
                 let time_ns = u64::try_from(time.as_nanos()).unwrap_or(NEVER);
                 self.now_ns.saturating_add(time_ns)
             }
-            Expiry::AtNs(deadline_ns) => deadline_ns,
+            Expiry::At(deadline_ns) => deadline_ns,
         }
     }
 
     /// Writes the pieces of a long value, with this number of references. Returns the value and its checksum.
-    fn keep(&mut self, content: &Content, references: u32) -> Result<(Stored, u32)> {
+    async fn keep(&mut self, content: &Content, references: u32) -> Result<(Stored, u32)> {
         let bytes = match content {
             Content::Staged(staged) => {
-                self.refer(staged.long, references)?;
-                self.delete_row(&layout::numbered(layout::UNFINISHED, staged.long.id))?;
-                return Ok((Stored::Long(staged.long), staged.checksum));
+                let staged = Staged::of_receipt(staged, self.ids)?;
+                return Ok((self.adopt(staged, references).await?, staged.checksum));
             }
             Content::Bytes(bytes) => bytes,
         };
@@ -200,6 +205,28 @@ impl<'t> Writer<'t> {
         }
         self.refer(long, references)?;
         Ok((Stored::Long(long), checksum))
+    }
+
+    /// Adds references to a staged value. Its clones can be put more than once.
+    async fn adopt(&mut self, staged: &Staged, references: u32) -> Result<Stored> {
+        if let Some(short) = &staged.short {
+            return Ok(Stored::Here(short.clone()));
+        }
+        let (value, unfinished) =
+            (Stored::Long(staged.long), layout::numbered(layout::UNFINISHED, staged.long.id));
+        if reading::get(self.rows, &unfinished).await?.is_some() {
+            self.refer(staged.long, references)?;
+            self.delete_row(&unfinished)?;
+        } else if reading::get(self.rows, &layout::numbered(layout::REFERENCES, staged.long.id))
+            .await?
+            .is_some()
+        {
+            self.share(&value, references).await?;
+        } else {
+            let text = "the staged value was put before and has been removed since; nothing was written";
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        }
+        Ok(value)
     }
 
     /// Records how many entries and commits refer to a long value.
@@ -252,19 +279,17 @@ impl<'t> Writer<'t> {
         if let Some(old) = &old {
             self.remove(owner, old).await?;
         }
-        let key_bytes = if let Owner::Key(key) = owner { key.len() as u64 } else { 8 };
+        let key_bytes = if let Owner::Key(_, key) = owner { key.len() as u64 } else { 8 };
         let position = Position { sequence: commit.sequence, ordinal: commit.ordinal };
         let length = value.length();
         let offset = self.state.tail;
         let entry = Entry { position, offset, created, versions, checksum, deadline_ns, value };
-        let (at, row) = (position.to_bytes(), owner.row());
+        let row = owner.row();
         self.put_row(&row, &entry.to_bytes())?;
-        self.put_row(&layout::row(layout::HASHED, &[&owner.key_hash().to_be_bytes(), &at]), &row)?;
-        self.put_row(&layout::row(layout::RECENT, &[&at]), &row)?;
-        if deadline_ns != NEVER {
-            self.put_row(&layout::row(layout::EXPIRING, &[&deadline_ns.to_be_bytes(), &at]), &row)?;
+        for index in owner.index_rows(&entry) {
+            self.put_row(&index, &row)?;
         }
-        self.state.entries += 1;
+        self.count(owner.space(), 1).await?;
         self.state.tail += OPERATION_BYTES + key_bytes + length;
         commit.ordinal += 1;
         commit.changed = true;
@@ -273,14 +298,11 @@ impl<'t> Writer<'t> {
 
     /// Removes an entry and its index rows.
     async fn remove(&mut self, owner: &Owner, entry: &Entry) -> Result<()> {
-        let at = entry.position.to_bytes();
         self.delete_row(&owner.row())?;
-        self.delete_row(&layout::row(layout::HASHED, &[&owner.key_hash().to_be_bytes(), &at]))?;
-        self.delete_row(&layout::row(layout::RECENT, &[&at]))?;
-        if entry.deadline_ns != NEVER {
-            self.delete_row(&layout::row(layout::EXPIRING, &[&entry.deadline_ns.to_be_bytes(), &at]))?;
+        for index in owner.index_rows(entry) {
+            self.delete_row(&index)?;
         }
-        self.state.entries -= 1;
+        self.count(owner.space(), -1).await?;
         self.release(&entry.value).await
     }
 
@@ -288,11 +310,11 @@ impl<'t> Writer<'t> {
         let Some(entry) = self.live(&owner).await? else { return Ok(()) };
         self.remove(&owner, &entry).await?;
         let key_bytes = match &owner {
-            Owner::Key(key) => {
-                commit.log.delete(key);
+            Owner::Key(space, key) => {
+                commit.log.delete(*space, key);
                 key.len() as u64
             }
-            Owner::Hash(_) => 8,
+            Owner::Hash(..) => 8,
         };
         self.state.tail += OPERATION_BYTES + key_bytes;
         commit.outcome.deleted += 1;
@@ -301,11 +323,8 @@ impl<'t> Writer<'t> {
         Ok(())
     }
 
-    async fn delete_range(&mut self, commit: &mut Commit, bounds: &super::KeyBounds) -> Result<()> {
-        let bounds = super::rows_of_keys(bounds);
-        if super::view::is_empty(&bounds) {
-            return Ok(());
-        }
+    async fn delete_range(&mut self, commit: &mut Commit, range: &KeyRange) -> Result<()> {
+        let Some(bounds) = reading::rows_of_keys(commit.space, range) else { return Ok(()) };
         let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, false).await?;
         let mut keys = Vec::new();
         while let Some((key, _)) = reading::next(&mut found).await? {
@@ -315,10 +334,10 @@ impl<'t> Writer<'t> {
                 );
                 return Err(Error::new(ErrorKind::InvalidInput, text));
             }
-            keys.push(key);
+            keys.push(commit.space.parts(key));
         }
         for key in keys {
-            self.delete(commit, Owner::Key(key)).await?;
+            self.delete(commit, commit.owner(&key)).await?;
         }
         Ok(())
     }
@@ -328,43 +347,42 @@ impl<'t> Writer<'t> {
             let text = format!("cannot rename {} to itself", escape_key(from));
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
-        let source = Owner::Key(from.clone());
+        let source = commit.owner(from);
         let Some(entry) = self.live(&source).await? else {
             let text = format!("cannot rename {}: there is no such key", escape_key(from));
             return Err(Error::new(ErrorKind::KeyNotFound, text));
         };
-        let target = Owner::Key(to.clone());
+        let target = commit.owner(to);
         let old = reading::entry(self.rows, &target).await?;
         self.share(&entry.value, 2).await?;
         self.remove(&source, &entry).await?;
-        commit.log.put(to, &entry.value, entry.deadline_ns);
-        commit.log.delete(from);
+        commit.log.put(commit.space, to, &entry.value, entry.deadline_ns);
+        commit.log.delete(commit.space, from);
         self.insert(commit, &target, old, entry.value, entry.checksum, entry.deadline_ns).await
     }
 
     async fn increment(&mut self, commit: &mut Commit, key: &Bytes, by: i64) -> Result<()> {
-        let owner = Owner::Key(key.clone());
+        let owner = commit.owner(key);
         let old = reading::entry(self.rows, &owner).await?;
         let number = match old.as_ref().filter(|old| old.is_live(self.now_ns)) {
             Some(old) => number(key, &old.value)?,
             None => 0,
         };
-        self.check_quota(commit, old.as_ref()).await?;
         let sum = number.saturating_add(by);
         let value = Stored::Here(sum.to_string().into());
         let Stored::Here(bytes) = &value else { unreachable!("it was just made") };
         let checksum = crc32fast::hash(bytes);
-        commit.log.put(key, &value, NEVER);
+        commit.log.put(commit.space, key, &value, NEVER);
         commit.outcome.counter = Some(sum);
         self.insert(commit, &owner, old, value, checksum, NEVER).await
     }
 
     async fn set_expiry(&mut self, commit: &mut Commit, key: &Bytes, expiry: Expiry) -> Result<()> {
-        let owner = Owner::Key(key.clone());
+        let owner = commit.owner(key);
         let Some(entry) = self.live(&owner).await? else { return Ok(()) };
         let (value, deadline_ns) = (entry.value.clone(), self.deadline(expiry));
         self.share(&value, 2).await?;
-        commit.log.put(key, &value, deadline_ns);
+        commit.log.put(commit.space, key, &value, deadline_ns);
         commit.outcome.renewed += 1;
         let checksum = entry.checksum;
         self.insert(commit, &owner, Some(entry), value, checksum, deadline_ns).await
@@ -380,6 +398,11 @@ impl<'t> Writer<'t> {
         {
             owners.push(Owner::from_bytes(&owner)?);
         }
+        self.remove_all(owners).await
+    }
+
+    /// Removes entries that no view shows, without a commit.
+    async fn remove_all(&mut self, owners: Vec<Owner>) -> Result<()> {
         for owner in owners {
             if let Some(entry) = reading::entry(self.rows, &owner).await? {
                 self.remove(&owner, &entry).await?;

@@ -1,0 +1,233 @@
+//! `Bucket`: the keyspace of a store on object storage.
+//!
+//! Invariant: every future and stream that reaches SlateDB or Tokio is polled through [`Store::around`], so callers need
+//! no runtime.
+
+mod view;
+mod watch;
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pentad_keyspace::{
+    At, Batch, Bytes, Capabilities, Commit, Consistency, Error, ErrorKind, Items, KeyRange, Keyspace,
+    Members, Namespaces, Outcome, Result, Status, Turn, Upload, Values, Watch, WatchRequest, async_trait,
+};
+use pentad_traits::{NodeMeta, NodeRole, NodeStatus};
+
+use self::view::BucketView;
+use crate::store::{Space, Store, View};
+
+/// The state that the reads of a keyspace see.
+#[derive(Clone, Debug)]
+pub(crate) enum Reads {
+    /// A reader catches up first, unless the read is eventual.
+    AsRequested,
+    /// A reader never catches up.
+    Eventual,
+    /// The state of a snapshot. The keyspace refuses writes.
+    Fixed(View),
+}
+
+/// A store on object storage, or one of its namespaces.
+#[derive(Clone, Debug)]
+pub(crate) struct Bucket {
+    store: Store,
+    reads: Reads,
+    name: String,
+    space: Space,
+}
+
+impl Bucket {
+    pub(crate) fn new(store: Store, reads: Reads) -> Self {
+        Self { store, reads, name: String::new(), space: Space::OWN }
+    }
+
+    /// A view of the store's own keyspace.
+    async fn root(&self, consistency: Consistency) -> crate::Result<View> {
+        match (&self.reads, consistency) {
+            (Reads::Fixed(view), _) => return self.store.check_open().map(|()| view.clone()),
+            (Reads::AsRequested, Consistency::Linearizable | Consistency::Lease) => {
+                self.store.catch_up().await?
+            }
+            (Reads::AsRequested, Consistency::Eventual) | (Reads::Eventual, _) => {}
+        }
+        self.store.view()
+    }
+
+    /// A view of this keyspace.
+    async fn now(&self, consistency: Consistency) -> Result<View> {
+        Ok(self.store.around(self.root(consistency).await?.enter(self.space)).await?)
+    }
+
+    /// A view of the newest commit at its own time, if `sequence` is that commit.
+    async fn at(&self, sequence: u64) -> Result<View> {
+        let mut view = self.now(Consistency::Eventual).await?;
+        if sequence > view.state.sequence {
+            view = self.now(Consistency::Linearizable).await?;
+        }
+        let newest = view.state.sequence;
+        if sequence > newest {
+            let text = format!("commit {sequence} is not there yet; the newest one is {newest}");
+            return Err(Error::new(ErrorKind::NotRetained, text));
+        }
+        if sequence < newest {
+            return Err(unsupported(&self.store, format_args!("states before its newest commit, {newest}")));
+        }
+        let logged = self.store.around(view.commit(sequence)).await?;
+        view.now_ns = logged.map_or(view.state.time_ns, |logged| logged.time_ns);
+        Ok(view)
+    }
+
+    fn is_fixed(&self) -> bool {
+        matches!(self.reads, Reads::Fixed(_))
+    }
+
+    fn is_writer(&self) -> bool {
+        self.store.is_writer() && !self.is_fixed()
+    }
+
+    /// The store, for a write.
+    fn writer(&self) -> Result<&Store> {
+        if self.is_writer() { Ok(&self.store) } else { Err(self.store.read_only().into()) }
+    }
+}
+
+fn unsupported(store: &Store, lacking: impl std::fmt::Display) -> Error {
+    Error::new(ErrorKind::Unsupported, format!("{} is in a bucket, which has no {lacking}", store.url()))
+}
+
+/// A commit with its changes in `space`; `None` if the batch log does not have it.
+async fn commit_in(view: &View, space: Space, sequence: u64) -> crate::Result<Option<Commit>> {
+    let Some(logged) = view.commit(sequence).await? else { return Ok(None) };
+    let time = logged.time_ns;
+    Ok(Some(Commit { sequence, time, changes: view.changes(logged, space, |_| true).await? }))
+}
+
+#[async_trait]
+impl Keyspace for Bucket {
+    fn place(&self) -> String {
+        self.store.url().to_owned()
+    }
+
+    fn store_id(&self) -> Vec<u8> {
+        self.store.id().into()
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let limits = self.store.limits();
+        Capabilities {
+            history: false,
+            estimates: false,
+            key_bytes_max: limits.key_bytes_max,
+            kv_value_bytes_max: limits.kv_value_bytes_max.min(limits.value_bytes_max),
+            kv_keys_max: limits.kv_keys_max,
+        }
+    }
+
+    async fn view(&self, at: At) -> Result<Arc<dyn pentad_keyspace::View>> {
+        let view = match at {
+            At::Now(consistency) => self.now(consistency).await?,
+            At::Commit(sequence) => self.at(sequence).await?,
+        };
+        Ok(Arc::new(BucketView { view, store: self.store.clone() }))
+    }
+
+    async fn last_value(&self) -> Result<Option<Bytes>> {
+        let last = self.view(At::NOW).await?.newest_first(Values::All, 1).try_next().await?;
+        Ok(last.and_then(|last| last.value))
+    }
+
+    async fn commit(&self, batch: Batch) -> Result<Outcome> {
+        let is_ensured = batch.is_ensured;
+        self.writer()?.submit_in(self.space, batch).await?.ensured(is_ensured)
+    }
+
+    async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {
+        if self.is_fixed() { Ok(None) } else { Ok(self.store.turn(ranges.to_vec()).await?) }
+    }
+
+    fn upload(&self) -> Result<Box<dyn Upload>> {
+        Ok(Box::new(self.writer()?.stream()?))
+    }
+
+    async fn sync(&self) -> Result<()> {
+        Ok(if self.is_writer() { self.store.submit_sync().await } else { self.store.check_open() }?)
+    }
+
+    async fn watch(&self, request: WatchRequest) -> Result<Box<dyn Watch>> {
+        self.store.around(watch::open(self.clone(), request)).await
+    }
+
+    async fn commits(&self, from: u64) -> Result<Items<Commit>> {
+        let (view, space) = (self.root(Consistency::Linearizable).await?, self.space);
+        let sequences = stream::iter(from.max(view.state.oldest)..=view.state.sequence);
+        let commits = sequences.filter_map(move |sequence| {
+            let view = view.clone();
+            async move { commit_in(&view, space, sequence).await.transpose() }
+        });
+        Ok(view::items(&self.store, commits))
+    }
+
+    async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
+        let view = self.root(Consistency::Linearizable).await?;
+        let commit = self.store.around(commit_in(&view, self.space, sequence)).await?;
+        let puts = |commit: Commit| {
+            commit.changes.into_iter().filter_map(|put| Some((put.key, put.value?))).collect()
+        };
+        Ok(commit.map(puts))
+    }
+
+    async fn prune(&self, before: u64) -> Result<u64> {
+        Ok(self.writer()?.submit_prune(before).await?)
+    }
+
+    async fn status(&self, consistency: Consistency) -> Result<Status> {
+        let view = self.now(consistency).await?;
+        let (sequence, entries) = (view.state.sequence, self.store.around(view.len()).await?);
+        Ok(Status { sequence, oldest_commit: view.oldest_commit(), oldest_view: Some(sequence), entries })
+    }
+
+    fn sequence_seen(&self) -> u64 {
+        match &self.reads {
+            Reads::Fixed(view) => view.state.sequence,
+            Reads::AsRequested | Reads::Eventual => self.store.sequence(),
+        }
+    }
+
+    async fn stored_bytes(&self) -> Result<u64> {
+        Ok(self.store.around(self.store.object_bytes()).await?)
+    }
+
+    async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
+        let view = self.root(Consistency::Linearizable).await?;
+        let mut found = self.store.around(view.namespace(name)).await?;
+        if found.is_none() && create {
+            found = Some(self.writer()?.create_namespace(name.to_owned()).await?);
+        }
+        Ok(found.map(|space| Arc::new(Self { name: name.to_owned(), space, ..self.clone() }) as _))
+    }
+
+    async fn namespaces(&self) -> Result<Namespaces> {
+        let view = self.root(Consistency::Linearizable).await?;
+        Ok(Namespaces { names: self.store.around(view.namespaces()).await?, fault: None })
+    }
+
+    async fn members(&self) -> Result<Members> {
+        self.store.check_open()?;
+        if self.is_writer() {
+            return Ok(Members::default());
+        }
+        // A reader does not know whether a writer runs.
+        let (role, status) = (NodeRole::Learner.into(), NodeStatus::ReadOnly.into());
+        Ok(Members { nodes: vec![NodeMeta { id: 1, address: String::new(), role, status }], leader: None })
+    }
+
+    fn close(&self) -> Result<()> {
+        Ok(self.store.close()?)
+    }
+}

@@ -1,0 +1,213 @@
+//! Watches of a bucket. A watch reads the batch log, and waits for the next visible state at its end.
+//!
+//! Invariants: a watch holds no view between two events. It keeps the deadlines of its keys itself, because the writer
+//! removes expired entries without a commit. It reports an expiry before the first commit at or after the deadline.
+
+use std::collections::{BTreeSet, HashMap};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt as _, stream};
+use pentad_keyspace::{
+    Bytes, Commit, Consistency, Error, ErrorKind, Event, Items, Lookup, Result, Watch, WatchFilter,
+    WatchRequest,
+};
+
+use super::{Bucket, unsupported};
+use crate::store::View;
+
+/// The longest sleep before a deadline. The clock of the store can jump meanwhile.
+const SLEEP_MAX: Duration = Duration::from_millis(250);
+
+/// Opens a watch. The future must be polled inside the context of the store's runtime.
+pub(super) async fn open(bucket: Bucket, request: WatchRequest) -> Result<Box<dyn Watch>> {
+    let WatchRequest { filter, from, previous, skip_lost } = request;
+    if previous {
+        return Err(unsupported(&bucket.store, "previous values for watches"));
+    }
+    let view = bucket.now(Consistency::Linearizable).await?;
+    let coming = view.state.sequence + 1;
+    let first = from.unwrap_or(coming).max(1);
+    if first > coming {
+        let text = format!("commit {first} is not there yet; the next one will be {coming}");
+        return Err(Error::new(ErrorKind::InvalidInput, text));
+    }
+    if first < view.state.oldest && !skip_lost {
+        return Err(lost(first, &view));
+    }
+    let (store, next) = (bucket.store.clone(), Arc::new(AtomicU64::new(first)));
+    let mut watcher =
+        Watcher { bucket, filter, skip_lost, next: Arc::clone(&next), deadlines: Deadlines::default() };
+    watcher.load_deadlines(&view).await?;
+    let events = stream::try_unfold(watcher, |mut watcher| async move {
+        Ok(watcher.event().await?.map(|event| (event, watcher)))
+    });
+    Ok(Box::new(BucketWatch { events: store.around(events.fuse()).boxed(), next }))
+}
+
+fn lost(sequence: u64, view: &View) -> Error {
+    let text = format!("commit {sequence} is no longer retained; a watch can begin at {}", view.state.oldest);
+    Error::new(ErrorKind::NotRetained, text)
+}
+
+struct BucketWatch {
+    events: Items<Event>,
+    next: Arc<AtomicU64>,
+}
+
+impl Stream for BucketWatch {
+    type Item = Result<Event>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.events.poll_next_unpin(context)
+    }
+}
+
+impl Watch for BucketWatch {
+    fn resume_at(&self) -> u64 {
+        self.next.load(Ordering::Relaxed)
+    }
+}
+
+struct Watcher {
+    bucket: Bucket,
+    filter: WatchFilter,
+    skip_lost: bool,
+    /// The first commit that was not reported.
+    next: Arc<AtomicU64>,
+    deadlines: Deadlines,
+}
+
+impl Watcher {
+    /// The next event; `None` behind the last commit of a snapshot.
+    async fn event(&mut self) -> Result<Option<Event>> {
+        loop {
+            let next = self.next.load(Ordering::Relaxed);
+            if let Some((deadline, key)) = self.deadlines.pop_due() {
+                return Ok(Some(Event::Expired { key, deadline, sequence: next - 1 }));
+            }
+            let view = self.bucket.root(Consistency::Eventual).await?;
+            let oldest = view.state.oldest;
+            if next < oldest {
+                if !self.skip_lost {
+                    return Err(lost(next, &view));
+                }
+                self.load_deadlines(&view.enter(self.bucket.space).await?).await?;
+                self.next.store(oldest, Ordering::Relaxed);
+                return Ok(Some(Event::Lost(oldest)));
+            }
+            let Some(logged) = view.commit(next).await? else {
+                if self.bucket.is_fixed() {
+                    return Ok(None);
+                }
+                self.wait(view).await?;
+                continue;
+            };
+            let (time, is_new) = (logged.time_ns, next > self.deadlines.loaded_at);
+            if is_new && self.deadlines.first().is_some_and(|deadline| deadline <= time) {
+                self.expire(view, time).await?;
+                continue;
+            }
+            let changes = view.changes(logged, self.bucket.space, |key| self.filter.matches(key)).await?;
+            if is_new {
+                self.deadlines.due_ns = None;
+                changes.iter().for_each(|change| self.deadlines.set(&change.key, change.deadline));
+            }
+            self.next.store(next + 1, Ordering::Relaxed);
+            if !changes.is_empty() {
+                return Ok(Some(Event::Commit(Commit { sequence: next, time, changes })));
+            }
+        }
+    }
+
+    /// Waits for the state after `view`, or for the first deadline.
+    async fn wait(&mut self, view: View) -> Result<()> {
+        let (seen, now_ns) = (view.state, view.now_ns);
+        drop(view);
+        let store = &self.bucket.store;
+        match self.deadlines.first() {
+            None => store.changed(seen).await?,
+            Some(deadline) if deadline > now_ns => {
+                let left = Duration::from_nanos(deadline - now_ns).min(SLEEP_MAX);
+                tokio::time::timeout(left, store.changed(seen)).await.unwrap_or(Ok(()))?;
+            }
+            Some(_) => {
+                // A commit that a reader has not seen yet may have renewed the key.
+                let view = self.bucket.root(Consistency::Linearizable).await?;
+                if view.state.sequence == seen.sequence {
+                    self.expire(view, now_ns).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the deadlines up to `time_ns` due. The keys of a dropped namespace do not expire.
+    async fn expire(&mut self, view: View, time_ns: u64) -> Result<()> {
+        if view.enter(self.bucket.space).await?.is_dropped() {
+            self.deadlines = Deadlines { loaded_at: u64::MAX, ..Deadlines::default() };
+        }
+        self.deadlines.due_ns = Some(time_ns);
+        Ok(())
+    }
+
+    async fn load_deadlines(&mut self, view: &View) -> Result<()> {
+        let mut deadlines = Deadlines { loaded_at: view.state.sequence, ..Deadlines::default() };
+        match &self.filter {
+            // The time of a snapshot stands still.
+            _ if self.bucket.is_fixed() => {}
+            WatchFilter::Key(key) => {
+                deadlines.set(key, view.find(Lookup::Key(key)).await?.and_then(|entry| entry.deadline()));
+            }
+            WatchFilter::All | WatchFilter::Prefix(_) => {
+                let each = |key: &[u8], deadline| {
+                    if self.filter.matches(key) {
+                        deadlines.set(key, Some(deadline));
+                    }
+                };
+                view.deadlines(each).await?;
+            }
+        }
+        self.deadlines = deadlines;
+        Ok(())
+    }
+}
+
+/// The deadlines of the watched keys.
+#[derive(Default)]
+struct Deadlines {
+    by_key: HashMap<Bytes, u64>,
+    by_time: BTreeSet<(u64, Bytes)>,
+    /// The commit whose state they were read from. Only later commits change them.
+    loaded_at: u64,
+    /// The time up to which keys have expired before the next commit.
+    due_ns: Option<u64>,
+}
+
+impl Deadlines {
+    fn set(&mut self, key: &[u8], deadline: Option<u64>) {
+        if let Some((key, old)) = self.by_key.remove_entry(key) {
+            self.by_time.remove(&(old, key));
+        }
+        if let Some(deadline) = deadline {
+            // A copy, because the key is part of a whole block.
+            let key = Bytes::copy_from_slice(key);
+            self.by_key.insert(key.clone(), deadline);
+            self.by_time.insert((deadline, key));
+        }
+    }
+
+    fn first(&self) -> Option<u64> {
+        self.by_time.first().map(|(deadline, _)| *deadline)
+    }
+
+    fn pop_due(&mut self) -> Option<(u64, Bytes)> {
+        if self.first()? > self.due_ns? {
+            return None;
+        }
+        self.by_time.pop_first().inspect(|(_, key)| _ = self.by_key.remove(key))
+    }
+}

@@ -1,0 +1,169 @@
+//! `Replica`: a reader of SlateDB that looks for new commits only on request.
+//!
+//! Invariant: its rows change only during [`Replica::refresh`].
+//!
+//! SlateDB has neither snapshots of readers nor a call for a refresh. A reader refreshes at each tick of its clock, and
+//! waits for the next tick when it has finished. So the clock here ticks on request, and reports that wait.
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use futures_util::future::{BoxFuture, Either, select};
+use slatedb::config::DbReaderOptions;
+use slatedb::{DbReader, DbReaderMode};
+use slatedb_common::clock::{DefaultSystemClock, SystemClock, SystemClockTicker};
+use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::block_cache::BlockCache;
+use super::layout::State;
+use super::reading;
+use super::source::{Published, Source};
+use crate::error::{Error, ErrorKind, Result};
+use crate::location::Location;
+
+/// Opens the replicas of one store. They share a cache.
+pub(super) struct Opener {
+    pub(super) location: Location,
+    pub(super) options: DbReaderOptions,
+    pub(super) mode: DbReaderMode,
+    pub(super) cache: Arc<BlockCache>,
+}
+
+impl Opener {
+    /// A replica at the last durable commit.
+    pub(super) async fn open(&self) -> Result<Replica> {
+        let Location { objects, prefix, name, .. } = &self.location;
+        let (ticks, requests) = mpsc::unbounded_channel();
+        let clock =
+            OnRequest { machine: DefaultSystemClock::new(), ticks: Ticks(Mutex::new((requests, None))) };
+        let rows = DbReader::builder(prefix.clone(), Arc::clone(objects))
+            .with_reader_mode(self.mode)
+            .with_system_clock(Arc::new(clock))
+            .with_options(self.options.clone())
+            .with_db_cache(self.cache.clone(), 0)
+            .build()
+            .await
+            .map_err(|error| Error::slate(format!("cannot open {name} for reading"), &error))?;
+        let (rows, name) = (Arc::new(rows), Arc::clone(name));
+        Replica { rows, name, ticks, state: State::empty(), refreshed: Instant::now() }.with_state().await
+    }
+}
+
+pub(super) struct Replica {
+    rows: Arc<DbReader>,
+    name: Arc<str>,
+    ticks: mpsc::UnboundedSender<Tick>,
+    pub(super) state: State,
+    pub(super) refreshed: Instant,
+}
+
+impl Replica {
+    /// Its rows and counters, for views.
+    pub(super) fn published(&self) -> Published {
+        Published { rows: Source::Reader(Arc::clone(&self.rows)), state: self.state, failure: None }
+    }
+
+    /// Whether no view refers to its rows.
+    pub(super) fn is_free(&self) -> bool {
+        Arc::strong_count(&self.rows) == 1
+    }
+
+    /// Advances a free replica to the last durable commit. An error closes it.
+    pub(super) async fn refresh(self) -> Result<Self> {
+        let (tick, finished) = oneshot::channel();
+        let mut status = self.rows.subscribe();
+        let stopped = pin!(async { _ = status.wait_for(|status| status.close_reason.is_some()).await });
+        if self.ticks.send(tick).is_ok()
+            && matches!(select(finished, stopped).await, Either::Left((Ok(()), _)))
+        {
+            return self.with_state().await;
+        }
+        let doing = format!("cannot look for new commits in {}", self.name);
+        Err(match self.rows.close().await {
+            Err(error) => Error::slate(doing, &error),
+            Ok(()) => Error::new(ErrorKind::Unavailable, format!("{doing}: the reader has stopped")),
+        })
+    }
+
+    async fn with_state(self) -> Result<Self> {
+        match reading::state(&*self.rows).await {
+            Ok(state) => Ok(Self { state, refreshed: Instant::now(), ..self }),
+            Err(error) => {
+                self.discard().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Closes it, and releases the tables that it has marked as used.
+    pub(super) async fn close(self) -> Result<()> {
+        self.rows.close().await.map_err(|error| Error::slate(format!("cannot close {}", self.name), &error))
+    }
+
+    /// As [`Replica::close`]. After a failure the mark expires by itself.
+    pub(super) async fn discard(self) {
+        if let Err(error) = self.close().await {
+            tracing::debug!("{error}");
+        }
+    }
+}
+
+/// A request for a tick, with the channel for the end of its refresh.
+type Tick = oneshot::Sender<()>;
+
+/// The clock of the machine, with ticks on request. Retries still sleep by the machine's time.
+#[derive(Debug)]
+struct OnRequest {
+    machine: DefaultSystemClock,
+    ticks: Ticks,
+}
+
+impl SystemClock for OnRequest {
+    fn now(&self) -> DateTime<Utc> {
+        self.machine.now()
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'_, ()> {
+        self.machine.sleep(duration)
+    }
+
+    fn ticker(&self, duration: Duration) -> SystemClockTicker<'_> {
+        self.ticks.ticker(duration)
+    }
+}
+
+/// The requests for ticks, and the request that the last tick has served.
+struct Ticks(Mutex<(mpsc::UnboundedReceiver<Tick>, Option<Tick>)>);
+
+impl fmt::Debug for Ticks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Ticks").finish_non_exhaustive()
+    }
+}
+
+impl SystemClock for Ticks {
+    fn now(&self) -> DateTime<Utc> {
+        DateTime::UNIX_EPOCH
+    }
+
+    fn sleep(&self, _: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let (requests, served) = &mut *self.0.lock().await;
+            if let Some(tick) = served.take() {
+                let _nobody_waits = tick.send(());
+            }
+            *served = requests.recv().await;
+            if served.is_none() {
+                std::future::pending::<()>().await;
+            }
+        })
+    }
+
+    fn ticker(&self, duration: Duration) -> SystemClockTicker<'_> {
+        SystemClockTicker::new(self, duration)
+    }
+}

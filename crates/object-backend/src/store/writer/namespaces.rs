@@ -1,0 +1,126 @@
+//! Creates and drops namespaces, counts their entries, and removes the rows of dropped ones.
+//!
+//! Invariants: a drop changes three rows, however large the namespace is. No entry is written to a namespace after its
+//! drop. The mark of a dropped namespace stays until its last row is gone, so the next writer continues the removal.
+
+use std::ops::Bound;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use pentad_keyspace::{Batch, Step, escape_key};
+use slatedb::IterationOrder;
+
+use super::{Commit, Writer};
+use crate::error::{Error, ErrorKind, Result};
+use crate::store::layout::{self, FORMAT_WITH_NAMESPACES, Fields, Owner, Space};
+use crate::store::reading::{self, beginning_with};
+
+/// The longest name of a namespace, in bytes.
+const NAME_BYTES_MAX: usize = 255;
+
+/// The progress of the removal of a dropped namespace. With it, a scan need not pass the rows that are deleted already.
+#[derive(Default)]
+pub(in crate::store) struct Purge {
+    last: Option<(Space, Bytes)>,
+}
+
+fn missing(cause: impl std::fmt::Display) -> Error {
+    Error::new(ErrorKind::KeyNotFound, format!("{cause}; nothing was written"))
+}
+
+impl Commit {
+    /// Goes on in `space`. Refuses an operation there after the batch has dropped it.
+    pub(super) fn enter(&mut self, space: Space, step: &Step) -> Result<()> {
+        self.space = space;
+        let is_valid_anywhere =
+            matches!(step, Step::DropNamespace(_) | Step::When { .. } | Step::WhenRange { .. });
+        if self.dropped.contains(&space) && !is_valid_anywhere {
+            return Err(missing("the batch drops a namespace and then goes on in it"));
+        }
+        Ok(())
+    }
+}
+
+impl Writer<'_> {
+    /// The namespace of each step of a batch that begins in `home`. All of them must exist.
+    pub(super) async fn spaces_of(&self, home: Space, batch: &Batch) -> Result<Vec<Space>> {
+        if reading::total(self.rows, &self.state, home).await?.is_none() {
+            return Err(missing("the namespace was dropped"));
+        }
+        let (mut space, mut spaces) = (home, Vec::with_capacity(batch.steps.len()));
+        for step in &batch.steps {
+            if let Step::InNamespace(name) = step {
+                let absent =
+                    || missing(format_args!("there is no namespace {}", escape_key(name.as_bytes())));
+                space = reading::namespace(self.rows, name).await?.ok_or_else(absent)?;
+            }
+            spaces.push(space);
+        }
+        Ok(spaces)
+    }
+
+    /// Adds to the number of entries in `space`. A dropped namespace has no number.
+    pub(super) async fn count(&mut self, space: Space, added: i64) -> Result<()> {
+        let Some(total) = reading::total(self.rows, &self.state, space).await? else { return Ok(()) };
+        let total = total.checked_add_signed(added);
+        let total = total.ok_or_else(|| layout::damaged("a keyspace has more entries than it counts"))?;
+        if space == Space::OWN {
+            self.state.entries = total;
+            return Ok(());
+        }
+        self.put_row(&layout::numbered(layout::TOTAL, space.0), &total.to_le_bytes())
+    }
+
+    /// Registers a name that no namespace has.
+    pub(in crate::store) fn create_namespace(&mut self, name: &str) -> Result<Space> {
+        if name.len() > NAME_BYTES_MAX {
+            let (shown, length) = (escape_key(name.as_bytes()), name.len());
+            let text =
+                format!("the name of a namespace has 1 to {NAME_BYTES_MAX} bytes, and {shown} has {length}");
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        }
+        let number = self.ids.fetch_add(1, Ordering::Relaxed);
+        self.put_row(&layout::row(layout::NAME, &[name.as_bytes()]), &number.to_le_bytes())?;
+        self.put_row(&layout::numbered(layout::TOTAL, number), &0_u64.to_le_bytes())?;
+        self.state.format = FORMAT_WITH_NAMESPACES;
+        Ok(Space(number))
+    }
+
+    /// Drops the namespace `name`, if there is one.
+    pub(super) async fn drop_namespace(&mut self, commit: &mut Commit, name: &str) -> Result<()> {
+        let found = reading::namespace(self.rows, name).await?;
+        let Some(space) = found.filter(|space| *space != Space::OWN) else { return Ok(()) };
+        self.delete_row(&layout::row(layout::NAME, &[name.as_bytes()]))?;
+        self.delete_row(&layout::numbered(layout::TOTAL, space.0))?;
+        self.put_row(&layout::numbered(layout::GARBAGE, space.0), b"")?;
+        commit.dropped.push(space);
+        commit.outcome.deleted += 1;
+        commit.changed = true;
+        Ok(())
+    }
+
+    /// Removes up to `count` entries of a dropped namespace. Returns `None` if no dropped namespace is left.
+    pub(in crate::store) async fn purge(&mut self, purge: Purge, count: usize) -> Result<Option<Purge>> {
+        let marks = beginning_with(vec![layout::GARBAGE]);
+        let mut marks = reading::scan(self.rows, marks, IterationOrder::Ascending, true).await?;
+        let Some((number, _)) = reading::next(&mut marks).await? else { return Ok(None) };
+        let space = Space(u64::from_be_bytes(Fields(number).array()?));
+        let mut bounds = beginning_with(space.row(layout::RECENT, &[]));
+        if let Some((_, position)) = purge.last.filter(|(last, _)| *last == space) {
+            bounds.0 = Bound::Excluded(space.row(layout::RECENT, &[&position]));
+        }
+        let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, true).await?;
+        let (mut owners, mut last) = (Vec::new(), None);
+        while owners.len() < count
+            && let Some((position, owner)) = reading::next(&mut found).await?
+        {
+            owners.push(Owner::from_bytes(&owner)?);
+            last = Some((space, space.parts(position)));
+        }
+        if owners.len() < count {
+            self.delete_row(&layout::numbered(layout::GARBAGE, space.0))?;
+        }
+        self.remove_all(owners).await?;
+        Ok(Some(Purge { last }))
+    }
+}
