@@ -341,7 +341,7 @@ impl<C: Caller> Keys<C> {
         Ok(answer.found.then_some(answer))
     }
 
-    async fn describe_at_commit(&self, key: Bytes) -> Result<DescribeResponse, Failure> {
+    pub(crate) async fn describe_at_commit(&self, key: Bytes) -> Result<DescribeResponse, Failure> {
         let consistency = self.consistency.into();
         let describe = DescribeRequest { key, consistency, at_sequence: self.sequence() };
         match self.caller.call(call::Kind::Describe(describe)).await? {

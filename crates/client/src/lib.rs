@@ -27,6 +27,8 @@ mod client_api;
 mod complete;
 mod failure;
 mod keys;
+#[doc(hidden)]
+pub mod keyspace;
 mod kv_backend;
 mod limits;
 pub mod security;

@@ -22,6 +22,10 @@ impl View {
         Self { sequence, time_ns: 0 }
     }
 
+    pub(crate) fn new(sequence: u64, time_ns: u64) -> Self {
+        Self { sequence, time_ns }
+    }
+
     pub(crate) fn of_extent(extent: &ExtentResponse) -> Self {
         Self { sequence: extent.sequence, time_ns: extent.now_ns }
     }

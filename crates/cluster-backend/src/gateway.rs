@@ -15,12 +15,15 @@ use pentad_client::wire::complete::{self as wire, WatchRequest, WatchResponse};
 use pentad_client::wire::{call, reply};
 use pentad_client::{Caller, CompleteCaller, Failure, FailureKind, InterfaceLimits};
 use pentad_engine::Store;
+use pentad_keyspace::Keyspace;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::access::Access;
 use crate::error::{Error, Result};
+use crate::keyspace::{Host, Replica};
 use crate::node::{Node, Shared, listen_on};
 use crate::seams;
 use crate::server::{
@@ -103,6 +106,7 @@ pub struct Gateway {
     /// The client of the connection; `None` for the work of the protocol itself.
     peer: Option<SocketAddr>,
     limits: InterfaceLimits,
+    runtime: Handle,
 }
 
 impl std::fmt::Debug for Gateway {
@@ -128,7 +132,13 @@ impl Gateway {
 
     fn guest(&self, access: Access) -> Guest {
         let answers = Admitted::with_access(&self.shared, access.clone());
-        Guest { shared: Arc::clone(&self.shared), access, answers, limits: self.limits }
+        Guest {
+            shared: Arc::clone(&self.shared),
+            access,
+            answers,
+            limits: self.limits,
+            runtime: self.runtime.clone(),
+        }
     }
 
     /// Admits a client with this token.
@@ -159,6 +169,7 @@ pub struct Guest {
     access: Access,
     answers: Admitted<Arc<Shared>>,
     limits: InterfaceLimits,
+    runtime: Handle,
 }
 
 impl std::fmt::Debug for Guest {
@@ -168,6 +179,13 @@ impl std::fmt::Debug for Guest {
 }
 
 impl Guest {
+    /// The keys of the cluster, as far as the token permits. Each read and each commit is checked and counted like
+    /// the same call over the wire.
+    pub fn keyspace(&self) -> Arc<dyn Keyspace> {
+        let (shared, access, runtime) = (Arc::clone(&self.shared), self.access.clone(), self.runtime.clone());
+        Arc::new(Replica::new(Host { shared, access, limits: self.limits, runtime }, None))
+    }
+
     /// The replica of this node for reading, once it has all that `call` has to see. The caller reads there what the call asks for, and
     /// nothing else.
     ///
@@ -200,7 +218,7 @@ impl Guest {
     pub fn preparing_writes(&self) -> Self {
         let access = self.access.preparing_writes();
         let answers = Admitted::with_access(&self.shared, access.clone());
-        Self { shared: Arc::clone(&self.shared), access, answers, limits: self.limits }
+        Self { access, answers, ..self.clone() }
     }
 
     /// Whether the client may see figures of the whole store, such as its size. False for a token that is
@@ -278,7 +296,10 @@ impl Node {
             let bound = listener.local_addr().map_err(failed)?;
             let listener = TcpListener::from_std(listener).map_err(failed)?;
             let guard = Guard::new(&shared);
-            let (protocol, gateway) = (Arc::new(protocol), Gateway { shared, guard, peer: None, limits });
+            let (protocol, gateway) = (
+                Arc::new(protocol),
+                Gateway { shared, guard, peer: None, limits, runtime: Handle::current() },
+            );
             let (working, insider) = (Arc::clone(&protocol), gateway.clone());
             seams::spawn(async move { working.work(insider).await });
             seams::spawn(accept(listener, protocol, gateway));

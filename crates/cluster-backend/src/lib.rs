@@ -31,6 +31,7 @@ mod disk;
 mod error;
 mod gateway;
 mod http;
+mod keyspace;
 mod kv_backend;
 mod node;
 mod peers;

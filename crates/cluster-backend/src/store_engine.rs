@@ -131,7 +131,7 @@ impl StoreEngine for Node {
     }
 
     fn current_sequence(&self) -> u64 {
-        self.store().map_or(0, |store| store.sequence().0)
+        self.shared().sequence()
     }
 
     fn get_batch(&self, sequence_number: u64) -> Result<Option<Vec<(Bytes, Bytes)>>, String> {

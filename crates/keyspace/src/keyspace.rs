@@ -18,7 +18,7 @@ use crate::batch::{Batch, Outcome, Staged};
 use crate::blocking::wait;
 use crate::error::Result;
 use crate::range::KeyRange;
-use crate::view::{Items, Lookup, View};
+use crate::view::{Info, Items, Lookup, Row, Scan, View};
 use crate::watch::{Commit, Watch, WatchRequest};
 
 /// How recent a read must be. A place with one copy of the data always reads the newest commit.
@@ -165,6 +165,17 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// The present values in the order of `lookups`, all of one view.
     async fn get_many(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
         self.view(At::Now(consistency)).await?.get_many(lookups).await
+    }
+
+    /// The present metadata of an entry. A client saves a round trip this way.
+    async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
+        self.view(At::Now(consistency)).await?.info(lookup).await
+    }
+
+    /// The present rows, all of one view, and the sequence of that view. A client saves a round trip this way.
+    async fn scan(&self, scan: Scan, consistency: Consistency) -> Result<(u64, Items<Row>)> {
+        let view = self.view(At::Now(consistency)).await?;
+        Ok((view.sequence(), view.scan(scan)))
     }
 
     /// The value of the live entry that was written last.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::background::{Background, drive};
 use super::connecting::connect;
 use super::handle::Client;
 use crate::caller::InterfaceLimits;
@@ -96,6 +97,23 @@ impl ClientBuilder {
         addresses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Client, Failure> {
         let addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
-        connect(self, &addresses).await
+        connect(self, &addresses, None).await
+    }
+
+    /// As [`ClientBuilder::connect`], but blocks, and needs no runtime. The client runs its connections on a thread of
+    /// its own, which ends with the last clone. Any thread can call the five traits, [`Client::keyspace`] and
+    /// [`Client::keys`]; the other methods need [`Client::drive`].
+    ///
+    /// # Errors
+    ///
+    /// As [`ClientBuilder::connect`].
+    pub fn connect_blocking(
+        self,
+        addresses: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Result<Client, Failure> {
+        let addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
+        let background = Background::start()?;
+        let runtime = background.handle.clone();
+        pentad_keyspace::wait(drive(Some(&runtime), connect(self, &addresses, Some(background))))
     }
 }

@@ -1,7 +1,7 @@
 //! Discovers the cluster: when the client connects, and again when the leader has changed.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::address::Dialer;
+use super::background::Background;
 use super::builder::ClientBuilder;
 use super::directory::Directory;
 use super::handle::{Client, Inner};
@@ -27,9 +28,15 @@ const OTHERS: Duration = Duration::from_millis(250);
 const ASK: Duration = Duration::from_secs(3);
 
 /// Connects to the cluster that the nodes at `addresses` belong to.
-pub(super) async fn connect(builder: ClientBuilder, addresses: &[String]) -> Result<Client, Failure> {
+pub(super) async fn connect(
+    builder: ClientBuilder,
+    addresses: &[String],
+    background: Option<Background>,
+) -> Result<Client, Failure> {
     let dialer = Dialer::new(&builder.security)?;
-    let client = Client::new(builder, Directory::new(addresses, dialer)?)?;
+    let deadline = builder.deadline;
+    let inner = Inner::new(builder, Directory::new(addresses, dialer)?, background)?;
+    let client = Client::of(Arc::new(inner), deadline);
     let mut asked: Asked =
         client.inner.directory.links().into_iter().map(|link| status(link).boxed()).collect();
     let mut failures = Vec::new();
@@ -61,7 +68,7 @@ pub(super) async fn connect(builder: ClientBuilder, addresses: &[String]) -> Res
             client.inner.directory.learn_members(&members);
         }
         if !asked.is_empty() {
-            tokio::spawn(hear_the_others(Arc::downgrade(&client.inner), asked, link, status));
+            tokio::spawn(hear_the_others(Arc::downgrade(&client.inner.is_split), asked, link, status));
         }
         return Ok(client);
     }
@@ -98,14 +105,19 @@ async fn next_of(
 }
 
 /// Reads late responses, and makes the client refuse all calls if one comes from another cluster.
-async fn hear_the_others(client: Weak<Inner>, mut asked: Asked, first: Arc<Link>, known: StatusResponse) {
+async fn hear_the_others(
+    is_split: Weak<OnceLock<Failure>>,
+    mut asked: Asked,
+    first: Arc<Link>,
+    known: StatusResponse,
+) {
     while let Some((link, answered)) = asked.next().await {
-        let Some(client) = client.upgrade() else { return };
+        let Some(is_split) = is_split.upgrade() else { return };
         if let Ok(status) = answered
             && let Err(failure) = check_same(&first, &known, &link, &status)
         {
             // The first conflict is enough.
-            client.is_split.get_or_init(|| failure);
+            is_split.get_or_init(|| failure);
             return;
         }
     }

@@ -18,7 +18,7 @@ use crate::wire::complete::{Failure, LeaderHint, MembersResponse};
 pub(super) struct Directory {
     state: RwLock<State>,
     /// How many of the links the caller named; these come first.
-    named: usize,
+    pub(super) named: usize,
     pub(super) dialer: Dialer,
     /// Round-robin position.
     turn: AtomicUsize,
@@ -50,6 +50,18 @@ impl Directory {
         let turn = AtomicUsize::new(usize::from(first[0]));
         let state = State { links, leader: None, cluster_id: Bytes::new() };
         Ok(Self { state: RwLock::new(state), named, dialer, turn })
+    }
+
+    /// The same knowledge with new connections, which run on the present runtime.
+    pub(super) fn twin(&self) -> Result<Self, Failure> {
+        let state = self.read();
+        let addresses: Vec<_> = state.links.iter().map(|link| link.address().to_owned()).collect();
+        let twin = Self { named: self.named, ..Self::new(&addresses, self.dialer.clone())? };
+        twin.learn_cluster(&state.cluster_id);
+        let leader =
+            state.leader.as_ref().map(|leader| LeaderHint { id: 0, address: leader.address().to_owned() });
+        twin.learn_leader(leader.as_ref());
+        Ok(twin)
     }
 
     /// All known nodes.

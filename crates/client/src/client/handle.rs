@@ -1,11 +1,15 @@
 //! `Client`: the handle of a cluster.
 
-use std::sync::atomic::AtomicBool;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
+use pentad_keyspace::{Interfaces, Keyspace};
 use tokio::sync::Semaphore;
 
+use super::background::Background;
 use super::builder::ClientBuilder;
 use super::cluster::Cluster;
 use super::directory::Directory;
@@ -15,6 +19,7 @@ use super::watch::{Watch, WatchFilter, WatchFrom};
 use crate::caller::{Caller, InterfaceLimits};
 use crate::complete::CompleteCaller;
 use crate::keys::Keys;
+use crate::keyspace::Remote;
 use crate::tokens::Tokens;
 use crate::wire::{Failure, MembersResponse, NewestFirstRequest, call, complete, reply};
 
@@ -27,11 +32,15 @@ use crate::wire::{Failure, MembersResponse, NewestFirstRequest, call, complete, 
 ///
 /// Reads through the traits are linearizable by default. Eventual reads are spread over the nodes.
 ///
-/// Calls and connections run on the Tokio runtime that the client was created on.
+/// Calls and connections run on the Tokio runtime that the client was created on. [`Client::keyspace`],
+/// `StoreEngine` and the two data store traits need no runtime of their caller. For them the client starts a thread
+/// with connections of its own, unless it comes from [`ClientBuilder::connect_blocking`].
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(super) inner: Arc<Inner>,
     pub(super) deadline: Duration,
+    /// The keyspace behind the traits. It is only ever set, so a panic cannot leave it half changed.
+    detached: Arc<AssertUnwindSafe<OnceLock<Interfaces>>>,
 }
 
 #[derive(Debug)]
@@ -42,7 +51,26 @@ pub(super) struct Inner {
     pub(super) settings: ClientBuilder,
     pub(super) is_looking: AtomicBool,
     /// Set if the given nodes turn out to belong to two clusters.
-    pub(super) is_split: OnceLock<Failure>,
+    pub(super) is_split: Arc<OnceLock<Failure>>,
+    /// The highest sequence that a reply to the keyspace has named.
+    seen: AtomicU64,
+    pub(super) background: Option<AssertUnwindSafe<Background>>,
+    /// The same client on a private runtime, if this one has none.
+    pub(super) twin: OnceLock<Arc<Inner>>,
+}
+
+impl Inner {
+    pub(super) fn new(
+        settings: ClientBuilder,
+        directory: Directory,
+        background: Option<Background>,
+    ) -> Result<Self, Failure> {
+        let permits = usize::try_from(settings.in_flight_bytes_max).unwrap_or(usize::MAX);
+        let in_flight = Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
+        let (session, background) = (Session::new()?, background.map(AssertUnwindSafe));
+        let (is_looking, is_split, seen, twin) = Default::default();
+        Ok(Self { directory, session, in_flight, settings, is_looking, is_split, seen, background, twin })
+    }
 }
 
 impl Client {
@@ -60,21 +88,14 @@ impl Client {
         ClientBuilder::default()
     }
 
-    pub(super) fn new(settings: ClientBuilder, directory: Directory) -> Result<Self, Failure> {
-        let session = Session::new()?;
-        let permits = usize::try_from(settings.in_flight_bytes_max).unwrap_or(usize::MAX);
-        let in_flight = Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
-        let deadline = settings.deadline;
-        let is_looking = AtomicBool::new(false);
-        let is_split = OnceLock::new();
-        let inner = Inner { directory, session, in_flight, settings, is_looking, is_split };
-        Ok(Self { inner: Arc::new(inner), deadline })
+    pub(super) fn of(inner: Arc<Inner>, deadline: Duration) -> Self {
+        Self { inner, deadline, detached: Arc::default() }
     }
 
     /// The same client with another deadline for its calls.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
-        Self { inner: Arc::clone(&self.inner), deadline }
+        Self::of(Arc::clone(&self.inner), deadline)
     }
 
     /// The old name of [`Client::with_deadline`].
@@ -82,6 +103,31 @@ impl Client {
     #[deprecated(note = "it is called `Client::with_deadline` now")]
     pub fn within(&self, deadline: Duration) -> Self {
         self.with_deadline(deadline)
+    }
+
+    /// The keys of the cluster behind the trait that all places share. Its futures need no runtime of their caller.
+    pub fn keyspace(&self) -> Arc<dyn Keyspace> {
+        Arc::clone(&self.interfaces().0)
+    }
+
+    fn interfaces(&self) -> &Interfaces {
+        // The keyspace gets a handle of its own, because a clone of this one would hold the keyspace.
+        self.detached
+            .get_or_init(|| Interfaces(Arc::new(Remote::detached(self.with_deadline(self.deadline)))))
+    }
+
+    /// Records a sequence that a node has named, and returns the highest one so far.
+    pub(crate) fn see(&self, sequence: u64) -> u64 {
+        self.inner.seen.fetch_max(sequence, Ordering::Relaxed).max(sequence)
+    }
+
+    pub(crate) fn cluster_id(&self) -> Bytes {
+        self.inner.directory.cluster_id()
+    }
+
+    /// The addresses that the client was connected with.
+    pub(crate) fn named_addresses(&self) -> Vec<String> {
+        self.addresses().into_iter().take(self.inner.directory.named).collect()
     }
 
     /// Operations beyond the traits: transactions, pages, namespaces, metadata, reads of older commits.
@@ -132,7 +178,7 @@ impl CompleteCaller for Client {
         &self,
         kind: complete::call::Kind,
     ) -> impl Future<Output = Result<complete::reply::Kind, Failure>> + Send {
-        self.see_through(kind)
+        self.drive(self.see_through(kind))
     }
 }
 
@@ -142,7 +188,7 @@ impl Caller for Client {
     }
 
     async fn members(&self) -> Result<MembersResponse, Failure> {
-        self.ask_for_members().await.map(Into::into)
+        self.drive(self.ask_for_members()).await.map(Into::into)
     }
 
     fn limits(&self) -> InterfaceLimits {
@@ -152,3 +198,4 @@ impl Caller for Client {
 
 crate::client_api_over_caller!(Client);
 crate::kv_backend_over_caller!(Client);
+pentad_keyspace::forward!(AsyncDataStoreReader, AsyncDataStoreWriter, StoreEngine for Client);

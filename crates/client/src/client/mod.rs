@@ -6,10 +6,12 @@
 //! - `directory.rs`: the known nodes and the probable leader.
 //! - `link.rs`: the connection to one node. `line.rs`: the stream on it, which carries many calls and replies
 //!   at a time.
+//! - `background.rs`: a private runtime, for callers that have none or that block.
 //! - `session.rs`: numbers the writes, so that they can be repeated safely.
 
 mod address;
 mod attempts;
+mod background;
 mod backoff;
 mod backup;
 mod builder;

@@ -6,9 +6,7 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -101,9 +99,10 @@ pub enum WatchEvent {
 pub struct Watch {
     events: BoxStream<'static, Result<(WatchEvent, u64), Failure>>,
     next: Option<u64>,
-    /// All matching commits before this one were returned, as reported by a node; 0 if no node has reported
-    /// yet.
-    told_before: Arc<AtomicU64>,
+    /// Whether the watch returns the progress reports of the nodes, as further `Watching` events.
+    has_progress: bool,
+    /// Whether the first `Watching` event was returned.
+    is_active: bool,
 }
 
 impl fmt::Debug for Watch {
@@ -121,7 +120,6 @@ impl Watch {
         };
         let WatchFrom { sequence, previous, until_now, whole_log } = from;
         let request = WatchRequest { filter, from: sequence, previous, until_now, whole_log };
-        let told_before = Arc::new(AtomicU64::new(0));
         let watching = Watching {
             client,
             namespace,
@@ -130,20 +128,22 @@ impl Watch {
             parts: Vec::new(),
             stands: false,
             is_over: false,
-            told_before: Arc::clone(&told_before),
         };
         let events = stream::unfold(watching, async |mut watching| {
             let event = watching.next().await?;
             Some((event, watching))
         });
-        Self { events: events.boxed(), next: sequence, told_before }
+        Self { events: events.boxed(), next: sequence, has_progress: false, is_active: false }
+    }
+
+    pub(crate) fn with_progress(self) -> Self {
+        Self { has_progress: true, ..self }
     }
 
     /// The commit from which a later watch has to continue; all matching ones before it were returned. `None`
     /// until a watch for new commits is active.
     pub fn resume_at(&self) -> Option<u64> {
-        let told_before = Some(self.told_before.load(Ordering::Relaxed)).filter(|before| *before > 0);
-        self.next.max(told_before)
+        self.next
     }
 }
 
@@ -151,13 +151,17 @@ impl Stream for Watch {
     type Item = Result<WatchEvent, Failure>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.events.poll_next_unpin(context).map(|event| {
-            event.map(|event| {
-                let (event, next) = event?;
-                self.next = Some(next);
-                Ok(event)
-            })
-        })
+        loop {
+            let Some((event, next)) = ready!(self.events.poll_next_unpin(context)?) else {
+                return Poll::Ready(None);
+            };
+            self.next = Some(next);
+            let is_progress =
+                matches!(event, WatchEvent::Watching(_)) && std::mem::replace(&mut self.is_active, true);
+            if self.has_progress || !is_progress {
+                return Poll::Ready(Some(Ok(event)));
+            }
+        }
     }
 }
 
@@ -173,7 +177,6 @@ struct Watching {
     /// Whether a node has accepted the watch.
     stands: bool,
     is_over: bool,
-    told_before: Arc<AtomicU64>,
 }
 
 impl Watching {
@@ -305,9 +308,8 @@ impl Watching {
             Event::ToldBefore(sequence) => {
                 // The user has received everything before this commit: the stream is read only when the next
                 // event is requested.
-                self.told_before.store(sequence, Ordering::Relaxed);
                 self.request.from = self.request.from.max(Some(sequence));
-                None
+                self.request.from.map(WatchEvent::Watching)
             }
         }
     }

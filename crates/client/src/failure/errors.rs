@@ -7,6 +7,7 @@
 //! `Storage`, 4xxx `Business`, and all others are `General`. A refusal with a leader or a retry time also
 //! becomes `Network`, the only variant with fields for them.
 
+use pentad_keyspace::ErrorKind;
 use pentad_traits::{ClientApiError, ErrorCode, KvError, LeaderHint};
 
 use crate::wire::{Failure, FailureKind};
@@ -44,6 +45,37 @@ impl From<Failure> for KvError {
             FailureKind::LimitExceeded => Self::QuotaExceeded,
             _ => Self::Storage(failure.to_string()),
         }
+    }
+}
+
+impl From<Failure> for pentad_keyspace::Error {
+    /// [`cause`](Self::cause) returns the failure.
+    fn from(failure: Failure) -> Self {
+        let is_denied = failure.code == i32::from(ErrorCode::StoragePermissionDenied);
+        let kind = match failure.kind() {
+            FailureKind::InvalidInput => ErrorKind::InvalidInput,
+            FailureKind::LimitExceeded => ErrorKind::LimitExceeded,
+            FailureKind::KeyNotFound => ErrorKind::KeyNotFound,
+            FailureKind::WrongType => ErrorKind::WrongType,
+            FailureKind::NotLeader
+            | FailureKind::Unavailable
+            | FailureKind::LeaseNotHeld
+            | FailureKind::TimedOut
+            | FailureKind::Overloaded
+            | FailureKind::Stopped
+            | FailureKind::RequestForgotten => ErrorKind::Unavailable,
+            FailureKind::Pruned => ErrorKind::NotRetained,
+            FailureKind::DiskFull => ErrorKind::DiskFull,
+            FailureKind::Damaged => ErrorKind::Damaged,
+            FailureKind::Io => ErrorKind::Io,
+            FailureKind::Unsupported => ErrorKind::Unsupported,
+            FailureKind::Unspecified if is_denied => ErrorKind::PermissionDenied,
+            FailureKind::Unspecified | FailureKind::Mismatch => ErrorKind::Other,
+        };
+        Self::wrap(kind, failure.clone())
+            .with_unknown_outcome(failure.outcome_unknown)
+            .with_io_kind(is_denied.then_some(std::io::ErrorKind::PermissionDenied))
+            .with_client_api_error(failure.into())
     }
 }
 

@@ -24,7 +24,7 @@ use crate::telemetry::Timer;
 use crate::{requests, server};
 
 /// The maximum duration of a call, whatever its own timeout. It limits how long a call can hold resources.
-const CALL_MAX: Duration = Duration::from_secs(10);
+pub(super) const CALL_MAX: Duration = Duration::from_secs(10);
 /// The pause before the next attempt to reach a leader.
 const AGAIN: Duration = Duration::from_millis(20);
 /// How long a write waits for room on the disk. It is refused before its call ends, so the client learns the cause.
@@ -81,15 +81,7 @@ impl Shared {
     async fn read_here(&self, kind: &call::Kind) -> Option<reply::Kind> {
         // Without this, a loop of reads that never wait would starve the other tasks of the thread.
         tokio::task::coop::consume_budget().await;
-        self.check_belongs().ok()?;
-        let group = self.group().ok()?;
-        if let Some(certainty) = certainty_of(kind.consistency()) {
-            let index = self.read_indexes.get()?.ask(certainty).await.ok()?;
-            if !group.view().progress().has(index) {
-                return None;
-            }
-        }
-        let answer = requests::answer(&group.view().store(), kind);
+        let answer = requests::answer(&*self.store_at_once(kind.consistency()).await?, kind);
         (!matches!(answer, reply::Kind::Failure(_))).then_some(answer)
     }
 
@@ -356,7 +348,7 @@ fn is_read(kind: &call::Kind) -> bool {
 }
 
 /// The certainty that a read needs of the read index; `None` for an eventual read.
-fn certainty_of(consistency: wire::Consistency) -> Option<Certainty> {
+pub(super) fn certainty_of(consistency: wire::Consistency) -> Option<Certainty> {
     match consistency {
         wire::Consistency::Eventual => None,
         wire::Consistency::Lease => Some(Certainty::Lease),

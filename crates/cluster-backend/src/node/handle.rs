@@ -9,12 +9,15 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use pentad_client::{InterfaceLimits, wire};
 use pentad_engine::Store;
+use pentad_keyspace::{Interfaces, Keyspace};
 use tokio::runtime::Runtime;
 
 use super::builder::{Bound, NodeBuilder};
 use super::directory::DataDirectory;
 use super::shared::Shared;
+use crate::access::Access;
 use crate::error::{Error, ErrorKind, Result};
+use crate::keyspace::{Host, Replica};
 
 /// How long a stopping leader waits for another node to take over.
 const PASS_ON_MAX: Duration = Duration::from_secs(10);
@@ -34,6 +37,7 @@ const PASS_ON_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct Node {
     running: Arc<Running>,
+    interfaces: Interfaces,
 }
 
 struct Running {
@@ -60,16 +64,27 @@ impl Node {
         interface: InterfaceLimits,
     ) -> Self {
         let handle = runtime.handle().clone();
-        Self {
-            running: Arc::new(Running {
-                shared,
-                handle,
-                bound,
-                interface,
-                path: directory.path().to_owned(),
-                ends: Mutex::new(Some((runtime, directory))),
-            }),
-        }
+        let host = Host {
+            shared: Arc::clone(&shared),
+            access: Access::Full,
+            limits: interface,
+            runtime: handle.clone(),
+        };
+        let path = directory.path().to_owned();
+        let ends = Mutex::new(Some((runtime, directory)));
+        let running = Arc::new(Running { shared, handle, bound, interface, path, ends });
+        let interfaces = Interfaces(Arc::new(Replica::new(host, Some(Arc::clone(&running) as _))));
+        Self { running, interfaces }
+    }
+
+    /// The keys of the cluster behind the trait that all places share. Reads copy no value, and the futures need no
+    /// runtime of their caller. The keyspace keeps the node running, as a clone does.
+    pub fn keyspace(&self) -> Arc<dyn Keyspace> {
+        Arc::clone(&self.interfaces.0)
+    }
+
+    pub(crate) fn interfaces(&self) -> &Interfaces {
+        &self.interfaces
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -307,6 +322,8 @@ impl Node {
         }
     }
 }
+
+pentad_keyspace::forward!(AsyncDataStoreReader, AsyncDataStoreWriter for Node);
 
 impl Drop for Running {
     fn drop(&mut self) {

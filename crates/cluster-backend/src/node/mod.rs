@@ -14,6 +14,7 @@
 //! | `calls` | executes calls: consistency, forwarding, time limits |
 //! | `outgoing` | assigns ids to requests that have none |
 //! | `read_index` | asks the leader for a read index, once for many readers |
+//! | `reading` | the replica for reads in the task of the caller |
 //! | `changes` | adds, promotes and removes members, and transfers leadership |
 //! | `moving` | records the new address of a member |
 //! | `steward` | background tasks: clock entries, promotions, snapshots |
@@ -40,6 +41,7 @@ mod membership;
 mod moving;
 mod outgoing;
 mod read_index;
+mod reading;
 mod restored;
 mod shared;
 mod steward;

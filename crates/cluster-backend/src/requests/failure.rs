@@ -32,3 +32,9 @@ pub(crate) fn failure_of(error: &Error) -> Failure {
         _ => failure,
     }
 }
+
+/// The failure behind an error of the keyspace.
+pub(crate) fn failure_in(error: &pentad_keyspace::Error) -> Failure {
+    let known = error.cause::<Failure>().cloned().or_else(|| error.cause().map(failure_of));
+    known.unwrap_or_else(|| Failure::new(FailureKind::Io, error.to_string()))
+}

@@ -18,7 +18,7 @@ mod whole_log;
 
 pub(crate) use answer::answer;
 pub(crate) use bounds::engine_bounds;
-pub(crate) use failure::failure_of;
+pub(crate) use failure::{failure_in, failure_of};
 pub(crate) use namespaces::keyspace;
 pub(crate) use newest_first::NewestFirst;
 pub(crate) use view::ANSWER_BYTES_MAX;

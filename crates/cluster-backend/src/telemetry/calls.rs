@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use pentad_client::FailureKind;
 use pentad_client::wire::complete::{call, reply, within_request};
+use pentad_client::{Failure, FailureKind};
 
 use super::durations::{Counted, Durations};
 
@@ -55,9 +55,14 @@ impl Timer {
 impl Calls {
     /// Counts a call that has just finished.
     pub(crate) fn answered(&self, timer: Timer, answer: &reply::Kind) {
+        self.finished(timer, if let reply::Kind::Failure(failure) = answer { Some(failure) } else { None });
+    }
+
+    /// The same for a read without a reply message.
+    pub(crate) fn finished(&self, timer: Timer, failure: Option<&Failure>) {
         let kind = &self.kinds[timer.kind];
         kind.durations.record(timer.begun.elapsed());
-        if let reply::Kind::Failure(failure) = answer {
+        if let Some(failure) = failure {
             let number = usize::try_from(failure.kind).ok().filter(|number| *number < FAILURES_MAX);
             kind.failures[number.unwrap_or(0)].fetch_add(1, Ordering::Relaxed);
         }

@@ -8,6 +8,7 @@ mod conformance;
 mod crowds;
 mod directory;
 mod http;
+mod keyspace;
 mod limits;
 mod links;
 mod memory;

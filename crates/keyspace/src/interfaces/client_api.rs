@@ -9,7 +9,7 @@ use pentad_traits::{BatchOp, ClientApi, ClientApiResult, NodeMeta, ReadConsisten
 
 use super::Interfaces;
 use crate::batch::{Batch, Expect, Expiry};
-use crate::keyspace::{At, Consistency};
+use crate::keyspace::Consistency;
 use crate::range::KeyRange;
 use crate::view::{Lookup, Row, Scan};
 
@@ -111,8 +111,8 @@ impl ClientApi for Interfaces {
 
     async fn scan_prefix(&self, prefix: impl AsRef<[u8]> + Send) -> ClientApiResult<ScanResult> {
         let scan = Scan::new(KeyRange::prefix(prefix));
-        let view = self.0.view(At::NOW).await?;
-        let entries = view.scan(scan).map_ok(Row::into_pair).try_collect().await?;
-        Ok(ScanResult { entries, revision: view.sequence() })
+        let (revision, rows) = self.0.scan(scan, Consistency::Linearizable).await?;
+        let entries = rows.map_ok(Row::into_pair).try_collect().await?;
+        Ok(ScanResult { entries, revision })
     }
 }

@@ -10,7 +10,7 @@ use pentad_traits::{AsyncDataStoreReader, EntryMetadata};
 use super::{Interfaces, hash_text};
 use crate::error::{Error, escape_key};
 use crate::key_hash;
-use crate::keyspace::{At, Consistency::Linearizable};
+use crate::keyspace::Consistency::Linearizable;
 use crate::view::{Info, Lookup};
 
 impl Interfaces {
@@ -26,8 +26,7 @@ impl Interfaces {
     }
 
     async fn info(&self, lookup: Lookup<'_>) -> io::Result<Option<Info>> {
-        let info = async { self.0.view(At::NOW).await?.info(lookup).await };
-        info.await.map_err(|error| self.unread_entry(lookup, error))
+        self.0.info(lookup, Linearizable).await.map_err(|error| self.unread_entry(lookup, error))
     }
 
     async fn value(&self, lookup: Lookup<'_>) -> io::Result<Option<Bytes>> {

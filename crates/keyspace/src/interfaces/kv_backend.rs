@@ -9,7 +9,7 @@ use pentad_traits::{KvBackend, KvError};
 
 use super::Interfaces;
 use crate::batch::{Batch, Expect, Outcome};
-use crate::keyspace::{At, Consistency::Linearizable};
+use crate::keyspace::Consistency::Linearizable;
 use crate::range::KeyRange;
 use crate::view::{Lookup, Scan};
 
@@ -57,11 +57,11 @@ impl KvBackend for Interfaces {
 
     async fn exists(&self, key: &str) -> Result<bool, KvError> {
         self.check_kv(key, &[])?;
-        Ok(self.0.view(At::NOW).await?.info(Lookup::Key(key.as_bytes())).await?.is_some())
+        Ok(self.0.info(Lookup::Key(key.as_bytes()), Linearizable).await?.is_some())
     }
 
     async fn list_keys(&self, prefix: &str) -> Result<Vec<String>, KvError> {
-        let rows = self.0.view(At::NOW).await?.scan(Scan::keys(KeyRange::prefix(prefix)));
+        let (_, rows) = self.0.scan(Scan::keys(KeyRange::prefix(prefix)), Linearizable).await?;
         let text = |key: Bytes| String::from_utf8(key.into()).ok().filter(|key| !key.is_empty());
         Ok(rows.try_filter_map(|row| std::future::ready(Ok(text(row.key)))).try_collect().await?)
     }

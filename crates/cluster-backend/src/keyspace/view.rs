@@ -1,0 +1,152 @@
+//! `ReplicaView`: a snapshot of the replica, and the rights of its reader.
+//!
+//! Invariants: each read is checked against the token as it is now. Values are read in place.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pentad_client::{Failure, FailureKind};
+use pentad_engine::{Sequence, Snapshot, Store, Timestamp};
+use pentad_keyspace::{
+    Aged, At, Consistency, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan, Values, View,
+    async_trait,
+};
+use pentad_local_backend::DirectoryView;
+
+use super::host::Host;
+use crate::requests::{failure_of, keyspace};
+
+/// The token of a listing is checked again after this many rows.
+pub(super) const ROWS_PER_CHECK: u64 = 256;
+/// The number of rows whose average size stands for a range.
+const SAMPLE_ROWS: usize = 100;
+
+#[derive(Clone, Debug)]
+pub(super) struct ReplicaView {
+    host: Arc<Host>,
+    name: String,
+    /// The store of the snapshot. A snapshot from the leader may replace it in the replica.
+    store: Arc<Store>,
+    pub(super) view: DirectoryView,
+}
+
+impl ReplicaView {
+    /// Takes a view without a check of the token.
+    pub(super) async fn open(host: &Arc<Host>, name: &str, at: At) -> Result<Self, Failure> {
+        let (store, sequence) = match at {
+            At::Now(consistency) => (host.store(consistency).await?, None),
+            At::Commit(sequence) => (host.store(Consistency::Linearizable).await?, Some(Sequence(sequence))),
+        };
+        let keys = keyspace(&store, name)?;
+        let snapshot = sequence.map_or_else(|| keys.snapshot(), |sequence| keys.at(sequence));
+        let view = DirectoryView(snapshot.map_err(|error| failure_of(&error))?);
+        Ok(Self { host: Arc::clone(host), name: name.to_owned(), store, view })
+    }
+
+    /// The snapshot, or the same view in the history of the store that has replaced its own.
+    fn current(&self) -> Result<Cow<'_, DirectoryView>, Failure> {
+        let store = self.host.shared.group()?.view().store();
+        if Arc::ptr_eq(&store, &self.store) {
+            return Ok(Cow::Borrowed(&self.view));
+        }
+        let snapshot = retained(&keyspace(&store, &self.name)?, self.view.0.sequence(), self.view.0.time())?;
+        Ok(Cow::Owned(DirectoryView(snapshot)))
+    }
+
+    fn listing<T: Send + 'static>(
+        &self,
+        range: &KeyRange,
+        list: impl FnOnce(&DirectoryView) -> Items<T>,
+    ) -> Items<T> {
+        match self.host.admit_range(&self.name, range).and_then(|()| self.current()) {
+            Ok(view) => self.host.checked(list(&view), ROWS_PER_CHECK),
+            Err(failure) => stream::iter([Err(failure.into())]).boxed(),
+        }
+    }
+}
+
+/// The view with this sequence and this time, from the history of `store`.
+fn retained(store: &Store, sequence: Sequence, time: Timestamp) -> Result<Snapshot, Failure> {
+    let snapshot = store.at(sequence).map_err(|error| failure_of(&error))?;
+    // Without a history the store has the commit only at a later time, when more entries may have expired.
+    if snapshot.time() > time && sequence.0 > 0 {
+        let text = format!("the store as of commit {sequence} is not kept at the time of the view");
+        return Err(Failure::new(FailureKind::Pruned, text));
+    }
+    Ok(snapshot.later(time))
+}
+
+#[async_trait]
+impl View for ReplicaView {
+    fn sequence(&self) -> u64 {
+        self.view.sequence()
+    }
+
+    fn time(&self) -> u64 {
+        self.view.time()
+    }
+
+    async fn get(&self, lookup: Lookup<'_>) -> Result<Option<Bytes>> {
+        let lookup = self.host.admit_value(&self.name, lookup)?;
+        self.current()?.get(lookup).await
+    }
+
+    async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
+        let lookups = self.host.admit_values(&self.name, lookups)?;
+        self.current()?.get_many(&lookups).await
+    }
+
+    async fn info(&self, lookup: Lookup<'_>) -> Result<Option<Info>> {
+        let lookup = self.host.admit_info(&self.name, lookup)?;
+        self.current()?.info(lookup).await
+    }
+
+    async fn entry(&self, lookup: Lookup<'_>) -> Result<Option<(Bytes, Info)>> {
+        let lookup = self.host.admit_value(&self.name, lookup)?;
+        self.current()?.entry(lookup).await
+    }
+
+    async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
+        let lookup = self.host.admit_value(&self.name, lookup)?;
+        Ok(self.current()?.pieces(lookup).await?.map(|pieces| self.host.checked(pieces, 1)))
+    }
+
+    fn scan(&self, scan: Scan) -> Items<Row> {
+        self.listing(&scan.range.clone(), |view| view.scan(scan))
+    }
+
+    async fn count(&self, range: KeyRange) -> Result<u64> {
+        self.host.admit_range(&self.name, &range)?;
+        self.current()?.count(range).await
+    }
+
+    async fn estimate(&self, range: KeyRange) -> Result<Estimate> {
+        self.host.admit_range(&self.name, &range)?;
+        let view = self.current()?;
+        if self.host.access.covers_all_keys() {
+            return view.estimate(range).await;
+        }
+        // The estimate of the store depends on keys that the token does not cover.
+        let keys = view.count(range.clone()).await?;
+        let sample = view.scan(Scan { limit: SAMPLE_ROWS, ..Scan::new(range) }).map_ok(Row::into_pair);
+        let lengths: Vec<_> =
+            sample.map_ok(|(key, value)| (key.len() + value.len()) as u64).try_collect().await?;
+        let bytes = keys.saturating_mul(lengths.iter().sum()) / (lengths.len() as u64).max(1);
+        Ok(Estimate { keys, bytes })
+    }
+
+    fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {
+        self.listing(&KeyRange::ALL, |view| view.newest_first(values, limit))
+    }
+
+    async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
+        self.host.admit_namespace(name)?;
+        let found = self.view.0.in_namespace(name).map_err(|error| failure_of(&error))?;
+        let (host, store) = (Arc::clone(&self.host), Arc::clone(&self.store));
+        Ok(found.map(|found| {
+            Arc::new(Self { host, name: name.to_owned(), store, view: DirectoryView(found) }) as _
+        }))
+    }
+}
