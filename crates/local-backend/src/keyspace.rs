@@ -61,8 +61,10 @@ impl Keyspace for Directory {
     }
 
     fn store_id(&self) -> Vec<u8> {
-        // A copy of the directory has the same incarnation.
-        [&self.store.incarnation(), self.store.path().as_os_str().as_encoded_bytes()].concat()
+        // A copy of a directory has the same incarnation, and may take its path after a rename. But only the
+        // handles of one open store share the memory of that path.
+        let open_store = std::ptr::from_ref(self.store.path()).addr();
+        [&self.store.incarnation()[..], &open_store.to_le_bytes()].concat()
     }
 
     fn name(&self) -> &str {

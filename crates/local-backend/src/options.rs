@@ -35,7 +35,6 @@ pub struct LocalOptions {
 pub(crate) struct Limits {
     /// Longest key in bytes.
     pub(crate) key_bytes_max: usize,
-    /// Longest value outside a stream, in bytes.
     /// Longest value that `KvBackend` accepts, in bytes; never above `value_bytes_max`.
     pub(crate) kv_value_bytes_max: u64,
     /// The most live keys that `KvBackend` may leave in the store.
