@@ -90,7 +90,7 @@ impl Follower {
         self.spares.sort_by_key(|spare| Reverse(spare.refreshed));
         let mut fresh = match self.spares.iter().position(Replica::is_free) {
             Some(free) => self.spares.remove(free).refresh().await?,
-            None if self.spares.len() <= STATES_MAX => self.opener.open().await?,
+            None if self.spares.len() < STATES_MAX => self.opener.open().await?,
             None => {
                 let name = &self.opener.location.name;
                 let text =

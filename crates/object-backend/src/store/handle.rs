@@ -205,8 +205,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// The outcome is unknown after an error of the kind [`Unavailable`](ErrorKind::Unavailable). After other errors
-    /// nothing was written.
+    /// The outcome is unknown after an error of the kind [`Unavailable`](ErrorKind::Unavailable), and if another writer
+    /// took over during the commit; the message says so. After other errors nothing was written.
     pub fn commit(&self, batch: Batch) -> Result<Outcome> {
         self.wait(self.submit(batch))
     }

@@ -1,31 +1,37 @@
-//! Tests that unused rows are removed: the pieces of long values, unfinished streams, expired entries.
+//! Tests that unused rows are removed: the pieces of long values, unfinished streams, expired entries, dropped
+//! namespaces. Also fixes the bytes of the rows.
 
+use std::fmt::Write as _;
 use std::io::{Read as _, Write as _};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use object_store::memory::InMemory;
 use pentad_traits::conformance::block_on;
 use pentad_traits::{AsyncDataStoreReader as _, AsyncDataStoreWriter as _, StoreEngine as _};
-use slatedb::IterationOrder;
+use slatedb::{IterationOrder, KeyValue};
 
-use super::{Batch, Expiry, reading};
+use super::{Batch, Expiry, Space, reading};
 use crate::backend::ObjectBackend;
 
-/// The kinds of all rows, one letter each.
-fn rows(backend: &ObjectBackend) -> String {
+fn all_rows(backend: &ObjectBackend) -> Vec<KeyValue> {
     backend.store.wait(async {
         let view = backend.store.view().unwrap();
         let all = (Bound::Included(vec![0]), Bound::Unbounded);
-        let mut rows = reading::scan(&view.rows, all, IterationOrder::Ascending, true).await.unwrap();
-        let mut kinds = String::new();
-        while let Some(row) = rows.next().await.unwrap() {
-            kinds.push(char::from(row.key[0]));
+        let mut scan = reading::scan(&view.rows, all, IterationOrder::Ascending, true).await.unwrap();
+        let mut rows = Vec::new();
+        while let Some(row) = scan.next().await.unwrap() {
+            rows.push(row);
         }
-        kinds
+        rows
     })
+}
+
+/// The kinds of all rows, one letter each.
+fn rows(backend: &ObjectBackend) -> String {
+    all_rows(backend).iter().map(|row| char::from(row.key[0])).collect()
 }
 
 /// A value with different bytes in each piece.
@@ -91,4 +97,57 @@ fn later_commits_remove_expired_entries() {
     store.put_batch(&[]).unwrap();
     store.prune_batch_log(u64::MAX).unwrap();
     assert_eq!(rows(&store), "s");
+}
+
+#[test]
+fn the_rows_of_dropped_namespaces_are_removed_also_after_a_restart() {
+    let objects = Arc::new(InMemory::new());
+    let open = || ObjectBackend::options().open_on(objects.clone(), "s").unwrap();
+    for restarts in [false, true] {
+        let mut store = open();
+        let mut batch = pentad_keyspace::Batch::new();
+        for name in ["a", "b"] {
+            block_on(store.keyspace().namespace(name, true)).unwrap();
+            batch.in_namespace(name).put("long", long(20_000)).put_hashed(7, long(20_000));
+            for number in 0..300 {
+                batch.put_expiring(number.to_string(), "v", Duration::from_secs(3_600));
+            }
+        }
+        batch.in_namespace("").drop_namespace("a").drop_namespace("b");
+        let keyspace = store.keyspace();
+        let (dropped, closed) =
+            (store.store.submit_in(Space::OWN, batch), restarts.then(|| keyspace.close()));
+        assert_eq!(block_on(dropped).unwrap().deleted, 2);
+        if let Some(closed) = closed {
+            closed.unwrap();
+            store = open();
+        }
+        store.prune_batch_log(u64::MAX).unwrap();
+        let began = Instant::now();
+        while rows(&store) != "s" {
+            assert!(began.elapsed() < Duration::from_secs(60), "{}", rows(&store));
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+}
+
+/// Stores exist with these bytes. If this test fails, the layout needs a new format.
+#[test]
+fn the_rows_have_the_bytes_of_their_format() {
+    let store = ObjectBackend::options().clock(|| 0x10).open("memory:///").unwrap();
+    let keyspace = store.keyspace();
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let mut text = String::new();
+    for name in ["", "n"] {
+        let namespace = block_on(keyspace.namespace(name, true)).unwrap().unwrap();
+        let mut batch = pentad_keyspace::Batch::new();
+        batch.put_expiring("a", "1", Duration::from_nanos(0x20)).put_hashed(7, b"2".to_vec());
+        batch.in_namespace("").put("b", "3").delete("b");
+        block_on(namespace.commit(batch)).unwrap();
+        writeln!(text, "format {}", store.store.view().unwrap().state.format).unwrap();
+        for KeyValue { key, value, .. } in all_rows(&store) {
+            writeln!(text, "{}{} = {}", char::from(key[0]), hex(&key[1..]), hex(&value)).unwrap();
+        }
+    }
+    assert!(text == include_str!("rows.txt"), "the rows are now:\n{text}");
 }

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use pentad_keyspace::{At, Consistency, Error as KeyspaceError};
 use pentad_object_backend::object_store::memory::InMemory;
 use pentad_object_backend::object_store::path::Path;
 use pentad_object_backend::object_store::throttle::{ThrottleConfig, ThrottledStore};
@@ -172,14 +173,35 @@ fn a_connection_lost_amid_a_commit_loses_nothing_that_was_acknowledged() {
             let error = put(&backend, acknowledged + 1).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
             assert!(error.to_string().contains("when the store is opened again"), "{error}");
+            assert!(KeyspaceError::from(error).is_outcome_unknown());
             // The outcome of the commit is unknown, so a later commit could take its sequence twice.
             objects.set(WORKS);
             let error = put(&backend, acknowledged + 1).unwrap_err();
             assert!(error.to_string().contains("takes no more writes"), "{error}");
+            assert!(!KeyspaceError::from(error).is_outcome_unknown());
             assert_eq!(backend.current_sequence(), acknowledged, "readers see only acknowledged commits");
         }
         check(&open(), acknowledged);
     }
+}
+
+#[test]
+fn a_reader_reports_a_lost_connection_and_goes_on_after_it() {
+    let objects = Unreliable::new();
+    let writer = ObjectBackend::options().open_on(objects.clone(), "s").unwrap();
+    let options = ObjectBackend::options().refresh(Duration::from_secs(3_600));
+    let reader = options.open_reader_on(objects.clone(), "s").unwrap().keyspace();
+    let sequence = |at| block_on(reader.view(at)).map(|view| view.sequence()).map_err(|error| error.kind());
+    put(&writer, 1).unwrap();
+    assert_eq!(sequence(At::NOW), Ok(1));
+    put(&writer, 2).unwrap();
+    writer.close().unwrap();
+    objects.set(CUT_OFF);
+    for at in [At::NOW, At::Now(Consistency::Eventual)] {
+        assert_eq!(sequence(at), Err(pentad_keyspace::ErrorKind::Unavailable));
+    }
+    objects.set(WORKS);
+    assert_eq!(sequence(At::NOW), Ok(2));
 }
 
 #[test]

@@ -11,8 +11,12 @@ mod conformance;
 mod example;
 mod faults;
 mod keyspace;
+mod namespaces;
+mod readers;
 mod runtimes;
 #[cfg(feature = "s3")]
 mod server;
 mod stores;
+mod transactions;
+mod watches;
 mod writers;

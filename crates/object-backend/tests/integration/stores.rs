@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
+use pentad_keyspace::{Bytes, Consistency, Keyspace, Lookup, Outcome, wait};
 use pentad_object_backend::object_store::memory::InMemory;
 use pentad_object_backend::{Batch, Expiry, ObjectBackend, ObjectOptions, key_hash};
 use pentad_traits::conformance::client_api::ClientApiFactory;
@@ -89,7 +90,10 @@ impl Stores {
     }
 
     pub(crate) fn open_reader(&self, place: &str) -> ObjectBackend {
-        let options = self.options().refresh(Duration::from_millis(50));
+        self.open_reader_with(&self.options().refresh(Duration::from_millis(50)), place)
+    }
+
+    pub(crate) fn open_reader_with(&self, options: &ObjectOptions, place: &str) -> ObjectBackend {
         let opened = match &self.ground {
             Ground::Memory(objects) => options.open_reader_on(objects.clone(), place),
             _ => options.open_reader(place),
@@ -116,6 +120,21 @@ impl Stores {
         let nanoseconds = u64::try_from(duration.as_nanos()).expect("tests wait for less than centuries");
         self.now_ns.fetch_add(nanoseconds, Ordering::Relaxed);
     }
+}
+
+/// Commits the batch that `fill` fills.
+pub(crate) fn commit(
+    keyspace: &dyn Keyspace,
+    fill: impl FnOnce(&mut pentad_keyspace::Batch) -> &mut pentad_keyspace::Batch,
+) -> Outcome {
+    let mut batch = pentad_keyspace::Batch::new();
+    fill(&mut batch);
+    wait(keyspace.commit(batch)).expect("the batch is accepted")
+}
+
+/// A linearizable read.
+pub(crate) fn get(keyspace: &dyn Keyspace, key: &str) -> Option<Bytes> {
+    wait(keyspace.get(Lookup::Key(key.as_bytes()), Consistency::Linearizable)).expect("the store is readable")
 }
 
 fn expiring(key: &[u8], value: &[u8], ttl: Duration) -> Batch {

@@ -1,0 +1,112 @@
+//! Tests namespaces: their separation, batches across them, drops, and the format of a store that has them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::TryStreamExt as _;
+use pentad_keyspace::{
+    At, Batch, Bytes, Consistency, ErrorKind, Expect, KeyRange, Keyspace, Lookup, Row, Scan, Values, wait,
+};
+
+use crate::stores::{Stores, commit, get};
+
+fn namespace(keyspace: &dyn Keyspace, name: &str) -> Arc<dyn Keyspace> {
+    wait(keyspace.namespace(name, true)).unwrap().unwrap()
+}
+
+fn entries(keyspace: &dyn Keyspace) -> u64 {
+    wait(keyspace.status(Consistency::Linearizable)).unwrap().entries
+}
+
+fn rows(keyspace: &dyn Keyspace, reverse: bool) -> Vec<(Bytes, Bytes)> {
+    let rows = wait(keyspace.view(At::NOW)).unwrap().scan(Scan { reverse, ..Scan::new(KeyRange::ALL) });
+    wait(rows.map_ok(Row::into_pair).try_collect()).unwrap()
+}
+
+fn refusal(keyspace: &dyn Keyspace, fill: impl FnOnce(&mut Batch) -> &mut Batch) -> ErrorKind {
+    let mut batch = Batch::new();
+    fill(&mut batch);
+    wait(keyspace.commit(batch)).unwrap_err().kind()
+}
+
+#[test]
+fn one_batch_writes_to_namespaces_that_stay_apart_after_a_restart() {
+    let stores = Stores::in_memory();
+    let place = stores.new_place();
+    let own = stores.open(&place).keyspace();
+    let (a, _) = (namespace(&*own, "a"), namespace(&*own, "b"));
+    let longest = Bytes::from(vec![0xff; 65_535]);
+    let outcome = commit(&*a, |batch| {
+        batch.put("k", "a").put(&longest, "last").put_hashed(7, b"bare".to_vec());
+        batch.in_namespace("").put("k", "own");
+        batch.in_namespace("b").when("k", Expect::Absent).put_expiring("k", "b", Duration::from_secs(5))
+    });
+    assert_eq!(outcome.sequence, Some(1), "a new namespace takes no sequence");
+    own.close().unwrap();
+
+    let writer = stores.open(&place).keyspace();
+    for own in [&writer, &stores.open_reader(&place).keyspace()] {
+        assert_eq!(wait(own.namespaces()).unwrap().names, ["a", "b"]);
+        let (a, b) = (namespace(&**own, "a"), namespace(&**own, "b"));
+        let pairs = vec![("k".into(), "a".into()), (longest.clone(), "last".into())];
+        assert_eq!(rows(&*a, false), pairs);
+        assert_eq!(rows(&*b, true), [("k".into(), "b".into())]);
+        assert_eq!(rows(&**own, true), [("k".into(), "own".into())]);
+        assert_eq!(wait(a.pairs(1)).unwrap(), Some(pairs));
+        assert_eq!(wait(own.pairs(1)).unwrap(), Some(vec![("k".into(), "own".into())]));
+        assert_eq!([own, &a, &b].map(|keyspace| entries(&**keyspace)), [1, 3, 1]);
+        let hashed =
+            [&a, &b].map(|keyspace| wait(keyspace.get(Lookup::Hash(7), Consistency::Eventual)).unwrap());
+        assert_eq!(hashed, [Some("bare".into()), None]);
+        let view = wait(wait(b.view(At::NOW)).unwrap().namespace("a")).unwrap().unwrap();
+        let aged: Vec<_> =
+            wait(view.newest_first(Values::None, 9).map_ok(|aged| aged.key).try_collect()).unwrap();
+        assert_eq!(aged, [None, Some(longest.clone()), Some("k".into())]);
+    }
+
+    stores.pass(Duration::from_secs(5));
+    let (a, b) = (namespace(&*writer, "a"), namespace(&*writer, "b"));
+    assert_eq!([&writer, &a, &b].map(|keyspace| entries(&**keyspace)), [1, 3, 0]);
+    // This commit also removes the expired entry.
+    assert_eq!(commit(&*a, |batch| batch.delete_range(KeyRange::ALL).delete_hashed(7)).deleted, 3);
+    assert_eq!([&writer, &a, &b].map(|keyspace| entries(&**keyspace)), [1, 0, 0]);
+}
+
+#[test]
+fn a_dropped_namespace_is_empty_for_its_handles_and_whole_for_older_views() {
+    let own = Stores::in_memory().new_store().keyspace();
+    let old = namespace(&*own, "n");
+    commit(&*old, |batch| batch.put("k", "old"));
+    let before = wait(old.view(At::NOW)).unwrap();
+    assert_eq!(refusal(&*old, |batch| batch.drop_namespace("n").put("l", "lost")), ErrorKind::KeyNotFound);
+    assert_eq!(get(&*old, "k"), Some("old".into()));
+
+    let dropped = commit(&*own, |batch| batch.drop_namespace("n").drop_namespace("n").drop_namespace(""));
+    assert_eq!((dropped.deleted, dropped.sequence), (1, Some(2)));
+    assert!(wait(own.namespace("n", false)).unwrap().is_none());
+    assert_eq!(refusal(&*own, |batch| batch.put("k", "v").in_namespace("n")), ErrorKind::KeyNotFound);
+    let new = namespace(&*own, "n");
+    assert_eq!(rows(&*new, false), []);
+    commit(&*new, |batch| batch.put("k", "new"));
+    assert_eq!((get(&*old, "k"), entries(&*old)), (None, 0));
+    assert_eq!(refusal(&*old, |batch| batch.put("k", "late")), ErrorKind::KeyNotFound);
+    assert_eq!(wait(before.get(Lookup::Key(b"k"))).unwrap(), Some("old".into()));
+    assert_eq!(get(&*own, "k"), None);
+}
+
+/// Programs without namespaces accept only a marker of format 1.
+#[test]
+fn only_the_first_namespace_raises_the_format() {
+    let directory = tempfile::tempdir().unwrap();
+    let (stores, url) = (Stores::in_a_directory(), format!("file://{}", directory.path().display()));
+    let marker = || std::fs::read_to_string(directory.path().join("pentad-store")).unwrap();
+    let own = stores.open(&url).keyspace();
+    commit(&*own, |batch| batch.put("k", "v").drop_namespace("n"));
+    assert_eq!(wait(own.namespace(&"n".repeat(256), true)).unwrap_err().kind(), ErrorKind::InvalidInput);
+    let reader = stores.open_reader(&url).keyspace();
+    assert_eq!(wait(reader.namespace("n", true)).unwrap_err().kind(), ErrorKind::ReadOnly);
+    assert_eq!(marker(), "Pentad store on object storage, format 1\n");
+    namespace(&*own, "n");
+    assert_eq!(marker(), "Pentad store on object storage, format 2\n");
+    assert_eq!(wait(reader.namespaces()).unwrap().names, ["n"]);
+}
