@@ -1,11 +1,16 @@
 //! Arguments from Python: keys, values, times to live, ranges of keys.
 
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::time::Duration;
 
+use pentad_keyspace::{Batch, Bytes, Expect, Expiry, KeyRange};
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
 use pyo3::types::{PyBytes, PyDelta, PyMemoryView, PySlice, PyString};
+
+/// A batch shares values of this length and more with Python until its commit, and copies shorter ones.
+const SHARED_BYTES: usize = 4096;
 
 /// A key: `str`, which counts as its UTF-8 bytes, or any buffer. `str` and `bytes` are not copied.
 #[derive(Debug)]
@@ -47,10 +52,22 @@ impl AsRef<[u8]> for Value {
     }
 }
 
-impl From<Value> for PyBackedBytes {
-    fn from(value: Value) -> Self {
-        value.0
+impl Value {
+    /// The bytes, shared with Python.
+    pub(crate) fn shared(self) -> Bytes {
+        Bytes::from_owner(self.0)
     }
+
+    /// Adds the value to a batch.
+    pub(crate) fn put_into(self, batch: &mut Batch, key: Key, ttl: Option<TimeToLive>) -> &mut Batch {
+        let bytes = if self.0.len() < SHARED_BYTES { batch.copy(&self) } else { self.shared() };
+        batch.put_content(key, bytes, expiry_of(ttl))
+    }
+}
+
+/// The condition that a key has this value, or else is absent.
+pub(crate) fn expect_of(value: Option<Value>) -> Expect {
+    value.map_or(Expect::Absent, |value| Expect::Value(Bytes::copy_from_slice(value.as_ref())))
 }
 
 impl FromPyObject<'_, '_> for Value {
@@ -83,7 +100,7 @@ fn kind_of(object: Borrowed<'_, '_, PyAny>) -> String {
 
 /// A time to live: a number of seconds, or a `timedelta`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TimeToLive(pub(crate) Duration);
+pub(crate) struct TimeToLive(Duration);
 
 impl FromPyObject<'_, '_> for TimeToLive {
     type Error = PyErr;
@@ -100,65 +117,26 @@ impl FromPyObject<'_, '_> for TimeToLive {
     }
 }
 
+/// The expiry for a time to live; never without one.
+pub(crate) fn expiry_of(ttl: Option<TimeToLive>) -> Expiry {
+    ttl.map_or(Expiry::Never, |ttl| Expiry::After(ttl.0))
+}
+
 /// A time from seconds.
 pub(crate) fn seconds_of(seconds: f64) -> PyResult<Duration> {
     Duration::try_from_secs_f64(seconds)
         .map_err(|_| PyValueError::new_err(format!("a time is 0 seconds or more, not {seconds}")))
 }
 
-/// A range of keys, from `start` to before `end`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Bounds {
-    pub(crate) start: Vec<u8>,
-    /// `None` for no upper bound.
-    pub(crate) end: Option<Vec<u8>>,
+/// The keys from `start` to before `stop`.
+pub(crate) fn range_of(start: Option<Key>, stop: Option<Key>) -> KeyRange {
+    KeyRange::new((start.map_or(Unbounded, Included), stop.map_or(Unbounded, Excluded)))
 }
 
-impl Bounds {
-    /// The keys from `start` to before `end`.
-    pub(crate) fn new(start: Option<&[u8]>, end: Option<&[u8]>) -> Self {
-        let start = start.unwrap_or_default().to_vec();
-        match end {
-            // To a cluster, an empty end is no end at all. So an empty range always has the same, unambiguous bounds.
-            Some(end) if end <= &start[..] => Self { start: vec![0], end: Some(vec![0]) },
-            end => Self { start, end: end.map(<[u8]>::to_vec) },
-        }
+/// The keys of a slice.
+pub(crate) fn range_of_slice(slice: &Bound<'_, PySlice>) -> PyResult<KeyRange> {
+    if !slice.getattr("step")?.is_none() {
+        return Err(PyValueError::new_err("a slice of keys has no step; reversed() turns a range round"));
     }
-
-    /// The keys that begin with `prefix`.
-    pub(crate) fn prefix(prefix: &[u8]) -> Self {
-        let mut end = prefix.to_vec();
-        while let Some(last) = end.pop() {
-            if let Some(next) = last.checked_add(1) {
-                end.push(next);
-                return Self { start: prefix.to_vec(), end: Some(end) };
-            }
-        }
-        Self { start: prefix.to_vec(), end: None }
-    }
-
-    /// The keys of a slice.
-    pub(crate) fn of_slice(slice: &Bound<'_, PySlice>) -> PyResult<Self> {
-        if !slice.getattr("step")?.is_none() {
-            return Err(PyValueError::new_err("a slice of keys has no step; reversed() turns a range round"));
-        }
-        let start: Option<Key> = slice.getattr("start")?.extract()?;
-        let stop: Option<Key> = slice.getattr("stop")?.extract()?;
-        Ok(Self::new(start.as_ref().map(AsRef::as_ref), stop.as_ref().map(AsRef::as_ref)))
-    }
-
-    /// Every key.
-    pub(crate) fn all() -> Self {
-        Self { start: Vec::new(), end: None }
-    }
-
-    /// Leaves only the keys after `key`.
-    pub(crate) fn go_after(&mut self, key: &[u8]) {
-        self.start = [key, &[0]].concat();
-    }
-
-    /// Leaves only the keys before `key`.
-    pub(crate) fn go_before(&mut self, key: &[u8]) {
-        self.end = Some(key.to_vec());
-    }
+    Ok(range_of(slice.getattr("start")?.extract()?, slice.getattr("stop")?.extract()?))
 }

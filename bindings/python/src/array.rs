@@ -55,7 +55,7 @@ impl<'py> Form<'py> {
                 return Err(PyKeyError::new_err(PyBytes::new(py, key).unbind()));
             };
             if value.len() != self.size {
-                let (key, length, size) = (pentad_engine::escape_key(key), value.len(), self.size);
+                let (key, length, size) = (pentad_keyspace::escape_key(key), value.len(), self.size);
                 let text = format!("the value of {key} has {length} bytes, and this dtype and shape {size}");
                 return Err(PyValueError::new_err(text));
             }

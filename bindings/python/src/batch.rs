@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use pentad_keyspace::{Batch as Contents, Expect};
 use pyo3::prelude::*;
 use pyo3::types::{PySlice, PyType};
 
-use crate::arguments::{Bounds, Key, TimeToLive, Value};
-use crate::batch_contents::{Contents, Expect, Outcome};
-use crate::errors::{ClosedError, ConditionError};
-use crate::keyspace::Writing;
+use crate::arguments::{Key, TimeToLive, Value, expect_of, expiry_of, range_of_slice};
+use crate::errors::{ClosedError, InputError};
+use crate::handle::Handle;
 use crate::store::Store;
 
 /// Writes that are committed together: all of them take effect, or none.
@@ -17,16 +17,15 @@ use crate::store::Store;
 /// order.
 #[pyclass(module = "pentad", name = "Batch")]
 pub(crate) struct Batch {
-    writing: Arc<dyn Writing>,
+    handle: Arc<Handle>,
     /// `None` after the commit.
     contents: Option<Contents>,
     sequence: Option<u64>,
 }
 
 impl Batch {
-    pub(crate) fn new(writing: Arc<dyn Writing>) -> Self {
-        let contents = Some(writing.batch());
-        Self { writing, contents, sequence: None }
+    pub(crate) fn new(handle: Arc<Handle>) -> Self {
+        Self { handle, contents: Some(Contents::new()), sequence: None }
     }
 
     fn contents(&mut self) -> PyResult<&mut Contents> {
@@ -42,8 +41,7 @@ impl Batch {
 
     fn __delitem__(&mut self, key: &Bound<'_, PyAny>) -> PyResult<()> {
         if let Ok(slice) = key.cast::<PySlice>() {
-            let bounds = Bounds::of_slice(slice)?;
-            self.contents()?.delete_range(&bounds);
+            self.contents()?.delete_range(range_of_slice(slice)?);
             return Ok(());
         }
         self.delete(key.extract()?)
@@ -57,42 +55,42 @@ impl Batch {
     /// Stores a value, until `ttl` seconds after the commit if that is given.
     #[pyo3(signature = (key, value, *, ttl=None))]
     fn put(&mut self, key: Key, value: Value, ttl: Option<TimeToLive>) -> PyResult<()> {
-        self.contents()?.put(key.as_ref(), value, ttl.map(|ttl| ttl.0));
+        value.put_into(self.contents()?, key, ttl);
         Ok(())
     }
 
     /// Deletes a key if it exists.
     #[pyo3(signature = (key, /))]
     fn delete(&mut self, key: Key) -> PyResult<()> {
-        self.contents()?.delete(key.as_ref());
+        self.contents()?.delete(key);
         Ok(())
     }
 
     /// Deletes every key that begins with `prefix`.
     #[pyo3(signature = (prefix, /))]
     fn delete_prefix(&mut self, prefix: Key) -> PyResult<()> {
-        self.contents()?.delete_range(&Bounds::prefix(prefix.as_ref()));
+        self.contents()?.delete_prefix(prefix);
         Ok(())
     }
 
     /// Adds to the decimal number at a key; an absent key counts as 0.
     #[pyo3(signature = (key, by=1, /))]
     fn increment(&mut self, key: Key, by: i64) -> PyResult<()> {
-        self.contents()?.increment(key.as_ref(), by);
+        self.contents()?.increment(key, by);
         Ok(())
     }
 
     /// Lets a key expire `ttl` seconds after the commit, or never with None. The value stays.
     #[pyo3(signature = (key, ttl))]
     fn expire(&mut self, key: Key, ttl: Option<TimeToLive>) -> PyResult<()> {
-        self.contents()?.set_expiry(key.as_ref(), ttl.map(|ttl| ttl.0));
+        self.contents()?.set_expiry(key, expiry_of(ttl));
         Ok(())
     }
 
     /// Moves an entry to another key. The commit fails if `old` is absent.
     #[pyo3(signature = (old, new))]
     fn rename(&mut self, old: Key, new: Key) -> PyResult<()> {
-        self.contents()?.rename(old.as_ref(), new.as_ref());
+        self.contents()?.rename(old, new);
         Ok(())
     }
 
@@ -100,14 +98,14 @@ impl Batch {
     /// absent.
     #[pyo3(signature = (key, value))]
     fn ensure(&mut self, key: Key, value: Option<Value>) -> PyResult<()> {
-        self.contents()?.ensure(key.as_ref(), value.map_or(Expect::Absent, Expect::Value));
+        self.contents()?.ensure(key, expect_of(value));
         Ok(())
     }
 
     /// Makes the commit fail with ConditionError unless the key exists before it.
     #[pyo3(signature = (key, /))]
     fn ensure_present(&mut self, key: Key) -> PyResult<()> {
-        self.contents()?.ensure(key.as_ref(), Expect::Present);
+        self.contents()?.ensure(key, Expect::Present);
         Ok(())
     }
 
@@ -115,14 +113,18 @@ impl Batch {
     /// `db.info(key).sequence` has that number.
     #[pyo3(signature = (key, sequence))]
     fn ensure_unmodified(&mut self, key: Key, sequence: u64) -> PyResult<()> {
-        self.contents()?.ensure(key.as_ref(), Expect::Unmodified(sequence));
+        self.contents()?.ensure(key, Expect::Unmodified(sequence));
         Ok(())
     }
 
     /// Directs the operations that follow to another namespace of the same store. Returns the batch.
     #[pyo3(signature = (namespace, /))]
     fn within(slf: Bound<'_, Self>, namespace: &Bound<'_, Store>) -> PyResult<Py<Self>> {
-        namespace.get().writing().enter(slf.borrow_mut().contents()?)?;
+        let (mut batch, keyspace) = (slf.try_borrow_mut()?, namespace.get().handle.keyspace()?);
+        if keyspace.store_id() != batch.handle.keyspace()?.store_id() {
+            return Err(InputError::new_err("a batch spans the namespaces of one store, not several stores"));
+        }
+        batch.contents()?.in_namespace(keyspace.name());
         Ok(slf.unbind())
     }
 
@@ -130,7 +132,7 @@ impl Batch {
     fn commit(&mut self, py: Python<'_>) -> PyResult<Option<u64>> {
         self.contents()?;
         if let Some(contents) = self.contents.take() {
-            self.sequence = commit(py, &*self.writing, contents)?.sequence;
+            self.sequence = py.detach(|| self.handle.commit(contents))?.sequence;
         }
         Ok(self.sequence)
     }
@@ -153,21 +155,10 @@ impl Batch {
         _error: Option<Bound<'_, PyAny>>,
         _traceback: Option<Bound<'_, PyAny>>,
     ) -> PyResult<()> {
-        match self.contents.take() {
-            Some(contents) if kind.is_none() => {
-                self.sequence = commit(py, &*self.writing, contents)?.sequence;
-                Ok(())
-            }
-            _ => Ok(()),
+        if kind.is_none() && self.contents.is_some() {
+            self.commit(py)?;
         }
+        self.contents = None;
+        Ok(())
     }
-}
-
-/// Commits without the interpreter. Conditions that do not hold are an error.
-pub(crate) fn commit(py: Python<'_>, writing: &dyn Writing, contents: Contents) -> PyResult<Outcome> {
-    let outcome = py.detach(|| writing.commit(contents))?;
-    if outcome.is_applied {
-        return Ok(outcome);
-    }
-    Err(ConditionError::new_err("a condition of the batch does not hold; nothing was written"))
 }

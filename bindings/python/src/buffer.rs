@@ -4,47 +4,17 @@
 
 use std::ffi::c_int;
 
-use bytes::Bytes;
+use pentad_keyspace::Bytes;
 use pyo3::exceptions::PyBufferError;
 use pyo3::ffi;
 use pyo3::prelude::*;
 
 use crate::errors::InputError;
 
-/// The value of a key: in the memory map of a store, or as a cluster has sent it.
-#[derive(Clone, Debug)]
-pub(crate) enum Data {
-    Stored(pentad_engine::Value),
-    Sent(Bytes),
-}
-
-impl AsRef<[u8]> for Data {
-    #[inline]
-    fn as_ref(&self) -> &[u8] {
-        match self {
-            Self::Stored(value) => value,
-            Self::Sent(bytes) => bytes,
-        }
-    }
-}
-
-impl Data {
-    /// Reads a byte of each page, so that the pages are in memory when the interpreter copies the value.
-    #[inline]
-    pub(crate) fn touch(&self) {
-        const PAGE: usize = 4096;
-        if let Self::Stored(value) = self {
-            for page in value.chunks(PAGE) {
-                std::hint::black_box(page[0]);
-            }
-        }
-    }
-}
-
 /// Lends the bytes of a value.
 #[pyclass(frozen, module = "pentad._pentad", name = "_Buffer")]
 #[derive(Debug)]
-pub(crate) struct Buffer(pub(crate) Data);
+pub(crate) struct Buffer(pub(crate) Bytes);
 
 #[pymethods]
 impl Buffer {
@@ -53,7 +23,7 @@ impl Buffer {
         if view.is_null() {
             return Err(PyBufferError::new_err("there is no view to fill"));
         }
-        let bytes = slf.get().0.as_ref();
+        let bytes = &slf.get().0[..];
         let length =
             isize::try_from(bytes.len()).map_err(|_| InputError::new_err("the value is too long"))?;
         // SAFETY: `view` points to a buffer structure, as the protocol promises. The view holds a reference to `slf`, which

@@ -1,7 +1,5 @@
 //! Rows on their way to Python, some at a time: reading them needs no interpreter, and handing them out needs no disk.
 
-use pyo3::PyResult;
-
 /// Rows to read at first: few, because most ranges are short.
 const ROWS_FIRST: usize = 16;
 const ROWS_MAX: usize = 1024;
@@ -19,11 +17,6 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
-    /// An empty chunk that is full with one row.
-    pub(crate) fn for_one() -> Self {
-        Self { rows_max: 1, ..Self::default() }
-    }
-
     /// Forgets the rows, and makes room for more than the last time.
     pub(crate) fn begin(&mut self) {
         self.bytes.clear();
@@ -43,18 +36,9 @@ impl Chunk {
         self.ends.len() >= self.rows_max || self.bytes.len() >= BYTES_MAX
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.ends.is_empty()
-    }
-
     /// Whether every row was taken.
     pub(crate) fn is_taken(&self) -> bool {
         self.taken == self.ends.len()
-    }
-
-    /// How many rows fit.
-    pub(crate) fn rows_max(&self) -> usize {
-        self.rows_max
     }
 
     /// The next row.
@@ -71,19 +55,4 @@ impl Chunk {
         let start = last.checked_sub(1).map_or(0, |before| self.ends[before].1);
         Some(&self.bytes[start..self.ends[last].0])
     }
-}
-
-/// A source of rows in one consistent view.
-pub(crate) trait Rows: Send + Sync {
-    /// Fills an empty chunk. A chunk that stays empty is the end.
-    fn fill(&mut self, chunk: &mut Chunk) -> PyResult<()>;
-}
-
-/// The part of a range to read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Selection {
-    /// In descending order.
-    pub(crate) is_backward: bool,
-    /// Without the values.
-    pub(crate) keys_only: bool,
 }

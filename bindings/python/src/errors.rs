@@ -1,11 +1,9 @@
-//! Errors of the engine and the client as Python exceptions. `pentad/_errors.py` defines the classes.
+//! Errors of every place as Python exceptions. `pentad/_errors.py` defines the classes.
 //!
 //! Invariant: the message of an exception is the text of the error that caused it.
 
-use std::io;
-
 use pentad_client::{ErrorCode, Failure, FailureKind};
-use pentad_engine::ErrorKind;
+use pentad_keyspace::ErrorKind;
 use pyo3::{PyErr, import_exception};
 
 import_exception!(pentad._errors, AccessError);
@@ -34,10 +32,20 @@ import_exception!(pentad._errors, UnavailableError);
 import_exception!(pentad._errors, UnsupportedError);
 import_exception!(pentad._errors, WrongTypeError);
 
-/// The exception for an error of the engine.
-pub(crate) fn of_engine(error: pentad_engine::Error) -> PyErr {
+/// The exception for an error of a keyspace.
+pub(crate) fn of_keyspace(error: pentad_keyspace::Error) -> PyErr {
     let text = error.to_string();
+    let engine = error.cause::<pentad_engine::Error>().map(pentad_engine::Error::kind);
+    let (cluster, code) = error.cause::<Failure>().map(|failure| (failure.kind(), failure.code)).unzip();
     match error.kind() {
+        // Python has a class for some causes that have no kind of their own in a keyspace.
+        _ if engine == Some(pentad_engine::ErrorKind::Poisoned) => PoisonedError::new_err(text),
+        _ if engine == Some(pentad_engine::ErrorKind::Cancelled) => CancelledError::new_err(text),
+        _ if error.is_outcome_unknown() => OutcomeUnknownError::new_err(text),
+        _ if code == Some(ErrorCode::StoragePermissionDenied.into()) => AccessError::new_err(text),
+        _ if cluster == Some(FailureKind::RequestForgotten) => OutcomeUnknownError::new_err(text),
+        _ if cluster == Some(FailureKind::Mismatch) => MismatchError::new_err(text),
+        _ if cluster == Some(FailureKind::TimedOut) => TimedOutError::new_err(text),
         ErrorKind::InvalidInput => InputError::new_err(text),
         ErrorKind::KeyNotFound => MissingKeyError::new_err(text),
         ErrorKind::StoreNotFound => StoreNotFoundError::new_err(text),
@@ -47,50 +55,20 @@ pub(crate) fn of_engine(error: pentad_engine::Error) -> PyErr {
         ErrorKind::Closed => ClosedError::new_err(text),
         ErrorKind::DiskFull => DiskFullError::new_err(text),
         ErrorKind::Io => StorageError::new_err(text),
-        ErrorKind::Poisoned => PoisonedError::new_err(text),
         ErrorKind::Damaged => DamagedError::new_err(text),
         ErrorKind::NotRetained => NotRetainedError::new_err(text),
         ErrorKind::LimitExceeded => LimitError::new_err(text),
+        ErrorKind::WrongType => WrongTypeError::new_err(text),
         ErrorKind::Conflict => ConflictError::new_err(text),
         ErrorKind::ConditionFailed => ConditionError::new_err(text),
-        ErrorKind::Cancelled => CancelledError::new_err(text),
-        ErrorKind::WrongType => WrongTypeError::new_err(text),
+        ErrorKind::Unavailable => UnavailableError::new_err(text),
+        ErrorKind::PermissionDenied => AccessError::new_err(text),
+        ErrorKind::Unsupported => UnsupportedError::new_err(text),
         _ => Error::new_err(text),
     }
 }
 
-/// The exception for a failure of a cluster.
-pub(crate) fn of_cluster(failure: Failure) -> PyErr {
-    let text = failure.to_string();
-    if failure.outcome_unknown {
-        return OutcomeUnknownError::new_err(text);
-    }
-    if ErrorCode::try_from(failure.code).ok() == Some(ErrorCode::StoragePermissionDenied) {
-        return AccessError::new_err(text);
-    }
-    match failure.kind() {
-        FailureKind::Unspecified => Error::new_err(text),
-        FailureKind::InvalidInput => InputError::new_err(text),
-        FailureKind::LimitExceeded => LimitError::new_err(text),
-        FailureKind::KeyNotFound => MissingKeyError::new_err(text),
-        FailureKind::WrongType => WrongTypeError::new_err(text),
-        FailureKind::Pruned => NotRetainedError::new_err(text),
-        FailureKind::DiskFull => DiskFullError::new_err(text),
-        FailureKind::Damaged => DamagedError::new_err(text),
-        FailureKind::Io => StorageError::new_err(text),
-        FailureKind::Mismatch => MismatchError::new_err(text),
-        FailureKind::Unsupported => UnsupportedError::new_err(text),
-        FailureKind::TimedOut => TimedOutError::new_err(text),
-        FailureKind::RequestForgotten => OutcomeUnknownError::new_err(text),
-        FailureKind::NotLeader
-        | FailureKind::Unavailable
-        | FailureKind::LeaseNotHeld
-        | FailureKind::Overloaded
-        | FailureKind::Stopped => UnavailableError::new_err(text),
-    }
-}
-
-/// The exception for a failure to start threads.
-pub(crate) fn of_threads(error: io::Error) -> PyErr {
-    StorageError::new_err(format!("cannot start the threads of the client: {error}"))
+/// The exception for an error of the engine.
+pub(crate) fn of_engine(error: pentad_engine::Error) -> PyErr {
+    of_keyspace(pentad_local_backend::keyspace_error(error))
 }

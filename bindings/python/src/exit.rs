@@ -7,15 +7,14 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use pyo3::prelude::*;
 
-use crate::keyspace::Reading as _;
-use crate::local::LocalKeyspace;
+use crate::handle::Handle;
 
 /// The stores that this process has opened. Locked only by threads that are attached to the interpreter, and never
 /// while they wait, so no fork finds it locked.
-static OPEN: Mutex<Vec<Weak<LocalKeyspace>>> = Mutex::new(Vec::new());
+static OPEN: Mutex<Vec<Weak<Handle>>> = Mutex::new(Vec::new());
 
 /// Notes an open store.
-pub(crate) fn note(store: &Arc<LocalKeyspace>) {
+pub(crate) fn note(store: &Arc<Handle>) {
     let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
     open.retain(|store| store.strong_count() > 0);
     open.push(Arc::downgrade(store));

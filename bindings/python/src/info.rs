@@ -32,6 +32,13 @@ impl EntryInfo {
     }
 }
 
+impl From<pentad_keyspace::Info> for EntryInfo {
+    fn from(info: pentad_keyspace::Info) -> Self {
+        let pentad_keyspace::Info { length, sequence, created, versions, deadline, .. } = info;
+        Self { size: length, sequence, created, versions, deadline: deadline.map(time_of) }
+    }
+}
+
 /// A backup in a directory of backups.
 #[pyclass(frozen, get_all, module = "pentad", name = "BackupInfo")]
 #[derive(Clone, Debug)]

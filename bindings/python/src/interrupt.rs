@@ -4,12 +4,14 @@
 //! therefore attaches now and then, and stops when a handler raises.
 
 use std::ops::ControlFlow;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use pentad_engine::Progress;
+use pentad_keyspace::{Error, on_thread, wait_for};
 use pyo3::prelude::*;
 
-use crate::errors::of_engine;
+use crate::errors::{of_engine, of_keyspace};
 
 /// How often a long call looks for signals.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -17,6 +19,31 @@ pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Runs the signal handlers that are due, for a thread that is not attached.
 pub(crate) fn check_signals() -> PyResult<()> {
     Python::attach(|py| py.check_signals())
+}
+
+/// Runs a future to its end on a thread that is not attached. Drops the future if a signal handler raises.
+#[inline]
+pub(crate) fn interruptible<F: Future>(future: F) -> PyResult<F::Output> {
+    let mut future = pin!(future);
+    loop {
+        match wait_for(&mut future, LOOK_EVERY) {
+            Some(output) => return Ok(output),
+            None => check_signals()?,
+        }
+    }
+}
+
+/// As [`interruptible`], for a call that can fail.
+#[inline]
+pub(crate) fn wait<T, E: Into<Error>>(call: impl Future<Output = Result<T, E>>) -> PyResult<T> {
+    interruptible(call)?.map_err(|error| of_keyspace(error.into()))
+}
+
+/// As [`wait`], for a call that blocks. After a signal it runs on, and its result is dropped.
+pub(crate) fn wait_on_thread<T: Send + 'static>(
+    call: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> PyResult<T> {
+    wait(async { on_thread("pentad-open", |_| call())?.await? })
 }
 
 /// A progress callback that calls a Python function and looks for signals.

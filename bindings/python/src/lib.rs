@@ -1,9 +1,9 @@
-//! The extension module `pentad._pentad`: Python classes over the engine and over the network client.
+//! The extension module `pentad._pentad`: Python classes over `pentad-keyspace`.
 //!
 //! | files | contents |
 //! | --- | --- |
-//! | `keyspace`, `batch_contents`, `chunk`, … | the traits that a store on this machine and a cluster both implement |
-//! | `local/`, `cluster/` | the two implementations |
+//! | `open`, `bucket` | an address and its options become a handle |
+//! | `handle`, `source` | an open keyspace, and the state of it that a reader shows |
 //! | `store`, `reader`, `snapshot`, `batch`, … | one Python class each |
 //!
 //! Invariant: no thread waits for a disk, a lock or a network while it is attached to the interpreter.
@@ -11,23 +11,24 @@
 mod arguments;
 mod array;
 mod batch;
-mod batch_contents;
+mod bucket;
 mod buffer;
 mod chunk;
-mod cluster;
+mod cluster_backup;
 mod errors;
 mod exit;
 mod files;
 mod fork;
+mod handle;
 mod info;
 mod interrupt;
-mod keyspace;
-mod local;
 mod module;
 mod open;
 mod range;
 mod reader;
+mod rows;
 mod snapshot;
+mod source;
 mod store;
 mod transaction;
 mod watch;

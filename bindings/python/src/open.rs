@@ -1,27 +1,80 @@
 //! `open`, `in_memory` and `connect`: the three ways to a `Store`.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use pentad_client::{Client, Security};
 use pentad_engine::{Alignment, Durability, ErrorKind, Options, Retention};
+use pentad_keyspace::Address;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use pyo3::types::PyTuple;
+use pyo3::types::{PyString, PyTuple};
 
 use crate::arguments::seconds_of;
-use crate::cluster::{ClusterKeyspace, ConnectOptions, Connection};
-use crate::errors::of_engine;
-use crate::exit;
-use crate::interrupt::check_signals;
-use crate::local::LocalKeyspace;
+use crate::errors::{InputError, of_engine, of_keyspace};
+use crate::handle::{Handle, Place};
+use crate::interrupt::{check_signals, wait_on_thread};
 use crate::store::Store;
+use crate::{bucket, exit};
 
 /// The time between two attempts to open a store that another process has open.
 const LOCK_PAUSE: Duration = Duration::from_millis(16);
 
-/// Opens the store in the directory `path`, and creates it if nothing is there.
+/// The keywords of `open`.
+#[derive(Default)]
+pub(crate) struct Settings {
+    pub(crate) read_only: bool,
+    pub(crate) create: bool,
+    durability: Durability,
+    lock_timeout: Duration,
+    alignment: Alignment,
+    pub(crate) keep_commits: Option<u64>,
+    whole_history: bool,
+    certs: Option<PathBuf>,
+    token: Option<String>,
+    token_file: Option<PathBuf>,
+    pub(crate) deadline: Option<Duration>,
+}
+
+impl Settings {
+    /// Refuses a keyword that differs from its default and that the place cannot follow.
+    fn check(&self, address: &Address) -> PyResult<()> {
+        let (directory, cluster, bucket) = ("a directory", "a cluster", "a bucket");
+        let place = match address {
+            Address::Directory(_) => directory,
+            Address::Cluster(_) => cluster,
+            Address::Bucket(_) => bucket,
+        };
+        let keywords: [(_, _, &[_]); _] = [
+            ("read_only", self.read_only, &[directory, bucket]),
+            ("durability", self.durability != Durability::Disk, &[directory]),
+            ("lock_timeout", !self.lock_timeout.is_zero(), &[directory]),
+            ("alignment", self.alignment != Alignment::Compact, &[directory]),
+            ("keep_commits", self.keep_commits.is_some(), &[directory, bucket]),
+            ("whole_history", self.whole_history, &[directory]),
+            ("certs", self.certs.is_some(), &[cluster]),
+            ("token", self.token.is_some(), &[cluster]),
+            ("token_file", self.token_file.is_some(), &[cluster]),
+            ("deadline", self.deadline.is_some(), &[cluster, bucket]),
+        ];
+        match keywords.iter().find(|(_, is_given, places)| *is_given && !places.contains(&place)) {
+            Some((name, _, places)) => {
+                Err(InputError::new_err(format!("`{name}` is for {}, not for {place}", places.join(" or "))))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// Opens the store at `path`, and creates it if nothing is there.
+///
+/// `path` is a directory, a cluster ("pentad://a:7420,b:7420") or a bucket ("s3://bucket/prefix", also gs, az and file).
+/// An os.PathLike is always a directory. A place raises InputError for a keyword that it cannot follow.
+///
+/// For a directory; a bucket takes `read_only`, `create` and `keep_commits`:
 ///
 /// - `read_only`: opens an existing store for reading. Several processes can do so at a time, but none beside a writer.
 /// - `create`: whether to create a missing store.
@@ -32,13 +85,16 @@ const LOCK_PAUSE: Duration = Duration::from_millis(16);
 /// - `keep_commits`: how many commits `Store.watch` and `Store.at` can go back to. The store remembers it. By default,
 ///   the remembered number, or the commits in the last 64 MiB.
 /// - `whole_history`: reads the whole log, so that `Store.at` also reaches commits from before this open.
+///
+/// A cluster takes `certs`, `token`, `token_file` and `deadline`, as `connect` does. In a bucket, `deadline` is how many
+/// seconds a failing request is repeated; 30 by default.
 #[pyfunction]
 #[pyo3(signature = (path, *, read_only=false, create=true, durability="disk", lock_timeout=0.0, alignment=8,
-    keep_commits=None, whole_history=false))]
+    keep_commits=None, whole_history=false, certs=None, token=None, token_file=None, deadline=None))]
 #[expect(clippy::too_many_arguments, reason = "they are keywords in Python")]
 pub(crate) fn open(
     py: Python<'_>,
-    path: PathBuf,
+    path: &Bound<'_, PyAny>,
     read_only: bool,
     create: bool,
     durability: &str,
@@ -46,40 +102,92 @@ pub(crate) fn open(
     alignment: u32,
     keep_commits: Option<u64>,
     whole_history: bool,
+    certs: Option<PathBuf>,
+    token: Option<String>,
+    token_file: Option<PathBuf>,
+    deadline: Option<f64>,
 ) -> PyResult<Py<Store>> {
-    let mut options = Options::new().create(create).whole_history(whole_history);
-    options = options.durability(match durability {
+    let address = match path.is_instance_of::<PyString>() {
+        true => Address::parse(path.extract::<OsString>()?).map_err(of_keyspace)?,
+        false => Address::Directory(path.extract()?),
+    };
+    let durability = match durability {
         "disk" => Durability::Disk,
         "os" => Durability::Os,
         other => {
             return Err(PyValueError::new_err(format!("durability is \"disk\" or \"os\", not {other:?}")));
         }
-    });
-    options = options.alignment(match alignment {
+    };
+    let alignment = match alignment {
         8 => Alignment::Compact,
         64 => Alignment::CacheLine,
         other => return Err(PyValueError::new_err(format!("alignment is 8 or 64, not {other}"))),
-    });
-    if let Some(commits) = keep_commits {
+    };
+    let (lock_timeout, deadline) = (seconds_of(lock_timeout)?, deadline.map(seconds_of).transpose()?);
+    let settings = Settings {
+        read_only,
+        create,
+        durability,
+        lock_timeout,
+        alignment,
+        keep_commits,
+        whole_history,
+        certs,
+        token,
+        token_file,
+        deadline,
+    };
+    settings.check(&address)?;
+    match address {
+        Address::Directory(path) => {
+            hand_out(py, Handle::of_directory(py.detach(|| open_directory(&path, &settings))?))
+        }
+        Address::Cluster(addresses) => open_cluster(py, addresses, settings),
+        Address::Bucket(url) => {
+            hand_out(py, Handle::new(py.detach(|| bucket::open(url, &settings))?, Place::Bucket))
+        }
+    }
+}
+
+fn open_directory(path: &Path, settings: &Settings) -> PyResult<pentad_engine::Store> {
+    let mut options = Options::new().create(settings.create).whole_history(settings.whole_history);
+    options = options.durability(settings.durability).alignment(settings.alignment);
+    if let Some(commits) = settings.keep_commits {
         options = options.retention(Retention::Commits(commits));
     }
     // `None` for a time that never comes.
-    let until = Instant::now().checked_add(seconds_of(lock_timeout)?);
-    let store = py.detach(|| {
-        loop {
-            let opened = if read_only { options.open_read_only(&path) } else { options.open(&path) };
-            let is_late = until.is_some_and(|until| Instant::now() >= until);
-            match opened {
-                // The engine can wait too, but does not look for signals.
-                Err(error) if error.kind() == ErrorKind::Locked && !is_late => {
-                    check_signals()?;
-                    thread::sleep(LOCK_PAUSE);
-                }
-                opened => return opened.map_err(of_engine),
+    let until = Instant::now().checked_add(settings.lock_timeout);
+    loop {
+        let opened = if settings.read_only { options.open_read_only(path) } else { options.open(path) };
+        let is_late = until.is_some_and(|until| Instant::now() >= until);
+        match opened {
+            // The engine can wait too, but does not look for signals.
+            Err(error) if error.kind() == ErrorKind::Locked && !is_late => {
+                check_signals()?;
+                thread::sleep(LOCK_PAUSE);
             }
+            opened => return opened.map_err(of_engine),
         }
-    })?;
-    hand_out(py, store)
+    }
+}
+
+fn open_cluster(py: Python<'_>, addresses: Vec<String>, settings: Settings) -> PyResult<Py<Store>> {
+    let mut security = Security::from_env();
+    if let Some(certs) = settings.certs {
+        security = security.certs(certs);
+    }
+    if let Some(path) = settings.token_file {
+        security = security.token_file(path);
+    }
+    if let Some(token) = settings.token {
+        security = security.token(token);
+    }
+    let mut builder = Client::builder().security(security);
+    if let Some(deadline) = settings.deadline {
+        builder = builder.deadline(deadline);
+    }
+    let client = py.detach(|| wait_on_thread(|| Ok(builder.connect_blocking(addresses)?)))?;
+    Store::of(py, Arc::new(Handle::new(client.keyspace(), Place::Cluster(client))))
 }
 
 /// Creates a store in memory, for tests and caches. It can do everything that a store on the disk can, and is gone when
@@ -87,13 +195,14 @@ pub(crate) fn open(
 #[pyfunction]
 pub(crate) fn in_memory(py: Python<'_>) -> PyResult<Py<Store>> {
     let store = py.detach(pentad_engine::Store::in_memory).map_err(of_engine)?;
-    hand_out(py, store)
+    hand_out(py, Handle::of_directory(store))
 }
 
-fn hand_out(py: Python<'_>, store: pentad_engine::Store) -> PyResult<Py<Store>> {
-    let keyspace = Arc::new(LocalKeyspace::new(store));
-    exit::note(&keyspace);
-    Store::of(py, keyspace)
+/// The object for a store that is closed when the interpreter ends.
+fn hand_out(py: Python<'_>, handle: Handle) -> PyResult<Py<Store>> {
+    let handle = Arc::new(handle);
+    exit::note(&handle);
+    Store::of(py, handle)
 }
 
 /// Connects to a cluster through the nodes at `addresses` ("host:port"). One node that answers is enough.
@@ -116,7 +225,6 @@ pub(crate) fn connect(
     if addresses.is_empty() {
         return Err(PyValueError::new_err("connect needs the address of a node: \"host:port\""));
     }
-    let options = ConnectOptions { certs, token, token_file, deadline: seconds_of(deadline)? };
-    let connection = py.detach(|| Connection::open(addresses, &options))?;
-    Store::of(py, Arc::new(ClusterKeyspace::new(connection)))
+    let deadline = Some(seconds_of(deadline)?);
+    open_cluster(py, addresses, Settings { certs, token, token_file, deadline, ..Settings::default() })
 }

@@ -2,16 +2,18 @@
 
 use std::sync::Arc;
 
+use pentad_keyspace::KeyRange;
 use pyo3::exceptions::PyKeyError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PyMemoryView, PySlice, PyType};
 
-use crate::arguments::{Bounds, Key};
+use crate::arguments::{Key, range_of, range_of_slice};
 use crate::array;
 use crate::buffer::Buffer;
 use crate::info::EntryInfo;
-use crate::keyspace::Reading;
-use crate::range::{Part, Range, RowIterator};
+use crate::range::Range;
+use crate::rows::{Part, RowIterator};
+use crate::source::Source;
 
 /// The reads that stores and snapshots have in common: a mapping in the order of its keys, ranges, prefixes, and many
 /// values at once.
@@ -19,21 +21,7 @@ use crate::range::{Part, Range, RowIterator};
 /// Keys are str or bytes. A str counts as its UTF-8 bytes, and keys always come back as bytes.
 #[pyclass(frozen, subclass, module = "pentad", name = "Reader")]
 pub(crate) struct Reader {
-    reading: Arc<dyn Reading>,
-}
-
-impl Reader {
-    pub(crate) fn new(reading: Arc<dyn Reading>) -> Self {
-        Self { reading }
-    }
-
-    pub(crate) fn reading(&self) -> &dyn Reading {
-        &*self.reading
-    }
-
-    fn rows(&self, py: Python<'_>, part: Part, is_backward: bool) -> PyResult<RowIterator> {
-        RowIterator::open(py, &*self.reading, Bounds::all(), part, is_backward)
-    }
+    pub(crate) source: Arc<Source>,
 }
 
 #[pymethods]
@@ -41,11 +29,11 @@ impl Reader {
     fn __getitem__<'py>(&self, key: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
         let py = key.py();
         if let Ok(slice) = key.cast::<PySlice>() {
-            let range = Range::new(Arc::clone(&self.reading), Bounds::of_slice(slice)?);
+            let range = Range::new(&self.source, range_of_slice(slice)?, Part::Items);
             return Ok(Bound::new(py, range)?.into_any());
         }
         let wanted: Key = key.extract()?;
-        match py.detach(|| self.reading.get(wanted.as_ref()))? {
+        match py.detach(|| self.source.get(wanted.as_ref()))? {
             Some(value) => Ok(PyBytes::new(py, value.as_ref()).into_any()),
             None => Err(PyKeyError::new_err(key.clone().unbind())),
         }
@@ -54,20 +42,20 @@ impl Reader {
     fn __contains__(&self, key: &Bound<'_, PyAny>) -> PyResult<bool> {
         // As in a dict, nothing else is ever there.
         let Ok(wanted) = key.extract::<Key>() else { return Ok(false) };
-        key.py().detach(|| self.reading.contains(wanted.as_ref()))
+        key.py().detach(|| self.source.contains(wanted.as_ref()))
     }
 
     fn __len__(&self, py: Python<'_>) -> PyResult<usize> {
-        let length = py.detach(|| self.reading.length())?;
+        let length = py.detach(|| self.source.length())?;
         Ok(usize::try_from(length).unwrap_or(usize::MAX))
     }
 
     fn __iter__(&self, py: Python<'_>) -> PyResult<RowIterator> {
-        self.rows(py, Part::Keys, false)
+        Range::new(&self.source, KeyRange::ALL, Part::Keys).rows(py, false)
     }
 
     fn __reversed__(&self, py: Python<'_>) -> PyResult<RowIterator> {
-        self.rows(py, Part::Keys, true)
+        Range::new(&self.source, KeyRange::ALL, Part::Keys).rows(py, true)
     }
 
     /// The value of a key, or `default` if the key is absent.
@@ -78,7 +66,7 @@ impl Reader {
         key: Key,
         default: Option<Bound<'py, PyAny>>,
     ) -> PyResult<Option<Bound<'py, PyAny>>> {
-        let value = py.detach(|| self.reading.get(key.as_ref()))?;
+        let value = py.detach(|| self.source.get(key.as_ref()))?;
         Ok(value.map(|value| PyBytes::new(py, value.as_ref()).into_any()).or(default))
     }
 
@@ -88,7 +76,7 @@ impl Reader {
     /// overwritten and after the store was closed.
     #[pyo3(signature = (key, /))]
     fn view<'py>(&self, py: Python<'py>, key: Key) -> PyResult<Option<Bound<'py, PyMemoryView>>> {
-        let Some(value) = py.detach(|| self.reading.get(key.as_ref()))? else { return Ok(None) };
+        let Some(value) = py.detach(|| self.source.get(key.as_ref()))? else { return Ok(None) };
         PyMemoryView::from(Bound::new(py, Buffer(value))?.as_any()).map(Some)
     }
 
@@ -96,7 +84,7 @@ impl Reader {
     #[pyo3(signature = (keys, /))]
     fn get_many<'py>(&self, py: Python<'py>, keys: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyList>> {
         let keys = keys.try_iter()?.map(|key| key?.extract()).collect::<PyResult<Vec<Key>>>()?;
-        let values = py.detach(|| self.reading.get_many(&keys))?;
+        let values = py.detach(|| self.source.get_many(&keys))?;
         PyList::new(py, values.into_iter().map(|value| value.map(|value| PyBytes::new(py, value.as_ref()))))
     }
 
@@ -114,11 +102,11 @@ impl Reader {
         missing: Option<&Bound<'py, PyAny>>,
     ) -> PyResult<Bound<'py, PyAny>> {
         let keys = keys.try_iter()?.map(|key| key?.extract()).collect::<PyResult<Vec<Key>>>()?;
-        let values = py.detach(|| self.reading.get_many(&keys))?;
+        let values = py.detach(|| self.source.get_many(&keys))?;
         let form = array::Form::new(dtype, shape)?;
         let filling = missing.map(|missing| form.filled_with(missing)).transpose()?;
         form.array_of(keys.iter().zip(&values).map(|(key, value)| {
-            let value = value.as_ref().map(AsRef::as_ref).or(filling.as_deref());
+            let value = value.as_deref().or(filling.as_deref());
             (key.as_ref(), value)
         }))
     }
@@ -128,14 +116,13 @@ impl Reader {
     /// `db["a":"b"]` is the same as `db.range("a", "b")`. Each iteration shows one moment of the store.
     #[pyo3(signature = (start=None, stop=None))]
     fn range(&self, start: Option<Key>, stop: Option<Key>) -> Range {
-        let bounds = Bounds::new(start.as_ref().map(AsRef::as_ref), stop.as_ref().map(AsRef::as_ref));
-        Range::new(Arc::clone(&self.reading), bounds)
+        Range::new(&self.source, range_of(start, stop), Part::Items)
     }
 
     /// The rows whose keys begin with `prefix`, in key order: an iterable of (key, value).
     #[pyo3(signature = (prefix, /))]
     fn prefix(&self, prefix: Key) -> Range {
-        Range::new(Arc::clone(&self.reading), Bounds::prefix(prefix.as_ref()))
+        Range::new(&self.source, KeyRange::prefix(prefix), Part::Items)
     }
 
     /// A view of the keys in their order, like `dict.keys`.
@@ -156,24 +143,24 @@ impl Reader {
     /// Size, version and deadline of an entry, or None if the key is absent. The value is not read.
     #[pyo3(signature = (key, /))]
     fn info(&self, py: Python<'_>, key: Key) -> PyResult<Option<EntryInfo>> {
-        py.detach(|| self.reading.info(key.as_ref()))
+        Ok(py.detach(|| self.source.info(key.as_ref()))?.map(EntryInfo::from))
     }
 
     /// The number of the last commit that is visible here.
     #[getter]
     fn sequence(&self, py: Python<'_>) -> PyResult<u64> {
-        py.detach(|| self.reading.sequence())
+        py.detach(|| self.source.sequence())
     }
 
     /// Whether this was closed.
     #[getter]
     fn closed(&self, py: Python<'_>) -> bool {
-        py.detach(|| self.reading.is_closed())
+        py.detach(|| self.source.is_closed())
     }
 
     /// Closes this. Closing it again does nothing.
     fn close(&self, py: Python<'_>) -> PyResult<()> {
-        py.detach(|| self.reading.close())
+        py.detach(|| self.source.close())
     }
 
     fn __enter__(slf: Py<Self>) -> Py<Self> {

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use pentad_keyspace::At;
 use pyo3::prelude::*;
 
-use crate::keyspace::Reading;
+use crate::handle::Handle;
 use crate::reader::Reader;
+use crate::source::Source;
 
 /// One moment of a store, for reading. Later writes do not appear in it.
 ///
@@ -14,16 +16,17 @@ use crate::reader::Reader;
 pub(crate) struct Snapshot;
 
 impl Snapshot {
-    /// The object for a view.
-    pub(crate) fn of(py: Python<'_>, reading: Arc<dyn Reading>) -> PyResult<Py<Self>> {
-        Py::new(py, PyClassInitializer::from(Reader::new(reading)).add_subclass(Self))
+    /// Holds a view.
+    pub(crate) fn of(py: Python<'_>, handle: &Arc<Handle>, at: At) -> PyResult<Py<Self>> {
+        let source = Arc::new(py.detach(|| Source::snapshot(Arc::clone(handle), at))?);
+        Py::new(py, PyClassInitializer::from(Reader { source }).add_subclass(Self))
     }
 }
 
 #[pymethods]
 impl Snapshot {
     fn __repr__(slf: PyRef<'_, Self>) -> String {
-        let sequence = slf.as_super().reading().sequence();
+        let sequence = slf.as_super().source.sequence();
         sequence.map_or_else(|_| "<Snapshot, closed>".to_owned(), |at| format!("<Snapshot of commit {at}>"))
     }
 }

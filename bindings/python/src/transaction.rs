@@ -1,13 +1,18 @@
 //! `Transaction`: reads and writes that take effect as if no other commit had come between them.
 
+use std::sync::Arc;
+
+use pentad_keyspace::{KeyRange, Scan, Transaction as Running};
 use pyo3::exceptions::PyKeyError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PySlice, PyType};
 
-use crate::arguments::{Bounds, Key, TimeToLive, Value};
-use crate::errors::ClosedError;
-use crate::keyspace::Transacting;
-use crate::range::{Part, RowIterator};
+use crate::arguments::{Key, TimeToLive, Value, expiry_of, range_of, range_of_slice};
+use crate::errors::{ClosedError, ConflictError, of_keyspace};
+use crate::fork::OfProcess;
+use crate::handle::Handle;
+use crate::interrupt::wait;
+use crate::rows::{Part, RowIterator, Rows};
 
 /// Reads and writes that take effect together, and only if no other commit has changed an entry that was read.
 ///
@@ -16,31 +21,57 @@ use crate::range::{Part, RowIterator};
 #[pyclass(module = "pentad", name = "Transaction")]
 pub(crate) struct Transaction {
     /// `None` after the commit.
-    running: Option<Box<dyn Transacting>>,
+    running: Option<OfProcess<Running>>,
+    handle: Arc<Handle>,
 }
 
 impl Transaction {
-    pub(crate) fn new(running: Box<dyn Transacting>) -> Self {
-        Self { running: Some(running) }
+    pub(crate) fn begin(py: Python<'_>, handle: &Arc<Handle>) -> PyResult<Self> {
+        let running = py.detach(|| wait(Running::begin(Arc::clone(handle.keyspace()?))))?;
+        Ok(Self { running: Some(OfProcess::new(running)), handle: Arc::clone(handle) })
     }
 
-    fn running(&mut self) -> PyResult<&mut dyn Transacting> {
-        match &mut self.running {
-            Some(running) => Ok(&mut **running),
-            None => Err(ClosedError::new_err("the transaction was committed or discarded")),
+    /// Commits, or else returns the next attempt after a conflict.
+    pub(crate) fn commit_or_again(&mut self, py: Python<'_>) -> PyResult<Option<Self>> {
+        let mut running = self.running.take().ok_or_else(ended)?;
+        match commit(py, &self.handle, running.get_mut()?) {
+            Err(error) if error.is_instance_of::<ConflictError>(py) => {
+                let again = py.detach(|| wait(running.into_inner()?.again()))?;
+                Ok(Some(Self { running: Some(OfProcess::new(again)), handle: Arc::clone(&self.handle) }))
+            }
+            committed => committed.map(|_| None),
         }
+    }
+
+    fn running(&mut self) -> PyResult<&mut Running> {
+        let running = self.running.as_mut().ok_or_else(ended)?;
+        // A closed connection reads no further.
+        self.handle.place()?;
+        running.get_mut()
     }
 
     fn read<'py>(&mut self, py: Python<'py>, key: &Key) -> PyResult<Option<Bound<'py, PyBytes>>> {
         let running = self.running()?;
-        let value = py.detach(|| running.get(key.as_ref()))?;
-        Ok(value.map(|value| PyBytes::new(py, value.as_ref())))
+        Ok(py.detach(|| wait(running.get(key)))?.map(|value| PyBytes::new(py, &value)))
     }
 
-    fn rows(&mut self, py: Python<'_>, bounds: &Bounds) -> PyResult<RowIterator> {
+    fn rows(&mut self, py: Python<'_>, range: KeyRange) -> PyResult<RowIterator> {
         let running = self.running()?;
-        Ok(RowIterator::new(py.detach(|| running.rows(bounds))?, Part::Items))
+        let rows = py.detach(|| Rows::of_stream(running.scan(Scan::new(range))));
+        Ok(RowIterator::new(rows, Arc::clone(&self.handle), Part::Items))
     }
+}
+
+fn commit(py: Python<'_>, handle: &Handle, running: &mut Running) -> PyResult<Option<u64>> {
+    let outcome = py.detach(|| match handle.commits_blocking()? {
+        true => running.commit_blocking().map_err(of_keyspace),
+        false => wait(running.commit()),
+    });
+    Ok(outcome?.sequence)
+}
+
+fn ended() -> PyErr {
+    ClosedError::new_err("the transaction was committed or discarded")
 }
 
 #[pymethods]
@@ -48,7 +79,7 @@ impl Transaction {
     fn __getitem__<'py>(&mut self, key: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
         let py = key.py();
         if let Ok(slice) = key.cast::<PySlice>() {
-            return Ok(Bound::new(py, self.rows(py, &Bounds::of_slice(slice)?)?)?.into_any());
+            return Ok(Bound::new(py, self.rows(py, range_of_slice(slice)?)?)?.into_any());
         }
         let value = self.read(py, &key.extract()?)?;
         value.map(Bound::into_any).ok_or_else(|| PyKeyError::new_err(key.clone().unbind()))
@@ -85,34 +116,33 @@ impl Transaction {
     /// Stores a value, until `ttl` seconds after the commit if that is given.
     #[pyo3(signature = (key, value, *, ttl=None))]
     fn put(&mut self, key: Key, value: Value, ttl: Option<TimeToLive>) -> PyResult<()> {
-        self.running()?.put(key.as_ref(), value, ttl.map(|ttl| ttl.0))
+        self.running()?.put(key, value.shared(), expiry_of(ttl));
+        Ok(())
     }
 
     /// Deletes a key if it exists. The commit does not depend on whether it does.
     #[pyo3(signature = (key, /))]
     fn delete(&mut self, key: Key) -> PyResult<()> {
-        self.running()?.delete(key.as_ref())
+        self.running()?.delete(key);
+        Ok(())
     }
 
     /// The rows with keys from `start` to before `stop`, with the writes of this transaction. The commit depends on the
-    /// whole range. A cluster refuses this.
+    /// whole range.
     #[pyo3(signature = (start=None, stop=None))]
     fn range(&mut self, py: Python<'_>, start: Option<Key>, stop: Option<Key>) -> PyResult<RowIterator> {
-        let bounds = Bounds::new(start.as_ref().map(AsRef::as_ref), stop.as_ref().map(AsRef::as_ref));
-        self.rows(py, &bounds)
+        self.rows(py, range_of(start, stop))
     }
 
     /// The rows whose keys begin with `prefix`; see `range`.
     #[pyo3(signature = (prefix, /))]
     fn prefix(&mut self, py: Python<'_>, prefix: Key) -> PyResult<RowIterator> {
-        self.rows(py, &Bounds::prefix(prefix.as_ref()))
+        self.rows(py, KeyRange::prefix(prefix))
     }
 
     /// Commits the transaction and returns the number of the commit; None if nothing was written.
-    pub(crate) fn commit(&mut self, py: Python<'_>) -> PyResult<Option<u64>> {
-        self.running()?;
-        let running = self.running.take();
-        running.map_or(Ok(None), |running| py.detach(|| running.commit()))
+    fn commit(&mut self, py: Python<'_>) -> PyResult<Option<u64>> {
+        commit(py, &self.handle, self.running.take().ok_or_else(ended)?.get_mut()?)
     }
 
     /// Forgets the writes.

@@ -1,17 +1,20 @@
 //! `Watch`: changes as they are committed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Instant, SystemTime};
 
+use futures_util::StreamExt as _;
+use pentad_keyspace::{Bytes, Commit, ErrorKind, Event, Watch as Events, WatchRequest, wait_for};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyTuple, PyType};
 
 use crate::arguments::seconds_of;
+use crate::errors::{NotRetainedError, of_keyspace};
 use crate::fork::OfProcess;
+use crate::handle::{Handle, Place};
 use crate::info::time_of;
-use crate::interrupt::LOOK_EVERY;
-use crate::keyspace::{ChangeKind, WatchedChange, WatchedEvent, Watching};
+use crate::interrupt::{LOOK_EVERY, wait};
 
 /// Changes as they are committed: an iterator that waits for the next commit.
 ///
@@ -20,43 +23,61 @@ use crate::keyspace::{ChangeKind, WatchedChange, WatchedEvent, Watching};
 #[pyclass(frozen, module = "pentad", name = "Watch")]
 pub(crate) struct Watch {
     /// Locked only by threads that are not attached to the interpreter.
-    watching: OfProcess<Mutex<Box<dyn Watching>>>,
-    is_closed: AtomicBool,
+    events: OfProcess<Mutex<Box<dyn Events>>>,
+    handle: Arc<Handle>,
+    is_over: AtomicBool,
 }
 
 impl Watch {
-    pub(crate) fn new(watching: Box<dyn Watching>) -> Self {
-        Self { watching: OfProcess::new(Mutex::new(watching)), is_closed: AtomicBool::new(false) }
+    /// Begins a watch. This may wait.
+    pub(crate) fn begin(handle: &Arc<Handle>, request: WatchRequest) -> PyResult<Self> {
+        let keyspace = handle.keyspace()?;
+        if request.from.is_some() && !matches!(handle.place()?, Place::Cluster(_)) {
+            // A single copy refuses a first commit that is gone. A cluster reports it as the first event.
+            wait(keyspace.watch(WatchRequest { skip_lost: false, ..request.clone() }))?;
+        }
+        let events = OfProcess::new(Mutex::new(wait(keyspace.watch(request))?));
+        Ok(Self { events, handle: Arc::clone(handle), is_over: AtomicBool::new(false) })
     }
 
-    fn with<T: Send>(
-        &self,
-        py: Python<'_>,
-        run: impl FnOnce(&mut dyn Watching) -> PyResult<T> + Send,
-    ) -> PyResult<T> {
+    fn with<T: Send>(&self, py: Python<'_>, run: impl FnOnce(&mut dyn Events) -> T + Send) -> PyResult<T> {
         // In a forked child, a thread of the parent may hold the lock for ever.
-        let watching = self.watching.get()?;
-        py.detach(|| run(&mut **watching.lock().unwrap_or_else(PoisonError::into_inner)))
+        let events = self.events.get()?;
+        Ok(py.detach(|| run(&mut **events.lock().unwrap_or_else(PoisonError::into_inner))))
     }
 
     /// Waits for the next event; `None` if the watch is over, or at `until`.
     fn wait(&self, py: Python<'_>, until: Option<Instant>) -> PyResult<Option<WatchEvent>> {
-        loop {
-            if self.is_closed.load(Ordering::Relaxed) {
-                return Ok(None);
-            }
+        while !self.is_over.load(Ordering::Relaxed) && !self.handle.is_closed() {
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
             let time = left.map_or(LOOK_EVERY, |left| left.min(LOOK_EVERY));
-            let (event, is_over) =
-                self.with(py, |watching| Ok((watching.next(time)?, watching.is_over())))?;
-            if let Some(event) = event {
-                return WatchEvent::of(py, event).map(Some);
-            }
-            py.check_signals()?;
-            if is_over || left.is_some_and(|left| left.is_zero()) {
-                return Ok(None);
+            match self.with(py, |events| wait_for(events.next(), time))? {
+                Some(Some(Ok(Event::Commit(commit)))) => {
+                    return WatchEvent::of(py, commit, "delete").map(Some);
+                }
+                Some(Some(Ok(Event::Expired { key, deadline: time, sequence }))) => {
+                    let change =
+                        pentad_keyspace::Change { key, value: None, deadline: Some(time), previous: None };
+                    return WatchEvent::of(py, Commit { sequence, time, changes: vec![change] }, "expire")
+                        .map(Some);
+                }
+                Some(Some(Ok(Event::Lost(next)))) => {
+                    let text = format!(
+                        "the commits before {next} are no longer retained; the watch continues there"
+                    );
+                    return Err(NotRetainedError::new_err(text));
+                }
+                Some(Some(Ok(Event::Progress(_)))) => {}
+                Some(Some(Err(error))) if error.kind() != ErrorKind::Closed => {
+                    self.close();
+                    return Err(of_keyspace(error));
+                }
+                Some(Some(Err(_)) | None) => self.close(),
+                None if left.is_some_and(|left| left.is_zero()) => break,
+                None => py.check_signals()?,
             }
         }
+        Ok(None)
     }
 }
 
@@ -80,12 +101,12 @@ impl Watch {
     /// The commit at which a later watch continues: `db.watch(start=watch.resume_at)`.
     #[getter]
     fn resume_at(&self, py: Python<'_>) -> PyResult<Option<u64>> {
-        self.with(py, |watching| Ok(watching.resume_at()))
+        self.with(py, |events| Some(events.resume_at()))
     }
 
     /// Ends the watch; an iteration in another thread ends too.
     fn close(&self) {
-        self.is_closed.store(true, Ordering::Relaxed);
+        self.is_over.store(true, Ordering::Relaxed);
     }
 
     fn __enter__(slf: Py<Self>) -> Py<Self> {
@@ -115,10 +136,18 @@ pub(crate) struct WatchEvent {
 }
 
 impl WatchEvent {
-    fn of(py: Python<'_>, event: WatchedEvent) -> PyResult<Self> {
-        let changes = event.changes.iter().map(|change| Bound::new(py, Change::of(py, change)));
-        let changes = PyTuple::new(py, changes.collect::<PyResult<Vec<_>>>()?)?.unbind();
-        Ok(Self { sequence: event.sequence, time: time_of(event.time_ns), changes })
+    /// `absence` is the kind of a change without a value.
+    fn of(py: Python<'_>, commit: Commit, absence: &'static str) -> PyResult<Self> {
+        let bytes = |bytes: Bytes| PyBytes::new(py, &bytes).unbind();
+        let changes = commit.changes.into_iter().map(|change| Change {
+            kind: if change.value.is_some() { "put" } else { absence },
+            key: bytes(change.key),
+            value: change.value.map(bytes),
+            previous: change.previous.map(bytes),
+            deadline: change.deadline.map(time_of),
+        });
+        let changes = PyTuple::new(py, changes)?.unbind();
+        Ok(Self { sequence: commit.sequence, time: time_of(commit.time), changes })
     }
 }
 
@@ -142,23 +171,6 @@ pub(crate) struct Change {
     previous: Option<Py<PyBytes>>,
     /// When the value expires; None if it does not.
     deadline: Option<SystemTime>,
-}
-
-impl Change {
-    fn of(py: Python<'_>, change: &WatchedChange) -> Self {
-        let bytes = |data: &crate::buffer::Data| PyBytes::new(py, data.as_ref()).unbind();
-        Self {
-            kind: match change.kind {
-                ChangeKind::Put => "put",
-                ChangeKind::Delete => "delete",
-                ChangeKind::Expire => "expire",
-            },
-            key: PyBytes::new(py, &change.key).unbind(),
-            value: change.value.as_ref().map(bytes),
-            previous: change.previous.as_ref().map(bytes),
-            deadline: change.deadline_ns.map(time_of),
-        }
-    }
 }
 
 #[pymethods]

@@ -1,4 +1,4 @@
-"""Stores for the tests: in memory, in a directory, and in a cluster of one node on this machine."""
+"""Stores for the tests: in memory, in a cluster of one node, and in a bucket, all on this machine."""
 
 import os
 import shutil
@@ -11,6 +11,18 @@ from pathlib import Path
 import pytest
 
 import pentad
+
+
+def _has_buckets() -> bool:
+    try:
+        pentad.open("memory:///").close()
+    except pentad.UnsupportedError:
+        return False
+    return True
+
+
+# `cargo xtask python --bucket` builds them in.
+HAS_BUCKETS = _has_buckets()
 
 
 def free_port() -> int:
@@ -83,8 +95,22 @@ def cluster(node: str) -> Iterator[pentad.Store]:
         yield store
 
 
-@pytest.fixture(params=["local", "cluster"])
+@pytest.fixture
+def bucket(tmp_path: Path) -> Iterator[pentad.Store]:
+    """An empty store on object storage in a directory."""
+    with pentad.open((tmp_path / "bucket").as_uri()) as store:
+        yield store
+
+
+@pytest.fixture(params=["local", "cluster", *(["bucket"] if HAS_BUCKETS else [])])
 def db(request: pytest.FixtureRequest) -> pentad.Store:
-    """Each test with this runs on a store of this machine, and on a cluster."""
+    """Each test with this runs in every place."""
+    store: pentad.Store = request.getfixturevalue(request.param)
+    return store
+
+
+@pytest.fixture(params=["local", "cluster"])
+def with_engine(request: pytest.FixtureRequest) -> pentad.Store:
+    """Each test with this runs in the places that have older states and backups."""
     store: pentad.Store = request.getfixturevalue(request.param)
     return store

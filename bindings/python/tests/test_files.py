@@ -10,12 +10,12 @@ import pentad
 from conftest import free_port, start_node, stop_node, the_command
 
 
-def test_backups_are_taken_listed_and_restored(db: pentad.Store, tmp_path: Path) -> None:
-    db["a"] = b"1"
+def test_backups_are_taken_listed_and_restored(with_engine: pentad.Store, tmp_path: Path) -> None:
+    with_engine["a"] = b"1"
     progress: list[tuple[int, int]] = []
-    first = db.backup(tmp_path / "backups", progress=lambda done, total: progress.append((done, total)))
-    db["a"] = b"2"
-    db.backup(tmp_path / "backups")
+    first = with_engine.backup(tmp_path / "backups", progress=lambda done, total: progress.append((done, total)))
+    with_engine["a"] = b"2"
+    with_engine.backup(tmp_path / "backups")
     assert progress
     assert progress[-1][0] == progress[-1][1]
     assert [backup.number for backup in pentad.backups(tmp_path / "backups")] == [1, 2]
@@ -51,6 +51,21 @@ def test_verify_finds_a_changed_byte(tmp_path: Path) -> None:
         assert '"a"' in damage
         with pytest.raises(pentad.DamagedError, match="checksum"):
             store["a"]
+
+
+def test_an_iteration_yields_the_rows_before_a_damaged_one(tmp_path: Path) -> None:
+    with pentad.open(tmp_path / "store") as store:
+        store.update(a=b"1", b=b"x" * 5000, c=b"3")
+        store.compact()
+    for path in (tmp_path / "store").rglob("*"):
+        if path.is_file() and b"x" * 5000 in (content := path.read_bytes()):
+            path.write_bytes(content.replace(b"x" * 5000, b"x" * 4999 + b"y"))
+    with pentad.open(tmp_path / "store") as store:
+        for rows in (iter(store.items()), iter(store.snapshot().items()), store.transaction().range()):
+            assert next(rows) == (b"a", b"1")
+            with pytest.raises(pentad.DamagedError):
+                next(rows)
+            assert list(rows) == []
 
 
 def test_a_store_is_open_once(tmp_path: Path) -> None:

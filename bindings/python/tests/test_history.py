@@ -61,18 +61,22 @@ def test_a_new_or_restarted_node_serves_snapshots_and_transactions(tmp_path: Pat
             stop_node(node)
 
 
-def test_older_commits_can_be_read(db: pentad.Store) -> None:
-    db["light"] = b"on"
-    then = db.sequence
-    db["light"] = b"off"
-    assert db.at(then)["light"] == b"on"
+def test_older_commits_can_be_read(with_engine: pentad.Store) -> None:
+    with_engine["light"] = b"on"
+    then = with_engine.sequence
+    with_engine["light"] = b"off"
+    assert with_engine.at(then)["light"] == b"on"
     with pytest.raises(pentad.NotRetainedError):
-        db.at(then + 100)
+        with_engine.at(then + 100)
 
 
 def test_a_watch_reports_commits_that_follow(db: pentad.Store) -> None:
     db["user:1"] = b"Ada"
-    with db.watch("user:", previous=True) as watch:
+    has_previous = "file://" not in repr(db)
+    if not has_previous:
+        with pytest.raises(pentad.UnsupportedError, match="bucket"):
+            db.watch(previous=True)
+    with db.watch("user:", previous=has_previous) as watch:
         assert watch.poll() is None
         with db.batch() as batch:
             batch["user:1"] = b"Grace"
@@ -82,7 +86,7 @@ def test_a_watch_reports_commits_that_follow(db: pentad.Store) -> None:
         event = next(watch)
         assert event.sequence == batch.sequence
         assert [(change.kind, change.key, change.value, change.previous) for change in event.changes] == [
-            ("put", b"user:1", b"Grace", b"Ada"),
+            ("put", b"user:1", b"Grace", b"Ada" if has_previous else None),
             ("put", b"user:2", b"Alan", None),
         ]
         assert event.changes[1].deadline is not None
@@ -104,6 +108,22 @@ def test_a_watch_begins_at_an_older_commit(db: pentad.Store) -> None:
         assert next(watch).changes[0].value == b"3"
     with pytest.raises(ValueError, match="not both"):
         db.watch("a", key="b")
+
+
+def test_a_watch_says_that_commits_are_gone(tmp_path: Path) -> None:
+    with pentad.open(tmp_path / "store", keep_commits=2, durability="os") as store:
+        watch = store.watch()
+        # A store keeps 16 MiB for its open watches.
+        for _ in range(10):
+            store["a"] = bytes(4 << 20)
+        with pytest.raises(pentad.NotRetainedError):
+            store.watch(start=1)
+        with pytest.raises(pentad.NotRetainedError):
+            next(watch)
+        first = watch.resume_at
+        assert first is not None
+        assert [event.sequence for event in iter(watch.poll, None)] == list(range(first, 11))
+        assert 1 < first <= 9
 
 
 def test_a_closed_watch_ends_its_iteration_in_another_thread(db: pentad.Store) -> None:
@@ -144,12 +164,14 @@ def test_namespaces_are_stores_of_their_own(db: pentad.Store) -> None:
     assert archive["year"] == b"2026"
     assert db.drop_namespace("archive")
     assert not db.drop_namespace("archive")
+    with pytest.raises(pentad.InputError):
+        db.namespace("")
 
 
-def test_a_batch_cannot_span_two_stores(local: pentad.Store) -> None:
+def test_a_batch_cannot_span_two_stores(db: pentad.Store) -> None:
     with (
         pentad.in_memory() as other,
         pytest.raises(pentad.InputError),
-        local.batch() as batch,
+        db.batch() as batch,
     ):
         batch.within(other)["a"] = b""

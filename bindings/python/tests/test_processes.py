@@ -2,6 +2,7 @@
 
 import multiprocessing
 import signal
+import socket
 import subprocess
 import sys
 import textwrap
@@ -102,6 +103,27 @@ def test_a_child_that_exits_in_order_does_not_touch_them_either(tmp_path: Path) 
     assert dict(pentad.open(tmp_path / "child")) == {b"b": b"2"}
 
 
+@pytest.mark.skipif(not hasattr(signal, "SIGUSR1"), reason="this system has no fork")
+def test_a_forked_child_connects_anew(cluster: pentad.Store, node: str) -> None:
+    program = """
+        import os, sys, warnings, pentad
+        warnings.simplefilter("ignore", DeprecationWarning)
+        db = pentad.connect(sys.argv[1])
+        held = db.snapshot(), db.transaction(), db.watch(), iter(db)
+        if os.fork() == 0:
+            try:
+                db.get("a")
+            except pentad.ForkedError:
+                pentad.connect(sys.argv[1])["child"] = b"1"
+            sys.exit()
+        os.wait()
+        db["parent"] = b"1"
+    """
+    running = python(program, node)
+    assert (*running.communicate(timeout=60), running.returncode) == ("", "", 0)
+    assert list(cluster) == [b"child", b"parent"]
+
+
 def test_an_interpreter_may_end_with_an_open_store(tmp_path: Path) -> None:
     program = """
         import sys, threading, pentad
@@ -121,6 +143,7 @@ def test_an_interpreter_may_end_with_an_open_store(tmp_path: Path) -> None:
     [
         "next(store.watch())",
         "pentad.open(sys.argv[1], lock_timeout=60)",
+        "pentad.open(sys.argv[2], deadline=60)",
         "store.transact(lambda transaction: next(store.watch()))",
     ],
 )
@@ -136,12 +159,14 @@ def test_ctrl_c_ends_a_long_call(tmp_path: Path, call: str) -> None:
         except KeyboardInterrupt:
             print("interrupted")
     """
-    running = python(program, str(tmp_path / "store"))
-    assert running.stdout is not None
-    assert running.stdout.readline() == "ready\n"
-    time.sleep(0.3)
-    begun = time.monotonic()
-    running.send_signal(signal.SIGINT)
-    output, errors = running.communicate(timeout=30)
+    # A node that accepts connections and never answers.
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        running = python(program, str(tmp_path / "store"), f"pentad://127.0.0.1:{silent.getsockname()[1]}")
+        assert running.stdout is not None
+        assert running.stdout.readline() == "ready\n"
+        time.sleep(0.3)
+        begun = time.monotonic()
+        running.send_signal(signal.SIGINT)
+        output, errors = running.communicate(timeout=30)
     assert (output, errors, running.returncode) == ("interrupted\n", "", 0)
     assert time.monotonic() < begun + 5

@@ -46,6 +46,10 @@ def test_a_token_opens_what_it_is_for(secure: SecureNode) -> None:
         assert db["shop:tea"] == b"3"
         with pytest.raises(pentad.AccessError, match="shop:"):
             db["other"] = b""
+    with pentad.open(f"pentad://{secure.address}", certs=secure.certs, token=secure.token) as db:
+        db.transact(lambda transaction: transaction.put("shop:tea", transaction["shop:tea"] + b"0"))
+        assert list(db.prefix("shop:")) == [(b"shop:tea", b"30")]
+        assert db.snapshot()["shop:tea"] == b"30"
 
 
 def test_the_environment_names_them_too(secure: SecureNode, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -116,7 +117,7 @@ def test_transact_repeats_its_function_until_no_commit_interferes(db: pentad.Sto
     assert db["a"] == b"21"
 
 
-def test_a_transaction_reads_ranges_of_a_local_store(local: pentad.Store) -> None:
+def test_a_transaction_reads_ranges(local: pentad.Store) -> None:
     local.update({"a": b"1", "b": b"2", "c": b"3"})
     with local.transaction() as transaction:
         transaction.delete("a")
@@ -129,9 +130,13 @@ def test_a_transaction_reads_ranges_of_a_local_store(local: pentad.Store) -> Non
         local["d"] = b"4"
 
 
-def test_a_cluster_refuses_ranges_in_transactions(cluster: pentad.Store) -> None:
-    with pytest.raises(pentad.UnsupportedError, match="snapshot"), cluster.transaction() as transaction:
-        transaction.prefix("a")
+def test_transact_loses_no_update_of_a_hot_key(db: pentad.Store) -> None:
+    def append(transaction: pentad.Transaction) -> None:
+        transaction["hot"] = transaction.get("hot", b"") + b"x"
+
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(db.transact, [append] * 20))
+    assert db["hot"] == b"x" * 20
 
 
 def test_counters(db: pentad.Store) -> None:

@@ -37,6 +37,9 @@ pub(crate) struct Arguments {
     /// Only build the package, unoptimised, and install it into target/python/environment
     #[arg(long, conflicts_with_all = ["bench", "others"])]
     build: bool,
+    /// Build buckets into the package, and test on one too; compiling them takes minutes
+    #[arg(long, conflicts_with = "bench")]
+    bucket: bool,
     /// Handed to pytest, or to the comparison, as they are
     #[arg(last = true, value_name = "ARGUMENTS")]
     others: Vec<String>,
@@ -46,7 +49,13 @@ pub(crate) struct Arguments {
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     perform(
         workspace,
-        &Arguments { python: PYTHON.to_owned(), bench: false, build: false, others: Vec::new() },
+        &Arguments {
+            python: PYTHON.to_owned(),
+            bench: false,
+            build: false,
+            bucket: false,
+            others: Vec::new(),
+        },
     )
 }
 
@@ -58,7 +67,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     if !arguments.bench && !arguments.build {
         lint(workspace, &environment)?;
     }
-    build(workspace, &environment, arguments.bench)?;
+    build(workspace, &environment, arguments)?;
     if arguments.build {
         return Ok(format!("installed for {}", environment.python.display()));
     }
@@ -94,7 +103,7 @@ fn lint(workspace: &Workspace, environment: &Environment) -> Result<()> {
 }
 
 /// Builds the wheel with pip, as users do, and installs it. The unoptimised build also runs clippy.
-fn build(workspace: &Workspace, environment: &Environment, is_optimised: bool) -> Result<()> {
+fn build(workspace: &Workspace, environment: &Environment, arguments: &Arguments) -> Result<()> {
     let (home, wheels) = (workspace.root().join(HOME), workspace.target().join("python/wheels"));
     // An older wheel must not be installed in the place of the new one.
     if wheels.exists() {
@@ -102,11 +111,14 @@ fn build(workspace: &Workspace, environment: &Environment, is_optimised: bool) -
     }
     let (from, to) = (text(&home)?, text(&wheels)?);
     let wheel = ["-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", &to, &from];
-    if is_optimised {
+    if arguments.bench {
         environment.run(&home, &wheel).run()?;
     } else {
-        let options =
+        let mut options =
             Vec::from_iter(workspaces::shared_build(workspace)?.iter().map(|option| quoted(option)));
+        if arguments.bucket {
+            options.push("--features=object".to_owned());
+        }
         let settings = format!("--config-settings=maturin.build-args=--profile=dev {}", options.join(" "));
         environment.run(&home, &[&wheel[..], &[&settings]].concat()).for_cargo().with_clippy().run()?;
     }

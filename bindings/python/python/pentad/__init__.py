@@ -1,7 +1,7 @@
-"""A key-value store that survives power cuts: in a directory of this machine, or replicated by a cluster.
+"""A key-value store that survives power cuts: in a directory of this machine, in a cluster, or in a bucket.
 
 >>> import pentad
->>> with pentad.in_memory() as db:  # or pentad.open("data"), or pentad.connect("host:port")
+>>> with pentad.in_memory() as db:  # or pentad.open("data"), or pentad.open("pentad://host:port")
 ...     db["user:1"] = b"Ada"
 ...     db["user:2"] = b"Grace"
 ...     list(db.prefix("user:"))

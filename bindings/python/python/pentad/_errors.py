@@ -105,4 +105,4 @@ class MismatchError(Error):
 
 
 class UnsupportedError(Error, NotImplementedError):
-    """A cluster, or this version of its nodes, cannot do this."""
+    """The place, the version of its nodes, or this build of the package cannot do this."""

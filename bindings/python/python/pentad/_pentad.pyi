@@ -54,6 +54,10 @@ def open(  # noqa: A001
     alignment: Literal[8, 64] = 8,
     keep_commits: int | None = None,
     whole_history: bool = False,
+    certs: _Path | None = None,
+    token: str | None = None,
+    token_file: _Path | None = None,
+    deadline: float | None = None,
 ) -> Store: ...
 def in_memory() -> Store: ...
 def connect(

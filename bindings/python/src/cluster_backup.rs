@@ -9,12 +9,12 @@ use std::time::Duration;
 use pentad_client::wire::latest::{BackupRequest, Role, StatusResponse};
 use pentad_client::{BackupStream, Client, Failure, FailureKind};
 use pentad_engine::{ArrivingBackup, Backups, Options};
-use pyo3::{PyErr, PyResult};
+use pyo3::PyResult;
+use tokio::runtime::Handle;
 
-use super::connection::Connection;
-use crate::errors::{CancelledError, MismatchError, of_cluster, of_engine};
+use crate::errors::{CancelledError, MismatchError, UnavailableError, of_engine};
 use crate::info::BackupInfo;
-use crate::keyspace::Tell;
+use crate::interrupt::{Teller, interruptible, wait};
 
 /// How long a node may take to begin: its snapshot waits for a compaction.
 const BEGIN_MAX: Duration = Duration::from_secs(300);
@@ -22,20 +22,19 @@ const BEGIN_MAX: Duration = Duration::from_secs(300);
 const NEXT_MAX: Duration = Duration::from_secs(60);
 
 /// Takes a backup into the directory `to`.
-pub(super) fn take(connection: &Connection, to: &Path, tell: &mut Tell<'_>) -> PyResult<BackupInfo> {
-    let client = connection.client();
+pub(crate) fn take(client: &Client, to: &Path, teller: &mut Teller) -> PyResult<BackupInfo> {
+    // The calls below use the timers and sockets of the client's runtime.
+    let _context = client.runtime().map(Handle::enter);
     let mut last = None;
-    for address in connection.wait(in_order(client, to))? {
+    for address in wait(in_order(client, to))? {
         let patient = client.with_deadline(BEGIN_MAX);
         // If one node fails, another may succeed. A local failure would recur with every node.
-        match connection.wait(patient.cluster().backup_from(&address)) {
-            Ok(sent) => return receive(connection, sent, to, tell),
+        match wait(patient.cluster().backup_from(&address)) {
+            Ok(sent) => return receive(client, sent, to, teller),
             Err(error) => last = Some(error),
         }
     }
-    Err(last.unwrap_or_else(|| {
-        of_cluster(Failure::new(FailureKind::Unavailable, "no member of the cluster answers"))
-    }))
+    Err(last.unwrap_or_else(|| UnavailableError::new_err("no member of the cluster answers")))
 }
 
 /// The members that answer: first the source of the newest backup, last the leader, which has the most other work.
@@ -55,16 +54,10 @@ async fn in_order(client: &Client, to: &Path) -> Result<Vec<String>, Failure> {
     Ok(answering.into_iter().map(|(address, _)| address).collect())
 }
 
-fn receive(
-    connection: &Connection,
-    mut sent: BackupStream,
-    to: &Path,
-    tell: &mut Tell<'_>,
-) -> PyResult<BackupInfo> {
+fn receive(client: &Client, mut sent: BackupStream, to: &Path, teller: &mut Teller) -> PyResult<BackupInfo> {
     let cluster_id = <[u8; 16]>::try_from(&sent.cluster_id()[..])
         .map_err(|_| MismatchError::new_err("the node does not say which cluster it is of"))?;
-    let former =
-        connection.wait(async { Ok::<_, Failure>(connection.client().cluster().former_ids().await) })?;
+    let former = interruptible(client.cluster().former_ids())?;
     let begun = Backups::receive_after_recovery(to, cluster_id, &former, sent.record(), &Options::new());
     let mut arriving = begun.map_err(of_engine)?;
     let total = arriving.missing().map(|part| part.end - part.start).sum();
@@ -74,9 +67,9 @@ fn receive(
         end: part.end,
     }));
     let mut done = 0;
-    while let Some(length) = write_next(connection, &mut sent, &mut arriving)? {
+    while let Some(length) = write_next(&mut sent, &mut arriving)? {
         done += length;
-        if tell(done, total).is_break() {
+        if teller.tell(done, total).is_break() {
             return Err(CancelledError::new_err("no backup was made"));
         }
     }
@@ -84,12 +77,8 @@ fn receive(
 }
 
 /// Writes the next bytes; returns how many, or `None` after the last.
-fn write_next(
-    connection: &Connection,
-    sent: &mut BackupStream,
-    arriving: &mut ArrivingBackup,
-) -> Result<Option<u64>, PyErr> {
-    let next = connection.wait(async {
+fn write_next(sent: &mut BackupStream, arriving: &mut ArrivingBackup) -> PyResult<Option<u64>> {
+    let next = wait(async {
         let late = |_| Failure::new(FailureKind::TimedOut, "the node sends nothing more");
         tokio::time::timeout(NEXT_MAX, sent.next()).await.map_err(late)?
     })?;

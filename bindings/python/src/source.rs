@@ -1,0 +1,142 @@
+//! `Source`: the state that a reader shows, which is the present one or a snapshot.
+//!
+//! Reads of the present state of a directory go straight to the engine where a view would cost more than the read.
+//!
+//! Invariant: the methods may wait, so only threads that are not attached to the interpreter call them.
+
+use std::sync::{Arc, PoisonError, RwLock};
+
+use pentad_keyspace::{At, Bytes, Consistency::Linearizable, Info, KeyRange, Lookup, Scan, Values, View};
+use pyo3::PyResult;
+
+use crate::arguments::Key;
+use crate::errors::{ClosedError, of_engine};
+use crate::fork::OfProcess;
+use crate::handle::{Handle, Place};
+use crate::interrupt::wait;
+use crate::rows::Rows;
+
+/// The view of a snapshot; `None` when the snapshot is closed.
+type Held = RwLock<Option<Arc<dyn View>>>;
+
+/// The reads of a store or of a snapshot.
+pub(crate) struct Source {
+    snapshot: Option<OfProcess<Held>>,
+    pub(crate) handle: Arc<Handle>,
+}
+
+impl Source {
+    pub(crate) fn present(handle: Arc<Handle>) -> Self {
+        Self { snapshot: None, handle }
+    }
+
+    pub(crate) fn snapshot(handle: Arc<Handle>, at: At) -> PyResult<Self> {
+        let view = wait(handle.keyspace()?.view(at))?;
+        Ok(Self { snapshot: Some(OfProcess::new(RwLock::new(Some(view)))), handle })
+    }
+
+    fn view(&self) -> PyResult<Arc<dyn View>> {
+        let keyspace = self.handle.keyspace()?;
+        let Some(held) = &self.snapshot else { return wait(keyspace.view(At::NOW)) };
+        let view = held.get()?.read().unwrap_or_else(PoisonError::into_inner).clone();
+        view.ok_or_else(|| ClosedError::new_err("the snapshot is closed"))
+    }
+
+    /// The engine's store, if this is the present state of a directory.
+    #[inline]
+    fn direct(&self) -> PyResult<Option<&pentad_engine::Store>> {
+        Ok(match self.handle.place()? {
+            Place::Directory(store) => self.snapshot.is_none().then_some(store),
+            Place::Cluster(_) | Place::Bucket => None,
+        })
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> PyResult<Option<Bytes>> {
+        let value = match (self.direct()?, &self.snapshot) {
+            (Some(store), _) => store.get(key).map_err(of_engine)?.map(Bytes::from),
+            (None, Some(_)) => wait(self.view()?.get(Lookup::Key(key)))?,
+            (None, None) => wait(self.handle.keyspace()?.get(Lookup::Key(key), Linearizable))?,
+        };
+        Ok(value.inspect(|value| touch(value)))
+    }
+
+    /// The values in the order of the keys, all from one view.
+    pub(crate) fn get_many(&self, keys: &[Key]) -> PyResult<Vec<Option<Bytes>>> {
+        let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key.as_ref())));
+        let values = match self.snapshot {
+            Some(_) => wait(self.view()?.get_many(&lookups))?,
+            None => wait(self.handle.keyspace()?.get_many(&lookups, Linearizable))?,
+        };
+        values.iter().flatten().for_each(|value| touch(value));
+        Ok(values)
+    }
+
+    pub(crate) fn contains(&self, key: &[u8]) -> PyResult<bool> {
+        match self.direct()? {
+            Some(store) => store.contains_key(key).map_err(of_engine),
+            None => Ok(self.info(key)?.is_some()),
+        }
+    }
+
+    pub(crate) fn info(&self, key: &[u8]) -> PyResult<Option<Info>> {
+        match self.snapshot {
+            Some(_) => wait(self.view()?.info(Lookup::Key(key))),
+            None => wait(self.handle.keyspace()?.info(Lookup::Key(key), Linearizable)),
+        }
+    }
+
+    pub(crate) fn count(&self, range: KeyRange) -> PyResult<u64> {
+        wait(self.view()?.count(range))
+    }
+
+    pub(crate) fn length(&self) -> PyResult<u64> {
+        match (self.direct()?, &self.snapshot) {
+            // `len` counts in a closed store too, so a read checks that the store is open.
+            (Some(store), _) => store.contains_key(b"").map(|_| store.len()).map_err(of_engine),
+            (None, Some(_)) => self.count(KeyRange::ALL),
+            (None, None) => Ok(wait(self.handle.keyspace()?.status(Linearizable))?.entries),
+        }
+    }
+
+    /// The last commit that the reads see.
+    pub(crate) fn sequence(&self) -> PyResult<u64> {
+        match (self.direct()?, &self.snapshot) {
+            (Some(store), _) => Ok(store.sequence().0),
+            (None, Some(_)) => Ok(self.view()?.sequence()),
+            (None, None) => Ok(wait(self.handle.keyspace()?.status(Linearizable))?.sequence),
+        }
+    }
+
+    pub(crate) fn rows(&self, scan: Scan) -> PyResult<Rows> {
+        Ok(match (self.direct()?.filter(|_| scan.values == Values::All), &self.snapshot) {
+            (Some(store), _) => Rows::InPlace(store.snapshot().map_err(of_engine)?, scan),
+            (None, Some(_)) => Rows::of_stream(self.view()?.scan(scan)),
+            (None, None) => Rows::of_stream(wait(self.handle.keyspace()?.scan(scan, Linearizable))?.1),
+        })
+    }
+
+    pub(crate) fn close(&self) -> PyResult<()> {
+        let Some(held) = &self.snapshot else { return self.handle.close() };
+        // A forked child leaves the view to its parent.
+        if let Ok(held) = held.get() {
+            drop(held.write().unwrap_or_else(PoisonError::into_inner).take());
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        match &self.snapshot {
+            Some(held) => held.is_here() && self.view().is_err(),
+            None => self.handle.is_closed(),
+        }
+    }
+}
+
+/// Reads a byte of each page, so that the pages of a mapped file are in memory when the interpreter copies the value.
+#[inline]
+fn touch(value: &[u8]) {
+    const PAGE: usize = 4096;
+    for page in value.chunks(PAGE) {
+        std::hint::black_box(page[0]);
+    }
+}
