@@ -8,6 +8,7 @@ mod backup;
 mod bench;
 mod cluster;
 mod config;
+mod copy;
 mod entries;
 mod files;
 mod help;
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use pentad_engine::{Compression, Options};
+use pentad_keyspace::{Address, Bytes};
 
 pub(crate) use self::backup::{BackupArgs, BackupsArgs, RestoreArgs};
 use self::bench::BENCH_AFTER_HELP;
@@ -31,13 +33,14 @@ use self::cluster::{CLUSTER_AFTER_HELP, SERVE_AFTER_HELP};
 pub(crate) use self::cluster::{Certainty, ClusterArgs, ClusterVerb, LogForm, ServeArgs};
 use self::config::CONFIG_AFTER_HELP;
 pub(crate) use self::config::{CompletionsArgs, ConfigArgs, ConfigVerb};
+use self::copy::COPY_AFTER_HELP;
+pub(crate) use self::copy::CopyArgs;
 pub(crate) use self::entries::{DelArgs, ExpireArgs, IncrArgs, InfoArgs, PutArgs, TxnArgs};
 pub(crate) use self::files::{ExportArgs, ImportArgs};
 pub(crate) use self::namespaces::NamespacesArgs;
 pub(crate) use self::scan::ScanArgs;
 use self::security::{CERTS_AFTER_HELP, SecurityArgs, TOKEN_AFTER_HELP};
 pub(crate) use self::security::{CertsArgs, CertsVerb, ScopeName, TokenArgs, TokenVerb, check_host};
-use crate::bucket::url_of;
 use crate::error::{Failure, Result};
 use crate::escape::{needless_escape, unescape};
 use crate::output::warn;
@@ -59,7 +62,7 @@ pub(crate) struct Arguments {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Options of every verb")]
 pub(crate) struct Global {
-    /// The store's directory, or its URL in a bucket
+    /// The store: a directory, pentad://HOST:PORT,HOST:PORT or s3://BUCKET/PREFIX
     #[arg(long, value_name = "DIR", global = true)]
     store: Option<PathBuf>,
     /// A cluster instead of a directory: the addresses of some nodes, HOST:PORT,HOST:PORT
@@ -96,6 +99,9 @@ pub(crate) enum Verb {
     /// Write the entries to files or rows
     #[command(after_long_help = files::EXPORT, after_help = "More about the formats: pentad export --help")]
     Export(ExportArgs),
+    /// Copy a whole store between directories, clusters and buckets
+    #[command(after_help = COPY_AFTER_HELP)]
+    Copy(CopyArgs),
     /// Write the value of a key to standard output, byte for byte
     #[command(after_help = "With --json, one object: {\"key\", \"value\"}, as in the jsonl format.")]
     Get(GetArgs),
@@ -291,12 +297,17 @@ impl Global {
     ///
     /// [`Failure::Usage`] when it was not named.
     pub(crate) fn store(&self) -> Result<&Path> {
-        self.check_no_endpoints()?;
-        if self.store.as_deref().and_then(url_of).is_some() {
-            let text = "this is about the files of a store, so --store must name a directory; `import URL` and \
-                        `export URL` copy entries from and to a bucket";
-            return Err(Failure::Usage(text.to_owned()));
+        if let Some(store) = &self.store
+            && !matches!(Address::parse(store)?, Address::Directory(_))
+        {
+            // The rest of a URL can hold a secret.
+            let scheme = store.to_string_lossy().split(':').next().unwrap_or_default().to_owned();
+            return Err(Failure::Usage(format!(
+                "this is about the files of a store, so --store must name a directory, not a {scheme}:// URL; \
+                 `pentad copy` copies a store from and to a URL"
+            )));
         }
+        self.check_no_endpoints()?;
         self.store.as_deref().ok_or_else(|| {
             let text =
                 "which store? name its directory with --store DIR, or a cluster with --endpoints HOST:PORT,…";
@@ -304,24 +315,22 @@ impl Global {
         })
     }
 
-    /// The URL of the store, if it is on object storage.
+    /// The place that `--store` or `--endpoints` names.
     ///
     /// # Errors
     ///
-    /// [`Failure::Usage`] when an option does not apply to such a store.
-    pub(crate) fn bucket(&self) -> Result<Option<&str>> {
-        let url = self.store.as_deref().and_then(url_of).filter(|_| self.endpoints.is_empty());
-        if url.is_some() && self.namespace.is_some() {
-            let text = "a store on object storage has no namespaces; give each one a URL of its own";
-            return Err(Failure::Usage(text.to_owned()));
-        }
-        if (url.is_some() || !self.endpoints.is_empty())
-            && (self.compress || self.index_memory_bytes.is_some())
-        {
+    /// [`Failure::Usage`] when none was named, or an option does not apply to it.
+    pub(crate) fn address(&self) -> Result<Address> {
+        let address = match (self.endpoints(), &self.store) {
+            (Some(endpoints), _) => Address::Cluster(endpoints.to_vec()),
+            (None, Some(store)) => Address::parse(store)?,
+            (None, None) => Address::Directory(self.store()?.into()),
+        };
+        if !matches!(address, Address::Directory(_)) && (self.compress || self.index_memory_bytes.is_some()) {
             let text = "--compress and --index-memory-bytes apply to a directory; for a cluster, give them to `serve`";
             return Err(Failure::Usage(text.to_owned()));
         }
-        Ok(url)
+        Ok(address)
     }
 
     /// The options for opening a store.
@@ -356,6 +365,11 @@ impl Global {
             ));
         }
         Ok(key)
+    }
+
+    /// As [`Global::bytes`], for an option that may be absent.
+    pub(crate) fn key(&self, what: &str, argument: Option<&OsStr>) -> Result<Option<Bytes>> {
+        argument.map(|argument| self.bytes(what, argument).map(Bytes::from)).transpose()
     }
 
     /// The bytes that a value stands for, with a note on standard error where more than one reading makes sense.

@@ -11,14 +11,16 @@ pub fn main() -> ExitCode {
     pentad_engine::report_bus_errors();
     let variables: Vec<_> = std::env::vars_os().collect();
     let line = settings::command_line(std::env::args_os().collect(), &variables);
-    exit::report(line.and_then(|line| run(&Arguments::parse_or_exit(&line))))
+    exit::report(line.and_then(|line| run(Arguments::parse_or_exit(&line))))
 }
 
-fn run(arguments: &Arguments) -> Result<()> {
+fn run(mut arguments: Arguments) -> Result<()> {
+    arguments.global.find_endpoints()?;
     let global = &arguments.global;
     match &arguments.verb {
         Verb::Import(arguments) => verbs::import::run(global, arguments),
         Verb::Export(arguments) => verbs::export::run(global, arguments),
+        Verb::Copy(arguments) => verbs::copy::run(global, arguments),
         Verb::Get(arguments) => verbs::get::run(global, arguments),
         Verb::Put(arguments) => verbs::put::run(global, arguments),
         Verb::Del(arguments) => verbs::del::run(global, arguments),

@@ -7,7 +7,8 @@ use std::io;
 use std::path::Path;
 
 use pentad_client::FailureKind;
-use pentad_engine::{Error, ErrorKind};
+use pentad_keyspace::{Error, ErrorKind};
+use pentad_local_backend::keyspace_error;
 
 /// The result of every function in this crate whose error reaches the user.
 pub(crate) type Result<T, E = Failure> = std::result::Result<T, E>;
@@ -30,27 +31,18 @@ pub(crate) enum Failure {
     /// A condition does not hold.
     #[error("{0}")]
     Unmet(String),
-    /// The engine returned an error.
-    #[error("{}", with_hint(.0))]
+    /// The store returned an error, in any place.
+    #[error("{}{}", .0, hint(.0))]
     Store(#[from] Error),
     /// A node of the cluster refused the request, or no node answered.
-    #[error("{}", with_remote_hint(.0))]
+    #[error("{}{}", .0, remote_hint(.0))]
     Remote(#[from] pentad_client::Failure),
     /// There is no store at the path, and this verb does not create one.
     #[error("{0}; `import` and `put` create a store, the other verbs never do")]
-    NoStore(Error),
+    NoStore(pentad_engine::Error),
     /// A node refused a change of the cluster, or could not be reached.
     #[error("{0}")]
     Cluster(String),
-    /// The object store failed, or a store on it refused the request.
-    #[cfg_attr(not(feature = "object"), expect(dead_code, reason = "this build opens no bucket"))]
-    #[error("{text}")]
-    Bucket {
-        /// The message.
-        text: String,
-        /// Whether a write may have taken effect.
-        outcome_unknown: bool,
-    },
     /// The operating system returned an error.
     #[error("{doing}: {error}")]
     Io {
@@ -62,7 +54,7 @@ pub(crate) enum Failure {
     /// `verify` found damage, or damaged data was left out.
     #[error("{0}")]
     Damage(String),
-    /// The work is done, except for files that could not be read.
+    /// The work is done, but a part of the data is missing.
     #[error("{0}")]
     Incomplete(String),
     /// Ctrl-C, SIGTERM or SIGHUP.
@@ -106,13 +98,20 @@ impl Failure {
         }
     }
 
+    /// Whether a store, a namespace or a key does not exist.
+    pub(crate) fn is_missing(&self) -> bool {
+        matches!(self, Self::Absent(_))
+            || matches!(self, Self::Store(e) if e.kind() == ErrorKind::StoreNotFound)
+    }
+
     /// Whether the failed operation may have taken effect.
     pub(crate) fn is_outcome_unknown(&self) -> bool {
         match self {
             Self::Remote(failure) => failure.outcome_unknown,
-            Self::Bucket { outcome_unknown, .. } => *outcome_unknown,
-            // The next open finds out what reached the disk.
-            Self::Store(error) => error.kind() == ErrorKind::Poisoned,
+            Self::Store(error) => {
+                // The next open finds out what reached the disk.
+                error.is_outcome_unknown() || engine_kind(error) == Some(pentad_engine::ErrorKind::Poisoned)
+            }
             Self::Partial { cause, .. } => cause.is_outcome_unknown(),
             _ => false,
         }
@@ -133,37 +132,50 @@ impl From<pentad_cluster_backend::Error> for Failure {
     }
 }
 
+impl From<pentad_engine::Error> for Failure {
+    fn from(error: pentad_engine::Error) -> Self {
+        Self::Store(keyspace_error(error))
+    }
+}
+
 /// Adds advice to the error of a missing store, for verbs that do not create one.
-pub(crate) fn not_there(error: Error) -> Failure {
-    if error.kind() == ErrorKind::StoreNotFound { Failure::NoStore(error) } else { Failure::Store(error) }
+pub(crate) fn not_there(error: pentad_engine::Error) -> Failure {
+    if error.kind() == pentad_engine::ErrorKind::StoreNotFound {
+        Failure::NoStore(error)
+    } else {
+        error.into()
+    }
 }
 
-/// The engine's message, with the next step for errors that are common on the command line.
-fn with_hint(error: &Error) -> String {
-    let hint = match error.kind() {
-        ErrorKind::Locked => {
-            "one process can write to a store at a time; --wait TIME waits longer for the other one"
-        }
-        ErrorKind::Damaged if !error.to_string().contains("`pentad repair`") => {
-            "`pentad verify` lists what is damaged, `pentad repair` copies the rest into a new store"
-        }
-        ErrorKind::Poisoned => "run the command again: opening finds out what reached the disk",
-        ErrorKind::DiskFull => "free some space and run the command again",
-        _ => return error.to_string(),
-    };
-    format!("{error}; {hint}")
+fn engine_kind(error: &Error) -> Option<pentad_engine::ErrorKind> {
+    error.cause().map(pentad_engine::Error::kind)
 }
 
-/// The node's message, with the next step for errors that are common on the command line.
-fn with_remote_hint(failure: &pentad_client::Failure) -> String {
-    let hint = match failure.kind() {
-        _ if failure.required_action.is_some() => return failure.to_string(),
-        _ if failure.outcome_unknown => "look at what is there before you repeat it",
+/// The next step, for errors that are common on the command line.
+fn hint(error: &Error) -> &'static str {
+    use pentad_engine::ErrorKind;
+    match engine_kind(error) {
+        Some(ErrorKind::Locked) => {
+            "; one process can write to a store at a time; --wait TIME waits longer for the other one"
+        }
+        Some(ErrorKind::Damaged) if !error.to_string().contains("`pentad repair`") => {
+            "; `pentad verify` lists what is damaged, `pentad repair` copies the rest into a new store"
+        }
+        Some(ErrorKind::Poisoned) => "; run the command again: opening finds out what reached the disk",
+        Some(ErrorKind::DiskFull) => "; free some space and run the command again",
+        _ => error.cause().map_or("", remote_hint),
+    }
+}
+
+/// The same for the error of a node.
+fn remote_hint(failure: &pentad_client::Failure) -> &'static str {
+    match failure.kind() {
+        _ if failure.required_action.is_some() => "",
+        _ if failure.outcome_unknown => "; look at what is there before you repeat it",
         FailureKind::Unavailable | FailureKind::TimedOut => {
-            "are the nodes running, a majority of them, and can they be reached from here?"
+            "; are the nodes running, a majority of them, and can they be reached from here?"
         }
-        FailureKind::Overloaded => "wait a moment and run the command again",
-        _ => return failure.to_string(),
-    };
-    format!("{failure}; {hint}")
+        FailureKind::Overloaded => "; wait a moment and run the command again",
+        _ => "",
+    }
 }

@@ -6,7 +6,7 @@
 use std::process::ExitCode;
 
 use pentad_client::FailureKind;
-use pentad_engine::ErrorKind;
+use pentad_keyspace::ErrorKind;
 
 use crate::error::{Failure, Result};
 use crate::output::warn;
@@ -42,7 +42,6 @@ fn code(failure: &Failure) -> u8 {
         | Failure::Remote(_)
         | Failure::NoStore(_)
         | Failure::Cluster(_)
-        | Failure::Bucket { .. }
         | Failure::Io { .. }
         | Failure::Damage(_)
         | Failure::Incomplete(_) => STORE,

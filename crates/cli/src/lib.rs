@@ -1,9 +1,9 @@
 //! The `pentad` command. [`main`] parses the arguments, runs one verb, reports errors, and returns an exit
 //! code. `main.rs` calls it; fuzz targets call the parsers.
 //!
-//! This crate connects the shell to `pentad-engine`, which does all storage. `args.rs` defines the arguments,
-//! `verbs/` has one file per verb, `formats/` one file per format of imports and exports, and `exit.rs` the
-//! exit codes.
+//! `args.rs` defines the arguments, `session.rs` opens a directory, a cluster or a bucket as a keyspace of
+//! `pentad-keyspace`, `verbs/` has one file per verb, `formats/` one file per format of imports and exports, and
+//! `exit.rs` the exit codes.
 
 #![forbid(unsafe_code)]
 
@@ -23,6 +23,7 @@ mod interrupt;
 mod json;
 mod loader;
 mod node_directory;
+mod nodes;
 mod notify;
 mod output;
 mod payload;

@@ -9,17 +9,19 @@
 //! [`BYTES_PER_SYNC`] bytes or [`PAUSE_MAX`], whichever comes first.
 
 use std::fmt;
+use std::io::{self, Read};
 use std::time::{Duration, Instant};
 
-use pentad_engine::Expiry;
+use pentad_keyspace::{Batch, Content, Durability, Expiry, Outcome};
 use serde_json::json;
 
-use crate::error::Result;
+use crate::error::{Failure, Result};
 use crate::escape::escape;
 use crate::human::{count, counted};
 use crate::output::Output;
-use crate::payload::Staged;
-use crate::place::{Alter, Change, Changes, Content};
+use crate::payload::stage;
+use crate::place::Place;
+use crate::progress::Progress;
 
 const BATCH_BYTES: u64 = 4 << 20;
 const BATCHES_PER_SYNC: u64 = 8;
@@ -28,7 +30,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The position of an entry in the input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Position {
     /// On this line, counted from 1.
     Line(u64),
     /// In the file with this path inside the tree.
@@ -37,14 +39,17 @@ pub(crate) enum Place {
     Byte(u64),
     /// Under this key of another store.
     Key(bytes::Bytes),
+    /// Under this hash of another store.
+    Hash(u64),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(number) => write!(f, "line {}", count(*number)),
             Self::File(path) => f.write_str(&escape(path)),
             Self::Key(key) => write!(f, "key {}", escape(key)),
+            Self::Hash(hash) => write!(f, "hash {hash:016x}"),
             Self::Byte(offset) => write!(f, "byte {}", count(*offset)),
         }
     }
@@ -62,22 +67,21 @@ pub(crate) struct Loaded {
     /// The last durable commit.
     pub(crate) last: Option<u64>,
     /// The position of the last durable entry.
-    pub(crate) through: Option<Place>,
+    pub(crate) through: Option<Position>,
 }
 
 /// Collects entries and commits them.
 #[derive(Debug)]
 pub(crate) struct Loader<'a> {
-    into: &'a dyn Alter,
+    into: &'a Place,
     rows_per_batch: u64,
     acknowledgements: Option<Output>,
     /// The namespace of the batch; `None` for the keyspace of `into` itself.
     namespace: Option<String>,
-    batch: Box<dyn Changes + 'a>,
+    batch: Batch,
     batch_entries: u64,
     batch_bytes: u64,
-    batch_held: u64,
-    batch_end: Option<Place>,
+    batch_end: Option<Position>,
     durable: Loaded,
     committed: Loaded,
     unsynced_batches: u64,
@@ -89,16 +93,15 @@ pub(crate) struct Loader<'a> {
 impl<'a> Loader<'a> {
     /// Commits at most `rows_per_batch` entries at once, and writes a line of JSON to `acknowledgements`
     /// whenever entries have become durable.
-    pub(crate) fn new(into: &'a dyn Alter, rows_per_batch: u64, acknowledgements: Option<Output>) -> Self {
+    pub(crate) fn new(into: &'a Place, rows_per_batch: u64, acknowledgements: Option<Output>) -> Self {
         Self {
             into,
             rows_per_batch,
             acknowledgements,
             namespace: None,
-            batch: new_batch(into),
+            batch: Batch::new(),
             batch_entries: 0,
             batch_bytes: 0,
-            batch_held: 0,
             batch_end: None,
             durable: Loaded::default(),
             committed: Loaded::default(),
@@ -117,20 +120,26 @@ impl<'a> Loader<'a> {
     pub(crate) fn enter(&mut self, namespace: Option<String>) -> Result<()> {
         if namespace != self.namespace {
             self.commit()?;
+            namespace.iter().try_for_each(|name| self.into.part(name, true).map(drop))?;
             self.namespace = namespace;
         }
         Ok(())
     }
 
-    /// Creates a namespace without entries.
-    pub(crate) fn create_namespace(&mut self, name: &str) -> Result<()> {
-        self.into.changes_in(name)?.commit().map(drop)
+    /// Reads a value for [`Loader::add`]; see [`stage`].
+    pub(crate) fn stage(&self, source: &mut dyn Read, progress: &Progress) -> Result<io::Result<Content>> {
+        stage(&**self.into, source, progress)
     }
 
-    /// Adds an entry from `place` in the input.
-    pub(crate) fn add(&mut self, key: &[u8], value: Staged, expiry: Expiry, place: Place) -> Result<()> {
-        let put = |value| Change::Put { key: key.into(), value, expiry };
-        self.add_change(key.len() as u64, value, put, place)
+    /// Adds an entry from `position` in the input.
+    pub(crate) fn add(
+        &mut self,
+        key: &[u8],
+        value: Content,
+        expiry: Expiry,
+        position: Position,
+    ) -> Result<()> {
+        self.add_with(key, value, position, |batch, value| batch.put_content(key, value, expiry))
     }
 
     /// Adds one entry that may be stored under the hash of its key already. `key` is `None` where it is not known.
@@ -138,36 +147,34 @@ impl<'a> Loader<'a> {
         &mut self,
         hash: u64,
         key: Option<&[u8]>,
-        value: Staged,
-        place: Place,
+        value: Content,
+        position: Position,
     ) -> Result<()> {
-        let put = |value| match key {
-            Some(key) => Change::PutNamed { key: key.into(), value },
-            None => Change::PutHashed { hash, value },
-        };
-        self.add_change(key.map_or(0, |key| key.len() as u64), value, put, place)
+        self.add_with(key.unwrap_or_default(), value, position, |batch, value| match key {
+            Some(key) => batch.delete_with_hashed(key).put_content(key, value, Expiry::Never),
+            None => batch.put_hashed(hash, value),
+        })
     }
 
-    fn add_change<'c>(
+    fn add_with(
         &mut self,
-        key_bytes: u64,
-        value: Staged,
-        change: impl FnOnce(Content) -> Change<'c>,
-        place: Place,
+        key: &[u8],
+        value: Content,
+        position: Position,
+        put: impl FnOnce(&mut Batch, Content) -> &mut Batch,
     ) -> Result<()> {
-        if self.batch_entries > 0 && self.batch_held + value.held_bytes > BATCH_BYTES {
+        // An uploaded value is longer than a batch, so it is committed at once. A cluster would let it expire.
+        if self.batch_bytes + value.length() > BATCH_BYTES {
             self.commit()?;
         }
         if let (0, Some(name)) = (self.batch_entries, &self.namespace) {
-            self.batch = self.into.changes_in(name)?;
-            self.batch.soft();
+            self.batch.in_namespace(name);
         }
-        self.batch.add(change(value.content));
         self.batch_entries += 1;
-        self.batch_bytes += key_bytes + value.length;
-        self.batch_held += key_bytes + value.held_bytes;
-        self.batch_end = Some(place);
-        let full = self.batch_entries >= self.rows_per_batch || self.batch_held >= BATCH_BYTES;
+        self.batch_bytes += key.len() as u64 + value.length();
+        self.batch_end = Some(position);
+        put(&mut self.batch, value);
+        let full = self.batch_entries >= self.rows_per_batch || self.batch_bytes >= BATCH_BYTES;
         if full || self.last_flush.elapsed() >= PAUSE_MAX {
             self.commit()?;
         }
@@ -180,39 +187,42 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// Commits the remaining entries and makes them durable. The loader can be used further.
-    pub(crate) fn settle(&mut self) -> Result<()> {
+    /// Ends the load with the result of feeding it. Makes the entries durable, also after a failure, and adds to the
+    /// failure which entries were imported.
+    pub(crate) fn finish<T>(mut self, fed: Result<T>) -> Result<(Loaded, T)> {
+        let failure = match fed.and_then(|fed| self.settle().map(|()| fed)) {
+            Ok(fed) => return Ok((self.durable, fed)),
+            Err(failure) => failure,
+        };
+        // If a store has failed, the batch is dropped. Earlier ones may still become durable.
+        let settled = if matches!(failure, Failure::Store(_)) { self.sync() } else { self.settle() };
+        let state = match settled {
+            // A closed pipe of acknowledgements has been noticed already.
+            Ok(()) | Err(Failure::ClosedPipe) => self.state(),
+            Err(then) => format!("{}; then: {then}", self.state()),
+        };
+        Err(failure.after(state))
+    }
+
+    fn settle(&mut self) -> Result<()> {
         self.commit()?;
         self.sync()
     }
 
-    /// After a refused commit: makes the earlier commits durable, and drops the entries that were not
-    /// committed.
-    pub(crate) fn salvage(&mut self) -> Result<()> {
-        self.batch = new_batch(self.into);
-        self.batch_entries = 0;
-        self.sync()
-    }
-
-    /// The entries that are durable.
-    pub(crate) fn loaded(&self) -> &Loaded {
-        &self.durable
-    }
-
     /// Which entries were imported and which were not, for the message of a failure.
-    pub(crate) fn state(&self) -> String {
+    fn state(&self) -> String {
         let open = self.committed.entries - self.durable.entries + self.doubtful;
         let counted_open = counted(open, "entry", "entries");
         match &self.durable.through {
             None if open == 0 => "nothing was imported".to_owned(),
             None => format!("no entry is known to be durable; the first {counted_open} may be in"),
-            Some(place) => {
+            Some(position) => {
                 let entries = counted(self.durable.entries, "entry is", "entries are");
                 let rest = match open {
                     0 => "nothing after that is".to_owned(),
                     _ => format!("{counted_open} after that may be in"),
                 };
-                format!("{entries} in and durable, through {place}; {rest}")
+                format!("{entries} in and durable, through {position}; {rest}")
             }
         }
     }
@@ -221,11 +231,16 @@ impl<'a> Loader<'a> {
         if self.batch_entries == 0 {
             return Ok(());
         }
-        let batch = std::mem::replace(&mut self.batch, new_batch(self.into));
+        let mut batch = std::mem::take(&mut self.batch);
+        batch.durability = Durability::Deferred;
+        self.count(self.into.commit_blocking(batch))
+    }
+
+    /// Counts the entries of the batch by the outcome of its commit.
+    fn count(&mut self, outcome: pentad_keyspace::Result<Outcome>) -> Result<()> {
         let entries = std::mem::take(&mut self.batch_entries);
         let bytes = std::mem::take(&mut self.batch_bytes);
-        self.batch_held = 0;
-        let outcome = batch.commit().inspect_err(|failure| {
+        let outcome = outcome.map_err(Failure::from).inspect_err(|failure| {
             if failure.is_outcome_unknown() {
                 self.doubtful = entries;
             }
@@ -244,7 +259,7 @@ impl<'a> Loader<'a> {
         if self.unsynced_batches == 0 {
             return Ok(());
         }
-        self.into.sync()?;
+        pentad_keyspace::wait(self.into.sync())?;
         self.unsynced_batches = 0;
         self.durable = self.committed.clone();
         if let Some(output) = &mut self.acknowledgements {
@@ -253,12 +268,6 @@ impl<'a> Loader<'a> {
         }
         Ok(())
     }
-}
-
-fn new_batch(into: &dyn Alter) -> Box<dyn Changes + '_> {
-    let mut batch = into.changes();
-    batch.soft();
-    batch
 }
 
 #[cfg(test)]

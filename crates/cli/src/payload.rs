@@ -1,86 +1,61 @@
-//! Copies values of any length into and out of a store: short ones through memory, long ones as streams.
+//! Copies values of any length into and out of a store: short ones through memory, long ones piece by piece.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::{self, Read, Write};
+
+use pentad_keyspace::{Blocking, Bytes, Content, Items, Keyspace};
 
 use crate::error::{Failure, Result};
 use crate::interrupt;
-use crate::place::Content;
+use crate::progress::Progress;
 
-/// Longer values are written as streams, in bytes.
+/// Longer values are uploaded, in bytes.
 pub(crate) const STREAM_BYTES_MIN: u64 = 8 << 20;
-const BLOCK_BYTES: usize = 1 << 20;
+const BLOCK_BYTES: u64 = 1 << 20;
 
-/// A value that is ready to be committed.
-#[derive(Debug)]
-pub(crate) struct Staged {
-    /// The value for the commit.
-    pub(crate) content: Content,
-    /// Its length in bytes.
-    pub(crate) length: u64,
-    /// How many of these bytes stay in memory until the commit.
-    pub(crate) held_bytes: u64,
-}
-
-/// Reads `source` to its end. Holds at most [`STREAM_BYTES_MIN`] bytes in memory; a longer value goes to the
-/// stream of `open` at once and becomes visible with the commit. Calls `advance` for every piece.
+/// Reads `source` to its end. Holds at most [`STREAM_BYTES_MIN`] bytes in memory; a longer value goes to `into` at
+/// once and becomes visible with the commit.
 ///
 /// # Errors
 ///
-/// Errors of the source, converted by `broken`; errors of the store; and [`Failure::Interrupted`].
-pub(crate) fn stage<W: Write>(
-    open: impl FnOnce() -> Result<W>,
-    finish: impl FnOnce(W) -> Result<Content>,
+/// The outer error is that of the store, or [`Failure::Interrupted`]. The inner error is that of the source.
+pub(crate) fn stage(
+    into: &dyn Keyspace,
     source: &mut dyn Read,
-    broken: &dyn Fn(std::io::Error) -> Failure,
-    advance: &dyn Fn(u64),
-) -> Result<Staged> {
-    let mut start = Vec::new();
-    (&mut *source).take(STREAM_BYTES_MIN + 1).read_to_end(&mut start).map_err(broken)?;
-    let mut length = start.len() as u64;
-    advance(length);
-    if length <= STREAM_BYTES_MIN {
-        return Ok(Staged { content: Content::Bytes(start.into()), length, held_bytes: length });
-    }
-    let mut stream = open()?;
-    let refused = |error| Failure::Io { doing: "cannot write to the store".to_owned(), error };
-    stream.write_all(&start).map_err(refused)?;
-    let mut block = start;
-    block.truncate(BLOCK_BYTES);
-    block.shrink_to_fit();
+    progress: &Progress,
+) -> Result<io::Result<Content>> {
+    let mut read = |bytes| {
+        let mut block = Vec::new();
+        source.take(bytes).read_to_end(&mut block)?;
+        progress.add(block.len() as u64);
+        Ok(block)
+    };
+    let mut next = match read(STREAM_BYTES_MIN + 1) {
+        Ok(start) if start.len() as u64 > STREAM_BYTES_MIN => Ok(start),
+        whole => return Ok(whole.map(Content::from)),
+    };
+    let mut upload = into.upload()?;
     loop {
+        match next {
+            Ok(block) if block.is_empty() => return Ok(Ok(upload.finish()?.into())),
+            Ok(block) => upload.write(&block)?,
+            Err(error) => return Ok(Err(error)),
+        }
         interrupt::check()?;
-        let read = match source.read(&mut block) {
-            Ok(0) => break,
-            Ok(read) => read,
-            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            Err(error) => return Err(broken(error)),
-        };
-        stream.write_all(&block[..read]).map_err(refused)?;
-        length += read as u64;
-        advance(read as u64);
+        next = read(BLOCK_BYTES);
     }
-    Ok(Staged { content: finish(stream)?, length, held_bytes: 0 })
 }
 
-/// Copies a stored value to `target`, block by block, and returns the number of bytes. `broken` converts
-/// errors of the value, `refused` errors of the target.
+/// Copies the value of `key` to `target`, and returns the number of bytes. `refused` converts errors of the target.
 pub(crate) fn copy_out(
-    value: &mut dyn Read,
+    key: &[u8],
+    value: Items<Bytes>,
     target: &mut dyn Write,
-    broken: &dyn Fn(std::io::Error) -> Failure,
-    refused: &dyn Fn(std::io::Error) -> Failure,
+    refused: &dyn Fn(io::Error) -> Failure,
 ) -> Result<u64> {
-    let mut block = vec![0; BLOCK_BYTES];
-    let mut length = 0;
-    loop {
+    Blocking(value).try_fold(0, |length, piece| {
         interrupt::check()?;
-        let read = match value.read(&mut block) {
-            Ok(0) => return Ok(length),
-            Ok(read) => read,
-            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            Err(error) => return Err(broken(error)),
-        };
-        target.write_all(&block[..read]).map_err(refused)?;
-        length += read as u64;
-    }
+        let piece = piece.map_err(|error| Failure::value(&pentad_keyspace::escape_key(key), error.into()))?;
+        target.write_all(&piece).map_err(refused)?;
+        Ok(length + piece.len() as u64)
+    })
 }

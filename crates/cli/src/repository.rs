@@ -5,10 +5,11 @@
 use std::path::Path;
 
 use pentad_engine::{Backups, Options};
+use pentad_keyspace::Address;
 
 use crate::args::Global;
-use crate::bucket::{Mount, url_of};
-use crate::error::Result;
+use crate::bucket::Mount;
+use crate::error::{Failure, Result};
 
 /// The place of backups.
 pub(crate) struct Repository<'a> {
@@ -21,7 +22,15 @@ pub(crate) struct Repository<'a> {
 impl<'a> Repository<'a> {
     /// The repository at a path or URL. `create` allows a new one.
     pub(crate) fn at(global: &Global, path: &'a Path, create: bool) -> Result<Self> {
-        let mount = url_of(path).map(|url| Mount::open(url, create)).transpose()?;
+        let mount = match Address::parse(path)? {
+            Address::Directory(_) => None,
+            Address::Bucket(url) => Some(Mount::open(&url, create)?),
+            Address::Cluster(_) => {
+                let text =
+                    "backups are kept in a directory or a bucket, not at a pentad:// URL; see `pentad copy`";
+                return Err(Failure::Usage(text.to_owned()));
+            }
+        };
         let options = match &mount {
             Some(mount) => mount.attach(global.options()),
             None => global.options(),

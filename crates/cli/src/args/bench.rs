@@ -13,7 +13,7 @@ Workloads of YCSB:
   b  95 % reads, 5 % updates           e  95 % scans of up to 100 rows, 5 % inserts
   c  reads only                        f  50 % reads, 50 % read-modify-writes
 
---store names a new directory on the disk to measure. In a cluster the rows go into a new
+--store names a new directory on the disk to measure. In a cluster or a bucket the rows go into a new
 namespace, and their commits push older ones out of the batch log. Both are removed at the end,
 also after Ctrl-C.
 
@@ -53,7 +53,7 @@ pub(crate) struct BenchArgs {
     /// The choice of rows: zipfian, latest or uniform [default: as in the workload]
     #[arg(long, value_name = "NAME", value_parser = distribution)]
     pub(crate) distribution: Option<Distribution>,
-    /// With --store: do not wait for the disk after each write
+    /// In a directory: do not wait for the disk after each write
     #[arg(long)]
     pub(crate) no_sync: bool,
     /// With --endpoints: linearizable, lease or eventual [default: linearizable]

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use pentad_client::Consistency;
+use pentad_keyspace::{Address, Consistency};
 
 use super::Global;
 use super::limits::LimitArgs;
@@ -204,6 +204,16 @@ pub(crate) enum ClusterVerb {
 }
 
 impl Global {
+    /// Lets `--store pentad://…` stand for `--endpoints` in every verb.
+    pub(crate) fn find_endpoints(&mut self) -> Result<()> {
+        if let Some(Address::Cluster(endpoints)) = self.store.as_ref().map(Address::parse).transpose()?
+            && self.endpoints.is_empty()
+        {
+            self.endpoints = endpoints;
+        }
+        Ok(())
+    }
+
     /// The nodes of a cluster, if one was named in the place of a directory.
     pub(crate) fn endpoints(&self) -> Option<&[String]> {
         (!self.endpoints.is_empty()).then_some(&*self.endpoints)

@@ -137,7 +137,7 @@ The output of `scan` is tsv with escapes, which --escaped reads:
   pentad --store demo scan > rows.tsv
   pentad --store copy import rows.tsv --escaped
 
-A URL as PATH is a store on object storage. Its entries are copied as of one commit, with their deadlines:
+A URL as PATH is a cluster or a store on object storage. Its own keyspace is copied as of one commit; `pentad copy` takes all:
   pentad --store demo import s3://bucket/demo
 
 An existing key gets the new value. Keys that the input does not contain do not change.
@@ -164,7 +164,7 @@ writes to standard output.
 A spreadsheet runs a cell of tsv or csv that begins with =, +, - or @ as a formula, unless it is a number. The export warns of
 such cells. --formulas-as-text puts an apostrophe before them, and the same option of import takes it off.
 
-A URL as PATH is a store on object storage, which is created. It gets the entries with their deadlines, batch by batch:
+A URL as PATH is a cluster or a store on object storage. It gets the entries with their deadlines, as by `pentad copy`:
   pentad --store demo export s3://bucket/demo
 
 If a format cannot hold an entry, the export stops and names the key:

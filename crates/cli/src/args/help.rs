@@ -5,6 +5,7 @@ Keys and values are bytes. The output shows unprintable bytes as \\xNN (hexadeci
 command line are read the same way. Values are stored as typed; `pentad put --help` describes the one exception. --raw
 turns \\xNN and \\\\ off everywhere.
 
+--store pentad://HOST:PORT,HOST:PORT is a cluster, the same as --endpoints HOST:PORT,HOST:PORT.
 --store s3://BUCKET/PREFIX (also gs://, az://) is a store on object storage, in a build with the feature s3, gcs or azure.
 Credentials come from the environment. A verb that writes shuts out any other program that writes to this store.
 
@@ -27,7 +28,7 @@ Shows each commit that changes a watched key, once and in order. A put shows its
 shown.
 
 With --endpoints the command follows new commits until --limit or Ctrl-C, also when nodes fail. To continue later, pass the next
-sequence with --from. With --store it ends with the last commit, because only one process can write to a directory. A program
+sequence with --from. In a directory or a bucket it ends with the last commit. A program
 follows its own store with `Store::watch`.
 
 With --json, one object for each commit: {\"sequence\", \"time\" (RFC 3339), \"time_ns\" (since 1970), \"changes\": [{\"op\": \"put\",
@@ -41,8 +42,8 @@ With --json, one object: {\"keys\", \"sequence\", \"oldest_batch\" (null if no c
 \"index_bytes\", \"checkpoint_bytes\" (0 without a checkpoint), \"checkpoint_age_bytes\", \"checkpoint_failure\" (or null),
 \"unfinished_tail_bytes\", \"namespaces_fault\" (why some namespaces are unknown, or null), \"scrub\": null without a scrub, or
 {\"bytes_per_second\", \"done_bytes\", \"total_bytes\", \"passes\", \"last_pass_ns\" (null before the first pass), \"found\",
-\"findings\": like \"damage\" of verify}}. With --endpoints only \"keys\", \"sequence\", \"oldest_batch\", \"oldest_readable\" and
-\"namespaces_fault\"; the other figures differ between nodes. In a bucket only the first three.";
+\"findings\": like \"damage\" of verify}}. In a cluster or a bucket only \"keys\", \"sequence\", \"oldest_batch\", \"oldest_readable\" and
+\"namespaces_fault\".";
 
 pub(super) const PRUNE: &str = "\
 No entry changes. `log`, `watch` and --at can no longer go back to the pruned commits, and compaction can free their space:

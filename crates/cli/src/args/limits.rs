@@ -1,7 +1,8 @@
-//! Limits on the resources that clients can use on a node.
+//! Limits on the resources of a node.
 
 use clap::{Args, value_parser};
 use pentad_cluster_backend::NodeBuilder;
+use pentad_engine::Retention;
 
 /// Limits of `serve`.
 #[derive(Args, Clone, Copy, Debug)]
@@ -22,13 +23,25 @@ pub(crate) struct LimitArgs {
     /// Calls a second of one token; more are refused [default: no limit]
     #[arg(long, value_name = "CALLS", value_parser = value_parser!(u32).range(1..))]
     calls_per_token_max: Option<u32>,
+    /// Bytes of the batch log to retain, or `all` until `prune`; the node records it [default: 64 MiB]
+    #[arg(long, value_name = "BYTES", value_parser = retention)]
+    retention: Option<Retention>,
+}
+
+fn retention(text: &str) -> Result<Retention, &'static str> {
+    match text {
+        "all" => Ok(Retention::All),
+        bytes => bytes.parse().map(Retention::Bytes).map_err(|_| "write `all` or a number of bytes"),
+    }
 }
 
 impl LimitArgs {
     /// A node with these limits.
     pub(crate) fn apply(self, builder: NodeBuilder) -> NodeBuilder {
         let size = |number: u32| usize::try_from(number).unwrap_or(usize::MAX);
-        builder
+        self.retention
+            .into_iter()
+            .fold(builder, NodeBuilder::retention)
             .connections_max(size(self.connections_max))
             .streams_max(self.streams_max)
             .call_bytes_max(self.call_bytes_max)

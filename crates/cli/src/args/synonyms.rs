@@ -10,13 +10,14 @@ use clap::{CommandFactory as _, Parser as _};
 use super::Arguments;
 
 /// Each verb, and its names elsewhere.
-const SYNONYMS: [(&str, &[&str]); 6] = [
+const SYNONYMS: [(&str, &[&str]); 7] = [
     ("put", &["set", "add", "insert", "write"]),
     ("get", &["cat", "read"]),
     ("del", &["rm", "remove", "delete"]),
     ("scan", &["list", "ls", "keys", "range"]),
     ("import", &["load"]),
     ("export", &["dump"]),
+    ("copy", &["cp", "move", "mv", "migrate"]),
 ];
 
 impl Arguments {

@@ -1,13 +1,12 @@
 //! Refuses URLs in a build without object storage, and says how to get one with it.
 
+use std::sync::Arc;
+
 use pentad_engine::Options;
+use pentad_keyspace::Keyspace;
 
 use crate::error::{Failure, Result};
-use crate::place::{Alter, Look};
-
-/// A long value in a bucket. This build has none.
-#[derive(Debug)]
-pub(crate) enum Upload {}
+use crate::session::Access;
 
 /// Backups in a bucket. This build has none.
 pub(crate) enum Mount {}
@@ -26,15 +25,7 @@ impl Mount {
     }
 }
 
-pub(crate) fn look<T>(url: &str, _: impl FnOnce(&dyn Look) -> Result<T>) -> Result<T> {
-    Err(refusal(url))
-}
-
-pub(crate) fn alter<T>(url: &str, _create: bool, _: impl FnOnce(&dyn Alter) -> Result<T>) -> Result<T> {
-    Err(refusal(url))
-}
-
-pub(crate) fn has_entries(url: &str) -> Result<bool> {
+pub(crate) fn open(url: &str, _: Access) -> Result<Arc<dyn Keyspace>> {
     Err(refusal(url))
 }
 

@@ -2,24 +2,14 @@
 //!
 //! Without the feature `object`, `disabled.rs` has the same functions, and they refuse every URL.
 
-#[cfg(feature = "object")]
-mod alter;
 #[cfg(not(feature = "object"))]
 mod disabled;
-#[cfg(feature = "object")]
-mod look;
 #[cfg(feature = "object")]
 mod mount;
 #[cfg(feature = "object")]
 mod open;
-mod url;
 
 #[cfg(not(feature = "object"))]
-pub(crate) use disabled::{Mount, Upload, alter, has_entries, look};
-pub(crate) use url::url_of;
+pub(crate) use disabled::{Mount, open};
 #[cfg(feature = "object")]
-pub(crate) use {
-    mount::Mount,
-    open::{alter, has_entries, look},
-    pentad_object_backend::Staged as Upload,
-};
+pub(crate) use {mount::Mount, open::open};

@@ -1,18 +1,17 @@
 //! Opens a store on object storage for one verb.
 //!
 //! Invariant: a reading verb writes nothing to the bucket, and does not disturb the writer. A writing
-//! verb becomes the writer, and closes the store at its end.
+//! verb becomes the writer.
 
 use std::env;
+use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_object_backend::{Error, ErrorKind, ObjectOptions};
+use pentad_keyspace::Keyspace;
+use pentad_object_backend::{Error, ObjectOptions};
 
-use super::alter::BucketAlter;
-use super::look::BucketLook;
 use crate::error::{Failure, Result};
-use crate::output::warn;
-use crate::place::{Alter, Look};
+use crate::session::Access;
 
 /// How often a writing verb looks for tables to compact. The verb waits if there are too many.
 const REFRESH: Duration = Duration::from_millis(200);
@@ -26,40 +25,18 @@ pub(super) fn options(url: &str) -> Result<ObjectOptions> {
     Ok(ObjectOptions::new().machine_credentials(machine).refresh(REFRESH))
 }
 
-/// Runs `work` on the store as of its last durable commit.
-pub(crate) fn look<T>(url: &str, work: impl FnOnce(&dyn Look) -> Result<T>) -> Result<T> {
-    work(&BucketLook { view: options(url)?.open_snapshot(url)?, url })
-}
-
-/// Whether there is a store with entries at `url`.
-pub(crate) fn has_entries(url: &str) -> Result<bool> {
-    match options(url)?.open_snapshot(url) {
-        Err(error) if error.kind() == ErrorKind::StoreNotFound => Ok(false),
-        view => Ok(!view?.is_empty()?),
-    }
-}
-
-/// Runs `work` on the store, as its only writer.
-pub(crate) fn alter<T>(url: &str, create: bool, work: impl FnOnce(&dyn Alter) -> Result<T>) -> Result<T> {
-    let backend = options(url)?.create(create).open(url)?;
-    let result = work(&BucketAlter(backend.store()));
-    // The verb has waited for its commits. A failure here would make a script repeat them.
-    if let Err(error) = backend.close() {
-        warn(&format!("the store did not close cleanly, but keeps all acknowledged commits: {error}"));
-    }
-    result
+/// Opens the store as its only writer, or for reading as of its last durable commit.
+pub(crate) fn open(url: &str, access: Access) -> Result<Arc<dyn Keyspace>> {
+    Ok(match access {
+        Access::Read | Access::History | Access::Damaged => options(url)?.open_snapshot(url)?.keyspace(),
+        Access::Write | Access::Create => {
+            options(url)?.create(access == Access::Create).open(url)?.keyspace()
+        }
+    })
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let text = error.to_string();
-        match error.kind() {
-            ErrorKind::InvalidInput => Self::Usage(text),
-            ErrorKind::Damaged => Self::Damage(text),
-            kind => Self::Bucket {
-                text,
-                outcome_unknown: matches!(kind, ErrorKind::Unavailable | ErrorKind::Fenced),
-            },
-        }
+        Self::Store(error.into())
     }
 }

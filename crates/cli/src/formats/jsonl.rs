@@ -11,7 +11,7 @@ use std::io::{self, BufRead, Write};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pentad_engine::{Expiry, Timestamp};
+use pentad_keyspace::Expiry;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -136,10 +136,10 @@ impl Fields {
         };
         let expiry = match take(&mut members, "expires_ns").map(RawValue::get) {
             None | Some("null") => Expiry::Never,
-            Some(time) => Expiry::At(Timestamp(
+            Some(time) => Expiry::At(
                 time.parse()
                     .map_err(|_| "\"expires_ns\" must be a whole number of nanoseconds since 1970")?,
-            )),
+            ),
         };
         for other in members.keys().filter(|_| !self.choice.row_as_json) {
             if !self.choice.is_made() {
@@ -157,7 +157,7 @@ impl Fields {
 
     fn namespace(&self, name: &RawValue) -> Result<String, String> {
         if !self.takes_namespaces {
-            return Err("this row names a namespace of its own, so it can go neither into --namespace nor into a bucket".to_owned());
+            return Err("this row names a namespace of its own, so it cannot go into --namespace".to_owned());
         }
         match serde_json::from_str::<String>(name.get()) {
             Ok(name) if (1..=NAMESPACE_BYTES_MAX).contains(&name.len()) => Ok(name),
@@ -290,10 +290,7 @@ mod tests {
         let first = rows.next_row().unwrap().unwrap();
         assert_eq!((&first.key[..], &first.value[..], first.line), (&b"k"[..], "é\n".as_bytes(), 2));
         let second = rows.next_row().unwrap().unwrap();
-        assert_eq!(
-            (&second.key[..], second.expiry, second.line),
-            (&b"\xff"[..], Expiry::At(Timestamp(7)), 4)
-        );
+        assert_eq!((&second.key[..], second.expiry, second.line), (&b"\xff"[..], Expiry::At(7), 4));
         assert!(rows.next_row().unwrap().is_none());
     }
 

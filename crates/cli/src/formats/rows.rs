@@ -7,7 +7,8 @@
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read as _, Write};
 
-use pentad_engine::{Expiry, Timestamp};
+use pentad_engine::Timestamp;
+use pentad_keyspace::Expiry;
 
 use crate::decode::Undecodable;
 use crate::escape::{escape_into, unescape};

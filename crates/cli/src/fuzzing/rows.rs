@@ -5,8 +5,9 @@
 
 use std::io::{BufRead, BufReader, Cursor};
 
+use pentad_engine::Timestamp;
 use pentad_engine::fuzzing::Source;
-use pentad_engine::{Expiry, Timestamp};
+use pentad_keyspace::Expiry;
 
 use crate::formats::{Choice, Dialect, Entry, Format, Row, RowError, WriteError, reader, writer};
 
@@ -90,7 +91,7 @@ pub(super) fn write(source: &mut Source<'_>) {
         let length = usize::from(source.byte() % 64);
         let value = source.take(length).to_vec();
         let ends = format == Format::Jsonl && source.byte() % 2 == 1;
-        let expiry = if ends { Expiry::At(Timestamp(source.number())) } else { Expiry::Never };
+        let expiry = if ends { Expiry::At(source.number()) } else { Expiry::Never };
         rows.push(Row { expiry, ..Row::new(key, value, line) });
     }
     if let Ok(text) = written(format, dialect, &rows) {
@@ -148,7 +149,7 @@ fn written(format: Format, dialect: Dialect, rows: &[Row]) -> Result<Vec<u8>, St
 
 fn deadline(row: &Row) -> Option<Timestamp> {
     match row.expiry {
-        Expiry::At(time) => Some(time),
+        Expiry::At(time) => Some(Timestamp(time)),
         _ => None,
     }
 }

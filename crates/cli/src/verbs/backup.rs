@@ -12,7 +12,7 @@ use crate::interrupt;
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::repository::Repository;
-use crate::session;
+use crate::session::{self, Access};
 use crate::time::rfc3339;
 
 /// Takes a backup, and removes old ones if the user asked for that.
@@ -22,7 +22,7 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
     let progress = Progress::new("backing up", Some(0));
     let taken = match global.endpoints() {
         Some(endpoints) => of_cluster::take(global, endpoints, &to, &progress),
-        None => session::read_with(global, &to.options, |store| {
+        None => session::files(global, to.options.clone(), Access::Read, |store| {
             let taken = store.backup(to.path, &mut |done| {
                 progress.set(done.done_bytes, done.total_bytes);
                 interrupt::flow()

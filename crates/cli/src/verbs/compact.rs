@@ -11,10 +11,10 @@ use crate::args::{CompactArgs, Global};
 use crate::error::{Failure, Result};
 use crate::human;
 use crate::interrupt;
+use crate::nodes::Nodes;
 use crate::output::{Output, warn};
-use crate::place::Nodes;
 use crate::progress::Progress;
-use crate::session;
+use crate::session::{self, Access};
 
 /// Compacts the store, or the store of each named node, and prints the result. Fails if damage prevented some of
 /// the work.
@@ -25,7 +25,7 @@ pub(crate) fn run(global: &Global, arguments: &CompactArgs) -> Result<()> {
     let path = global.store()?;
     interrupt::watch()?;
     let progress = Progress::new("compacting", Some(0));
-    let done = session::change(global, |store| {
+    let done = session::files(global, global.options(), Access::Write, |store| {
         let pruned = if arguments.prune { store.prune(store.sequence().next())? } else { 0 };
         let report = store.compact_with(&mut |done| {
             progress.set(done.done_bytes, done.total_bytes);

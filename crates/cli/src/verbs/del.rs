@@ -1,11 +1,9 @@
 //! `del`: deletes keys in one commit and reports missing ones.
 
 use std::collections::HashSet;
-use std::ffi::OsString;
 use std::ops::Bound;
 
-use pentad_client::ErrorCode;
-use pentad_engine::escape_key;
+use pentad_keyspace::{At, Batch, ErrorKind, KeyRange, Lookup, Outcome, escape_key, wait};
 use serde_json::{Map, Value, json};
 
 use crate::args::{DelArgs, Global};
@@ -13,8 +11,8 @@ use crate::error::{Failure, Result};
 use crate::human;
 use crate::json::insert_bytes;
 use crate::output::Output;
-use crate::place::{Alter, Change};
-use crate::session;
+use crate::place::Place;
+use crate::session::{self, Access};
 
 /// Deletes the existing keys. Fails if some were missing.
 pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
@@ -24,14 +22,14 @@ pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
     let mut keys = arguments.keys.iter().map(|key| global.bytes("key", key)).collect::<Result<Vec<_>>>()?;
     let mut seen = HashSet::new();
     keys.retain(|key| seen.insert(key.clone()));
-    session::alter(global, |place| {
+    session::open(global, Access::Write, |place| {
         let found = find_absent(place, &keys)?;
-        let mut changes = place.changes();
+        let mut batch = Batch::new();
         for key in keys.iter().filter(|key| found.as_ref().is_none_or(|absent| !absent.contains(key))) {
-            changes.add(Change::Delete { key: key.into() });
+            batch.delete(key);
         }
-        let done = if changes.len() == 0 { None } else { Some(changes.commit()?) };
-        let (deleted, sequence) = done.map_or((0, None), |done| (done.deleted, done.sequence));
+        let Outcome { deleted, sequence, .. } =
+            if batch.is_empty() { Outcome::default() } else { place.commit_blocking(batch)? };
         let absent_count = (keys.len() as u64).saturating_sub(deleted);
         let absent = found.or_else(|| match (absent_count, deleted) {
             (0, _) => Some(HashSet::new()),
@@ -54,7 +52,7 @@ pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
         let Some(absent) = absent else {
             return Err(Failure::Absent(format!(
                 "{} lacked {absent_count} of these keys; naming them needs the scope read",
-                place.name()
+                place.shown
             )));
         };
         if absent.is_empty() {
@@ -62,52 +60,45 @@ pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
         }
         let shown: Vec<_> = absent.iter().map(|key| escape_key(key)).collect();
         let what = if shown.len() == 1 { "is no key" } else { "are no keys" };
-        Err(Failure::Absent(format!("there {what} {} in {}", shown.join(", "), place.name())))
+        Err(Failure::Absent(format!("there {what} {} in {}", shown.join(", "), place.shown)))
     })
 }
 
 /// The keys that do not exist. `None` if only the commit can count them, because the token may not read or
 /// because there is just one.
-fn find_absent<'k>(place: &dyn Alter, keys: &'k [Vec<u8>]) -> Result<Option<HashSet<&'k Vec<u8>>>> {
+fn find_absent<'k>(place: &Place, keys: &'k [Vec<u8>]) -> Result<Option<HashSet<&'k Vec<u8>>>> {
     if keys.len() == 1 {
         return Ok(None);
     }
     // Nobody else writes to an open store, so a key that is missing now is missing at the commit. In a
     // cluster it was missing a moment before.
-    let mut absent = HashSet::new();
-    for key in keys {
-        match place.contains(key) {
-            Ok(true) => {}
-            Ok(false) => drop(absent.insert(key)),
-            Err(Failure::Remote(failure))
-                if failure.code == i32::from(ErrorCode::StoragePermissionDenied) =>
-            {
-                return Ok(None);
+    let absent = wait(async {
+        let (view, mut absent) = (place.view(At::NOW).await?, HashSet::new());
+        for key in keys {
+            if view.info(Lookup::Key(key)).await?.is_none() {
+                absent.insert(key);
             }
-            Err(failure) => return Err(failure),
         }
+        Ok::<_, pentad_keyspace::Error>(absent)
+    });
+    match absent {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),
+        absent => Ok(Some(absent?)),
     }
-    Ok(Some(absent))
 }
 
 /// Deletes all keys that match the options, and prints how many they were.
 fn delete_range(global: &Global, arguments: &DelArgs) -> Result<()> {
-    let bytes = |what: &str, argument: &Option<OsString>| -> Result<Option<Vec<u8>>> {
-        argument.as_deref().map(|argument| global.bytes(what, argument)).transpose()
-    };
-    let change = match bytes("--prefix", &arguments.prefix)? {
-        Some(prefix) => Change::DeletePrefix { prefix: prefix.into() },
-        None => {
-            let from = bytes("--from", &arguments.from)?.map_or(Bound::Unbounded, Bound::Included);
-            let to = bytes("--to", &arguments.to)?.map_or(Bound::Unbounded, Bound::Included);
-            Change::DeleteRange { bounds: (from, to) }
-        }
-    };
-    let done = session::alter(global, |place| {
-        let mut changes = place.changes();
-        changes.add(change);
-        changes.commit()
-    })?;
+    let bound = |key: Option<_>| key.map_or(Bound::Unbounded, Bound::Included);
+    let mut batch = Batch::new();
+    batch.delete_range(match global.key("--prefix", arguments.prefix.as_deref())? {
+        Some(prefix) => KeyRange::prefix(prefix),
+        None => KeyRange {
+            start: bound(global.key("--from", arguments.from.as_deref())?),
+            end: bound(global.key("--to", arguments.to.as_deref())?),
+        },
+    });
+    let done = session::open(global, Access::Write, |place| Ok(place.commit_blocking(batch)?))?;
     let mut output = Output::new();
     if global.json {
         output.json(&json!({ "deleted": done.deleted, "absent": [], "sequence": done.sequence }))?;

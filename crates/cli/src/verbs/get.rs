@@ -1,9 +1,9 @@
 //! `get`: writes the value of a key to standard output, byte for byte and with bounded memory.
 
-use pentad_engine::escape_key;
+use pentad_keyspace::{Lookup, wait};
 
 use crate::args::{GetArgs, Global};
-use crate::error::{Failure, Result};
+use crate::error::Result;
 use crate::json::write_row;
 use crate::output::{Output, failure};
 use crate::payload::copy_out;
@@ -12,18 +12,16 @@ use crate::session;
 /// Writes the value to standard output.
 pub(crate) fn run(global: &Global, arguments: &GetArgs) -> Result<()> {
     let key = global.bytes("key", &arguments.key)?;
-    session::look(global, arguments.reading, arguments.as_of, |place| {
-        let shown = escape_key(&key);
-        let absent = || Failure::Absent(format!("there is no key {shown} in {}", place.name()));
+    session::read(global, arguments.reading, arguments.as_of, |place| {
+        let absent = || place.lacks("key", &key);
         let mut output = Output::new();
         if global.json {
-            let value = place.value(&key)?.ok_or_else(absent)?;
+            let value = wait(place.held()?.get(Lookup::Key(&key)))?.ok_or_else(absent)?;
             output.with(|out| write_row(out, &key, Some(&value), None))?;
             return output.finish();
         }
-        let mut value = place.reader(&key)?.ok_or_else(absent)?;
-        let broken = |error| Failure::value(&shown, error);
-        copy_out(&mut value, output.stream(), &broken, &failure)?;
+        let value = place.pieces(Lookup::Key(&key))?.ok_or_else(absent)?;
+        copy_out(&key, value, output.stream(), &failure)?;
         output.finish()
     })
 }

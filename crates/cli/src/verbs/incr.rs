@@ -1,27 +1,27 @@
 //! `incr`: adds to a number.
 
-use pentad_engine::{Expect, Expiry};
+use pentad_keyspace::{Batch, Consistency, Expect, Expiry, Lookup, wait};
 use serde_json::json;
 
 use crate::args::{Global, IncrArgs};
 use crate::error::Result;
 use crate::output::Output;
-use crate::place::Change;
-use crate::session;
+use crate::session::{self, Access};
 
 /// Adds and prints the sum.
 pub(crate) fn run(global: &Global, arguments: &IncrArgs) -> Result<()> {
     let key = global.bytes("key", &arguments.key)?;
-    let done = session::alter_or_create(global, |place| {
+    let done = session::open(global, Access::Create, |place| {
         loop {
-            let deadline = if arguments.keep_ttl { place.deadline(&key)? } else { None };
-            let mut changes = place.changes();
-            changes.add(Change::Increment { key: key.as_slice().into(), by: arguments.by });
-            if let Some(deadline) = deadline {
-                changes.require(&key, Expect::Present);
-                changes.add(Change::SetExpiry { key: key.as_slice().into(), expiry: Expiry::At(deadline) });
+            let mut batch = Batch::new();
+            batch.increment(&key, arguments.by);
+            if arguments.keep_ttl
+                && let Some(info) = wait(place.info(Lookup::Key(&key), Consistency::Linearizable))?
+                && let Some(deadline) = info.deadline
+            {
+                batch.when(&key, Expect::Present).set_expiry(&key, Expiry::At(deadline));
             }
-            let done = changes.commit()?;
+            let done = place.commit_blocking(batch)?;
             // Otherwise the entry has expired since it was read. The next attempt creates a new one without a
             // deadline.
             if done.applied {

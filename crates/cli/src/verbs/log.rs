@@ -1,16 +1,17 @@
 //! `log`: lists the retained commits, oldest first, including those that changed nothing in the selected
 //! keyspace.
 
+use pentad_engine::Timestamp;
+use pentad_keyspace::{Blocking, Commit, wait};
 use serde_json::{Map, Value, json};
 
-use crate::args::{AsOf, Global, LogArgs, Reading};
+use crate::args::{Global, LogArgs};
 use crate::error::Result;
 use crate::escape::escape;
 use crate::human::counted;
 use crate::json::insert_bytes;
 use crate::output::{Output, warn};
-use crate::place::Commit;
-use crate::session;
+use crate::session::{self, Access};
 use crate::time::rfc3339;
 
 /// How many keys a line shows; further ones are only counted.
@@ -18,8 +19,8 @@ const KEYS_SHOWN: usize = 3;
 
 /// Lists commits.
 pub(crate) fn run(global: &Global, arguments: &LogArgs) -> Result<()> {
-    session::look(global, Reading::default(), AsOf::default(), |place| {
-        let Some(oldest) = place.oldest_commit()? else {
+    session::open(global, Access::Read, |place| {
+        let Some(oldest) = place.extent()?.oldest_commit else {
             return Ok(());
         };
         let from = arguments.from.unwrap_or(oldest);
@@ -27,16 +28,16 @@ pub(crate) fn run(global: &Global, arguments: &LogArgs) -> Result<()> {
             warn(&format!("commits before {oldest} are no longer retained"));
         }
         let mut output = Output::new();
-        place.log(from.max(oldest), &mut |commit| {
-            if global.json { output.json(&object(&commit)) } else { output.line(&line(&commit)) }
-        })?;
+        for commit in Blocking(wait(place.commits(from.max(oldest)))?) {
+            if global.json { output.json(&object(&commit?)) } else { output.line(&line(&commit?)) }?;
+        }
         output.finish()
     })
 }
 
 fn line(commit: &Commit) -> String {
     let changes = counted(commit.changes.len() as u64, "change", "changes");
-    let mut line = format!("{}\t{}\t{changes}", commit.sequence, rfc3339(commit.time));
+    let mut line = format!("{}\t{}\t{changes}", commit.sequence, rfc3339(Timestamp(commit.time)));
     for (index, change) in commit.changes.iter().take(KEYS_SHOWN).enumerate() {
         line.push(if index == 0 { '\t' } else { ' ' });
         line.push(if change.value.is_some() { '+' } else { '-' });
@@ -69,8 +70,8 @@ fn object(commit: &Commit) -> Value {
         .collect();
     json!({
         "sequence": commit.sequence,
-        "time": rfc3339(commit.time),
-        "time_ns": commit.time.0,
+        "time": rfc3339(Timestamp(commit.time)),
+        "time_ns": commit.time,
         "changes": changes,
     })
 }

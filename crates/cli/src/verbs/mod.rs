@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 pub(crate) mod compact;
 pub(crate) mod completions;
 pub(crate) mod config;
+pub(crate) mod copy;
 pub(crate) mod del;
 pub(crate) mod expire;
 pub(crate) mod export;

@@ -1,26 +1,25 @@
 //! `namespaces`: lists the namespaces of a store, or drops one.
 
-use pentad_engine::escape_key;
+use pentad_keyspace::{Batch, Namespaces, escape_key, wait};
 use serde_json::json;
 
-use crate::args::{AsOf, Global, NamespacesArgs, Reading};
-use crate::error::{Failure, Result};
+use crate::args::{Global, NamespacesArgs};
+use crate::error::Result;
 use crate::escape::escape;
 use crate::output::{Output, warn};
-use crate::session;
+use crate::session::{self, Access};
 
 /// Lists the names, or drops one.
 pub(crate) fn run(global: &Global, arguments: &NamespacesArgs) -> Result<()> {
     match &arguments.drop {
         None => list(global),
-        Some(_) if global.bucket()?.is_some() => Err(session::not_in_a_bucket("a namespace")),
         Some(name) => drop(global, name),
     }
 }
 
 fn list(global: &Global) -> Result<()> {
-    let (names, fault) =
-        session::look(global, Reading::default(), AsOf::default(), |place| place.namespaces())?;
+    let Namespaces { names, fault } =
+        session::open(global, Access::Read, |place| Ok(wait(place.namespaces())?))?;
     if let Some(fault) = fault {
         warn(&fault);
     }
@@ -37,10 +36,11 @@ fn list(global: &Global) -> Result<()> {
 }
 
 fn drop(global: &Global, name: &str) -> Result<()> {
-    let done = session::alter(global, |place| {
-        let done = place.drop_namespace(name)?;
-        let absent = || format!("there is no namespace {} in {}", escape_key(name.as_bytes()), place.name());
-        if done.deleted > 0 { Ok(done) } else { Err(Failure::Absent(absent())) }
+    let done = session::open(global, Access::Write, |place| {
+        let mut batch = Batch::new();
+        batch.drop_namespace(name);
+        let done = place.commit_blocking(batch)?;
+        if done.deleted > 0 { Ok(done) } else { Err(place.lacks("namespace", name.as_bytes())) }
     })?;
     let mut output = Output::new();
     if global.json {

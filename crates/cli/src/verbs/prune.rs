@@ -5,22 +5,36 @@
 use std::time::Duration;
 
 use pentad_engine::Retention;
+use pentad_keyspace::{Address, wait};
 use serde_json::json;
 
 use crate::args::{Global, PruneArgs};
-use crate::error::Result;
+use crate::error::{Failure, Result};
 use crate::human;
 use crate::output::Output;
-use crate::place::Kept;
-use crate::session;
+use crate::session::{Access, Session};
 
 /// Prunes the batch log and prints what remains.
 pub(crate) fn run(global: &Global, arguments: &PruneArgs) -> Result<()> {
-    // Refused before the store is opened, which would shut out its writer.
-    if matches!(kept(arguments), Kept::Window(_)) && global.bucket()?.is_some() {
-        return Err(session::not_in_a_bucket("pruning by bytes or seconds"));
+    let session = Session::of(global)?;
+    let age = arguments.keep_seconds.map(|seconds| Retention::Age(Duration::from_secs(seconds)));
+    let window = arguments.keep_bytes.map(Retention::Bytes).or(age);
+    // Refused before the store is opened, which would shut out the writer of a bucket.
+    if window.is_some() {
+        if matches!(session.address, Address::Cluster(_)) {
+            let text = "a cluster is told which commits to keep, not how many bytes or seconds of them: say --before or --keep";
+            return Err(Failure::Usage(text.to_owned()));
+        }
+        session.check_directory("pruning by bytes or seconds")?;
     }
-    let (pruned, oldest) = session::alter(global, |place| place.prune(kept(arguments)))?;
+    let (pruned, oldest) = session.open(Access::Write, |place| {
+        let pruned = match (window.zip(place.store.as_ref()), arguments.keep) {
+            (Some((window, store)), _) => store.set_retention(window)?,
+            (None, Some(count)) => wait(place.prune((place.extent()?.sequence + 1).saturating_sub(count)))?,
+            (None, None) => wait(place.prune(arguments.before.unwrap_or(0)))?,
+        };
+        Ok((pruned, place.extent()?.oldest_commit))
+    })?;
     let mut output = Output::new();
     if global.json {
         output.json(&json!({ "pruned": pruned, "oldest_batch": oldest }))?;
@@ -28,19 +42,6 @@ pub(crate) fn run(global: &Global, arguments: &PruneArgs) -> Result<()> {
         output.line(&summary(pruned, oldest))?;
     }
     output.finish()
-}
-
-/// The commits that the arguments retain; all commits if there are no arguments.
-fn kept(arguments: &PruneArgs) -> Kept {
-    match arguments {
-        PruneArgs { keep_bytes: Some(bytes), .. } => Kept::Window(Retention::Bytes(*bytes)),
-        PruneArgs { keep_seconds: Some(seconds), .. } => {
-            Kept::Window(Retention::Age(Duration::from_secs(*seconds)))
-        }
-        PruneArgs { before: Some(before), .. } => Kept::From(*before),
-        PruneArgs { keep: Some(keep), .. } => Kept::Newest(*keep),
-        _ => Kept::From(0),
-    }
 }
 
 fn summary(pruned: u64, oldest: Option<u64>) -> String {

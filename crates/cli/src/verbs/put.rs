@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use pentad_engine::{Expect, Expiry, Sequence, escape_key};
+use pentad_keyspace::{Batch, Content, Expect, Expiry, escape_key};
 use serde_json::json;
 
 use crate::args::{Global, PutArgs};
@@ -10,9 +10,10 @@ use crate::error::{Failure, Result};
 use crate::input::{self, Input, Origin};
 use crate::interrupt;
 use crate::output::Output;
-use crate::place::{Alter, Change, Content};
+use crate::payload::stage;
+use crate::place::Place;
 use crate::progress::Progress;
-use crate::session;
+use crate::session::{self, Access};
 
 /// Stores the value given, or standard input.
 pub(crate) fn run(global: &Global, arguments: &PutArgs) -> Result<()> {
@@ -31,21 +32,20 @@ pub(crate) fn run(global: &Global, arguments: &PutArgs) -> Result<()> {
     let expect = match (arguments.if_absent, if_value, arguments.if_sequence) {
         (true, ..) => Some(Expect::Absent),
         (_, Some(value), _) => Some(Expect::Value(value.into())),
-        (.., Some(sequence)) => Some(Expect::Unmodified(Sequence(sequence))),
+        (.., Some(sequence)) => Some(Expect::Unmodified(sequence)),
         (false, None, None) => None,
     };
-    session::alter_or_create(global, |place| {
+    session::open(global, Access::Create, |place| {
         let value = match given {
             Some(value) => value.into(),
             None => from_standard_input(place)?,
         };
-        let mut changes = place.changes();
-        let expiry = arguments.ttl.map_or(Expiry::Never, Expiry::After);
-        changes.add(Change::Put { key: key.as_slice().into(), value, expiry });
+        let mut batch = Batch::new();
         if let Some(expect) = expect {
-            changes.require(&key, expect);
+            batch.when(&key, expect);
         }
-        let done = changes.commit()?;
+        batch.put_content(&key, value, arguments.ttl.map_or(Expiry::Never, Expiry::After));
+        let done = place.commit_blocking(batch)?;
         if !done.applied {
             let text = format!("the condition on {} does not hold; nothing was stored", escape_key(&key));
             return Err(Failure::Unmet(text));
@@ -59,11 +59,12 @@ pub(crate) fn run(global: &Global, arguments: &PutArgs) -> Result<()> {
     })
 }
 
-fn from_standard_input(place: &dyn Alter) -> Result<Content> {
+fn from_standard_input(place: &Place) -> Result<Content> {
     let name = Path::new("standard input");
     let mut input = Input::start(Origin::Standard, Progress::hidden())?;
-    let staged = place.stage(&mut input, &|error| input::failure(name, error), &|_| {});
-    staged.map(|staged| staged.content).map_err(|failure| match failure {
+    let staged = stage(&**place, &mut input, &Progress::hidden());
+    staged.and_then(|read| read.map_err(|error| input::failure(name, error))).map_err(|failure| match failure
+    {
         Failure::Interrupted => failure.after("nothing was stored".to_owned()),
         failure => failure,
     })

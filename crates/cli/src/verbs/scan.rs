@@ -1,87 +1,65 @@
 //! `scan`: lists entries in key order, one per line.
 
 mod measure;
-mod newest;
 mod pages;
 
 use std::ops::Bound;
 
-use crate::args::{AsOf, Global, ScanArgs};
+use pentad_keyspace::{Aged, Blocking, Bytes, KeyRange, Scan, Values};
+
+use crate::args::{Global, ScanArgs};
 use crate::error::Result;
 use crate::escape::escape_into;
 use crate::json::write_row;
 use crate::output::Output;
-use crate::place::{Bounds, Listing};
 use crate::session;
 
 /// Lists the entries within the bounds.
 pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
-    let bytes = |what: &str, argument: &Option<_>| -> Result<Option<Vec<u8>>> {
-        argument.as_deref().map(|argument| global.bytes(what, argument)).transpose()
-    };
-    let prefix = bytes("prefix", &arguments.prefix)?;
-    let from = bytes("--from", &arguments.from)?;
-    let to = bytes("--to", &arguments.to)?;
-    let bounds = bounds(prefix, from, to);
+    let prefix = global.key("prefix", arguments.prefix.as_deref())?;
+    let from = global.key("--from", arguments.from.as_deref())?;
+    let range = range(prefix, from, global.key("--to", arguments.to.as_deref())?);
+    let values = if arguments.keys { Values::None } else { Values::All };
     let limit = arguments.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let mut printer =
         Printer { output: Output::new(), raw: global.raw, json: global.json, line: String::new() };
-    if arguments.newest_first {
-        let limit = arguments.limit.unwrap_or(u64::MAX);
-        return session::look(global, arguments.reading, AsOf::default(), |place| {
-            newest::list(place, arguments.keys, limit, printer)
-        });
-    }
-    session::look(global, arguments.reading, arguments.as_of, |place| {
+    session::read(global, arguments.reading, arguments.as_of, |place| {
+        let view = place.held()?;
         if arguments.estimate {
-            return measure::estimate(place, bounds, global.json);
+            place.needs(place.capabilities().estimates, "--estimate")?;
+            return measure::estimate(view, range, global.json);
         }
         if arguments.count {
-            return measure::count(place, bounds, global.json);
+            return measure::count(view, range, global.json);
         }
-        let Some(bounds) = bounds else {
-            return if pages::are_wanted(arguments) { pages::end(printer) } else { Ok(()) };
-        };
-        let (reverse, keys_alone) = (arguments.reverse, arguments.keys);
-        let listing = Listing { bounds, reverse, keys_alone, limit, ..Listing::all() };
-        if pages::are_wanted(arguments) {
-            return pages::list(place, listing, arguments, printer);
+        let scan = Scan { reverse: arguments.reverse, values, limit, ..Scan::new(range) };
+        if arguments.paged || arguments.resume.is_some() {
+            return pages::list(place, scan, arguments, printer);
         }
-        for row in place.rows(&listing)? {
-            let row = row?;
-            printer.print(&row.key, (!keys_alone).then_some(&*row.value))?;
+        if arguments.newest_first {
+            for entry in Blocking(view.newest_first(values, limit)) {
+                let Aged { key, hash, value, .. } = entry?;
+                printer.print(&key.unwrap_or_else(|| format!("#{hash:016x}").into()), value.as_deref())?;
+            }
+        } else {
+            for row in Blocking(view.scan(scan)) {
+                let row = row?;
+                printer.print(&row.key, row.value.as_deref())?;
+            }
         }
         printer.output.finish()
     })
 }
 
-/// The keys that begin with `prefix` and lie between `from` and `to`, both included; `None` if no key can
-/// match.
-fn bounds(prefix: Option<Vec<u8>>, from: Option<Vec<u8>>, to: Option<Vec<u8>>) -> Option<Bounds> {
+/// The keys that begin with `prefix` and lie between `from` and `to`, both included.
+fn range(prefix: Option<Bytes>, from: Option<Bytes>, to: Option<Bytes>) -> KeyRange {
     let prefix = prefix.unwrap_or_default();
-    let past_prefix = successor(&prefix);
-    let from = from.unwrap_or_default().max(prefix);
-    let to = match (to, past_prefix) {
-        (None, None) => Bound::Unbounded,
-        (Some(to), None) => Bound::Included(to),
-        (None, Some(past)) => Bound::Excluded(past),
-        (Some(to), Some(past)) if to < past => Bound::Included(to),
-        (Some(_), Some(past)) => Bound::Excluded(past),
+    let end = match (to, KeyRange::prefix(&prefix).end) {
+        (Some(to), Bound::Excluded(past)) if to >= past => Bound::Excluded(past),
+        (Some(to), _) => Bound::Included(to),
+        (None, end) => end,
     };
-    let some = match &to {
-        Bound::Included(to) => from <= *to,
-        Bound::Excluded(past) => from < *past,
-        Bound::Unbounded => true,
-    };
-    some.then_some((Bound::Included(from), to))
-}
-
-/// The least key that is greater than all keys with this `prefix`; `None` if there is none.
-fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
-    let last = prefix.iter().rposition(|&byte| byte != 0xff)?;
-    let mut key = prefix[..=last].to_vec();
-    key[last] += 1;
-    Some(key)
+    KeyRange { start: Bound::Included(from.unwrap_or_default().max(prefix)), end }
 }
 
 struct Printer {
@@ -118,14 +96,12 @@ impl Printer {
 
 #[cfg(test)]
 mod tests {
-    use std::ops::RangeBounds as _;
-
     use proptest::prelude::*;
 
     use super::*;
 
-    fn key() -> impl Strategy<Value = Vec<u8>> {
-        prop::collection::vec(prop::sample::select(&[0, b'a', 0xfe, 0xff][..]), 0..4)
+    fn key() -> impl Strategy<Value = Bytes> {
+        prop::collection::vec(prop::sample::select(&[0, b'a', 0xfe, 0xff][..]), 0..4).prop_map(Bytes::from)
     }
 
     proptest! {
@@ -139,14 +115,16 @@ mod tests {
             let expected = prefix.as_ref().is_none_or(|prefix| key.starts_with(prefix))
                 && from.as_ref().is_none_or(|from| *from <= key)
                 && to.as_ref().is_none_or(|to| key <= *to);
-            let held = bounds(prefix, from, to).is_some_and(|bounds| bounds.contains(&key));
+            let held = range(prefix, from, to).holds(&key);
             prop_assert_eq!(held, expected);
         }
     }
 
     #[test]
     fn f16_bounds_that_cross_hold_nothing() {
-        assert_eq!(bounds(None, Some(b"b".to_vec()), Some(b"a".to_vec())), None);
-        assert_eq!(bounds(Some(b"a".to_vec()), Some(b"b".to_vec()), None), None);
+        let (a, b) = (Some(Bytes::from("a")), Some(Bytes::from("b")));
+        for range in [range(None, b.clone(), a.clone()), range(a, b, None)] {
+            assert!(!["", "a", "ab", "b", "c"].iter().any(|key| range.holds(key.as_bytes())));
+        }
     }
 }

@@ -6,19 +6,23 @@
 use std::time::Duration;
 
 use pentad_engine::{Retention, ScrubStats, Sequence, Stats, Store};
+use pentad_keyspace::{ErrorKind, Status, wait};
 use serde_json::{Value, json};
 
 use crate::args::{AsOf, Global, StatsArgs};
 use crate::error::Result;
 use crate::human;
 use crate::output::Output;
+use crate::place::Place;
 use crate::session;
 use crate::time::rfc3339;
 use crate::verbs::verify::{damage_line, damage_object};
 
 /// Prints the sizes.
 pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
-    let (lines, object) = session::look(global, arguments.reading, AsOf::default(), |place| place.stats())?;
+    let (lines, object) = session::read(global, arguments.reading, AsOf::default(), |place| {
+        place.store.as_ref().map_or_else(|| of_keyspace(place), |store| Ok(of_store(store)))
+    })?;
     let mut output = Output::new();
     if global.json {
         output.json(&object)?;
@@ -30,8 +34,33 @@ pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
     output.finish()
 }
 
+/// The figures that every place has.
+fn of_keyspace(place: &Place) -> Result<(Vec<String>, Value)> {
+    let Status { sequence, oldest_commit, oldest_view, entries } = place.extent()?;
+    let fault = match wait(place.namespaces()) {
+        // A token for one namespace cannot list the others.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
+        namespaces => namespaces?.fault,
+    };
+    let mut rows = vec![
+        ("keys", human::count(entries)),
+        ("last commit", human::count(sequence)),
+        ("oldest kept", commit(oldest_commit.map(Sequence))),
+    ];
+    rows.extend(place.capabilities().history.then(|| ("readable from", commit(oldest_view.map(Sequence)))));
+    rows.extend(fault.clone().map(|fault| ("namespaces", fault)));
+    let object = json!({
+        "keys": entries,
+        "sequence": sequence,
+        "oldest_batch": oldest_commit,
+        "oldest_readable": oldest_view,
+        "namespaces_fault": fault,
+    });
+    Ok((rows.into_iter().map(line).collect(), object))
+}
+
 /// The sizes and the unusual settings of a store, for people and for programs.
-pub(crate) fn of_store(store: &Store) -> (Vec<String>, Value) {
+fn of_store(store: &Store) -> (Vec<String>, Value) {
     let stats = store.stats();
     let (mut lines, mut object) = (lines(&stats), object(&stats));
     if let Some(retention) = retention(store.retention()) {

@@ -8,31 +8,22 @@ use std::path::Path;
 
 use serde_json::json;
 
-use self::parse::{Step, steps_of};
+use self::parse::batch_of;
 use crate::args::{Global, TxnArgs};
 use crate::decode::{Coding, Decoded};
 use crate::error::{Failure, Result};
 use crate::human;
 use crate::output::Output;
-use crate::session;
+use crate::session::{self, Access};
 
 /// Commits the steps in the file. Fails if a condition does not hold.
 pub(crate) fn run(global: &Global, arguments: &TxnArgs) -> Result<()> {
     let text = text_of(&read(&arguments.path)?)
         .map_err(|what| Failure::Input(format!("{}: {what}; nothing was changed", shown(&arguments.path))))?;
-    let steps = steps_of(&text).map_err(|(line, what)| {
+    let batch = batch_of(&text).map_err(|(line, what)| {
         Failure::Input(format!("{} line {line}: {what}; nothing was changed", shown(&arguments.path)))
     })?;
-    let outcome = session::alter_or_create(global, |place| {
-        let mut changes = place.changes();
-        for step in steps {
-            match step {
-                Step::If(key, expect) => changes.require(&key, expect),
-                Step::Then(change) => changes.add(change),
-            }
-        }
-        changes.commit()
-    })?;
+    let outcome = session::open(global, Access::Create, |place| Ok(place.commit_blocking(batch)?))?;
     let mut output = Output::new();
     if global.json {
         output.json(&json!({

@@ -13,8 +13,8 @@ use crate::human;
 use crate::interrupt;
 use crate::json::insert_bytes;
 use crate::node_directory::store_to_read;
+use crate::nodes::Nodes;
 use crate::output::Output;
-use crate::place::Nodes;
 use crate::progress::Progress;
 
 /// The remedy for damage on a running node.

@@ -4,48 +4,43 @@
 //! for reading only, so its stream ends with the last commit. The stream of a cluster continues until the
 //! limit, or for ever.
 
-use std::ops::ControlFlow;
-
+use pentad_engine::Timestamp;
+use pentad_keyspace::{Blocking, Change, Commit, Event, WatchFilter, WatchRequest, wait};
 use serde_json::{Map, Value, json};
 
-use crate::args::{AsOf, Global, Reading, WatchArgs};
+use crate::args::{Global, WatchArgs};
 use crate::error::Result;
 use crate::escape::escape_into;
 use crate::json::insert_bytes;
 use crate::output::Output;
-use crate::place::{Commit, CommitChange, Look, WatchWanted};
-use crate::session;
+use crate::session::{self, Access};
 use crate::time::rfc3339;
 
 /// Prints the commits.
 pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
-    let bytes = |what: &str, argument: &Option<_>| -> Result<Option<Vec<u8>>> {
-        argument.as_deref().map(|argument| global.bytes(what, argument)).transpose()
-    };
-    let wanted = WatchWanted {
-        key: bytes("--key", &arguments.key)?,
-        prefix: bytes("--prefix", &arguments.prefix)?,
-        from: arguments.from,
-        previous: arguments.previous,
-    };
-    if arguments.previous {
-        return session::look_back(global, |place| tell(global, arguments, place, &wanted));
-    }
-    session::look(global, Reading::default(), AsOf::default(), |place| {
-        tell(global, arguments, place, &wanted)
-    })
-}
-
-fn tell(global: &Global, arguments: &WatchArgs, place: &dyn Look, wanted: &WatchWanted) -> Result<()> {
-    let mut left = arguments.limit.unwrap_or(u64::MAX);
-    let mut output = Output::new();
-    if left > 0 {
-        place.watch(wanted, &mut |commit| {
+    let key = global.key("--key", arguments.key.as_deref())?.map(WatchFilter::Key);
+    let prefix = global.key("--prefix", arguments.prefix.as_deref())?.map(WatchFilter::Prefix);
+    let (filter, previous) = (key.or(prefix).unwrap_or_default(), arguments.previous);
+    session::open(global, if previous { Access::History } else { Access::Read }, |place| {
+        place.needs(!previous || place.capabilities().history, "--previous")?;
+        let from = arguments.from.or(place.extent()?.oldest_commit);
+        let mut events =
+            Blocking(wait(place.watch(WatchRequest { filter, from, previous, skip_lost: false }))?);
+        let mut left = arguments.limit.unwrap_or(u64::MAX);
+        let mut output = Output::new();
+        while left > 0
+            && let Some(event) = events.next()
+        {
+            let commit = match event? {
+                Event::Commit(commit) => commit,
+                // An expiry is no commit, and lost commits are an error.
+                Event::Expired { .. } | Event::Lost(_) | Event::Progress(_) => continue,
+            };
             if global.json {
-                output.json(&object(&commit, arguments.previous))?;
+                output.json(&object(&commit, previous))?;
             } else {
                 for change in &commit.changes {
-                    output.line(&line(commit.sequence, change, arguments.previous))?;
+                    output.line(&line(commit.sequence, change, previous))?;
                 }
             }
             if place.directory().is_none() {
@@ -53,15 +48,14 @@ fn tell(global: &Global, arguments: &WatchArgs, place: &dyn Look, wanted: &Watch
                 output.flush()?;
             }
             left -= 1;
-            Ok(if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })?;
-    }
-    output.finish()
+        }
+        output.finish()
+    })
 }
 
 /// `sequence, put, key, value` or `sequence, delete, key`, and `was` with the previous value, separated by
 /// tabs.
-fn line(sequence: u64, change: &CommitChange, with_previous: bool) -> String {
+fn line(sequence: u64, change: &Change, with_previous: bool) -> String {
     let mut line = format!("{sequence}\t{}\t", if change.value.is_some() { "put" } else { "delete" });
     escape_into(&change.key, &mut line);
     if let Some(value) = &change.value {
@@ -87,7 +81,7 @@ fn object(commit: &Commit, with_previous: bool) -> Value {
                 insert_bytes(&mut object, "value", value);
             }
             if let Some(deadline) = change.deadline {
-                object.insert("expires_ns".to_owned(), deadline.0.into());
+                object.insert("expires_ns".to_owned(), deadline.into());
             }
             match &change.previous {
                 _ if !with_previous => {}
@@ -99,8 +93,8 @@ fn object(commit: &Commit, with_previous: bool) -> Value {
         .collect();
     json!({
         "sequence": commit.sequence,
-        "time": rfc3339(commit.time),
-        "time_ns": commit.time.0,
+        "time": rfc3339(Timestamp(commit.time)),
+        "time_ns": commit.time,
         "changes": changes,
     })
 }

@@ -127,7 +127,11 @@ fn a_large_value_streams_in_and_out_in_bounded_memory() {
     assert!(Pattern::new(bytes).matches(child.stdout.take().unwrap()), "get");
     finish(child, gauge, "get");
 
-    run(sandbox.pentad(&["export", "tree"]), "export");
+    let mut copy = Command::new(env!("CARGO_BIN_EXE_pentad"));
+    copy.arg("copy").args(["store", "copy"].map(|name| sandbox.path(name))).stderr(Stdio::piped());
+    run(copy, "copy");
+    run(sandbox.pentad_on("copy", &["export", "tree"]), "export");
+    fs::remove_dir_all(sandbox.path("copy")).unwrap();
     assert!(Pattern::new(bytes).matches(fs::File::open(sandbox.path("tree/large")).unwrap()), "export");
     fs::remove_dir_all(sandbox.path("store")).unwrap();
 

@@ -18,6 +18,7 @@ mod clock;
 mod cluster;
 mod columns;
 mod config;
+mod copy;
 #[cfg(unix)]
 mod descriptors;
 mod endpoints;

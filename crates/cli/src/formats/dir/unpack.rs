@@ -9,8 +9,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process;
 
-use bytes::Bytes;
-use pentad_engine::escape_key;
+use pentad_keyspace::{KeyRange, Lookup, Row, Scan, escape_key, wait};
 
 use crate::error::{Failure, Result};
 use crate::formats::dir::Tree;
@@ -18,7 +17,7 @@ use crate::formats::dir::paths::{check, directories, path_of};
 use crate::human::counted;
 use crate::interrupt;
 use crate::payload::copy_out;
-use crate::place::{Listing, Look, Seen};
+use crate::place::Place;
 use crate::progress::Progress;
 use crate::real_path::real_path;
 
@@ -50,9 +49,13 @@ pub(crate) struct Policy {
 }
 
 impl Unpacked {
-    /// Counts the entries of `place` beyond the `listed` ones, which have keys.
-    pub(crate) fn count_unnamed(&mut self, place: &dyn Look, listed: u64) {
-        self.unnamed += place.entries().map_or(0, |entries| entries.saturating_sub(listed));
+    /// Counts the entries of `place` beyond the `listed` ones, which have keys. A commit after the view hides them.
+    pub(crate) fn count_unnamed(&mut self, place: &Place, listed: u64) -> Result<()> {
+        let now = place.extent()?;
+        if now.sequence == place.held()?.sequence() {
+            self.unnamed += now.entries.saturating_sub(listed);
+        }
+        Ok(())
     }
 
     /// Counts a damaged entry if the policy permits leaving it out; otherwise returns the failure.
@@ -68,12 +71,7 @@ impl Unpacked {
 
 /// Writes every entry of `place`, in one consistent view, to a file below `target`. Creates `target` if it is
 /// missing. It must be empty unless `policy.force` is set, which also permits replacing files.
-pub(crate) fn unpack(
-    place: &dyn Look,
-    target: &Path,
-    policy: Policy,
-    progress: &Progress,
-) -> Result<Unpacked> {
+pub(crate) fn unpack(place: &Place, target: &Path, policy: Policy, progress: &Progress) -> Result<Unpacked> {
     check_target(target, policy.force)?;
     let store = place.directory().map(real_path).transpose()?;
     let total = check_keys(place, &real_path(target)?, store.as_deref())?;
@@ -81,8 +79,8 @@ pub(crate) fn unpack(
     let mut writer = Unpacker::new(place, target, policy.force)?;
     let mut unpacked = Unpacked::default();
     let mut has_git_files = false;
-    for row in place.rows(&Listing { keys_alone: true, deadlines: true, ..Listing::all() })? {
-        let written = row.and_then(|Seen { key, deadline, .. }| {
+    for row in place.rows(Scan { deadlines: true, ..Scan::keys(KeyRange::ALL) })? {
+        let written = row.map_err(Failure::from).and_then(|Row { key, deadline, .. }| {
             let bytes = key.len() as u64 + writer.write(&key)?;
             unpacked.lost_deadlines += u64::from(deadline.is_some());
             has_git_files |=
@@ -108,7 +106,7 @@ pub(crate) fn unpack(
             return Err(failure.after(state));
         }
     }
-    unpacked.count_unnamed(place, total);
+    unpacked.count_unnamed(place, total)?;
     if has_git_files && Tree::hides_files(target) {
         let text = "some files are in .git or match a .gitignore, and come back only with `import --all`";
         unpacked.warnings.push(text.to_owned());
@@ -116,9 +114,8 @@ pub(crate) fn unpack(
     Ok(unpacked)
 }
 
-fn keys(place: &dyn Look) -> Result<impl Iterator<Item = Result<Bytes>>> {
-    let rows = place.rows(&Listing { keys_alone: true, ..Listing::all() })?;
-    Ok(rows.map(|row| Ok(row?.key)))
+fn has_key(place: &Place, key: &[u8]) -> Result<bool> {
+    Ok(wait(place.held()?.info(Lookup::Key(key)))?.is_some())
 }
 
 fn check_target(target: &Path, force: bool) -> Result<()> {
@@ -139,7 +136,7 @@ fn check_target(target: &Path, force: bool) -> Result<()> {
 
 /// Checks that every key is a path, that no key is the directory of another one, and that no file would be
 /// inside the store. Returns the number of keys.
-fn check_keys(place: &dyn Look, target: &Path, store: Option<&Path>) -> Result<u64> {
+fn check_keys(place: &Place, target: &Path, store: Option<&Path>) -> Result<u64> {
     if store.is_some_and(|store| target.starts_with(store)) {
         let text = format!("cannot export to {}: it is inside the store", target.display());
         return Err(Failure::Refused(text));
@@ -151,9 +148,9 @@ fn check_keys(place: &dyn Look, target: &Path, store: Option<&Path>) -> Result<u
     let own = store.and_then(|store| store.strip_prefix(target).ok());
     let mut count = 0;
     let mut previous = Vec::new();
-    for key in keys(place)? {
+    for row in place.rows(Scan::keys(KeyRange::ALL))? {
         interrupt::check()?;
-        let key = key?;
+        let key = row?.key;
         check(&key).map_err(|why| refused(&key, &why))?;
         if own.is_some_and(|own| path_of(&key).starts_with(own)) {
             return Err(refused(&key, "would be written into the store itself"));
@@ -161,7 +158,7 @@ fn check_keys(place: &dyn Look, target: &Path, store: Option<&Path>) -> Result<u
         for directory in directories(&key) {
             // The directories that this key shares with the previous one have been checked already.
             let known = previous.starts_with(directory) && previous.get(directory.len()) == Some(&b'/');
-            if !known && place.reader(directory)?.is_some() {
+            if !known && has_key(place, directory)? {
                 let other = escape_key(directory);
                 return Err(refused(
                     &key,
@@ -178,7 +175,7 @@ fn check_keys(place: &dyn Look, target: &Path, store: Option<&Path>) -> Result<u
 
 /// Writes files into a directory.
 struct Unpacker<'a> {
-    place: &'a dyn Look,
+    place: &'a Place,
     target: &'a Path,
     force: bool,
     partial: PathBuf,
@@ -187,15 +184,16 @@ struct Unpacker<'a> {
 }
 
 impl<'a> Unpacker<'a> {
-    fn new(place: &'a dyn Look, target: &'a Path, force: bool) -> Result<Self> {
+    fn new(place: &'a Place, target: &'a Path, force: bool) -> Result<Self> {
         let mut name = format!(".pentad-partial-{}", process::id());
-        while place.reader(name.as_bytes())?.is_some() {
+        while has_key(place, name.as_bytes())? {
             name.push('_');
         }
         Ok(Self { place, target, force, partial: target.join(name), directory: Vec::new() })
     }
 
     fn write(&mut self, key: &[u8]) -> Result<u64> {
+        interrupt::check()?;
         self.make_directories(key)?;
         let path = self.target.join(path_of(key));
         if !self.force && is_there(&path)? {
@@ -219,17 +217,14 @@ impl<'a> Unpacker<'a> {
     }
 
     fn fill_partial(&self, key: &[u8]) -> Result<u64> {
-        let Some(mut value) = self.place.reader(key)? else {
+        let Some(value) = self.place.pieces(Lookup::Key(key))? else {
             // In a snapshot an entry cannot expire between the listing and the read, so the store is damaged.
             let text = format!("key {} is listed, but has no value", escape_key(key));
             return Err(Failure::Damage(text));
         };
         let mut file =
             File::create_new(&self.partial).map_err(|error| Failure::io("write", &self.partial, error))?;
-        let shown = escape_key(key);
-        copy_out(&mut value, &mut file, &|error| Failure::value(&shown, error), &|error| {
-            Failure::io("write", &self.target.join(path_of(key)), error)
-        })
+        copy_out(key, value, &mut file, &|error| Failure::io("write", &self.target.join(path_of(key)), error))
     }
 
     fn make_directories(&mut self, key: &[u8]) -> Result<()> {

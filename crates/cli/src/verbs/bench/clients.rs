@@ -42,7 +42,7 @@ pub(crate) fn run(global: &Global, arguments: &BenchArgs) -> Result<()> {
 
 struct Bench<'a> {
     arguments: &'a BenchArgs,
-    table: &'a dyn Table,
+    table: &'a Table<'a>,
     value: &'a [u8],
 }
 

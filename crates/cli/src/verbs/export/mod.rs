@@ -1,4 +1,4 @@
-//! `export`: writes one consistent view of a keyspace, or of all, to files, rows, or a store in a bucket.
+//! `export`: writes one consistent view of a keyspace, or of all, to files, rows, or another store.
 //!
 //! `run.rs` selects the format and reports the result. `rows.rs` writes the formats of rows. `caveats.rs`
 //! finds the entries that an import or a spreadsheet would change.

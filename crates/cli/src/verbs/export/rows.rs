@@ -3,14 +3,15 @@
 use std::borrow::Cow;
 use std::io::Write;
 
-use pentad_engine::escape_key;
+use pentad_engine::Timestamp;
+use pentad_keyspace::{Bytes, KeyRange, Lookup, Namespaces, Row, Scan, Values, escape_key, wait};
 
 use crate::args::ExportArgs;
 use crate::error::{Failure, Result};
 use crate::formats::dir::{Policy, Unpacked};
 use crate::formats::{Dialect, Entry, Format, ROW_VALUE_BYTES_MAX, WriteError, WriteRows};
 use crate::interrupt;
-use crate::place::{Listing, Look, Seen};
+use crate::place::Place;
 use crate::progress::Progress;
 use crate::real_path::real_path;
 use crate::target::Target;
@@ -31,7 +32,7 @@ struct Export<'e> {
 
 /// Writes the entries of `place` and, with `--all-namespaces`, those of its namespaces.
 pub(super) fn write_rows(
-    place: &dyn Look,
+    place: &Place,
     rows: Box<dyn WriteRows>,
     (format, dialect): (Format, Dialect),
     arguments: &ExportArgs,
@@ -68,8 +69,9 @@ pub(super) fn write_rows(
 }
 
 impl Export<'_> {
-    fn write_all(&mut self, place: &dyn Look, all_namespaces: bool) -> Result<()> {
-        let (names, fault) = if all_namespaces { place.namespaces()? } else { (Vec::new(), None) };
+    fn write_all(&mut self, place: &Place, all_namespaces: bool) -> Result<()> {
+        let Namespaces { names, fault } =
+            if all_namespaces { wait(place.namespaces())? } else { Namespaces::default() };
         if let Some(fault) = fault {
             self.exported.leave_out(Failure::Damage(fault), self.policy, self.progress)?;
         }
@@ -78,7 +80,7 @@ impl Export<'_> {
         self.write_keyspace(place, None)?;
         for name in &names {
             let before = self.exported.entries;
-            place.in_namespace(name, &mut |part| self.write_keyspace(part, Some(name)))?;
+            self.write_keyspace(&place.part(name, false)?, Some(name))?;
             if self.exported.entries == before {
                 let written = self.rows.write_namespace(name, self.target.stream());
                 written.map_err(|error| self.target.failure(error))?;
@@ -88,13 +90,21 @@ impl Export<'_> {
         self.rows.end(self.target.stream()).map_err(|error| self.target.failure(error))
     }
 
-    fn write_keyspace(&mut self, place: &dyn Look, namespace: Option<&str>) -> Result<()> {
+    fn write_keyspace(&mut self, place: &Place, namespace: Option<&str>) -> Result<()> {
         let holds_deadlines = matches!(self.format, Format::Jsonl | Format::Json);
         let mut listed = 0;
-        for row in place.rows(&Listing { deadlines: true, ..Listing::all() })? {
+        for row in place.rows(Scan { values: Values::Short, deadlines: true, ..Scan::new(KeyRange::ALL) })? {
             interrupt::check()?;
             listed += 1;
-            let Seen { key, value, deadline } = match row {
+            let format = self.format.name();
+            let refused = |key: &[u8], why: &str| {
+                let within =
+                    namespace.map(|name| format!(" of the namespace {}", escape_key(name.as_bytes())));
+                let (key, within) = (escape_key(key), within.unwrap_or_default());
+                Failure::Refused(format!("{format} cannot hold key {key}{within}: {why}"))
+            };
+            let row = row.map_err(Failure::from).and_then(|row| Ok((value_of(place, &row, &refused)?, row)));
+            let (value, Row { key, deadline, .. }) = match row {
                 Ok(row) => row,
                 // The rows after a damaged one still follow.
                 Err(failure) => {
@@ -102,17 +112,11 @@ impl Export<'_> {
                     continue;
                 }
             };
-            let entry = Entry { key: &key, value: &value, deadline, namespace };
+            let entry = Entry { key: &key, value: &value, deadline: deadline.map(Timestamp), namespace };
             match write_entry(&mut *self.rows, self.dialect, entry, &mut self.caveats, self.target.stream()) {
                 Ok(()) => {}
                 Err(WriteError::Io(error)) => return Err(self.target.failure(error)),
-                Err(WriteError::Refused(why)) => {
-                    let within =
-                        namespace.map(|name| format!(" of the namespace {}", escape_key(name.as_bytes())));
-                    let (format, key, within) =
-                        (self.format.name(), escape_key(&key), within.unwrap_or_default());
-                    return Err(Failure::Refused(format!("{format} cannot hold key {key}{within}: {why}")));
-                }
+                Err(WriteError::Refused(why)) => return Err(refused(&key, &why)),
             }
             let bytes = (key.len() + value.len()) as u64;
             self.exported.entries += 1;
@@ -120,9 +124,23 @@ impl Export<'_> {
             self.exported.lost_deadlines += u64::from(deadline.is_some() && !holds_deadlines);
             self.progress.add(bytes);
         }
-        self.exported.count_unnamed(place, listed);
-        Ok(())
+        self.exported.count_unnamed(place, listed)
     }
+}
+
+/// The value of a row. A value that is too long for a row is refused before it is read.
+fn value_of(place: &Place, row: &Row, refused: &dyn Fn(&[u8], &str) -> Failure) -> Result<Bytes> {
+    let (view, lookup) = (place.held()?, Lookup::Key(&row.key));
+    let length = match &row.value {
+        Some(value) => value.len() as u64,
+        None => wait(view.info(lookup))?.map_or(0, |info| info.length),
+    };
+    if length > ROW_VALUE_BYTES_MAX {
+        let why = format!("its value has {length} bytes, and rows end at {ROW_VALUE_BYTES_MAX}; use dir");
+        return Err(refused(&row.key, &why));
+    }
+    let value = if row.value.is_some() { row.value.clone() } else { wait(view.get(lookup))? };
+    value.ok_or_else(|| Failure::Damage(format!("key {} is listed, but has no value", escape_key(&row.key))))
 }
 
 /// Writes one entry, with its formulas marked if the dialect says so, and shows it to `caveats`.
@@ -133,14 +151,9 @@ pub(super) fn write_entry(
     caveats: &mut Caveats,
     out: &mut dyn Write,
 ) -> Result<(), WriteError> {
-    let length = entry.value.len();
-    if length as u64 > ROW_VALUE_BYTES_MAX {
-        let why = format!("its value has {length} bytes, and rows end at {ROW_VALUE_BYTES_MAX}; use dir");
-        return Err(WriteError::Refused(why));
-    }
     let [key, value] = [entry.key, entry.value]
         .map(|field| dialect.marked_formulas.map_or(Cow::Borrowed(field), |formulas| formulas.mark(field)));
     rows.write_row(Entry { key: &key, value: &value, ..entry }, &mut caveats.record(out))?;
-    caveats.see(&key, &value, key.len() + value.len() > entry.key.len() + length);
+    caveats.see(&key, &value, key.len() + value.len() > entry.key.len() + entry.value.len());
     Ok(())
 }

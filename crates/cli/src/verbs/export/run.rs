@@ -3,39 +3,35 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use pentad_engine::escape_key;
+use pentad_keyspace::{Address, Namespaces, escape_key, wait};
 use serde_json::{Map, json};
 
 use crate::args::{AsOf, ExportArgs, Global};
-use crate::bucket::{self, url_of};
 use crate::error::{Failure, Result};
 use crate::formats::dir::{Policy, Unpacked, unpack};
 use crate::formats::{Dialect, Format, Formulas, writer};
 use crate::human;
 use crate::interrupt;
 use crate::json::insert_bytes;
-use crate::loader::Loader;
 use crate::output::{Output, warn};
-use crate::place::Look;
+use crate::place::Place;
 use crate::progress::Progress;
-use crate::session;
+use crate::session::{self, Session};
+use crate::verbs::copy::{Copied, copy_store};
 use crate::verbs::export::rows::write_rows;
-use crate::verbs::import::{Examples, copy};
-
-/// The most entries in one commit to a bucket.
-const BATCH_ROWS: u64 = 1_000;
 
 /// Writes all entries.
 pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
-    if arguments.skip_damaged && global.bucket()?.is_some() {
+    if arguments.skip_damaged && matches!(global.address()?, Address::Bucket(_)) {
         // A scan of such a store cannot continue after a damaged block.
-        return Err(session::not_in_a_bucket("--skip-damaged"));
+        Session::of(global)?.check_directory("--skip-damaged")?;
     }
     if arguments.all_namespaces && global.namespace().is_some() {
         return Err(Failure::Usage("--all-namespaces and --namespace exclude each other".to_owned()));
     }
-    if let Some(url) = url_of(&arguments.path) {
-        return export(global, arguments, |place| write_store(place, url, arguments));
+    if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::parse(&arguments.path)? {
+        let target = Session { namespace: None, ..Session::new(global, address) };
+        return export(global, arguments, |place| write_store(place, &target, arguments));
     }
     let format = format(arguments)?;
     let dialect = Dialect {
@@ -61,17 +57,17 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
 fn export(
     global: &Global,
     arguments: &ExportArgs,
-    write: impl FnOnce(&dyn Look) -> Result<Unpacked>,
+    write: impl FnOnce(&Place) -> Result<Unpacked>,
 ) -> Result<()> {
     interrupt::watch()?;
     let begun = Instant::now();
-    let (exported, sequence, (others, fault)) =
-        session::look(global, arguments.reading, AsOf::default(), |place| {
-            place.pin()?;
+    let (exported, sequence, Namespaces { names: others, fault }) =
+        session::read(global, arguments.reading, AsOf::default(), |place| {
+            let sequence = place.held()?.sequence();
             let exported = write(place)?;
             let omits_others = global.namespace().is_none() && !arguments.all_namespaces;
-            let others = if omits_others { place.namespaces()? } else { (Vec::new(), None) };
-            Ok((exported, place.sequence()?, others))
+            let others = if omits_others { wait(place.namespaces())? } else { Namespaces::default() };
+            Ok((exported, sequence, others))
         })?;
     // If the rows go to standard output, nothing else may be written there.
     if !is_standard(&arguments.path) {
@@ -212,8 +208,8 @@ pub(super) fn is_standard(path: &Path) -> bool {
     path == Path::new("-")
 }
 
-/// Copies the entries into the store at `url`.
-fn write_store(place: &dyn Look, url: &str, arguments: &ExportArgs) -> Result<Unpacked> {
+/// Copies the entries into another store.
+fn write_store(place: &Place, target: &Session<'_>, arguments: &ExportArgs) -> Result<Unpacked> {
     let ExportArgs {
         format: None,
         escaped: false,
@@ -226,23 +222,11 @@ fn write_store(place: &dyn Look, url: &str, arguments: &ExportArgs) -> Result<Un
         return Err(Failure::Usage("a URL names a store, which takes no options of formats".to_owned()));
     };
     if arguments.skip_damaged {
-        return Err(session::not_in_a_bucket("--skip-damaged"));
+        return Err(Failure::Usage("--skip-damaged is not available for an export to a URL".to_owned()));
     }
-    if arguments.all_namespaces {
-        return Err(session::not_in_a_bucket("--all-namespaces"));
-    }
-    // This check only reads, so a refused export does not shut out the writer of that store.
-    if !arguments.force && bucket::has_entries(url)? {
-        return Err(Failure::Refused(format!(
-            "cannot export to {url}: it has entries already; name another prefix, or --force to add to them"
-        )));
-    }
-    let loaded = bucket::alter(url, true, |into| {
-        copy(place, into, Loader::new(into, BATCH_ROWS, None), &mut Examples::default())
-    })?;
-    let mut exported = Unpacked { entries: loaded.entries, bytes: loaded.bytes, ..Unpacked::default() };
-    exported.count_unnamed(place, loaded.entries);
-    Ok(exported)
+    let Copied { entries, bytes, namespaces, .. } =
+        copy_store(place, target, arguments.all_namespaces, arguments.force)?;
+    Ok(Unpacked { entries, bytes, namespaces, ..Unpacked::default() })
 }
 
 fn summary(exported: &Unpacked, time: Duration, path: &Path) -> String {

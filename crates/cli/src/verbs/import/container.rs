@@ -3,18 +3,15 @@
 //! Invariant: a value is stored only if it has its checksum, and never in the place of a newer one that does
 //! not.
 
-use std::cell::Cell;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use crate::bucket::url_of;
 use crate::error::{Failure, Result};
 use crate::formats::simd_r_drive::{Contents, Names};
 use crate::human::counted;
 use crate::input;
 use crate::interrupt;
-use crate::loader::{Loader, Place};
-use crate::place::Alter;
+use crate::loader::{Loader, Position};
 use crate::progress::Progress;
 use crate::verbs::import::feed::{Skipped, check_lengths, note};
 use crate::verbs::import::report::Examples;
@@ -66,7 +63,6 @@ impl Container {
     /// Feeds every entry, in the order in which they were written.
     pub(crate) fn feed(
         &self,
-        into: &dyn Alter,
         loader: &mut Loader<'_>,
         progress: &Progress,
         examples: &mut Examples,
@@ -76,14 +72,6 @@ impl Container {
         let named = contents.stored.iter().filter(|stored| is_named(stored.hash)).count();
         let unnamed = (contents.stored.len() - named) as u64;
         let mut skipped = Skipped { unnamed, ..Skipped::default() };
-        if unnamed > 0 && into.directory().is_none() {
-            let is_bucket = url_of(Path::new(&into.name())).is_some();
-            let place = if is_bucket { "an import into a bucket" } else { "a cluster" };
-            return Err(Failure::Usage(format!(
-                "{place} stores no entry without its key, and the keys of {} are not known; name them with --keys FILE",
-                counted(unnamed, "entry", "entries")
-            )));
-        }
         for fault in contents.faults(|hash| names.shown(hash)) {
             note(progress, &mut skipped.damaged, "damaged place", &fault);
         }
@@ -95,17 +83,9 @@ impl Container {
                 check_lengths(key.len(), 0).map_err(Failure::Input)?;
                 examples.offer(key);
             }
-            let changed = Cell::new(None);
-            let staged = into.stage(
-                &mut stored.open(&self.file),
-                &|error| {
-                    changed.set(Some(input::failure(&self.name, error)));
-                    Failure::Interrupted
-                },
-                &|bytes| progress.add(bytes),
-            );
-            let staged = staged.map_err(|failure| changed.take().unwrap_or(failure))?;
-            loader.add_hashed(stored.hash, key, staged, Place::Byte(stored.offset + stored.length))?;
+            let staged = loader.stage(&mut stored.open(&self.file), progress)?;
+            let staged = staged.map_err(|error| input::failure(&self.name, error))?;
+            loader.add_hashed(stored.hash, key, staged, Position::Byte(stored.offset + stored.length))?;
         }
         let unused =
             names.len() - named - contents.damaged.iter().filter(|(hash, _)| is_named(*hash)).count();

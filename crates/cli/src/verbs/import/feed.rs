@@ -1,11 +1,9 @@
 //! Passes entries from their source to the loader.
 
-use std::cell::Cell;
-use std::io;
 use std::path::Path;
 
-use bytes::Bytes;
-use pentad_engine::{Expiry, KEY_BYTES_MAX};
+use pentad_engine::KEY_BYTES_MAX;
+use pentad_keyspace::Expiry;
 
 use crate::error::{Failure, Result};
 use crate::formats::dir::{Tree, TreeEntry, open_file};
@@ -13,9 +11,7 @@ use crate::formats::{ROW_VALUE_BYTES_MAX, ReadRows, Row, RowError};
 use crate::human::count;
 use crate::input;
 use crate::interrupt;
-use crate::loader::{Loader, Place};
-use crate::payload::Staged;
-use crate::place::{Alter, Content};
+use crate::loader::{Loader, Position};
 use crate::progress::Progress;
 use crate::verbs::import::remarks::Remarks;
 use crate::verbs::import::report::Examples;
@@ -51,7 +47,7 @@ pub(crate) fn feed_rows(
         let row = match rows.next_row() {
             Ok(Some(row)) => row,
             Ok(None) => {
-                return rows.empty_namespaces().iter().try_for_each(|name| loader.create_namespace(name));
+                return rows.empty_namespaces().iter().try_for_each(|name| loader.enter(Some(name.clone())));
             }
             Err(RowError::Io(error)) => return Err(input::failure(name, error)),
             Err(RowError::Malformed { line, what } | RowError::NotText { line, what }) => {
@@ -66,9 +62,7 @@ pub(crate) fn feed_rows(
             examples.offer(&key);
         }
         loader.enter(namespace)?;
-        let length = value.len() as u64;
-        let staged = Staged { content: Content::Bytes(Bytes::from(value)), length, held_bytes: length };
-        loader.add(&key, staged, expiry, Place::Line(line))?;
+        loader.add(&key, value.into(), expiry, Position::Line(line))?;
     }
 }
 
@@ -76,7 +70,6 @@ pub(crate) fn feed_rows(
 /// continues. Returns the number of all files that were found, imported or not.
 pub(crate) fn feed_tree(
     tree: Tree,
-    into: &dyn Alter,
     loader: &mut Loader<'_>,
     progress: &Progress,
     examples: &mut Examples,
@@ -91,15 +84,19 @@ pub(crate) fn feed_tree(
             TreeEntry::File { key, path } => {
                 check_lengths(key.len(), 0)
                     .map_err(|what| Failure::Input(format!("cannot import {}: {what}", path.display())))?;
-                match stage_file(&path, into, progress) {
+                let staged = match open_file(&path) {
+                    Ok(mut file) => loader.stage(&mut file, progress)?,
+                    Err(error) => Err(error),
+                };
+                match staged {
                     Ok(staged) => {
                         examples.offer(&key);
-                        loader.add(&key, staged, Expiry::Never, Place::File(key.clone()))?;
+                        loader.add(&key, staged, Expiry::Never, Position::File(key.clone()))?;
                     }
-                    Err(Unstaged::Source(why)) => {
+                    Err(error) => {
+                        let why = format!("{}: {error}", path.display());
                         note(progress, &mut skipped.unreadable, "file that cannot be read", &why);
                     }
-                    Err(Unstaged::Target(failure)) => return Err(failure),
                 }
             }
             TreeEntry::Link(path) => {
@@ -118,32 +115,6 @@ pub(crate) fn feed_tree(
         }
     }
     Ok((skipped, files))
-}
-
-/// Why a file could not be staged as a value.
-enum Unstaged {
-    /// The file cannot be read.
-    Source(String),
-    /// The store refused it, or a signal arrived.
-    Target(Failure),
-}
-
-fn stage_file(path: &Path, into: &dyn Alter, progress: &Progress) -> Result<Staged, Unstaged> {
-    let unreadable = |error: io::Error| format!("{}: {error}", path.display());
-    let mut file = open_file(path).map_err(|error| Unstaged::Source(unreadable(error)))?;
-    let broken = Cell::new(None);
-    let staged = into.stage(
-        &mut file,
-        &|error| {
-            broken.set(Some(unreadable(error)));
-            Failure::Interrupted
-        },
-        &|bytes| progress.add(bytes),
-    );
-    staged.map_err(|failure| match broken.take() {
-        Some(why) => Unstaged::Source(why),
-        None => Unstaged::Target(failure),
-    })
 }
 
 /// Names a skipped file, up to [`NOTES_MAX`] of its kind.

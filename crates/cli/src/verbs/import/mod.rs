@@ -3,7 +3,6 @@
 //! `source.rs` examines the path and selects the format before the store is opened. `plan.rs` decides how to
 //! read the rows. `feed.rs` and `container.rs` pass entries to the loader. `remarks.rs`, with
 //! `first_entry.rs` and `repeats.rs`, and `report.rs` describe the result. `run.rs` calls them in order.
-//! `store.rs` copies another store.
 
 mod container;
 mod feed;
@@ -14,11 +13,8 @@ mod repeats;
 mod report;
 mod run;
 mod source;
-mod store;
 
 #[cfg(test)]
 pub(crate) use plan::Wanted;
 pub(crate) use plan::{START_BYTES, reads_as_written};
-pub(crate) use report::Examples;
 pub(crate) use run::run;
-pub(crate) use store::copy;

@@ -6,8 +6,9 @@
 
 use std::time::{Duration, Instant};
 
+use pentad_keyspace::Address;
+
 use crate::args::{Global, ImportArgs};
-use crate::bucket::{self, url_of};
 use crate::error::{Failure, Result};
 use crate::formats::dir::Tree;
 use crate::human;
@@ -15,23 +16,23 @@ use crate::input::{self, Input, Origin};
 use crate::interrupt;
 use crate::loader::{Loaded, Loader};
 use crate::output::Output;
-use crate::place::Alter;
+use crate::place::Place;
 use crate::progress::Progress;
 use crate::real_path::real_path;
-use crate::session;
+use crate::session::{self, Access, Session};
+use crate::verbs::copy::copy_entries;
 use crate::verbs::import::feed::{Skipped, feed_rows, feed_tree};
 use crate::verbs::import::plan::{Plan, START_BYTES};
 use crate::verbs::import::report::{self, Examples};
 use crate::verbs::import::source::Source;
-use crate::verbs::import::store::copy;
 
 /// How long to wait for the beginning of a pipe after its first bytes.
 const LOOK_AHEAD_MAX: Duration = Duration::from_millis(250);
 
 /// Imports a path.
 pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
-    if let Some(url) = url_of(&arguments.path) {
-        return from_bucket(global, arguments, url);
+    if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::parse(&arguments.path)? {
+        return from_store(global, arguments, address);
     }
     let mut source = Source::find(global, arguments)?;
     interrupt::watch()?;
@@ -51,7 +52,7 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
         _ => None,
     };
     let mut examples = Examples::default();
-    let (loaded, skipped, named) = session::alter_or_create(global, |place| {
+    let (loaded, skipped, named) = session::open(global, Access::Create, |place| {
         if let Some(directory) = place.directory() {
             source.keep_off(&real_path(directory)?)?;
         }
@@ -61,8 +62,8 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
     conclude(global, (loaded, skipped), begun.elapsed(), &named, &examples)
 }
 
-/// Imports a store on object storage. It is opened first, so that a wrong URL creates nothing.
-fn from_bucket(global: &Global, arguments: &ImportArgs, url: &str) -> Result<()> {
+/// Imports a cluster or a store on object storage. It is opened first, so that a wrong URL creates nothing.
+fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Result<()> {
     let ImportArgs {
         format: None,
         all: false,
@@ -85,18 +86,23 @@ fn from_bucket(global: &Global, arguments: &ImportArgs, url: &str) -> Result<()>
     interrupt::watch()?;
     let begun = Instant::now();
     let mut examples = Examples::default();
-    let (loaded, named) = bucket::look(url, |from| {
-        session::alter_or_create(global, |into| {
-            let loader = Loader::new(into, arguments.batch, global.json.then(Output::new));
-            Ok((copy(from, into, loader, &mut examples)?, name_of(global, into)))
+    let source = Session { namespace: None, ..Session::new(global, address) };
+    let ((loaded, _), named) = source.open(Access::Read, |from| {
+        from.held()?;
+        session::open(global, Access::Create, |into| {
+            let mut loader = Loader::new(into, arguments.batch, global.json.then(Output::new));
+            let progress = Progress::new("copying", None);
+            let fed = copy_entries(from, &mut loader, &progress, &mut |key| examples.offer(key));
+            progress.clear();
+            Ok((loader.finish(fed)?, name_of(global, into)))
         })
     })?;
     conclude(global, (loaded, Skipped::default()), begun.elapsed(), &named, &examples)
 }
 
-fn name_of(global: &Global, place: &dyn Alter) -> report::Named {
+fn name_of(global: &Global, place: &Place) -> report::Named {
     let option = if global.endpoints().is_some() { "--endpoints" } else { "--store" };
-    report::Named { option, name: place.name() }
+    report::Named { option, name: place.shown.clone() }
 }
 
 /// Prints the report. Fails if a part of the input is missing.
@@ -133,20 +139,14 @@ fn load(
     global: &Global,
     arguments: &ImportArgs,
     (source, plan): (Source, Option<Plan>),
-    place: &dyn Alter,
+    place: &Place,
     examples: &mut Examples,
 ) -> Result<(Loaded, Skipped)> {
     let acknowledgements = global.json.then(Output::new);
     let mut loader = Loader::new(place, arguments.batch, acknowledgements);
     let progress = Progress::new("importing", source.length());
     let fed = feed(arguments, (source, plan), place, &mut loader, &progress, examples);
-    let result = match fed {
-        Ok(skipped) => match loader.settle() {
-            Ok(()) => Ok((loader.loaded().clone(), skipped)),
-            Err(failure) => Err(stop(failure, &mut loader)),
-        },
-        Err(failure) => Err(stop(failure, &mut loader)),
-    };
+    let result = loader.finish(fed);
     progress.clear();
     result
 }
@@ -154,7 +154,7 @@ fn load(
 fn feed(
     arguments: &ImportArgs,
     (source, plan): (Source, Option<Plan>),
-    place: &dyn Alter,
+    place: &Place,
     loader: &mut Loader<'_>,
     progress: &Progress,
     examples: &mut Examples,
@@ -163,13 +163,13 @@ fn feed(
         Source::Tree(root) => {
             let store = place.directory().map(real_path).transpose()?;
             let tree = Tree::new(root.clone(), store.clone(), arguments.all);
-            let (mut skipped, files) = feed_tree(tree, place, loader, progress, examples)?;
+            let (mut skipped, files) = feed_tree(tree, loader, progress, examples)?;
             if !arguments.all {
                 skipped.ignored = Tree::count_ignored(&root, store, files);
             }
             Ok(skipped)
         }
-        Source::Container(container) => container.feed(place, loader, progress, examples),
+        Source::Container(container) => container.feed(loader, progress, examples),
         Source::Rows { name, origin, wanted, .. } => {
             let mut input = Input::start(origin, progress.clone())?;
             let plan = match plan {
@@ -191,21 +191,4 @@ fn feed(
             Ok(Skipped::default())
         }
     }
-}
-
-/// Makes durable what can be, and adds to the failure which entries were imported.
-pub(super) fn stop(failure: Failure, loader: &mut Loader<'_>) -> Failure {
-    let settled = match failure {
-        // The store refused a batch. Earlier ones may still become durable.
-        Failure::Store(_) | Failure::Remote(_) | Failure::Bucket { .. } => loader.salvage(),
-        _ => loader.settle(),
-    };
-    let mut state = loader.state();
-    // A closed pipe of acknowledgements has been noticed already.
-    if let Err(then) = settled
-        && !matches!(then, Failure::ClosedPipe)
-    {
-        state.push_str(&format!("; then: {then}"));
-    }
-    failure.after(state)
 }

@@ -95,7 +95,7 @@ impl Source {
         };
         let (escaped, text) = (arguments.escaped, !arguments.exact);
         let marked_formulas = Formulas::of(format, escaped).filter(|_| arguments.formulas_as_text);
-        let namespaces = global.namespace().is_none() && global.bucket()?.is_none();
+        let namespaces = global.namespace().is_none();
         let dialect = Dialect { escaped, header, text, marked_formulas, namespaces, ..Dialect::EXACT };
         let choice = Choice {
             key: arguments.key.clone(),

@@ -1,15 +1,15 @@
 //! `scan --count` and `scan --estimate`: the size of a range, without its rows.
 
+use pentad_keyspace::{Estimate, KeyRange, View, wait};
 use serde_json::json;
 
 use crate::error::Result;
 use crate::human;
 use crate::output::Output;
-use crate::place::{Bounds, Look};
 
 /// Counts the keys.
-pub(super) fn count(place: &dyn Look, bounds: Option<Bounds>, json: bool) -> Result<()> {
-    let count = bounds.map_or(Ok(0), |bounds| place.count(&bounds))?;
+pub(super) fn count(view: &dyn View, range: KeyRange, json: bool) -> Result<()> {
+    let count = wait(view.count(range))?;
     let mut output = Output::new();
     if json {
         output.json(&json!({ "count": count }))?
@@ -20,8 +20,8 @@ pub(super) fn count(place: &dyn Look, bounds: Option<Bounds>, json: bool) -> Res
 }
 
 /// Prints the estimated size.
-pub(super) fn estimate(place: &dyn Look, bounds: Option<Bounds>, json: bool) -> Result<()> {
-    let (keys, bytes) = bounds.map_or(Ok((0, 0)), |bounds| place.estimate(&bounds))?;
+pub(super) fn estimate(view: &dyn View, range: KeyRange, json: bool) -> Result<()> {
+    let Estimate { keys, bytes } = wait(view.estimate(range))?;
     let mut output = Output::new();
     if json {
         output.json(&json!({ "keys": keys, "bytes": bytes }))?;

@@ -5,61 +5,47 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pentad_engine::{Expect, Expiry, Sequence};
+use pentad_keyspace::{Batch, Expect, Expiry};
 use serde_json::{Map, Value};
 
-use crate::place::Change;
-
-/// The meaning of a line.
-#[derive(Debug)]
-pub(super) enum Step {
-    /// A condition on a key.
-    If(Vec<u8>, Expect),
-    /// A change.
-    Then(Change<'static>),
-}
-
 /// The steps of all lines, or the number of the first invalid line and the reason.
-pub(super) fn steps_of(text: &[u8]) -> Result<Vec<Step>, (usize, String)> {
-    let mut steps = Vec::new();
+pub(super) fn batch_of(text: &[u8]) -> Result<Batch, (usize, String)> {
+    let mut batch = Batch::new();
     for (line, number) in text.split(|&byte| byte == b'\n').zip(1..) {
         if !line.iter().all(u8::is_ascii_whitespace) {
-            steps.push(step_of(line).map_err(|what| (number, what))?);
+            add_step(&mut batch, line).map_err(|what| (number, what))?;
         }
     }
-    Ok(steps)
+    Ok(batch)
 }
 
-fn step_of(line: &[u8]) -> Result<Step, String> {
+fn add_step(batch: &mut Batch, line: &[u8]) -> Result<(), String> {
     let object = match serde_json::from_slice(line) {
         Ok(Value::Object(object)) => object,
         Ok(_) => return Err("it is JSON, but not an object".to_owned()),
         Err(error) => return Err(format!("it is not JSON: {error}")),
     };
     let mut fields = Fields { object };
-    let step = if let Some(key) = fields.bytes("if")? {
-        Step::If(key, fields.expect()?)
+    if let Some(key) = fields.bytes("if")? {
+        batch.when(key, fields.expect()?);
     } else if let Some(key) = fields.bytes("put")? {
-        let value = fields.needed("value")?.into();
-        Step::Then(Change::Put { key: key.into(), value, expiry: fields.ttl()? })
+        batch.put_content(key, fields.needed("value")?, fields.ttl()?);
     } else if let Some(key) = fields.bytes("delete")? {
-        Step::Then(Change::Delete { key: key.into() })
+        batch.delete(key);
     } else if let Some(prefix) = fields.bytes("delete_prefix")? {
-        Step::Then(Change::DeletePrefix { prefix: prefix.into() })
+        batch.delete_prefix(prefix);
     } else if let Some(key) = fields.bytes("increment")? {
         let by = fields.object.remove("by").map_or(Some(1), |by| by.as_i64());
-        let by = by.ok_or("\"by\" must be a whole number of 64 bits")?;
-        Step::Then(Change::Increment { key: key.into(), by })
+        batch.increment(key, by.ok_or("\"by\" must be a whole number of 64 bits")?);
     } else if let Some(from) = fields.bytes("rename")? {
-        let to = fields.needed("to")?;
-        Step::Then(Change::Rename { from: from.into(), to: to.into() })
+        batch.rename(from, fields.needed("to")?);
     } else if let Some(key) = fields.bytes("expire")? {
-        Step::Then(Change::SetExpiry { key: key.into(), expiry: fields.ttl()? })
+        batch.set_expiry(key, fields.ttl()?);
     } else {
         return Err("it says neither \"if\" nor what is to be done".to_owned());
-    };
+    }
     match fields.object.keys().next() {
-        None => Ok(step),
+        None => Ok(()),
         Some(unknown) => Err(format!("the field {unknown:?} has no place here")),
     }
 }
@@ -102,7 +88,7 @@ impl Fields {
         }
         if let Some(sequence) = self.object.remove("sequence") {
             let sequence = sequence.as_u64().ok_or("\"sequence\" must be a whole number")?;
-            expects.push(Expect::Unmodified(Sequence(sequence)));
+            expects.push(Expect::Unmodified(sequence));
         }
         match (expects.pop(), expects.is_empty()) {
             (Some(expect), true) => Ok(expect),
@@ -124,7 +110,7 @@ impl Fields {
 
 #[cfg(test)]
 mod tests {
-    use super::{Step, steps_of};
+    use super::batch_of;
 
     #[test]
     fn every_kind_of_line_is_one_operation_or_condition() {
@@ -139,9 +125,8 @@ mod tests {
             {"rename": "d", "to": "e"}
             {"expire": "f"}
         "#;
-        let steps = steps_of(text).unwrap();
-        let changes = steps.iter().filter(|step| matches!(step, Step::Then(_))).count();
-        assert_eq!((steps.len(), changes), (8, 6));
+        let batch = batch_of(text).unwrap();
+        assert_eq!((batch.steps.len(), batch.len()), (8, 6));
     }
 
     #[test]
@@ -161,7 +146,7 @@ mod tests {
             ("{\"delete_base64\": \"*\"}", "not base64"),
             ("{\"increment\": \"a\", \"by\": 1.5}", "whole number"),
         ] {
-            let (number, what) = steps_of(format!("\n{line}").as_bytes()).unwrap_err();
+            let (number, what) = batch_of(format!("\n{line}").as_bytes()).unwrap_err();
             assert!(number == 2 && what.contains(word), "{line}: line {number}: {what}");
         }
     }

@@ -137,3 +137,23 @@ fn f24_compact_and_verify_need_the_scope_admin() {
         }
     }
 }
+
+#[test]
+fn a_node_keeps_the_retention_of_its_settings() {
+    let mut cluster = Processes::new();
+    let file = cluster.path("node.toml");
+    std::fs::write(&file, "retention = \"all\"\n").unwrap();
+    cluster.add(&["--config", file.to_str().unwrap(), "--new-cluster"]);
+    assert!(cluster.pentad(&["put", "k", "v"]).status.success());
+    let node = &mut cluster.nodes[0];
+    for (restart, expected) in [(&[][..], "all commits"), (&["--retention", "4096"], "4.0 KiB")] {
+        node.end();
+        node.start(restart);
+        node.end();
+        let stats = node.pentad(&["stats", "--json"]).stdout;
+        assert_eq!(serde_json::from_slice::<serde_json::Value>(&stats).unwrap()["retention"], expected);
+        node.start(&[]);
+    }
+    let refused = node.pentad(&["serve", "--retention", "some"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("write `all` or a number of bytes"));
+}

@@ -71,6 +71,27 @@ fn three_nodes_encrypt_and_clients_do_what_their_tokens_allow() {
 }
 
 #[test]
+fn a_copy_takes_the_certificates_of_each_cluster_and_leaves_the_tokens_behind() {
+    let [(from, from_certs, from_token), (to, to_certs, to_token)] = [(); 2].map(|()| {
+        let certs = Certs::new();
+        let mut cluster = Processes::with_certs(certs.path("node"));
+        cluster.add(&[]);
+        let token = certs.keep("admin", &cluster.pentad(&["token", "create", "--scope", "admin"]));
+        (cluster, certs, token)
+    });
+    done(&from.pentad(&["put", "k", "v", "--namespace", "n"]));
+    let mut copy = Command::new(env!("CARGO_BIN_EXE_pentad"));
+    copy.arg("copy").args([&from, &to].map(|cluster| format!("pentad://{}", cluster.endpoints())));
+    copy.args(["--certs", &from_certs.client(), "--token-file", &from_token]);
+    refused(&copy.output().unwrap(), "is not signed by the CA in");
+    refused(&copy.args(["--to-certs", &to_certs.client()]).output().unwrap(), "no client without a token");
+    done(&copy.args(["--to-token-file", &to_token]).output().unwrap());
+    assert_eq!(done(&to.pentad(&["get", "k", "--namespace", "n"])), "v");
+    let stranger = ["--certs", &to_certs.client(), "--token-file", &from_token, "get", "k"];
+    refused(&pentad_at(&to.endpoints(), &stranger), "is not known");
+}
+
+#[test]
 fn what_does_not_fit_is_named_with_its_remedy() {
     let (certs, others) = (Certs::new(), Certs::new());
     let mut cluster = Processes::with_certs(certs.path("node"));

@@ -16,7 +16,7 @@ fn verbs_answer_as_they_do_in_a_directory() {
         expire u1 --never --json; expire u9 --never; txn txn; txn txn; import rows.tsv --json; scan; \
         scan --prefix r --reverse --keys --limit 2; scan --count; scan --newest-first; del u1 u9 --json; \
         del --prefix r; del --from z --to a; log; watch; watch --key u2 --from 3; watch --from 99; \
-        prune --keep 2; log --from 1; namespaces; export --format csv -";
+        prune --keep 2; log --from 1; put k v --namespace n; scan --namespace n; namespaces; namespaces --drop n; export --format csv -";
     for line in lines.split("; ") {
         let [local, object] =
             ["d", "URL/d"].map(|store| settled(&shell.run(&format!("--store {store} {line}"))));
@@ -53,6 +53,18 @@ pub(super) fn entries_move(shell: &Shell) {
 }
 
 #[test]
+fn a_store_comes_back_whole_from_a_directory_of_objects() {
+    let shell = Shell::new();
+    let path = |name| shell.both.sandbox.path(name);
+    crate::copy::fill(&path("source"));
+    shell.done("copy source URL");
+    shell.ends("copy URL URL/ --force", 2, "it is the source");
+    shell.done("--store URL bench --rows 9 --time 1ms");
+    shell.done("copy URL back");
+    crate::copy::assert_equal(&path("source"), &path("back"));
+}
+
+#[test]
 fn reading_and_refused_verbs_leave_the_writer_alone() {
     let shell = Shell::new();
     let writer = ObjectBackend::open(&shell.url).unwrap();
@@ -61,12 +73,11 @@ fn reading_and_refused_verbs_leave_the_writer_alone() {
     assert_eq!(shell.done("--store URL stats --json").json()[0]["keys"], 1);
     shell.ends("--store store export URL", 2, "--force");
     shell.ends("--store store backup URL", 2, "holds other things");
-    shell.ends("--store URL --namespace n put k v", 2, "no namespaces");
+    shell.ends("copy store URL", 2, "--force");
     shell.ends("--store URL get k --at 1", 2, "--at");
     shell.ends("--store URL scan --resume AAAAAAAA", 2, "token");
     shell.ends("--store URL compact", 2, "must name a directory");
     shell.ends("--store URL prune --keep-bytes 1", 2, "not available");
-    shell.ends("--store URL namespaces --drop n", 2, "not available");
     shell.ends("--store memory:/// put k v", 2, "would lose");
     shell.ends("--store new import URL --format csv", 2, "formats");
     shell.ends("--store new import URL-typo", 3, "there is no store");

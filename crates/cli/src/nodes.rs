@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use pentad_client::Client;
 use pentad_client::wire::MaintenanceProgress;
-use tokio::runtime::Runtime;
+use pentad_keyspace::wait_for;
 
-use super::remote::connect;
 use crate::args::Global;
 use crate::error::{Failure, Result};
 use crate::interrupt;
@@ -22,15 +21,13 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// The named nodes, and a client of their cluster.
 #[derive(Debug)]
 pub(crate) struct Nodes<'e> {
-    // Declared before the runtime, so that it is dropped before it.
     client: Client,
-    runtime: Runtime,
     named: Vec<&'e str>,
 }
 
 impl<'e> Nodes<'e> {
     pub(crate) fn connect(global: &Global, endpoints: &'e [String]) -> Result<Self> {
-        let (client, runtime) = connect(global.client(), endpoints)?;
+        let client = global.client().connect_blocking(endpoints.iter().cloned())?;
         interrupt::watch()?;
         let mut named = Vec::new();
         for address in endpoints {
@@ -38,7 +35,7 @@ impl<'e> Nodes<'e> {
                 named.push(address.as_str());
             }
         }
-        Ok(Self { client, runtime, named })
+        Ok(Self { client, named })
     }
 
     /// Waits for calls of the client, and shows their progress under `label`. Ctrl-C drops the calls.
@@ -49,15 +46,15 @@ impl<'e> Nodes<'e> {
     ) -> Result<T> {
         let bar = Progress::new(label, Some(0));
         let show = |done: MaintenanceProgress| bar.set(done.done_bytes, done.total_bytes);
-        let result = self.runtime.block_on(async {
-            let mut call = std::pin::pin!(call(&self.client, &show));
-            loop {
-                interrupt::check()?;
-                if let Ok(result) = tokio::time::timeout(CHECK_EVERY, &mut call).await {
-                    return Ok(result?);
-                }
+        let mut call = std::pin::pin!(self.client.drive(call(&self.client, &show)));
+        let result = loop {
+            if interrupt::requested() {
+                break Err(Failure::Interrupted);
             }
-        });
+            if let Some(result) = wait_for(&mut call, CHECK_EVERY) {
+                break result.map_err(Failure::from);
+            }
+        };
         bar.clear();
         result
     }

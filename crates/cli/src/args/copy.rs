@@ -1,0 +1,72 @@
+//! The arguments of `copy`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use pentad_client::Security;
+use pentad_keyspace::Address;
+
+use super::Global;
+use crate::error::{Failure, Result};
+use crate::session::Session;
+
+pub(super) const COPY_AFTER_HELP: &str = "\
+FROM and TO are a directory, pentad://HOST:PORT,HOST:PORT or s3://BUCKET/PREFIX. A missing directory or prefix is created.
+  pentad copy orders pentad://10.0.0.1:7420,10.0.0.2:7420
+
+Copies the store as of one commit, so stop its writers first: keys, values, deadlines, entries under a hash alone, and all
+namespaces. --namespace copies one. Sequences, history, the order of age and tokens are not copied. The source stays as it is.
+At the end the entries of the target are counted; if the count is wrong, the exit code is 3.
+
+After a failure or Ctrl-C the target has a part of the entries. Repeat the command with --force. That deletes nothing, so begin
+with an empty target if keys were deleted from the source since.
+
+--certs and the token apply to both clusters. A cluster with --from-certs or --to-certs gets only its own token.
+
+With --json, one object: {\"copied\", \"prehashed\" (of these, under a hash alone), \"bytes\", \"namespaces\", \"sequence\" (of the
+source), \"target_entries\", \"seconds\"}.";
+
+/// Arguments of `copy`.
+#[derive(Args, Debug)]
+pub(crate) struct CopyArgs {
+    /// The address of the source
+    from: PathBuf,
+    /// The address of the target
+    to: PathBuf,
+    /// Add to a target that has entries, and replace those with the same keys
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// As --certs, for the source alone
+    #[arg(long, value_name = "DIR")]
+    from_certs: Option<PathBuf>,
+    /// As --token-file, for the source alone
+    #[arg(long, value_name = "FILE")]
+    from_token_file: Option<PathBuf>,
+    /// As --certs, for the target alone
+    #[arg(long, value_name = "DIR")]
+    to_certs: Option<PathBuf>,
+    /// As --token-file, for the target alone
+    #[arg(long, value_name = "FILE")]
+    to_token_file: Option<PathBuf>,
+}
+
+impl CopyArgs {
+    /// The source and the target.
+    pub(crate) fn sessions<'g>(&self, global: &'g Global) -> Result<[Session<'g>; 2]> {
+        if global.store.is_some() || global.endpoints().is_some() {
+            let text = "copy takes its stores as FROM and TO, not with --store or --endpoints";
+            return Err(Failure::Usage(text.to_owned()));
+        }
+        let session = |address: &PathBuf, certs: &Option<PathBuf>, token_file: &Option<PathBuf>| {
+            let session = Session::new(global, Address::parse(address)?);
+            let security = certs.as_ref().map_or(session.security, |certs| Security::new().certs(certs));
+            let security = token_file.iter().fold(security, Security::token_file);
+            Ok::<_, Failure>(Session { security, ..session })
+        };
+        let target = session(&self.to, &self.to_certs, &self.to_token_file)?;
+        if global.compress && !matches!(target.address, Address::Directory(_)) {
+            return Err(Failure::Usage("--compress needs a directory as the target".to_owned()));
+        }
+        Ok([session(&self.from, &self.from_certs, &self.from_token_file)?, target])
+    }
+}

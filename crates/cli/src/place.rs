@@ -1,0 +1,104 @@
+//! `Place`: the open keyspace of a verb, in a directory, a cluster or a bucket.
+//!
+//! Invariant: a verb about keys uses only the [`Keyspace`] and its view, so it has one implementation for all
+//! places. `session.rs` opens the place.
+
+use std::ops::Deref;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use pentad_engine::Store;
+use pentad_keyspace::{
+    At, Blocking, Bytes, Consistency, Items, Keyspace, Lookup, Row, Scan, Status, View, escape_key, wait,
+};
+
+use crate::error::{Failure, Result};
+
+/// A store, or one of its namespaces.
+#[derive(Clone, Debug)]
+pub(crate) struct Place {
+    keyspace: Arc<dyn Keyspace>,
+    /// The address as the user gave it.
+    pub(crate) shown: String,
+    /// The same keyspace in the engine, if it is in a directory.
+    pub(crate) store: Option<Store>,
+    at: At,
+    view: OnceLock<Arc<dyn View>>,
+}
+
+impl Deref for Place {
+    type Target = dyn Keyspace;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.keyspace
+    }
+}
+
+impl Place {
+    /// A place whose view shows the state `at`.
+    pub(crate) fn new(keyspace: Arc<dyn Keyspace>, shown: String, store: Option<Store>, at: At) -> Self {
+        Self { keyspace, shown, store, at, view: OnceLock::new() }
+    }
+
+    /// The directory of the store, if it is on this machine.
+    pub(crate) fn directory(&self) -> Option<&Path> {
+        self.store.as_ref().map(Store::path)
+    }
+
+    /// The namespace `name`, in the same view if one is held. `create` allows a new namespace.
+    pub(crate) fn part(&self, name: &str, create: bool) -> Result<Self> {
+        let absent = || self.lacks("namespace", name.as_bytes());
+        // To a keyspace, the empty name means the store's own.
+        match (name, create) {
+            ("", true) => return Err(Failure::Usage("the name of a namespace cannot be empty".to_owned())),
+            ("", false) => return Err(absent()),
+            _ => {}
+        }
+        let keyspace = wait(self.namespace(name, create))?.ok_or_else(absent)?;
+        let store = self.store.as_ref().map(|store| store.find_namespace(name)).transpose()?.flatten();
+        let mut part = Self::new(keyspace, self.shown.clone(), store, self.at);
+        if let Some(view) = self.view.get() {
+            part.view = wait(view.namespace(name))?.ok_or_else(absent)?.into();
+        }
+        Ok(part)
+    }
+
+    /// The view of the verb. The first call takes it.
+    pub(crate) fn held(&self) -> Result<&dyn View> {
+        if let Some(view) = self.view.get() {
+            return Ok(&**view);
+        }
+        let view = wait(self.view(self.at))?;
+        Ok(&**self.view.get_or_init(|| view))
+    }
+
+    /// Rows of the view. Further rows may follow an unreadable one.
+    pub(crate) fn rows(&self, scan: Scan) -> Result<Blocking<Items<Row>>> {
+        Ok(Blocking(self.held()?.scan(scan)))
+    }
+
+    /// The value of an entry in the view, piece by piece.
+    pub(crate) fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
+        Ok(wait(self.held()?.pieces(lookup))?)
+    }
+
+    /// The present extent, with the consistency that the user chose.
+    pub(crate) fn extent(&self) -> Result<Status> {
+        let consistency = match self.at {
+            At::Now(consistency) => consistency,
+            At::Commit(_) => Consistency::Linearizable,
+        };
+        Ok(wait(self.status(consistency))?)
+    }
+
+    /// The failure for a missing key or namespace.
+    pub(crate) fn lacks(&self, kind: &str, name: &[u8]) -> Failure {
+        Failure::Absent(format!("there is no {kind} {} in {}", escape_key(name), self.shown))
+    }
+
+    /// Refuses `option` unless the place `is_capable` of it.
+    pub(crate) fn needs(&self, is_capable: bool, option: &str) -> Result<()> {
+        let refused = || Failure::Usage(format!("{option} is not available for {}", self.shown));
+        is_capable.then_some(()).ok_or_else(refused)
+    }
+}

@@ -1,0 +1,101 @@
+//! Passes the entries of one keyspace to the loader.
+//!
+//! Invariants: the entries come from one view, with their deadlines. Long values pass piece by piece. A prehashed
+//! entry stays older, or newer, than the keyed entry with its hash, because a lookup by hash finds the newest.
+
+use std::collections::HashSet;
+
+use futures_util::{StreamExt as _, stream};
+use pentad_keyspace::{Aged, Blocking, Bytes, Content, KeyRange, Lookup, Scan, ValueReader, Values};
+
+use crate::error::{Failure, Result};
+use crate::interrupt;
+use crate::loader::{Loader, Position};
+use crate::payload::STREAM_BYTES_MIN;
+use crate::place::Place;
+use crate::progress::Progress;
+
+/// Copies all entries of `from`, and calls `see` with each key. Returns the number of prehashed entries.
+pub(crate) fn copy_entries(
+    from: &Place,
+    loader: &mut Loader<'_>,
+    progress: &Progress,
+    see: &mut dyn FnMut(&[u8]),
+) -> Result<u64> {
+    let by_age = |values, limit| Ok::<_, Failure>(Blocking(from.held()?.newest_first(values, limit)));
+    // `newer` has the prehashed entries that hide a keyed one. The oldest of all is at `end`.
+    let (mut prehashed, mut newer, mut end) = (HashSet::new(), HashSet::new(), 0);
+    for (entry, rank) in by_age(Values::None, usize::MAX)?.zip(1..) {
+        interrupt::check()?;
+        let Aged { key, hash, .. } = entry?;
+        if key.is_none() {
+            prehashed.insert(hash);
+            end = rank;
+        } else if prehashed.contains(&hash) {
+            newer.insert(hash);
+        }
+    }
+    let add_hashed = |loader: &mut Loader<'_>, hash, value| {
+        let value = content(from, Lookup::Hash(hash), value, loader, progress)?;
+        loader.add_hashed(hash, None, value, Position::Hash(hash))
+    };
+    let mut hidden = HashSet::new();
+    let entries = (end > 0).then(|| by_age(Values::Short, end)).transpose()?;
+    for (entry, rank) in entries.into_iter().flatten().zip(1..) {
+        interrupt::check()?;
+        let Aged { key, hash, mut value, .. } = entry?;
+        if key.is_some() {
+            hidden.extend(prehashed.get(&hash).copied());
+            continue;
+        }
+        if hidden.contains(&hash) {
+            newer.remove(&hash);
+            if value.is_none() {
+                // No lookup finds an entry behind a keyed one, so this long value has to pass through memory.
+                let last =
+                    by_age(Values::All, rank)?.try_fold(None, |_, entry| entry.map(|entry| entry.value))?;
+                value = Some(last.ok_or_else(|| unlisted(&Position::Hash(hash)))?);
+            }
+        }
+        if !newer.contains(&hash) {
+            add_hashed(loader, hash, value)?;
+        }
+    }
+    for row in from.rows(Scan { values: Values::Short, deadlines: true, ..Scan::new(KeyRange::ALL) })? {
+        let row = row?;
+        let value = content(from, Lookup::Key(&row.key), row.value, loader, progress)?;
+        see(&row.key);
+        loader.add(&row.key, value, row.deadline.into(), Position::Key(row.key.clone()))?;
+    }
+    newer.into_iter().try_for_each(|hash| add_hashed(loader, hash, None))?;
+    Ok(prehashed.len() as u64)
+}
+
+/// The value of an entry, ready for the loader. `listed` is that value, unless the listing has left it out.
+fn content(
+    from: &Place,
+    lookup: Lookup<'_>,
+    listed: Option<Bytes>,
+    loader: &Loader<'_>,
+    progress: &Progress,
+) -> Result<Content> {
+    interrupt::check()?;
+    let position = || match lookup {
+        Lookup::Key(key) | Lookup::KeyOrHash(key) => Position::Key(Bytes::copy_from_slice(key)),
+        Lookup::Hash(hash) => Position::Hash(hash),
+    };
+    let pieces = match listed {
+        Some(value) if value.len() as u64 <= STREAM_BYTES_MIN => {
+            progress.add(value.len() as u64);
+            return Ok(value.into());
+        }
+        Some(value) => stream::iter([Ok(value)]).boxed(),
+        None => from.pieces(lookup)?.ok_or_else(|| unlisted(&position()))?,
+    };
+    let staged = loader.stage(&mut ValueReader::new(pieces), progress)?;
+    staged.map_err(|error| Failure::value(&position().to_string(), error))
+}
+
+fn unlisted(position: &Position) -> Failure {
+    Failure::Damage(format!("{position} is listed, but has no value"))
+}

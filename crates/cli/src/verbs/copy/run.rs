@@ -1,0 +1,210 @@
+//! The steps of a copy: check the target, copy one view of the source, count, report.
+//!
+//! Invariants: the source is only read. A refused copy writes nothing, and does not shut out the writer of a bucket.
+
+use std::time::Instant;
+
+use pentad_client::security::TOKENS;
+use pentad_keyspace::{Address, At, KeyRange, Namespaces, Scan, escape_key, wait};
+use serde_json::json;
+
+use super::copy_entries;
+use crate::args::{CopyArgs, Global};
+use crate::error::{Failure, Result};
+use crate::human::{self, counted};
+use crate::interrupt;
+use crate::loader::Loader;
+use crate::output::{Output, warn};
+use crate::place::Place;
+use crate::progress::Progress;
+use crate::real_path::real_path;
+use crate::session::{Access, Session};
+
+/// The most entries in one commit.
+const BATCH_ROWS: u64 = 1_000;
+
+/// The result of a copy.
+#[derive(Debug, Default)]
+pub(crate) struct Copied {
+    pub(crate) entries: u64,
+    /// Bytes of keys and values.
+    pub(crate) bytes: u64,
+    pub(crate) namespaces: u64,
+    prehashed: u64,
+    /// The entries of the target afterwards, in the same keyspaces.
+    found: u64,
+}
+
+/// Copies a store, or the namespace of `--namespace`.
+pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
+    let [source, target] = arguments.sessions(global)?;
+    interrupt::watch()?;
+    let begun = Instant::now();
+    let (copied, sequence, has_changed) = source.open(Access::Read, |from| {
+        let sequence = from.held()?.sequence();
+        let copied = copy_store(from, &target, global.namespace().is_none(), arguments.force)?;
+        // The copy is complete, also if the source no longer answers.
+        Ok((copied, sequence, from.extent().is_ok_and(|now| now.sequence > sequence)))
+    })?;
+    let mut output = Output::new();
+    if global.json {
+        output.json(&json!({
+            "copied": copied.entries,
+            "prehashed": copied.prehashed,
+            "bytes": copied.bytes,
+            "namespaces": copied.namespaces,
+            "sequence": sequence,
+            "target_entries": copied.found,
+            "seconds": begun.elapsed().as_secs_f64(),
+        }))?;
+    } else {
+        output.line(&format!(
+            "copied {} ({}) and {} as of commit {sequence} in {}; the target has {}",
+            counted(copied.entries, "entry", "entries"),
+            human::bytes(copied.bytes),
+            counted(copied.namespaces, "namespace", "namespaces"),
+            human::duration(begun.elapsed()),
+            counted(copied.found, "entry", "entries"),
+        ))?;
+        output.line("sequences, history and tokens are not copied; the source is unchanged")?;
+    }
+    output.finish()?;
+    if has_changed {
+        warn(&format!("the source was written meanwhile; the target lacks its commits after {sequence}"));
+    }
+    Ok(())
+}
+
+/// Copies the view of `from` into `target`, with its namespaces if `is_whole`. `force` allows a target with entries.
+pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, force: bool) -> Result<Copied> {
+    from.held()?;
+    let names = names_of(from, is_whole)?;
+    let check = |into: &Place| check_target(from, into, is_whole, force);
+    match (&target.address, from.directory()) {
+        (Address::Directory(path), Some(source)) if real_path(path)?.starts_with(real_path(source)?) => {
+            let text = format!("cannot copy to {}: it is the source, or inside it", path.display());
+            return Err(Failure::Refused(text));
+        }
+        (Address::Bucket(_), _) => match target.open(Access::Read, check) {
+            Err(failure) if failure.is_missing() => {}
+            checked => checked?,
+        },
+        _ => {}
+    }
+    target.open(Access::Create, |into| {
+        check(into)?;
+        let (mut loader, progress) = (Loader::new(into, BATCH_ROWS, None), Progress::new("copying", None));
+        let mut parts = Vec::new();
+        let fed = [None].into_iter().chain(names.iter().map(Some)).try_for_each(|name| {
+            let part = name.map_or_else(|| Ok(from.clone()), |name| from.part(name, false))?;
+            loader.enter(name.cloned())?;
+            let mut keys = 0;
+            let prehashed = copy_entries(&part, &mut loader, &progress, &mut |_| keys += 1)?;
+            parts.push((name, part, keys + prehashed, prehashed));
+            Ok(())
+        });
+        let loaded = loader.finish(fed);
+        progress.clear();
+        let (loaded, ()) = loaded.map_err(|failure| failure.after(INCOMPLETE.to_owned()))?;
+        let (entries, bytes, namespaces) = (loaded.entries, loaded.bytes, names.len() as u64);
+        let mut copied = Copied { entries, bytes, namespaces, ..Copied::default() };
+        for (name, part, entries, prehashed) in parts {
+            let into = name.map_or_else(|| Ok(into.clone()), |name| into.part(name, false))?;
+            copied.found += count(&part, &into, entries, force)?;
+            copied.prehashed += prehashed;
+        }
+        Ok(copied)
+    })
+}
+
+const INCOMPLETE: &str = "the target is incomplete; repeat the command with --force, or with an empty target if keys \
+                          were deleted from the source since";
+
+/// The namespaces of `place`, or none unless `is_whole`. The tokens of one cluster must not open another one.
+fn names_of(place: &Place, is_whole: bool) -> Result<Vec<String>> {
+    let Namespaces { mut names, fault } =
+        if is_whole { wait(place.namespaces())? } else { Namespaces::default() };
+    names.retain(|name| name != TOKENS);
+    fault.map_or(Ok(names), |fault| Err(Failure::Damage(fault)))
+}
+
+fn check_target(from: &Place, into: &Place, is_whole: bool, force: bool) -> Result<()> {
+    let refused = |why: &str| Err(Failure::Refused(format!("cannot copy to {}: {why}", into.shown)));
+    if from.store_id() == into.store_id() && from.name() == into.name() {
+        return refused("it is the source");
+    }
+    if force {
+        return Ok(());
+    }
+    let mut entries = into.extent()?.entries;
+    for name in names_of(into, is_whole)? {
+        entries += into.part(&name, false)?.extent()?.entries;
+    }
+    if entries == 0 {
+        return Ok(());
+    }
+    refused(&format!("it has {} already; --force adds to them", counted(entries, "entry", "entries")))
+}
+
+/// The entries of `into`. Fails unless they are the `copied` ones that have not expired, or more after `force`.
+fn count(from: &Place, into: &Place, copied: u64, force: bool) -> Result<u64> {
+    let found = into.extent()?.entries;
+    let mut expired = 0;
+    if found < copied {
+        let now = wait(into.view(At::NOW))?.time();
+        for row in from.rows(Scan { deadlines: true, ..Scan::keys(KeyRange::ALL) })? {
+            expired += u64::from(row?.deadline.is_some_and(|deadline| deadline <= now));
+        }
+    }
+    if found + expired >= copied && (force || found <= copied) {
+        return Ok(found);
+    }
+    let within = match into.name() {
+        "" => String::new(),
+        name => format!(" in the namespace {}", escape_key(name.as_bytes())),
+    };
+    Err(Failure::Incomplete(format!(
+        "{} has {}{within} after a copy of {}; does another client write to it?",
+        into.shown,
+        counted(found, "entry", "entries"),
+        human::count(copied)
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use pentad_engine::Store;
+    use pentad_keyspace::Batch;
+    use pentad_local_backend::Directory;
+
+    use super::*;
+
+    #[test]
+    fn f19_the_count_excuses_expired_entries_and_no_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let [from, into] = ["from", "into"].map(|name| {
+            let store = Store::open(directory.path().join(name)).unwrap();
+            Place::new(Arc::new(Directory::new(store)), name.to_owned(), None, At::NOW)
+        });
+        let put = |place: &Place, key: &str, seconds| {
+            let mut batch = Batch::new();
+            batch.put_expiring(key, "", Duration::from_secs(seconds));
+            place.commit_blocking(batch).unwrap();
+        };
+        put(&from, "lasting", 3_600);
+        put(&from, "brief", 2);
+        assert_eq!(from.rows(Scan::keys(KeyRange::ALL)).unwrap().count(), 2);
+        while from.extent().unwrap().entries > 1 {
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        let counts = || [false, true].map(|force| count(&from, &into, 2, force).ok());
+        assert_eq!(counts(), [None, None]);
+        put(&into, "lasting", 3_600);
+        assert_eq!(counts(), [Some(1), Some(1)]);
+        ["a", "b"].into_iter().for_each(|key| put(&into, key, 3_600));
+        assert_eq!(counts(), [None, Some(3)]);
+    }
+}

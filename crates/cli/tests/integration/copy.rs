@@ -1,0 +1,151 @@
+//! `copy` between a directory and a node, and `--store` with the address of a cluster.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use pentad_engine::{Batch, Options, Store, key_hash};
+
+use crate::both::Both;
+use crate::run::Ran;
+
+/// Runs a line in which `NODE` stands for the URL of the node.
+fn ends(both: &Both, line: &str, code: i32, message: &str) -> Ran {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_pentad"));
+    let line = line.replace("NODE", &format!("pentad://{}", both.address));
+    let ran = Ran::from(command.current_dir(both.sandbox.path("")).args(line.split(' ')).output().unwrap());
+    assert!(ran.code == code && ran.errors.contains(message), "{line}: exit {}: {}", ran.code, ran.errors);
+    ran
+}
+
+fn long(mib: u32) -> Vec<u8> {
+    (0..mib << 18).flat_map(u32::to_le_bytes).collect()
+}
+
+/// Creates a store with every kind of entry: 2,511 entries, 5 of them prehashed, and 2 namespaces.
+pub(crate) fn fill(path: &Path) {
+    let store = Store::open(path).unwrap();
+    let mut batch = Batch::new();
+    for row in 0..2_500 {
+        batch.put(format!("row:{row}"), row.to_string());
+    }
+    batch.put("", "").put("long", long(9)).put_expiring(b"\xff", "ends", Duration::from_secs(86_400));
+    batch.put_hashed(7, "alone").put_hashed(key_hash(b"long older"), long(2)).put("long older", "keyed");
+    batch.put("newer", "keyed").put_hashed(key_hash(b"newer"), "prehashed");
+    batch.in_namespace(&store.namespace("orders").unwrap());
+    batch.put_hashed(8, long(2)).put_hashed(key_hash(b"older"), "prehashed").put("older", "keyed");
+    store.commit(batch).unwrap();
+    store.namespace("empty").unwrap();
+}
+
+/// Fails unless the two stores have the same entries, and each hash leads to the same one.
+pub(crate) fn assert_equal(source: &Path, copy: &Path) {
+    let contents = |path| {
+        let store = Options::new().open_read_only(path).unwrap();
+        let parts = store.namespaces().into_iter().map(|name| store.find_namespace(&name).unwrap().unwrap());
+        let mut entries = Vec::new();
+        for part in parts.chain([store.clone()]) {
+            for entry in part.snapshot().unwrap().newest_first().unwrap().map(Result::unwrap) {
+                let deadline =
+                    entry.key.as_ref().and_then(|key| part.entry_info(key).unwrap().unwrap().deadline);
+                let newest = key_hash(&part.get_hashed(entry.key_hash).unwrap().unwrap());
+                let value = key_hash(&entry.value);
+                entries.push((part.namespace_name(), entry.key_hash, entry.key, value, deadline, newest));
+            }
+        }
+        entries.sort();
+        (store.namespaces(), entries)
+    };
+    let (source, copy) = (contents(source), contents(copy));
+    assert_eq!((&copy.0, copy.1.len()), (&source.0, source.1.len()));
+    source.1.iter().zip(&copy.1).for_each(|(source, copy)| assert_eq!(copy, source));
+}
+
+#[test]
+fn a_store_comes_back_whole() {
+    let both = Both::new();
+    let path = |name| both.sandbox.path(name);
+    fill(&path("source"));
+    for line in ["copy source other --json", "copy other back --json"] {
+        let report = ends(&both, line, 0, "").json().remove(0);
+        let counts = ["copied", "prehashed", "namespaces", "target_entries"].map(|name| &report[name]);
+        assert_eq!(counts, [2_511, 5, 2, 2_511], "{line}");
+    }
+    assert_equal(&path("source"), &path("back"));
+
+    // A repeated copy mends an incomplete one.
+    ends(&both, "--store back del --prefix row:1", 0, "");
+    assert!(ends(&both, "copy source back --force", 0, "").text().contains("the target has 2,511 entries"));
+    assert_equal(&path("source"), &path("back"));
+
+    ends(&both, "copy other part --namespace orders", 0, "");
+    assert_eq!(ends(&both, "--store part namespaces", 0, "").text(), "orders\n");
+    assert_eq!(ends(&both, "--store part scan --count", 0, "").text(), "0\n");
+    ends(&both, "copy store part", 2, "it has 3 entries already");
+}
+
+#[test]
+fn a_copy_refuses_its_source_and_a_missing_store() {
+    let both = Both::new();
+    for line in ["copy store ./store/", "copy store store/inner", "copy NODE NODE/"] {
+        ends(&both, &format!("{line} --force"), 2, "it is the source");
+    }
+    ends(&both, "copy nothing new", 3, "nothing");
+    ends(&both, "copy store node", 2, "belongs to the node");
+    ends(&both, "copy store NODE/orders", 2, "no path");
+    ends(&both, "--store store copy store new", 2, "FROM and TO");
+    assert!(!both.sandbox.path("new").exists() && !both.sandbox.path("store/inner").exists());
+}
+
+#[test]
+fn f03_a_damaged_source_fails_the_copy_and_the_message_says_what_to_do() {
+    let both = Both::new();
+    both.sandbox.done(&["put", "k", "a precious value"]);
+    both.sandbox.done(&["put", "z", "1"]);
+    let log = "store/0000000000000001.log";
+    let mut bytes = both.sandbox.read(log);
+    let at = bytes.windows(8).position(|bytes| bytes == b"precious").unwrap();
+    bytes[at] ^= 1;
+    both.sandbox.write(log, bytes);
+    assert!(ends(&both, "copy store NODE --force", 3, "pentad repair").bytes.is_empty());
+}
+
+#[test]
+fn the_url_of_a_cluster_works_wherever_endpoints_do() {
+    let both = Both::new();
+    for verb in
+        ["put k v", "cluster status", "verify", "compact", "backup backups", "bench --rows 9 --time 1ms"]
+    {
+        ends(&both, &format!("--store NODE {verb}"), 0, "");
+    }
+    assert_eq!(both.remote(&["get", "k"], b"").text(), "v");
+    ends(&both, "--store new import NODE", 0, "");
+    assert_eq!(ends(&both, "--store new scan", 0, "").text(), "first\t1\nk\tv\n");
+    for verb in ["serve --insecure", "repair other", "restore backups", "cluster recover"] {
+        ends(&both, &format!("--store NODE {verb}"), 2, "must name a directory, not a pentad:// URL");
+    }
+    ends(&both, "--store store backup NODE", 2, "not at a pentad:// URL");
+    ends(&both, "--store pentad://127.0.0.1:x get k", 2, "no port");
+    assert!(!both.sandbox.path("pentad:").exists());
+}
+
+#[test]
+fn f16_page_tokens_of_older_versions_continue_their_listing() {
+    use base64::Engine as _;
+    let both = Both::new();
+    for key in ["a", "b", "c"] {
+        both.same(&["put", key, "1"]);
+    }
+    let store = Store::open(both.sandbox.path("store")).unwrap();
+    let page = store.page("".., pentad_engine::Order::Forward, 1, None).unwrap();
+    store.close().unwrap();
+    let of_bucket = [&[0][..], &crc32fast::hash(b"a").to_le_bytes(), b"a"].concat();
+    for (store, token) in [("store", page.next.unwrap().to_bytes()), ("NODE", of_bucket)] {
+        let token = base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(token);
+        let scan = format!("--store {store} scan --keys --json --limit 1 --resume");
+        let page = ends(&both, &format!("{scan} {token}"), 0, "").json();
+        let next = ends(&both, &format!("{scan} {}", page[1]["next"].as_str().unwrap()), 0, "").json();
+        assert_eq!([&page[0]["key"], &next[0]["key"]], ["b", "c"]);
+        ends(&both, &format!("{scan} {token} --reverse"), 2, "token");
+    }
+}
