@@ -54,6 +54,7 @@ const OF_COMPLETE: Additions = &[
     ("Replies", &[]),
     ("Reply", &["view", "turn"]),
     ("StatusResponse", &["health", "why_no_commits", "former_cluster_ids"]),
+    ("WatchWithinRequest", &["in_pieces"]),
     ("Write", &[]),
     ("WriteRequest", &["turn"]),
     ("WriteResult", &["tail", "last_sequence"]),

@@ -1,8 +1,8 @@
 //! `ClientApi` for every caller.
 //!
 //! Invariant: each method is one call, except that a scan reads the pages of one view. Rust's orphan rule
-//! forbids an implementation of this trait for all callers at once, so a macro implements it for the network
-//! client and for the embedded node.
+//! forbids an implementation of this trait for all callers at once, so a macro implements it. Clients and
+//! nodes get the trait from their keyspace instead.
 
 use pentad_traits::{NodeMeta, ReadConsistencyPolicy, ScanResult};
 
@@ -14,6 +14,28 @@ use crate::wire::{Bounds, Consistency, Failure, FailureKind};
 const SCAN_ATTEMPTS_MAX: u32 = 4;
 
 /// Implements [`ClientApi`](crate::ClientApi) for a [`Caller`](crate::Caller).
+///
+/// ```
+/// use pentad_client::wire::{MembersResponse, call, reply};
+/// use pentad_client::{Caller, Client, Failure};
+///
+/// #[derive(Debug)]
+/// struct Logged(Client);
+///
+/// impl Caller for Logged {
+///     async fn call(&self, kind: call::Kind) -> Result<reply::Kind, Failure> {
+///         println!("{kind:?}");
+///         self.0.call(kind).await
+///     }
+///
+///     async fn members(&self) -> Result<MembersResponse, Failure> {
+///         self.0.members().await
+///     }
+/// }
+///
+/// pentad_client::client_api_over_caller!(Logged);
+/// pentad_client::kv_backend_over_caller!(Logged);
+/// ```
 #[macro_export]
 macro_rules! client_api_over_caller {
     ($caller:ty) => {
@@ -60,6 +82,18 @@ macro_rules! client_api_over_caller {
             async fn delete(&self, key: impl AsRef<[u8]> + Send) -> $crate::ClientApiResult<()> {
                 let mut batch = $crate::Batch::new();
                 batch.delete(key);
+                $crate::Keys::new(self).commit(batch).await?;
+                Ok(())
+            }
+
+            async fn batch(&self, ops: Vec<$crate::BatchOp>) -> $crate::ClientApiResult<()> {
+                let mut batch = $crate::Batch::new();
+                for op in ops {
+                    match op {
+                        $crate::BatchOp::Insert { key, value } => batch.put(key, value),
+                        $crate::BatchOp::Delete { key } => batch.delete(key),
+                    };
+                }
                 $crate::Keys::new(self).commit(batch).await?;
                 Ok(())
             }

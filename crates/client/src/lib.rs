@@ -11,12 +11,16 @@
 //! # }
 //! ```
 //!
-//! [`Client`] implements [`ClientApi`] and [`KvBackend`]. [`Client::keys`] has everything beyond these
-//! traits: conditional transactions, pages, namespaces and reads of older commits. [`Client::watch`] streams
-//! changes.
+//! [`Client`] implements all five traits: [`ClientApi`], [`KvBackend`], [`StoreEngine`], [`AsyncDataStoreReader`]
+//! and [`AsyncDataStoreWriter`]. Some of their methods have the same name, so import only the trait that you use.
 //!
-//! Both traits are implemented once, over [`Caller`]: a type that takes one call and returns its reply or a
-//! [`Failure`]. The network client is a caller, and so is a node embedded in a program.
+//! [`Client::keyspace`] has everything beyond the traits, as in every other place: held views, ranges, conditional
+//! commits, watches, namespaces and values of any length. It needs no runtime of the caller, and neither does a
+//! client from [`ClientBuilder::connect_blocking`].
+//!
+//! [`Client::keys`] and [`Client::watch`] are close to the messages of the protocol. [`Keys`] works over any
+//! [`Caller`]: a type that takes one call and returns its reply or a [`Failure`]. Its replies have to fit into one
+//! message.
 
 #![forbid(unsafe_code)]
 
@@ -58,6 +62,7 @@ pub use within::Within;
 
 pub use bytes::Bytes;
 pub use pentad_traits::{
-    ClientApi, ClientApiError, ClientApiResult, ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta,
-    NodeRole, NodeStatus, ReadConsistencyPolicy, ScanResult, async_trait,
+    AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, ClientApiResult,
+    ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus, ReadConsistencyPolicy,
+    ScanResult, StoreEngine, async_trait,
 };

@@ -9,6 +9,7 @@ use crate::wire::ExtentResponse;
 /// A commit, and the store time at which deadlines are judged; see [`Keys::view`](crate::Keys::view).
 ///
 /// A view holds nothing on the nodes. It is readable in every namespace and at every node that retains its commit.
+/// The views of [`Client::keyspace`](crate::Client::keyspace) are held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct View {
     sequence: u64,

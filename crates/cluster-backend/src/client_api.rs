@@ -1,4 +1,4 @@
-//! `ClientApi` for a node, by the same macro as the network client. The node is a [`Caller`].
+//! `ClientApi` for a node, through its keyspace. The node is also a [`Caller`].
 
 use std::sync::Arc;
 
@@ -40,4 +40,4 @@ impl Caller for Node {
     }
 }
 
-pentad_client::client_api_over_caller!(Node);
+pentad_keyspace::forward!(ClientApi for Node);

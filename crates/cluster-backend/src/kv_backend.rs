@@ -1,5 +1,5 @@
-//! `KvBackend` for a node, by the same macro as the network client.
+//! `KvBackend` for a node, through its keyspace.
 
 use crate::node::Node;
 
-pentad_client::kv_backend_over_caller!(Node);
+pentad_keyspace::forward!(KvBackend for Node);

@@ -14,9 +14,13 @@
 //! # }
 //! ```
 //!
-//! A node implements [`ClientApi`], [`KvBackend`] and [`StoreEngine`]. Some of their methods have the same
-//! name, so import only the trait that you use. [`Node::store`] reads the local replica directly, without
-//! asking the cluster.
+//! A node implements all five traits: [`ClientApi`], [`KvBackend`], [`StoreEngine`], [`AsyncDataStoreReader`] and
+//! [`AsyncDataStoreWriter`]. Some of their methods have the same name, so import only the trait that you use. Call
+//! `AsyncDataStoreWriter::transfer(&node, key, &target)` in full, because a deprecated method of the node has that name.
+//!
+//! [`Node::keyspace`] has everything beyond the traits, as in every other place: views, ranges, conditional commits,
+//! watches and namespaces. Reads copy no value, and no future needs a runtime of the caller. [`Node::store`] and the
+//! reads of `StoreEngine` use the local replica directly, without asking the cluster.
 //!
 //! [`NodeBuilder`] has the options: joining a cluster, encryption, metrics, limits. [`Node::restore`] starts
 //! a new cluster from a backup, and [`Survivor`] from a node whose cluster has lost its majority.
@@ -52,5 +56,8 @@ pub use gateway::{Connection, Gateway, Guest, Protocol};
 pub use node::{Node, NodeBuilder, Survivor};
 pub use pentad_client::Security;
 pub use pentad_engine::{Backups, Compression, Retention};
-pub use pentad_traits::{ClientApi, ClientApiError, KvBackend, KvError, ReadConsistencyPolicy, StoreEngine};
+pub use pentad_traits::{
+    AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, ClientApiError, KvBackend, KvError,
+    ReadConsistencyPolicy, StoreEngine,
+};
 pub use raft::Timing;

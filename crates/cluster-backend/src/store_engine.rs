@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::wire::complete::{self as wire, call, operation, reply};
 use pentad_engine::{Sequence, Store, Value};
 use pentad_traits::{StoreEngine, scan_bounds};
 
@@ -23,55 +22,16 @@ use crate::node::Node;
 const SEEN_MAX: Duration = Duration::from_secs(10);
 
 impl Node {
-    /// Executes a write through the cluster, and waits until this replica has applied it.
-    fn decide(&self, kind: call::Kind) -> Result<reply::Kind, String> {
-        let shared = Arc::clone(self.shared());
-        let decided = self.wait_for(async move {
-            let reply = shared.answer(wire::Call { number: 0, timeout_ms: 0, kind: Some(kind) }).await;
-            match reply.kind {
-                Some(reply::Kind::Failure(failure)) => Err(Error::from(failure)),
-                Some(reply::Kind::Write(written)) => {
-                    if let Some(sequence) = written.sequence {
-                        let seen = async { shared.group()?.view().sequence(sequence).await };
-                        see(SEEN_MAX, seen, &format!("the write took place, as commit {sequence}")).await?;
-                    }
-                    Ok(reply::Kind::Write(written))
-                }
-                Some(reply::Kind::PruneBatches(pruned)) => {
-                    // A prune has no sequence to wait for, so a linearizable read takes its place: it returns
-                    // after this replica has caught up.
-                    let consistency = wire::Consistency::Linearizable.into();
-                    let kind = call::Kind::Extent(wire::ExtentRequest { consistency });
-                    let seen = async {
-                        let call = wire::Call { number: 0, timeout_ms: 0, kind: Some(kind) };
-                        match shared.answer(call).await.kind {
-                            Some(reply::Kind::Failure(failure)) => Err(Error::from(failure)),
-                            _ => Ok(()),
-                        }
-                    };
-                    see(SEEN_MAX, seen, &format!("the prune took place, of {} batches", pruned.dropped))
-                        .await?;
-                    Ok(reply::Kind::PruneBatches(pruned))
-                }
-                Some(kind) => Ok(kind),
-                None => {
-                    let error = Error::new(ErrorKind::Unsupported, "the call got no answer");
-                    Err(error.with_unknown_outcome())
-                }
-            }
-        });
-        decided.map_err(String::from)
-    }
-
-    /// Commits operations that always take a sequence, and returns it.
-    fn decide_numbered(&self, operations: Vec<operation::Kind>) -> Result<u64, String> {
-        let operations = operations.into_iter().map(|kind| wire::Operation { kind: Some(kind) }).collect();
-        let write = wire::Write { operations, always: true, ..wire::Write::default() };
-        let decided = self.decide(write.into())?;
-        match decided {
-            reply::Kind::Write(wire::WriteResult { sequence: Some(sequence), .. }) => Ok(sequence),
-            _ => Err("a commit was acknowledged without a sequence".to_owned()),
+    /// Waits until this replica has applied the commit `sequence`, and returns that sequence.
+    fn shown(&self, sequence: u64) -> Result<u64, String> {
+        if self.current_sequence() >= sequence {
+            return Ok(sequence);
         }
+        let (shared, done) =
+            (Arc::clone(self.shared()), format!("the write took place, as commit {sequence}"));
+        let seen = async move { shared.group()?.view().sequence(sequence).await };
+        self.wait_for(async move { see(SEEN_MAX, seen, &done).await })?;
+        Ok(sequence)
     }
 
     fn replica(&self) -> Result<Arc<Store>, String> {
@@ -103,10 +63,7 @@ fn row(row: Result<(Bytes, Value), pentad_engine::Error>) -> Result<(Bytes, Byte
 
 impl StoreEngine for Node {
     fn put_batch(&self, kvs: &[(Bytes, Bytes)]) -> Result<u64, String> {
-        let put = |(key, value): &(Bytes, Bytes)| {
-            operation::Kind::Put(wire::Put { key: key.clone(), value: value.clone(), expiry: None })
-        };
-        self.decide_numbered(kvs.iter().map(put).collect())
+        self.shown(self.interfaces().put_batch(kvs)?)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
@@ -126,8 +83,7 @@ impl StoreEngine for Node {
     }
 
     fn delete_batch(&self, keys: &[&[u8]]) -> Result<u64, String> {
-        let delete = |key: &&[u8]| operation::Kind::Delete(wire::Delete { key: Bytes::copy_from_slice(key) });
-        self.decide_numbered(keys.iter().map(delete).collect())
+        self.shown(self.interfaces().delete_batch(keys)?)
     }
 
     fn current_sequence(&self) -> u64 {
@@ -144,11 +100,7 @@ impl StoreEngine for Node {
     }
 
     fn prune_batch_log(&self, cutoff_exclusive: u64) -> Result<u64, String> {
-        let prune = Some(wire::PruneBatches { before: cutoff_exclusive });
-        match self.decide(call::Kind::PruneBatches(wire::PruneBatchesRequest { prune, request: None }))? {
-            reply::Kind::PruneBatches(pruned) => Ok(pruned.dropped),
-            _ => Err("a prune got an answer of another kind".to_owned()),
-        }
+        self.interfaces().prune_batch_log(cutoff_exclusive)
     }
 
     fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<(Vec<u8>, Option<Vec<u8>>)>, String> {
@@ -175,7 +127,7 @@ mod tests {
         );
 
         let stopped = async { Err(Error::new(ErrorKind::Stopped, "the node has stopped")) };
-        let stopped = see(limit, stopped, "the prune took place, of 3 batches").await.unwrap_err();
+        let stopped = see(limit, stopped, "the write took place, as commit 8").await.unwrap_err();
         assert_eq!(stopped.kind(), ErrorKind::Stopped);
         let text = stopped.to_string();
         assert!(text.contains("took place") && text.contains("the node has stopped"), "{text}");

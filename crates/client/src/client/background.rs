@@ -81,6 +81,7 @@ impl Client {
                 };
                 let mut twin = Inner::new(self.inner.settings.clone(), directory, Some(background))?;
                 twin.is_split = Arc::clone(&self.inner.is_split);
+                twin.seen = Arc::clone(&self.inner.seen);
                 self.inner.twin.get_or_init(|| Arc::new(twin))
             }
         };

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::attempts::{Attempts, is_passing};
 use super::backoff::Backoff;
 use super::handle::Client;
+use super::hold::{Hold, is_slow, view_request};
 use super::line::Outbound;
 use super::link::{Link, Unanswered};
 use super::session::Open;
@@ -26,7 +27,20 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Executes a call until it has a reply or a final failure.
-    pub(super) async fn see_through(&self, mut kind: call::Kind) -> Result<reply::Kind, Failure> {
+    pub(super) fn see_through(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> {
+        self.execute(kind, &[])
+    }
+
+    /// Executes a call that names the ids of `holds`. It goes to the node that holds the first of them.
+    pub(crate) async fn call_holding(
+        &self,
+        kind: call::Kind,
+        holds: &[&Hold],
+    ) -> Result<reply::Kind, Failure> {
+        self.drive(self.execute(kind, holds)).await
+    }
+
+    async fn execute(&self, mut kind: call::Kind, holds: &[&Hold]) -> Result<reply::Kind, Failure> {
         self.inner.check_one_cluster()?;
         let until = Instant::now() + self.deadline;
         let (is_write, open) = self.number(&mut kind);
@@ -34,11 +48,15 @@ impl Client {
         let is_eventual = kind.consistency() == Consistency::Eventual;
         let mut attempts = Attempts::new(is_write);
         loop {
-            let link = match is_eventual {
-                true => self.inner.directory.next(),
-                false => self.inner.directory.leader_or_next(),
+            // Only the holder is sure to have the view, so it is worth a wait while it is overloaded.
+            let holder_works =
+                attempts.last.as_ref().is_none_or(|last| last.kind() == FailureKind::Overloaded);
+            let link = match holds.iter().find_map(|hold| hold.holder()).filter(|_| holder_works) {
+                Some(holder) => holder,
+                None if is_eventual => self.inner.directory.next(),
+                None => self.inner.directory.leader_or_next(),
             };
-            let answered = self.attempt(&link, &kind, bytes, until).await;
+            let answered = self.attempt(&link, &kind, holds, bytes, until).await;
             let answered =
                 answered.and_then(|reply| fitting(&kind, reply)).map_err(|unanswered| match unanswered {
                     // There is no other node to try.
@@ -53,7 +71,7 @@ impl Client {
                     Err(failure)
                         if failure.kind() == FailureKind::Pruned && (is_eventual || continues(&kind)) =>
                     {
-                        self.read_elsewhere(&link, &kind, bytes, until).await.ok_or(failure)
+                        self.read_elsewhere(&link, &kind, holds, bytes, until).await.ok_or(failure)
                     }
                     answer => answer,
                 };
@@ -72,6 +90,7 @@ impl Client {
         &self,
         lacking: &Link,
         kind: &call::Kind,
+        holds: &[&Hold],
         bytes: usize,
         until: Instant,
     ) -> Option<reply::Kind> {
@@ -79,7 +98,8 @@ impl Client {
         others.retain(|link| link.address() != lacking.address());
         others.sort_by_cached_key(|link| link.is_resting());
         for link in others {
-            match self.attempt(&link, kind, bytes, until).await.and_then(|reply| fitting(kind, reply)) {
+            match self.attempt(&link, kind, holds, bytes, until).await.and_then(|reply| fitting(kind, reply))
+            {
                 Ok(reply::Kind::Failure(_)) | Err(_) => {}
                 Ok(reply) => return Some(reply),
             }
@@ -104,8 +124,9 @@ impl Client {
 
     async fn attempt(
         &self,
-        link: &Link,
+        link: &Arc<Link>,
         kind: &call::Kind,
+        holds: &[&Hold],
         bytes: usize,
         until: Instant,
     ) -> Result<reply::Kind, Unanswered> {
@@ -117,9 +138,14 @@ impl Client {
             return Err(Unanswered::NotSent(Failure::new(FailureKind::Overloaded, text)));
         };
         let left = until.saturating_duration_since(Instant::now());
-        let timeout = left.min(self.inner.settings.attempt);
+        let timeout = if is_slow(kind) { left } else { left.min(self.inner.settings.attempt) };
         let call = Outbound { kind: kind.clone(), timeout, bytes, permit };
-        link.call(call, self.inner.directory.cluster_id()).await
+        holds.iter().for_each(|hold| hold.asks(link));
+        let reply = link.call(call, self.inner.directory.cluster_id()).await?;
+        if matches!(reply, reply::Kind::View(_)) {
+            holds.iter().for_each(|hold| hold.answered(link));
+        }
+        Ok(reply)
     }
 
     /// Learns from a failed attempt, and returns the pause before the next one.
@@ -200,14 +226,16 @@ fn is_read_by(kind: &within_request::Kind, reply: &reply::Kind) -> bool {
     )
 }
 
-/// Whether a call asks for a further page of a listing.
+/// Whether a call asks for a further page of a listing, or reads a view that was taken before.
 fn continues(kind: &call::Kind) -> bool {
     match kind {
         call::Kind::Range(range)
         | call::Kind::Within(WithinRequest { kind: Some(within_request::Kind::Range(range)), .. }) => {
             !range.token.is_empty()
         }
-        _ => false,
+        kind => {
+            view_request(kind).is_some_and(|request| request.view.is_some_and(|view| view.time_ns.is_some()))
+        }
     }
 }
 

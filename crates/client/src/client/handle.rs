@@ -39,8 +39,15 @@ use crate::wire::{Failure, MembersResponse, NewestFirstRequest, call, complete, 
 pub struct Client {
     pub(super) inner: Arc<Inner>,
     pub(super) deadline: Duration,
-    /// The keyspace behind the traits. It is only ever set, so a panic cannot leave it half changed.
-    detached: Arc<AssertUnwindSafe<OnceLock<Interfaces>>>,
+    /// Its fields are only ever set, so a panic cannot leave them half changed.
+    traits: Arc<AssertUnwindSafe<Traits>>,
+}
+
+/// The keyspaces behind the five traits.
+#[derive(Debug, Default)]
+struct Traits {
+    direct: OnceLock<Interfaces>,
+    detached: OnceLock<Interfaces>,
 }
 
 #[derive(Debug)]
@@ -53,7 +60,7 @@ pub(super) struct Inner {
     /// Set if the given nodes turn out to belong to two clusters.
     pub(super) is_split: Arc<OnceLock<Failure>>,
     /// The highest sequence that a reply to the keyspace has named.
-    seen: AtomicU64,
+    pub(super) seen: Arc<AtomicU64>,
     pub(super) background: Option<AssertUnwindSafe<Background>>,
     /// The same client on a private runtime, if this one has none.
     pub(super) twin: OnceLock<Arc<Inner>>,
@@ -89,7 +96,7 @@ impl Client {
     }
 
     pub(super) fn of(inner: Arc<Inner>, deadline: Duration) -> Self {
-        Self { inner, deadline, detached: Arc::default() }
+        Self { inner, deadline, traits: Arc::default() }
     }
 
     /// The same client with another deadline for its calls.
@@ -107,13 +114,20 @@ impl Client {
 
     /// The keys of the cluster behind the trait that all places share. Its futures need no runtime of their caller.
     pub fn keyspace(&self) -> Arc<dyn Keyspace> {
-        Arc::clone(&self.interfaces().0)
+        Arc::clone(&self.detached_interfaces().0)
     }
 
-    fn interfaces(&self) -> &Interfaces {
-        // The keyspace gets a handle of its own, because a clone of this one would hold the keyspace.
-        self.detached
+    /// The keyspace gets a handle of its own, because a clone of this one would hold the keyspace.
+    pub(super) fn detached_interfaces(&self) -> &Interfaces {
+        self.traits
+            .detached
             .get_or_init(|| Interfaces(Arc::new(Remote::detached(self.with_deadline(self.deadline)))))
+    }
+
+    pub(super) fn direct_interfaces(&self) -> &Interfaces {
+        self.traits
+            .direct
+            .get_or_init(|| Interfaces(Arc::new(Remote::direct(self.with_deadline(self.deadline)))))
     }
 
     /// Records a sequence that a node has named, and returns the highest one so far.
@@ -195,7 +209,3 @@ impl Caller for Client {
         self.inner.settings.limits
     }
 }
-
-crate::client_api_over_caller!(Client);
-crate::kv_backend_over_caller!(Client);
-pentad_keyspace::forward!(AsyncDataStoreReader, AsyncDataStoreWriter, StoreEngine for Client);

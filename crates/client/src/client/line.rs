@@ -19,6 +19,7 @@ use tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
 use super::address::Route;
+use super::hold::is_release;
 use crate::failure::heard;
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::wire::complete::keys_client::KeysClient;
@@ -175,7 +176,7 @@ impl Stream for Outgoing {
                     break;
                 }
                 Poll::Ready(Some(Queued { call, answer })) => {
-                    if answer.is_closed() {
+                    if answer.is_closed() && !is_release(&call.kind) {
                         // The caller has given up, so the call need not be sent.
                         continue;
                     }

@@ -14,8 +14,8 @@ use super::backoff::Backoff;
 use super::line::{Line, Lost, Outbound};
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::wire::complete::cluster_client::ClusterClient;
+use crate::wire::complete::keys_client::KeysClient;
 use crate::wire::complete::{Failure, FailureKind, reply};
-use crate::wire::keys_client::KeysClient;
 
 /// Timeout for opening a stream, including the connection.
 const OPEN: Duration = Duration::from_secs(3);
@@ -179,7 +179,7 @@ impl Link {
         }
     }
 
-    fn open_line(&self) -> Option<Arc<Line>> {
+    pub(super) fn open_line(&self) -> Option<Arc<Line>> {
         let generation = self.dialer.generation();
         let line = locked(&self.line);
         line.as_ref()

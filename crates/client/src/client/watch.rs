@@ -18,7 +18,7 @@ use tonic::Streaming;
 use super::backoff::Backoff;
 use super::handle::Client;
 use crate::batch::bytes;
-use crate::wire::{
+use crate::wire::complete::{
     Change, Failure, FailureKind, WatchRequest, WatchResponse, WatchWithinRequest, WatchedCommit,
     WatchedExpiry, watch_request, watch_response,
 };
@@ -126,6 +126,7 @@ impl Watch {
             request,
             open: None,
             parts: Vec::new(),
+            pieces: Default::default(),
             stands: false,
             is_over: false,
         };
@@ -174,6 +175,8 @@ struct Watching {
     open: Option<Streaming<WatchResponse>>,
     /// The parts of an incomplete commit.
     parts: Vec<Change>,
+    /// The beginnings of the next value and of its previous one.
+    pieces: [Vec<u8>; 2],
     /// Whether a node has accepted the watch.
     stands: bool,
     is_over: bool,
@@ -203,7 +206,7 @@ impl Watching {
                 Ok(None) => Failure::new(FailureKind::Unavailable, "the node ended the watch"),
                 Err(failure) => failure,
             };
-            (self.open, self.parts) = (None, Vec::new());
+            (self.open, self.parts, self.pieces) = Default::default();
             let until = *given_up_at.get_or_insert_with(|| Instant::now() + self.client.deadline);
             let goes_on = match failure.kind() {
                 FailureKind::Pruned => match self.find_missing(until).await {
@@ -251,16 +254,11 @@ impl Watching {
             let link = self.client.inner.directory.next();
             self.client.inner.check_member(&link).await.inspect_err(|_| link.rest())?;
             let mut node = link.keys();
-            let watch = self.request.clone();
-            let asked = timeout(SILENCE_MAX, async {
-                match self.namespace.as_str() {
-                    "" => node.watch(watch).await,
-                    name => {
-                        let namespace = name.to_owned();
-                        node.watch_within(WatchWithinRequest { namespace, watch: Some(watch) }).await
-                    }
-                }
-            });
+            let (namespace, watch) = (self.namespace.clone(), Some(self.request.clone()));
+            let asked = timeout(
+                SILENCE_MAX,
+                node.watch_within(WatchWithinRequest { namespace, watch, in_pieces: true }),
+            );
             let answered = asked.await.map_err(|_| silent(link.address())).and_then(|answered| Ok(answered?));
             match answered {
                 Ok(opened) => self.open = Some(opened.into_inner()),
@@ -291,7 +289,20 @@ impl Watching {
                 self.request.from = Some(sequence);
                 Some(WatchEvent::Watching(sequence))
             }
-            Event::Commit(WatchedCommit { sequence, time_ns, changes, is_continued }) => {
+            Event::Commit(WatchedCommit { sequence, time_ns, mut changes, is_continued }) => {
+                let values = changes.first_mut().map(|change| [&mut change.value, &mut change.previous]);
+                for (value, pieces) in values.into_iter().flatten().zip(&mut self.pieces) {
+                    let Some(value) = value.as_mut().filter(|_| sequence == 0 || !pieces.is_empty()) else {
+                        continue;
+                    };
+                    pieces.extend_from_slice(value);
+                    if sequence > 0 {
+                        *value = std::mem::take(pieces).into();
+                    }
+                }
+                if sequence == 0 {
+                    return None;
+                }
                 self.parts.extend(changes);
                 if is_continued {
                     return None;

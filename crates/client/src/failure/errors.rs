@@ -5,7 +5,8 @@
 //!
 //! The class of the code selects the variant of `ClientApiError`: 1xxx is `Network`, 2xxx `Protocol`, 3xxx
 //! `Storage`, 4xxx `Business`, and all others are `General`. A refusal with a leader or a retry time also
-//! becomes `Network`, the only variant with fields for them.
+//! becomes `Network`, the only variant with fields for them. The trait fixes two cases: a node that shuts down is
+//! `Network`, and a node that does not lead is `Business`, with the leader in the required action.
 
 use pentad_keyspace::ErrorKind;
 use pentad_traits::{ClientApiError, ErrorCode, KvError, LeaderHint};
@@ -14,6 +15,7 @@ use crate::wire::{Failure, FailureKind};
 
 impl From<Failure> for ClientApiError {
     fn from(failure: Failure) -> Self {
+        let is_stopped = failure.kind() == FailureKind::Stopped;
         let Failure { message, retry_after_ms, leader, required_action, supported_versions, .. } = failure;
         let leader_hint = leader.map(|leader| LeaderHint { leader_id: leader.id, address: leader.address });
         let code = ErrorCode::try_from(failure.code).unwrap_or(ErrorCode::Uncategorized);
@@ -31,7 +33,11 @@ impl From<Failure> for ClientApiError {
                 Self::Protocol { code, message, supported_versions: versions }
             }
             3 => Self::Storage { code, message },
-            4 if has_hint => network(code, message, leader_hint),
+            4 if code == ErrorCode::NotLeader => {
+                let ask = |leader: LeaderHint| format!("ask node {} at {}", leader.leader_id, leader.address);
+                Self::Business { code, message, required_action: required_action.or(leader_hint.map(ask)) }
+            }
+            4 if has_hint || is_stopped => network(code, message, leader_hint),
             4 => Self::Business { code, message, required_action },
             _ => Self::General { code, message, required_action },
         }
@@ -112,14 +118,33 @@ mod tests {
     fn a_hint_of_the_leader_arrives() {
         let leader = crate::wire::LeaderHint { id: 3, address: "host:1".to_owned() };
         let failure =
-            Failure::new(FailureKind::NotLeader, "").with_leader(Some(leader)).with_retry_after_ms(50);
+            Failure::new(FailureKind::Unavailable, "").with_leader(Some(leader)).with_retry_after_ms(50);
         let hint = LeaderHint { leader_id: 3, address: "host:1".to_owned() };
         let wanted = ClientApiError::Network {
-            code: ErrorCode::NotLeader,
+            code: ErrorCode::ClusterUnavailable,
             message: String::new(),
             retry_after_ms: Some(50),
             leader_hint: Some(hint),
         };
         assert_eq!(ClientApiError::from(failure), wanted);
+    }
+
+    /// Regression: both had the other variant, so a program that was written for the trait gave up on a node that
+    /// restarted.
+    #[test]
+    fn shutting_down_is_of_the_network_and_not_leading_is_of_the_business() {
+        let error = |failure| ClientApiError::from(pentad_keyspace::Error::from(failure));
+        let stopped = error(Failure::new(FailureKind::Stopped, ""));
+        assert!(
+            matches!(stopped, ClientApiError::Network { code: ErrorCode::RetryRequired, .. }),
+            "{stopped}"
+        );
+        let leader = Some(crate::wire::LeaderHint { id: 3, address: "host:1".to_owned() });
+        let follower =
+            error(Failure::new(FailureKind::NotLeader, "").with_leader(leader).with_retry_after_ms(50));
+        let required_action = Some("ask node 3 at host:1".to_owned());
+        let wanted =
+            ClientApiError::Business { code: ErrorCode::NotLeader, message: String::new(), required_action };
+        assert_eq!(follower, wanted);
     }
 }

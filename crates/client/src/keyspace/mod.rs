@@ -3,11 +3,15 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `remote` | the keyspace of a client |
+//! | `held` | a view that a node holds |
+//! | `reading` | one read on a view, page by page |
 //! | `retained` | a view that no node holds, for nodes without held views |
 //! | `watch` | watches and the batch log |
 //! | `calls`, `write` | the parts that a node shares with a client |
 
 pub mod calls;
+mod held;
+mod reading;
 mod remote;
 mod retained;
 mod watch;

@@ -3,15 +3,19 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use futures_util::TryStreamExt as _;
 use pentad_keyspace::{
-    At, Batch, Capabilities, Commit, Consistency, Items, Keyspace, Lookup, Members, Namespaces, Outcome,
-    Result, Status, Upload, View, Watch, WatchRequest, async_trait,
+    At, Batch, Capabilities, Change, Commit, Consistency, ErrorKind, Info, Items, Keyspace, Lookup, Members,
+    Namespaces, Outcome, Result, Row, Scan, Status, Upload, Values, View, Watch, WatchRequest, async_trait,
 };
 
-use super::retained::{Retained, key_of, too_old};
+use super::held::{Held, info_of, or_older, rows, scan_of};
+use super::reading::{Reading, lookups};
+use super::retained::{Retained, describe, key_of, keys_of, too_old};
 use super::watch::{self, RemoteWatch};
 use super::{calls, write};
-use crate::{Caller as _, Client};
+use crate::wire::complete::{Nothing, view_request::Kind};
+use crate::{Caller as _, Client, FailureKind, Keys, Within};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Remote {
@@ -28,12 +32,42 @@ impl Remote {
         Self { origin, calling: OnceLock::new(), name: String::new() }
     }
 
+    /// A keyspace whose calls run where those of `client` do.
+    pub(crate) fn direct(client: Client) -> Self {
+        Self { origin: client.clone(), calling: client.into(), name: String::new() }
+    }
+
+    fn keys(&self, consistency: Consistency) -> Result<Keys<Within<'_, &Client>>> {
+        Ok(self.client()?.keys().reading(consistency.into()).in_namespace(&self.name))
+    }
+
+    fn reading(&self, consistency: Consistency, kind: Kind) -> Result<Reading> {
+        Ok(Reading::new(self.client()?, &self.name, consistency, kind))
+    }
+
     fn client(&self) -> Result<&Client> {
         if let Some(client) = self.calling.get() {
             return Ok(client);
         }
         let client = self.origin.detached()?;
         Ok(self.calling.get_or_init(|| client))
+    }
+}
+
+/// Reads values in one message, as all nodes can, unless they are too long for it or are found by hash.
+async fn either<T>(
+    lookups: &[Lookup<'_>],
+    whole: impl Future<Output = Result<T>>,
+    in_pieces: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    if !lookups.iter().all(|lookup| matches!(lookup, Lookup::Key(_))) {
+        return or_older(Box::pin(in_pieces).await, whole).await;
+    }
+    match whole.await {
+        Err(error) if error.kind() == ErrorKind::InvalidInput => {
+            or_older(Box::pin(in_pieces).await, async { Err(error) }).await
+        }
+        values => values,
     }
 }
 
@@ -56,18 +90,60 @@ impl Keyspace for Remote {
     }
 
     async fn view(&self, at: At) -> Result<Arc<dyn View>> {
-        let view = Retained::open(self.client()?, &self.name, at).await?;
-        self.origin.see(view.sequence);
-        Ok(Arc::new(view))
+        let view = Held::open(self.client()?, &self.name, at).await?;
+        self.origin.see(view.sequence());
+        Ok(view)
     }
 
     async fn get(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Bytes>> {
-        let keys = self.client()?.keys().reading(consistency.into()).in_namespace(&self.name);
-        Ok(keys.get(key_of(lookup)?).await?)
+        let keys = self.keys(consistency)?;
+        let whole = async { Ok(keys.get(key_of(lookup)?).await?) };
+        let in_pieces = async {
+            Ok(self
+                .reading(consistency, lookups(true, false))?
+                .of(&[lookup])
+                .entry()
+                .await?
+                .and_then(|entry| entry.value))
+        };
+        either(&[lookup], whole, in_pieces).await
+    }
+
+    async fn get_many(&self, wanted: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
+        let keys = self.keys(consistency)?;
+        let whole = async { Ok(keys.get_many(keys_of(wanted)?).await?) };
+        let in_pieces = async { self.reading(consistency, lookups(true, false))?.of(wanted).values().await };
+        either(wanted, whole, in_pieces).await
+    }
+
+    async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
+        let entry = self.reading(consistency, lookups(false, true))?.of(&[lookup]).entry().await;
+        let older = async { describe(self.keys(consistency)?, lookup).await };
+        or_older(entry.map(|entry| info_of(&entry?)), older).await
+    }
+
+    async fn scan(&self, scan: Scan, consistency: Consistency) -> Result<(u64, Items<Row>)> {
+        let client = self.client()?;
+        let mut reading = self.reading(consistency, scan_of(&scan))?;
+        let listed = reading.fetch().await.map(|page| {
+            let (client, name) = (client.clone(), self.name.clone());
+            let base = Retained { client, name, consistency, sequence: page.sequence, time: page.time_ns };
+            (page.sequence, rows(reading, base, scan.clone()))
+        });
+        let older = async {
+            let view = Retained::open(client, &self.name, At::Now(consistency)).await?;
+            Ok((view.sequence, view.scan(scan)))
+        };
+        or_older(listed, older).await
     }
 
     async fn last_value(&self) -> Result<Option<Bytes>> {
-        Err(too_old("read the last entry"))
+        let entry = self.reading(Consistency::Linearizable, Kind::LastValue(Nothing {}))?.entry().await;
+        let older = async {
+            let view = Retained::open(self.client()?, &self.name, At::NOW).await?;
+            Ok(view.newest_first(Values::All, 1).try_next().await?.and_then(|entry| entry.value))
+        };
+        or_older(entry.map(|entry| entry?.value), older).await
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
@@ -94,7 +170,15 @@ impl Keyspace for Remote {
     }
 
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
-        Ok(self.client()?.keys().in_namespace(&self.name).batch(sequence).await?)
+        match self.keys(Consistency::Linearizable)?.batch(sequence).await {
+            // The commit is longer than a message.
+            Err(failure) if failure.kind() == FailureKind::InvalidInput => {}
+            pairs => return Ok(pairs?),
+        }
+        let commit =
+            self.commits(sequence).await?.try_next().await?.filter(|commit| commit.sequence == sequence);
+        let pair = |change: Change| Some((change.key, change.value?));
+        Ok(commit.map(|commit| commit.changes.into_iter().filter_map(pair).collect()))
     }
 
     async fn prune(&self, before: u64) -> Result<u64> {
@@ -112,7 +196,8 @@ impl Keyspace for Remote {
     }
 
     async fn stored_bytes(&self) -> Result<u64> {
-        Err(too_old("report its size"))
+        let page = self.reading(Consistency::Linearizable, Kind::StoredBytes(Nothing {}))?.fetch().await;
+        or_older(page.map(|page| page.bytes), async { Err(too_old("report its size")) }).await
     }
 
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {

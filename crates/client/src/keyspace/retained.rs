@@ -61,6 +61,23 @@ pub(super) fn key_of(lookup: Lookup<'_>) -> Result<&[u8]> {
     }
 }
 
+pub(super) fn keys_of(lookups: &[Lookup<'_>]) -> Result<Vec<Bytes>> {
+    lookups.iter().map(|lookup| key_of(*lookup).map(Bytes::copy_from_slice)).collect()
+}
+
+/// The metadata of an entry. Older nodes count no offsets.
+pub(super) async fn describe(keys: Keys<Within<'_, &Client>>, lookup: Lookup<'_>) -> Result<Option<Info>> {
+    Ok(keys.describe(key_of(lookup)?).await?.map(|found| Info {
+        sequence: found.modified_sequence,
+        created: found.created_sequence,
+        versions: found.versions,
+        length: found.value_bytes,
+        checksum: found.checksum,
+        deadline: found.deadline_ns,
+        offset: 0,
+    }))
+}
+
 pub(super) fn too_old(action: &str) -> Error {
     Error::new(ErrorKind::Unsupported, format!("the node is too old to {action}; upgrade all nodes"))
 }
@@ -82,22 +99,12 @@ impl View for Retained {
 
     async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
         let Some(keys) = self.keys() else { return Ok(vec![None; lookups.len()]) };
-        let wanted: Result<_> =
-            lookups.iter().map(|lookup| key_of(*lookup).map(Bytes::copy_from_slice)).collect();
-        Ok(keys.get_many(wanted?).await?)
+        Ok(keys.get_many(keys_of(lookups)?).await?)
     }
 
     async fn info(&self, lookup: Lookup<'_>) -> Result<Option<Info>> {
         let Some(keys) = self.keys() else { return Ok(None) };
-        Ok(keys.describe(key_of(lookup)?).await?.map(|found| Info {
-            sequence: found.modified_sequence,
-            created: found.created_sequence,
-            versions: found.versions,
-            length: found.value_bytes,
-            checksum: found.checksum,
-            deadline: found.deadline_ns,
-            offset: 0,
-        }))
+        describe(keys, lookup).await
     }
 
     fn scan(&self, scan: Scan) -> Items<Row> {

@@ -150,6 +150,14 @@ impl Access {
         }
     }
 
+    /// The same rights without the rate, for the parts of a call that was counted.
+    pub(crate) fn uncounted(&self) -> Self {
+        match self {
+            Self::Full => Self::Full,
+            Self::Limited(bearer) => Self::Limited(Bearer { rate: None, ..bearer.clone() }),
+        }
+    }
+
     /// The prefix, possibly empty, of a token that is limited to a namespace or to a prefix; `None` for
     /// other tokens.
     pub(crate) fn restriction(&self) -> Result<Option<Bytes>, Failure> {

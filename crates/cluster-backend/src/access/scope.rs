@@ -66,7 +66,8 @@ fn allows_with(record: &TokenRecord, call: &call::Kind, metadata: Scope) -> Verd
         call::Kind::Extent(_) => own.reached(),
         call::Kind::Batch(_) => own.read_bounds(None),
         call::Kind::PruneBatches(_) => has(record, Scope::Admin),
-        call::Kind::View(_) => has(record, Scope::Admin),
+        // The view checks each read as the call that asks for the same keys; see `keyspace/host.rs`.
+        call::Kind::View(_) => Ok(()),
         // Turns delay other writers.
         call::Kind::Turn(_) => has(record, Scope::Admin),
         // The reply later omits the namespaces that the token does not cover.

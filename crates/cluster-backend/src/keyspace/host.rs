@@ -44,7 +44,7 @@ impl std::fmt::Debug for Host {
 
 impl Host {
     /// Runs `work` on the threads of the node; `None` if the node was shut down first.
-    pub(super) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
@@ -87,17 +87,21 @@ impl Host {
 
     /// Counts a read of the namespace `name`, and refuses it unless the token permits it.
     fn admit(&self, name: &str, read: impl FnOnce() -> Read) -> Result<(), Failure> {
+        self.check(name, read)?;
+        self.access.count()
+    }
+
+    fn check(&self, name: &str, read: impl FnOnce() -> Read) -> Result<(), Failure> {
         if matches!(self.access, Access::Full) {
             return Ok(());
         }
         let within = wire::WithinRequest { namespace: name.to_owned(), kind: Some(read()) };
-        self.access.check(&call::Kind::Within(within))?;
-        self.access.count()
+        self.access.check(&call::Kind::Within(within))
     }
 
-    /// Admits a read that names no key.
+    /// Admits a view of a namespace. Only the reads on it count against the rate.
     pub(super) fn admit_namespace(&self, name: &str) -> Result<(), Failure> {
-        self.admit(name, || Read::Extent(wire::ExtentRequest::default()))
+        self.check(name, || Read::Extent(wire::ExtentRequest::default()))
     }
 
     pub(super) fn admit_range(&self, name: &str, range: &KeyRange) -> Result<(), Failure> {

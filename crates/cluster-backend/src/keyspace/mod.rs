@@ -1,16 +1,22 @@
-//! The keyspace of a node, for its own program and for the guests of a protocol.
+//! The keyspace of a node, for its own program, for the guests of a protocol, and for the views of clients.
 //!
 //! | file | contents |
 //! | --- | --- |
 //! | `host` | the node and the rights of one user: permissions, the read barrier, calls |
 //! | `replica` | the [`Keyspace`](pentad_keyspace::Keyspace) |
 //! | `view` | a snapshot of the replica |
+//! | `held`, `pages` | the views that the node holds for clients, and the reads on them |
 //! | `watch` | the changes of the replica |
 
+mod held;
 mod host;
+mod pages;
 mod replica;
+#[cfg(test)]
+mod tests;
 mod view;
 mod watch;
 
+pub(crate) use held::{HeldViews, ViewRoom};
 pub(crate) use host::Host;
 pub(crate) use replica::Replica;

@@ -12,7 +12,7 @@ use pentad_client::security::Scope;
 use pentad_client::wire::complete::call;
 use pentad_client::{Failure, Keys};
 use pentad_keyspace::{
-    At, Batch, Capabilities, Commit, Consistency, Info, Items, KeyRange, Keyspace, Lookup, Members,
+    At, Batch, Capabilities, Commit, Consistency, Error, Info, Items, KeyRange, Keyspace, Lookup, Members,
     Namespaces, Outcome, Result, Row, Scan, Status, Upload, View, Watch, WatchRequest, async_trait,
 };
 use pentad_local_backend::Directory;
@@ -33,6 +33,10 @@ pub(crate) struct Replica {
 impl Replica {
     pub(crate) fn new(host: Host, node: Option<Arc<dyn Any + Send + Sync>>) -> Self {
         Self { host: Arc::new(host), name: String::new(), _node: node }
+    }
+
+    pub(super) fn of(host: Arc<Host>, name: &str) -> Self {
+        Self { host, name: name.to_owned(), _node: None }
     }
 
     async fn directory(&self, consistency: Consistency) -> Result<Directory, Failure> {
@@ -61,7 +65,8 @@ impl Keyspace for Replica {
 
     async fn view(&self, at: At) -> Result<Arc<dyn View>> {
         self.host.admit_namespace(&self.name)?;
-        Ok(Arc::new(ReplicaView::open(&self.host, &self.name, at).await?))
+        let view = async { Ok(Arc::new(ReplicaView::open(&self.host, &self.name, at).await?) as _) };
+        self.host.measured(call::Kind::View(Default::default()), view).await
     }
 
     async fn get(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Bytes>> {
@@ -127,7 +132,15 @@ impl Keyspace for Replica {
     }
 
     async fn prune(&self, before: u64) -> Result<u64> {
-        Ok(Keys::new(&*self.host).prune(before).await?)
+        let dropped = Keys::new(&*self.host).prune(before).await?;
+        // A prune takes no sequence, so only a linearizable read waits until this replica has applied it.
+        let done =
+            format!("the prune took place, of {dropped} batches, but this replica does not show it yet");
+        self.host
+            .store(Consistency::Linearizable)
+            .await
+            .map_err(|failure| Error::from(failure).context(done))?;
+        Ok(dropped)
     }
 
     async fn status(&self, consistency: Consistency) -> Result<Status> {

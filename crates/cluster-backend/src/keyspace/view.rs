@@ -16,7 +16,9 @@ use pentad_keyspace::{
 use pentad_local_backend::DirectoryView;
 
 use super::host::Host;
-use crate::requests::{failure_of, keyspace};
+use super::replica::Replica;
+use crate::access::Access;
+use crate::requests::{failure_of, keyspace, no_namespace};
 
 /// The token of a listing is checked again after this many rows.
 pub(super) const ROWS_PER_CHECK: u64 = 256;
@@ -29,20 +31,98 @@ pub(super) struct ReplicaView {
     name: String,
     /// The store of the snapshot. A snapshot from the leader may replace it in the replica.
     store: Arc<Store>,
-    pub(super) view: DirectoryView,
+    view: DirectoryView,
 }
 
 impl ReplicaView {
     /// Takes a view without a check of the token.
     pub(super) async fn open(host: &Arc<Host>, name: &str, at: At) -> Result<Self, Failure> {
-        let (store, sequence) = match at {
-            At::Now(consistency) => (host.store(consistency).await?, None),
-            At::Commit(sequence) => (host.store(Consistency::Linearizable).await?, Some(Sequence(sequence))),
-        };
-        let keys = keyspace(&store, name)?;
-        let snapshot = sequence.map_or_else(|| keys.snapshot(), |sequence| keys.at(sequence));
-        let view = DirectoryView(snapshot.map_err(|error| failure_of(&error))?);
+        match at {
+            At::Now(consistency) => {
+                Self::of(host, name, consistency, |store| {
+                    store.snapshot().map_err(|error| failure_of(&error))
+                })
+                .await
+            }
+            At::Commit(sequence) => {
+                Self::of_history(host, name, |store| {
+                    store.at(Sequence(sequence)).map_err(|error| failure_of(&error))
+                })
+                .await
+            }
+        }
+    }
+
+    /// The same for a view that another node has taken.
+    pub(super) async fn restore(
+        host: &Arc<Host>,
+        name: &str,
+        sequence: u64,
+        time: u64,
+    ) -> Result<Self, Failure> {
+        Self::of_history(host, name, |store| retained(store, Sequence(sequence), Timestamp(time))).await
+    }
+
+    /// The history never changes, so the replica catches up only if it lacks the view.
+    async fn of_history(
+        host: &Arc<Host>,
+        name: &str,
+        take: impl Fn(&Store) -> Result<Snapshot, Failure>,
+    ) -> Result<Self, Failure> {
+        if let Ok(view) = Self::of(host, name, Consistency::Eventual, &take).await {
+            return Ok(view);
+        }
+        Self::of(host, name, Consistency::Linearizable, &take).await
+    }
+
+    async fn of(
+        host: &Arc<Host>,
+        name: &str,
+        consistency: Consistency,
+        take: impl Fn(&Store) -> Result<Snapshot, Failure>,
+    ) -> Result<Self, Failure> {
+        let store = host.store(consistency).await?;
+        let view = DirectoryView(take(&keyspace(&store, name)?)?);
         Ok(Self { host: Arc::clone(host), name: name.to_owned(), store, view })
+    }
+
+    /// The same view of the namespace `name`, without a check of the token.
+    pub(super) fn in_namespace(&self, name: &str) -> Result<Self, Failure> {
+        if name == self.name {
+            return Ok(self.clone());
+        }
+        let store = self.host.shared.group()?.view().store();
+        let found = self.current()?.0.in_namespace(name).map_err(|error| failure_of(&error))?;
+        let view = DirectoryView(found.ok_or_else(|| no_namespace(name))?);
+        Ok(Self { host: Arc::clone(&self.host), name: name.to_owned(), store, view })
+    }
+
+    /// The present keyspace, with the rights of this view.
+    pub(super) fn replica(&self) -> Replica {
+        Replica::of(Arc::clone(&self.host), &self.name)
+    }
+
+    /// Checks the token once for all `lookups`. Returns a view that checks nothing, and the lookups for it.
+    pub(super) fn admitted<'k>(
+        &self,
+        lookups: &[Lookup<'k>],
+        values: bool,
+    ) -> Result<(Self, Vec<Lookup<'k>>), Failure> {
+        let lookups = match lookups {
+            [lookup] if !values => vec![self.host.admit_info(&self.name, *lookup)?],
+            _ => self.host.admit_values(&self.name, lookups)?.into_owned(),
+        };
+        Ok((self.unchecked(), lookups))
+    }
+
+    /// The same for the keys of a range.
+    pub(super) fn admitted_range(&self, range: &KeyRange) -> Result<Self, Failure> {
+        self.host.admit_range(&self.name, range)?;
+        Ok(self.unchecked())
+    }
+
+    fn unchecked(&self) -> Self {
+        Self { host: Arc::new(Host { access: Access::Full, ..Host::clone(&self.host) }), ..self.clone() }
     }
 
     /// The snapshot, or the same view in the history of the store that has replaced its own.
@@ -143,10 +223,9 @@ impl View for ReplicaView {
 
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
         self.host.admit_namespace(name)?;
-        let found = self.view.0.in_namespace(name).map_err(|error| failure_of(&error))?;
-        let (host, store) = (Arc::clone(&self.host), Arc::clone(&self.store));
-        Ok(found.map(|found| {
-            Arc::new(Self { host, name: name.to_owned(), store, view: DirectoryView(found) }) as _
-        }))
+        match self.in_namespace(name) {
+            Err(failure) if failure.kind() == FailureKind::KeyNotFound => Ok(None),
+            view => Ok(Some(Arc::new(view?))),
+        }
     }
 }

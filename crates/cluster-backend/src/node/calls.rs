@@ -52,7 +52,9 @@ impl Shared {
                 // its largest path.
                 Box::pin(self.command(Change::of(kind)?, until)).await
             }
-            call::Kind::View(_) => Err(Error::new(ErrorKind::Unsupported, "this node holds no views")),
+            call::Kind::View(_) => {
+                Err(Error::new(ErrorKind::Unsupported, "only the service Keys holds views"))
+            }
             // The leader keeps the queue of turns.
             call::Kind::Turn(_) => Err(Error::new(ErrorKind::Unsupported, "this node gives no turns")),
             read => self.read(read, until).await,

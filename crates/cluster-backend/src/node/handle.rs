@@ -269,9 +269,20 @@ impl Node {
     /// # Errors
     ///
     /// As [`Node::add`]; [`ErrorKind::Unavailable`] if the transfer did not finish in time.
-    pub async fn transfer(&self, to: Option<u32>) -> Result<wire::TransferLeadershipResponse> {
+    pub async fn transfer_leadership(&self, to: Option<u32>) -> Result<wire::TransferLeadershipResponse> {
         let shared = Arc::clone(self.shared());
         self.run(async move { shared.ask_transfer(wire::TransferLeadershipRequest { to }, true).await }).await
+    }
+
+    /// The old name of [`Node::transfer_leadership`]. It hides the method of the trait, so move an entry with
+    /// `AsyncDataStoreWriter::transfer(&node, key, &target)`.
+    ///
+    /// # Errors
+    ///
+    /// The same.
+    #[deprecated(note = "it is called `Node::transfer_leadership` now")]
+    pub async fn transfer(&self, to: Option<u32>) -> Result<wire::TransferLeadershipResponse> {
+        self.transfer_leadership(to).await
     }
 
     /// Forms a cluster of this node and the nodes at the other addresses. All of them must be waiting.

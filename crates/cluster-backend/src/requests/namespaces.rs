@@ -23,10 +23,11 @@ pub(crate) fn keyspace(store: &Store, name: &str) -> Result<Store, Failure> {
         return Ok(store.own_keyspace());
     }
     let found = store.find_namespace(name).map_err(|error| failure_of(&error))?;
-    found.ok_or_else(|| {
-        let text = format!("there is no namespace {}", escape_key(name.as_bytes()));
-        Failure::new(FailureKind::KeyNotFound, text)
-    })
+    found.ok_or_else(|| no_namespace(name))
+}
+
+pub(crate) fn no_namespace(name: &str) -> Failure {
+    Failure::new(FailureKind::KeyNotFound, format!("there is no namespace {}", escape_key(name.as_bytes())))
 }
 
 pub(super) fn list(store: &Store) -> Result<NamespacesResponse, Failure> {

@@ -6,25 +6,23 @@
 //! - With `one_view` all pages use the view of the first one, including its time: keys that had expired then
 //!   are omitted, even if the commit is older than their deadline.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
 use pentad_client::wire::{Estimate, RangeRequest, RangeResponse, Row};
 use pentad_client::{Failure, PAGE_BYTES_MAX};
 use pentad_engine::{Snapshot, Store, Timestamp};
-use prost::Message;
+use pentad_keyspace::{KeyRange, PageToken};
 
-use super::token::Token;
 use super::view::{bytes_of, check_answer, view};
-use super::{engine_bounds, failure_of};
-
-type EngineBounds = (Bound<Bytes>, Bound<Bytes>);
+use super::{engine_bounds, failure_of, token};
 
 pub(super) fn range(store: &Store, request: &RangeRequest) -> Result<RangeResponse, Failure> {
-    let bounds = engine_bounds(request.bounds.as_ref())?;
-    let token = Token::of(request)?;
-    let goes_on_at = token.as_ref().and_then(|token| token.sequence);
-    let view = view(store, goes_on_at.or(request.at_sequence))?;
+    let (start, end) = engine_bounds(request.bounds.as_ref())?;
+    let mut bounds = KeyRange { start, end };
+    let token = token::decode(request, &bounds)?;
+    let view = match token.as_ref().and_then(|token| token.view) {
+        Some((sequence, time_ns)) => view(store, Some(sequence))?.later(Timestamp(time_ns)),
+        None => view(store, request.at_sequence)?,
+    };
     let applied_sequence = view.sequence().0;
     if request.count_only {
         let count = view.count(bounds).map_err(|error| failure_of(&error))?;
@@ -35,35 +33,26 @@ pub(super) fn range(store: &Store, request: &RangeRequest) -> Result<RangeRespon
         let estimate = Some(Estimate { keys: estimate.keys, bytes: estimate.bytes });
         return Ok(RangeResponse { estimate, applied_sequence, ..RangeResponse::default() });
     }
-    let expired_at = goes_on_at.and(token.as_ref()).map(|token| Timestamp(token.time_ns));
-    let rest = match &token {
-        Some(token) => behind(bounds, token, request.descending),
-        None => bounds,
-    };
-    let mut page = Page { view: &view, request, expired_at, rows: Vec::new(), bytes: 0 };
+    if let Some(token) = token {
+        bounds.pass(token.key, request.descending);
+    }
+    let mut page = Page { view: &view, request, rows: Vec::new(), bytes: 0 };
     let is_more = if request.keys_only {
         page.fill(
-            ends(view.range(rest).keys(), request.descending).map(|key| key.map(|key| (key, Bytes::new()))),
+            ends(view.range(bounds).keys(), request.descending).map(|key| key.map(|key| (key, Bytes::new()))),
         )?
     } else {
-        let rows = ends(view.range(rest), request.descending);
+        let rows = ends(view.range(bounds), request.descending);
         page.fill(rows.map(|row| row.map(|(key, value)| (key, Bytes::from(value)))))?
     };
     let token = match page.rows.last() {
         Some(row) if is_more => {
-            let time_ns = expired_at.unwrap_or_else(|| view.time()).0;
-            let shared_view = request.one_view.then_some((applied_sequence, time_ns));
-            Token::new(request, row.key.clone(), shared_view).encode_to_vec().into()
+            let view = request.one_view.then_some((applied_sequence, view.time().0));
+            token::encode(&PageToken { key: row.key.clone(), view }, request)
         }
         _ => Bytes::new(),
     };
     Ok(RangeResponse { rows: page.rows, token, applied_sequence, ..RangeResponse::default() })
-}
-
-/// The part of the bounds after a token.
-fn behind(bounds: EngineBounds, token: &Token, descending: bool) -> EngineBounds {
-    let end = Bound::Excluded(token.key.clone());
-    if descending { (bounds.0, end) } else { (end, bounds.1) }
 }
 
 /// The rows in the requested order.
@@ -74,7 +63,6 @@ fn ends<I: DoubleEndedIterator>(mut rows: I, descending: bool) -> impl Iterator<
 struct Page<'p> {
     view: &'p Snapshot,
     request: &'p RangeRequest,
-    expired_at: Option<Timestamp>,
     rows: Vec<Row>,
     bytes: usize,
 }
@@ -88,11 +76,7 @@ impl Page<'_> {
         let limit = usize::try_from(self.request.limit).unwrap_or(usize::MAX);
         for row in rows {
             let (key, value) = row.map_err(|error| failure_of(&error))?;
-            let deadline = self.deadline(&key)?;
-            if self.expired_at.is_some_and(|time| deadline.is_some_and(|deadline| deadline <= time)) {
-                continue;
-            }
-            let deadline_ns = deadline.filter(|_| self.request.deadlines).map(|deadline| deadline.0);
+            let deadline_ns = self.deadline(&key)?.map(|deadline| deadline.0);
             let row = Row { key, value, deadline_ns };
             let bytes = bytes_of(&row);
             let is_full = !self.rows.is_empty() && self.bytes + bytes > PAGE_BYTES_MAX;
@@ -106,10 +90,9 @@ impl Page<'_> {
         Ok(false)
     }
 
-    /// The deadline of a row, if it was requested, or if it decides whether the row is listed: a row on a
-    /// later page may have expired before the first page was read.
+    /// The deadline of a row, if it was requested.
     fn deadline(&self, key: &[u8]) -> Result<Option<Timestamp>, Failure> {
-        if self.expired_at.is_none() && !self.request.deadlines {
+        if !self.request.deadlines {
             return Ok(None);
         }
         let info = self.view.entry_info(key).map_err(|error| failure_of(&error))?;

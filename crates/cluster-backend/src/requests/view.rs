@@ -25,7 +25,7 @@ pub(super) fn bytes_of(part: &impl Message) -> usize {
 }
 
 /// Refuses a response that does not fit into a message.
-pub(super) fn check_answer(what: &str, bytes: usize) -> Result<(), Failure> {
+pub(crate) fn check_answer(what: &str, bytes: usize) -> Result<(), Failure> {
     if bytes <= ANSWER_BYTES_MAX {
         return Ok(());
     }

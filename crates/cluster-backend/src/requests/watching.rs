@@ -3,7 +3,7 @@
 //! Invariants:
 //! - An event is taken from the engine only when the receiver has room for it. A receiver that does not read
 //!   therefore occupies only the memory for the handles of one commit.
-//! - A large commit is split into consecutive messages.
+//! - A large commit is split into consecutive messages. A long change has a message to itself.
 //! - If the log no longer has the receiver's position, the stream reports that and continues.
 
 use std::collections::VecDeque;
@@ -20,7 +20,7 @@ use pentad_client::{Failure, FailureKind, PAGE_BYTES_MAX};
 use pentad_engine::{ErrorKind, Sequence, Store, Watch, WatchEvent, WatchFilter, WatchedChange};
 
 use super::failure_of;
-use super::view::{bytes_of, check_answer};
+use super::view::bytes_of;
 use super::whole_log::WholeLog;
 use crate::planted::{Bug, planted};
 use crate::seams;
@@ -88,7 +88,7 @@ impl Watching {
         self.watch.poll_next(context)
     }
 
-    fn tell(&mut self, event: WatchEvent) -> Result<(), Failure> {
+    fn tell(&mut self, event: WatchEvent) {
         match event {
             WatchEvent::Commit(commit) => {
                 let (sequence, time_ns) = (commit.sequence.0, commit.time.0);
@@ -99,7 +99,6 @@ impl Watching {
                 for change in commit.changes {
                     let change = change_of(change);
                     let length = bytes_of(&change);
-                    check_answer("a change", length)?;
                     if !changes.is_empty() && bytes + length > PAGE_BYTES_MAX {
                         self.due.push_back(part(std::mem::take(&mut changes), true));
                         bytes = 0;
@@ -115,7 +114,6 @@ impl Watching {
             }
             _ => {}
         }
-        Ok(())
     }
 
     /// Handles an error of the engine: reports the position where the watch continues, or fails.
@@ -145,7 +143,10 @@ impl Stream for Watching {
                 return Poll::Ready(None);
             }
             let told = match self.take(context) {
-                Poll::Ready(Some(Ok(event))) => self.tell(event),
+                Poll::Ready(Some(Ok(event))) => {
+                    self.tell(event);
+                    Ok(())
+                }
                 Poll::Ready(Some(Err(error))) => self.tell_error(&error),
                 Poll::Ready(None) => {
                     self.is_over = true;

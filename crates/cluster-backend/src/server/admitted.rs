@@ -6,19 +6,21 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use futures_util::future::Either;
-use futures_util::{Stream, StreamExt as _};
+use futures_util::future::{BoxFuture, Either, ready};
+use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use pentad_client::Failure;
 use pentad_client::wire::complete::{
-    Call, NewestFirstRequest, Reply, WatchRequest, reply::Kind, watch_request::Filter,
+    Call, NewestFirstRequest, Reply, ViewCall, ViewResponse, WatchRequest, call, reply::Kind,
+    watch_request::Filter,
 };
 use tonic::Request;
 
 use super::Answers;
-use super::answers::reply;
+use super::answers::{reply, unknown_kind};
 use super::limits::ServiceLimits;
 use super::summaries::Summary;
 use crate::access::Access;
+use crate::keyspace::{HeldViews, ViewRoom};
 
 /// The rights that the guard has found for a request. Only tests run without a guard, with full access.
 pub(super) fn access_of<T>(request: &Request<T>) -> Access {
@@ -30,6 +32,7 @@ pub(super) fn access_of<T>(request: &Request<T>) -> Access {
 pub(crate) struct Admitted<A> {
     answers: A,
     access: Access,
+    views: Option<HeldViews>,
 }
 
 impl<A: Answers> Admitted<A> {
@@ -40,7 +43,24 @@ impl<A: Answers> Admitted<A> {
 
     /// The answers of `answers` that `access` permits.
     pub(crate) fn with_access(answers: &A, access: Access) -> Self {
-        Self { answers: answers.clone(), access }
+        Self { answers: answers.clone(), access, views: None }
+    }
+
+    /// Answers calls on views too, and holds the views until the last clone is dropped.
+    pub(super) fn holding(self, room: &ViewRoom) -> Self {
+        Self { views: Some(HeldViews::new(room.clone())), ..self }
+    }
+
+    fn view(&self, views: &HeldViews, number: u64, call: ViewCall) -> BoxFuture<'static, Reply> {
+        let answering = match (views.releases(&call), self.answers.host(self.access.uncounted())) {
+            (true, _) => ready(Ok(ViewResponse::default())).boxed(),
+            (false, None) => return ready(unknown_kind(number)).boxed(),
+            (false, Some(host)) => match self.access.count() {
+                Ok(()) => views.answer(host, call),
+                Err(failure) => ready(Err(failure)).boxed(),
+            },
+        };
+        answering.map(move |page| reply(number, page.map_or_else(Kind::Failure, Kind::View))).boxed()
     }
 }
 
@@ -50,6 +70,12 @@ impl<A: Answers> Answers for Admitted<A> {
 
     fn call(&self, call: Call) -> impl Future<Output = Reply> + Send + 'static {
         let number = call.number;
+        let call = match (&self.views, call) {
+            (Some(views), Call { kind: Some(call::Kind::View(view)), .. }) => {
+                return Either::Left(self.view(views, number, view));
+            }
+            (_, call) => call,
+        };
         let judged = call.kind.as_ref().map_or(Ok(()), |kind| self.access.check(kind));
         let judged = judged.and_then(|()| self.access.count());
         let answering = judged.and_then(|()| Summary::of(&call, &self.access)).map(|summary| match summary {
@@ -58,7 +84,7 @@ impl<A: Answers> Answers for Admitted<A> {
             None => Either::Right(self.answers.call(call)),
         });
         let access = self.access.clone();
-        async move {
+        Either::Right(async move {
             let mut answer = match answering {
                 Ok(answering) => answering.await,
                 Err(failure) => return reply(number, Kind::Failure(failure)),
@@ -69,7 +95,7 @@ impl<A: Answers> Answers for Admitted<A> {
                 return reply(number, Kind::Failure(failure));
             }
             answer
-        }
+        })
     }
 
     async fn watch(&self, namespace: String, request: WatchRequest) -> Result<Self::Watching, Failure> {

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
-use pentad_client::Failure;
 use pentad_client::wire::complete::{Call, NewestFirstRequest, Reply, WatchRequest, WatchResponse};
+use pentad_client::{Failure, InterfaceLimits};
 
 use super::Answers;
 use super::limits::ServiceLimits;
+use crate::access::Access;
 use crate::error::{Error, ErrorKind};
+use crate::keyspace::Host;
 use crate::node::Shared;
 use crate::requests::{NewestFirst, Watching, keyspace};
 use crate::telemetry::OpenOne;
@@ -85,6 +87,11 @@ impl Answers for Arc<Shared> {
             return Err(Error::new(ErrorKind::Mismatch, text).into());
         }
         Ok(())
+    }
+
+    fn host(&self, access: Access) -> Option<Host> {
+        let runtime = tokio::runtime::Handle::try_current().ok()?;
+        Some(Host { shared: Self::clone(self), access, limits: InterfaceLimits::default(), runtime })
     }
 
     fn limits(&self) -> ServiceLimits {

@@ -8,6 +8,8 @@ use pentad_client::wire::complete::{
 use pentad_client::{Failure, FailureKind};
 
 use super::limits::ServiceLimits;
+use crate::access::Access;
+use crate::keyspace::Host;
 
 /// Answers calls and watches.
 ///
@@ -38,6 +40,11 @@ pub(crate) trait Answers: Clone + Send + Sync + Unpin + 'static {
 
     /// Refuses a stream of calls for another cluster or group.
     fn check_stream(&self, cluster_id: &[u8], group_id: u64) -> Result<(), Failure>;
+
+    /// The node for reads on views with the rights `access`; `None` if it holds no views.
+    fn host(&self, _access: Access) -> Option<Host> {
+        None
+    }
 
     /// The limits on clients.
     fn limits(&self) -> ServiceLimits {

@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::Stream;
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt as _};
 use pentad_client::wire::complete::keys_server::{Keys, KeysServer};
 use pentad_client::wire::complete::{
     BatchRequest, BatchResponse, Call, Calls, CompareAndSwapRequest, Condition, Delete, DeleteRequest,
     DescribeRequest, DescribeResponse, ExtentRequest, ExtentResponse, GetMultiRequest, GetMultiResponse,
     GetRequest, GetResponse, Increment, IncrementRequest, NewestFirstRequest, Nothing, Operation, Put,
-    PutRequest, RangeRequest, RangeResponse, Reply, RequestId, WatchRequest, WatchWithinRequest, Write,
-    WriteRequest, WriteResult, call, condition, operation, reply,
+    PutRequest, RangeRequest, RangeResponse, Reply, RequestId, WatchRequest, WatchResponse,
+    WatchWithinRequest, Write, WriteRequest, WriteResult, call, condition, operation, reply,
 };
 use pentad_client::{Failure, FailureKind, MESSAGE_BYTES_MAX};
 use prost::Message;
@@ -25,7 +26,9 @@ use tonic::{Request, Response, Status, Streaming};
 use super::Answers;
 use super::admitted::Admitted;
 use super::exchange::Exchange;
+use super::long_changes::fitted;
 use super::room::Room;
+use crate::keyspace::ViewRoom;
 
 /// Maximum number of concurrent listings by age on a node. Each reads the whole log first, and needs 24 bytes
 /// of memory for every entry.
@@ -36,7 +39,8 @@ pub(crate) fn keys_server<A: Answers>(answers: A) -> KeysServer<impl Keys> {
     let limits = answers.limits();
     let watches = Arc::new(Semaphore::new(limits.watches));
     let listings = Arc::new(Semaphore::new(LISTINGS_MAX));
-    KeysServer::new(KeysService { answers, watches, listings, room: Room::new(limits.call_bytes) })
+    let views = ViewRoom::new(Arc::clone(&listings));
+    KeysServer::new(KeysService { answers, watches, listings, views, room: Room::new(limits.call_bytes) })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
@@ -45,6 +49,7 @@ struct KeysService<A> {
     answers: A,
     watches: Arc<Semaphore>,
     listings: Arc<Semaphore>,
+    views: ViewRoom,
     room: Room,
 }
 
@@ -71,9 +76,10 @@ impl<A: Answers> KeysService<A> {
         answers: Admitted<A>,
         namespace: String,
         request: WatchRequest,
-    ) -> Result<Response<WatchingOf<A>>, Status> {
+        in_pieces: bool,
+    ) -> Result<Response<Watching>, Status> {
         let permit = place(&self.watches, "watches", self.answers.limits().watches)?;
-        let told = answers.watch(namespace, request).await?;
+        let told = fitted(answers.watch(namespace, request).await?, in_pieces).boxed();
         Ok(Response::new(ResponseStream { told: Box::pin(told), _permit: permit }))
     }
 
@@ -91,8 +97,8 @@ impl<A: Answers> KeysService<A> {
 
 #[tonic::async_trait]
 impl<A: Answers> Keys for KeysService<A> {
-    type WatchStream = WatchingOf<A>;
-    type WatchWithinStream = WatchingOf<A>;
+    type WatchStream = Watching;
+    type WatchWithinStream = Watching;
     type NewestFirstStream = ResponseStream<<Admitted<A> as Answers>::NewestFirst>;
     type ExchangeStream = Exchange<Admitted<A>>;
 
@@ -169,7 +175,7 @@ impl<A: Answers> Keys for KeysService<A> {
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let answers = Admitted::new(&self.answers, &request);
-        self.watch_in(answers, String::new(), request.into_inner()).await
+        self.watch_in(answers, String::new(), request.into_inner(), false).await
     }
 
     async fn watch_within(
@@ -177,8 +183,8 @@ impl<A: Answers> Keys for KeysService<A> {
         request: Request<WatchWithinRequest>,
     ) -> Result<Response<Self::WatchWithinStream>, Status> {
         let answers = Admitted::new(&self.answers, &request);
-        let WatchWithinRequest { namespace, watch } = request.into_inner();
-        self.watch_in(answers, namespace, watch.unwrap_or_default()).await
+        let WatchWithinRequest { namespace, watch, in_pieces } = request.into_inner();
+        self.watch_in(answers, namespace, watch.unwrap_or_default(), in_pieces).await
     }
 
     async fn newest_first(
@@ -194,7 +200,7 @@ impl<A: Answers> Keys for KeysService<A> {
     async fn ask(&self, request: Request<Call>) -> Result<Response<Reply>, Status> {
         let _held = self.room.take(request.get_ref().encoded_len()).await;
         let waits_ms = timeout_ms(&request);
-        let answers = Admitted::new(&self.answers, &request);
+        let answers = Admitted::new(&self.answers, &request).holding(&self.views);
         let mut call = request.into_inner();
         if call.timeout_ms == 0 {
             call.timeout_ms = waits_ms;
@@ -224,7 +230,7 @@ impl<A: Answers> Keys for KeysService<A> {
         &self,
         request: Request<Streaming<Calls>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let answers = Admitted::new(&self.answers, &request);
+        let answers = Admitted::new(&self.answers, &request).holding(&self.views);
         Ok(Response::new(Exchange::new(answers, request.into_inner(), self.room.of_stream())))
     }
 }
@@ -238,7 +244,7 @@ fn place(places: &Arc<Semaphore>, what: &str, limit: usize) -> Result<OwnedSemap
 }
 
 /// A watch with the rights of its client.
-type WatchingOf<A> = ResponseStream<<Admitted<A> as Answers>::Watching>;
+type Watching = ResponseStream<BoxStream<'static, Result<WatchResponse, Failure>>>;
 
 /// A stream, and its place among the limited number of streams.
 pub(crate) struct ResponseStream<S> {

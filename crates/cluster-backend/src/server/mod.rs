@@ -14,6 +14,7 @@ mod incoming;
 mod keys;
 mod limits;
 mod listener;
+mod long_changes;
 mod maintenance;
 mod peer;
 mod room;

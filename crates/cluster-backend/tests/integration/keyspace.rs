@@ -9,14 +9,14 @@ use pentad_keyspace::{
     At, Batch, Consistency, ErrorKind, Event, KeyRange, Keyspace, Lookup, Row, Scan, WatchRequest, wait,
 };
 
-fn start() -> (tempfile::TempDir, Node, [String; 1]) {
+pub(crate) fn start() -> (tempfile::TempDir, Node, [String; 1]) {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::builder(dir.path().join("node")).listen("127.0.0.1:0").threads(1).start().unwrap();
     let address = node.address().unwrap().to_string();
     (dir, node, [address])
 }
 
-fn put(keyspace: &dyn Keyspace, key: &str, value: impl AsRef<[u8]>) -> u64 {
+pub(crate) fn put(keyspace: &dyn Keyspace, key: &str, value: impl AsRef<[u8]>) -> u64 {
     let mut batch = Batch::new();
     batch.put(key, value);
     wait(keyspace.commit(batch)).unwrap().sequence.unwrap()

@@ -18,3 +18,4 @@ mod set_back;
 mod snapshots;
 mod support;
 mod three;
+mod views;

@@ -109,7 +109,7 @@ async fn f19_leadership_moves_while_counters_are_raised_and_none_counts_twice() 
         .collect();
     for to in [2, 3, 1] {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        let leader = trio.node(0).transfer(Some(to)).await.unwrap().leader.unwrap();
+        let leader = trio.node(0).transfer_leadership(Some(to)).await.unwrap().leader.unwrap();
         assert_eq!(leader.id, to);
     }
     stop.store(true, Ordering::Relaxed);

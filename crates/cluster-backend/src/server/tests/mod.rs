@@ -4,6 +4,7 @@ mod answers;
 mod conformance;
 mod hostile;
 mod local;
+mod older;
 mod retries;
 mod server;
 mod watches;

@@ -1,0 +1,196 @@
+//! `Held`: a view that a node holds for this client.
+//!
+//! Invariant: the view never changes. If its node is lost, another one reads it from the retained history and holds it
+//! from then on. An older node answers through [`Retained`].
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pentad_keyspace::{
+    Aged, At, Consistency, ErrorKind, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan, Values,
+    View, async_trait,
+};
+
+use super::reading::{Reading, lookups};
+use super::retained::Retained;
+use crate::Client;
+use crate::client::Hold;
+use crate::wire::complete::view_request::Kind;
+use crate::wire::complete::{Nothing, ViewAges, ViewEntry, ViewName, ViewScan, ViewValues};
+
+#[derive(Debug)]
+pub(super) struct Held {
+    base: Retained,
+    hold: Arc<Hold>,
+}
+
+impl Held {
+    pub(super) async fn open(client: &Client, name: &str, at: At) -> Result<Arc<dyn View>> {
+        let (consistency, view) = match at {
+            At::Now(consistency) => (consistency, None),
+            At::Commit(sequence) => {
+                (Consistency::Linearizable, Some(ViewName { sequence, time_ns: None, holder: 0 }))
+            }
+        };
+        let mut reading = Reading::new(client, name, consistency, Kind::Open(Nothing {}));
+        reading.request.view = view;
+        let retained = async { Ok(Arc::new(Retained::open(client, name, at).await?) as _) };
+        or_older(Self::take(reading, client, name, consistency).await, retained).await
+    }
+
+    async fn take(
+        mut reading: Reading,
+        client: &Client,
+        name: &str,
+        consistency: Consistency,
+    ) -> Result<Arc<dyn View>> {
+        reading.request.hold = true;
+        let page = reading.fetch().await?;
+        let (client, name) = (client.clone(), name.to_owned());
+        let base = Retained { client, name, consistency, sequence: page.sequence, time: page.time_ns };
+        Ok(Arc::new(Self { base, hold: Arc::new(reading.hold) }))
+    }
+
+    fn reading(&self, kind: Kind) -> Reading {
+        let Retained { client, name, consistency, sequence, time } = &self.base;
+        Reading::new(client, name, *consistency, kind).in_view(*sequence, *time, &self.hold)
+    }
+}
+
+/// The result of a read, or that of `older` if the node does not know views.
+pub(super) async fn or_older<T>(read: Result<T>, older: impl Future<Output = Result<T>>) -> Result<T> {
+    match read {
+        Err(error) if error.kind() == ErrorKind::Unsupported => Box::pin(older).await,
+        read => read,
+    }
+}
+
+pub(super) fn info_of(entry: &ViewEntry) -> Option<Info> {
+    entry.info.map(|info| Info {
+        sequence: entry.sequence,
+        created: info.created_sequence,
+        versions: info.versions,
+        length: info.value_bytes,
+        checksum: info.checksum,
+        deadline: entry.deadline_ns,
+        offset: info.offset,
+    })
+}
+
+fn values_of(values: Values) -> i32 {
+    i32::from(match values {
+        Values::All => ViewValues::Unspecified,
+        Values::Short => ViewValues::Short,
+        Values::None => ViewValues::None,
+    })
+}
+
+pub(super) fn scan_of(scan: &Scan) -> Kind {
+    Kind::Scan(ViewScan {
+        bounds: Some(scan.range.clone().into()),
+        descending: scan.reverse,
+        after: None,
+        limit: scan.limit as u64,
+        values: values_of(scan.values),
+        deadlines: scan.deadlines,
+    })
+}
+
+/// The rows of `reading`. If it meets an older node, `base` lists the rest of `scan`.
+pub(super) fn rows(reading: Reading, base: Retained, mut scan: Scan) -> Items<Row> {
+    let rows = reading.entries().flat_map(move |entry| match entry {
+        Ok(ViewEntry { key, value, deadline_ns, .. }) => {
+            let key = key.unwrap_or_default();
+            scan.range.pass(key.clone(), scan.reverse);
+            scan.limit = scan.limit.saturating_sub(1);
+            stream::iter(Some(Ok(Row { key, value, deadline: deadline_ns }))).left_stream()
+        }
+        Err(error) if error.kind() == ErrorKind::Unsupported => base.scan(scan.clone()).right_stream(),
+        Err(error) => stream::iter(Some(Err(error))).left_stream(),
+    });
+    rows.fuse().boxed()
+}
+
+#[async_trait]
+impl View for Held {
+    fn sequence(&self) -> u64 {
+        self.base.sequence
+    }
+
+    fn time(&self) -> u64 {
+        self.base.time
+    }
+
+    async fn get(&self, lookup: Lookup<'_>) -> Result<Option<Bytes>> {
+        let entry = self.reading(lookups(true, false)).of(&[lookup]).entry().await;
+        or_older(entry.map(|entry| entry?.value), self.base.get(lookup)).await
+    }
+
+    async fn get_many(&self, wanted: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
+        or_older(self.reading(lookups(true, false)).of(wanted).values().await, self.base.get_many(wanted))
+            .await
+    }
+
+    async fn info(&self, lookup: Lookup<'_>) -> Result<Option<Info>> {
+        let entry = self.reading(lookups(false, true)).of(&[lookup]).entry().await;
+        or_older(entry.map(|entry| info_of(&entry?)), self.base.info(lookup)).await
+    }
+
+    async fn entry(&self, lookup: Lookup<'_>) -> Result<Option<(Bytes, Info)>> {
+        let entry = self.reading(lookups(true, true)).of(&[lookup]).entry().await;
+        let entry = entry
+            .map(|entry| entry.and_then(|entry| info_of(&entry).and_then(|info| Some((entry.value?, info)))));
+        or_older(entry, self.base.entry(lookup)).await
+    }
+
+    async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
+        let mut reading = self.reading(lookups(true, false)).of(&[lookup]);
+        let pieces = reading.piece().await.map(|first| {
+            let rest = reading.pieces().map_ok(|piece| piece.value.unwrap_or_default());
+            Some(stream::iter([Ok(first?.value?)]).chain(rest).fuse().boxed())
+        });
+        or_older(pieces, self.base.pieces(lookup)).await
+    }
+
+    fn scan(&self, scan: Scan) -> Items<Row> {
+        rows(self.reading(scan_of(&scan)), self.base.clone(), scan)
+    }
+
+    async fn count(&self, range: KeyRange) -> Result<u64> {
+        let page = self.reading(Kind::Count(range.clone().into())).fetch().await;
+        or_older(page.map(|page| page.keys), self.base.count(range)).await
+    }
+
+    async fn estimate(&self, range: KeyRange) -> Result<Estimate> {
+        let page = self.reading(Kind::Estimate(range.clone().into())).fetch().await;
+        or_older(page.map(|page| Estimate { keys: page.keys, bytes: page.bytes }), self.base.estimate(range))
+            .await
+    }
+
+    fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {
+        let ages = ViewAges { skip: 0, limit: limit as u64, values: values_of(values) };
+        let base = self.base.clone();
+        let entries = self.reading(Kind::NewestFirst(ages)).entries().enumerate();
+        let entries = entries.flat_map(move |(listed, entry)| match entry {
+            // An older node lists its present entries, so it cannot continue a listing.
+            Err(error) if error.kind() == ErrorKind::Unsupported && listed == 0 => {
+                base.newest_first(values, limit).left_stream()
+            }
+            entry => {
+                let aged = |ViewEntry { key, hash, value, sequence, .. }| Aged { key, hash, value, sequence };
+                stream::iter([entry.map(aged)]).right_stream()
+            }
+        });
+        entries.fuse().boxed()
+    }
+
+    async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
+        let mut reading = self.reading(Kind::Open(Nothing {}));
+        name.clone_into(&mut reading.request.namespace);
+        match Self::take(reading, &self.base.client, name, self.base.consistency).await {
+            Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(None),
+            view => or_older(view.map(Some), self.base.namespace(name)).await,
+        }
+    }
+}

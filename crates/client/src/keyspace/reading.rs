@@ -1,0 +1,183 @@
+//! `Reading`: one read on a view, page by page.
+//!
+//! Invariants: all pages come from one view. Each request describes all the work that remains, so the read can
+//! continue at another node, also in the middle of a value.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use pentad_keyspace::{Consistency, Error, ErrorKind, Items, Lookup, Result};
+use prost::Message as _;
+
+use crate::client::Hold;
+use crate::wire::complete::view_request::Kind;
+use crate::wire::complete::{
+    ViewCall, ViewEntry, ViewLookup, ViewLookups, ViewName, ViewRequest, ViewResponse, call, reply,
+    view_lookup::By,
+};
+use crate::{Client, Failure, PAGE_BYTES_MAX};
+
+/// The most lookups in one request.
+const LOOKUPS_MAX: usize = 4_096;
+
+pub(super) struct Reading {
+    client: Client,
+    consistency: Consistency,
+    pub(super) request: ViewRequest,
+    /// The lookups without a complete entry.
+    lookups: VecDeque<ViewLookup>,
+    pub(super) hold: Hold,
+    /// The hold of the view, if that was taken before this read.
+    view: Option<Arc<Hold>>,
+    entries: std::vec::IntoIter<ViewEntry>,
+    has_more: bool,
+}
+
+impl Reading {
+    /// A read of the present state.
+    pub(super) fn new(client: &Client, name: &str, consistency: Consistency, kind: Kind) -> Self {
+        let hold = Hold::new(client);
+        let request =
+            ViewRequest { id: hold.id, namespace: name.to_owned(), kind: Some(kind), ..Default::default() };
+        let (lookups, view, entries) = Default::default();
+        Self { client: client.clone(), consistency, request, lookups, hold, view, entries, has_more: true }
+    }
+
+    /// The same read of a held view.
+    pub(super) fn in_view(mut self, sequence: u64, time: u64, hold: &Arc<Hold>) -> Self {
+        self.request.view = Some(ViewName { sequence, time_ns: Some(time), holder: hold.id });
+        Self { view: Some(Arc::clone(hold)), ..self }
+    }
+
+    /// Sets the lookups of a read whose kind is [`lookups`].
+    pub(super) fn of(self, lookups: &[Lookup<'_>]) -> Self {
+        let by = |lookup: &Lookup<'_>| match *lookup {
+            Lookup::Key(key) => By::Key(Bytes::copy_from_slice(key)),
+            Lookup::KeyOrHash(key) => By::KeyOrHash(Bytes::copy_from_slice(key)),
+            Lookup::Hash(hash) => By::Hash(hash),
+        };
+        Self { lookups: lookups.iter().map(|lookup| ViewLookup { by: Some(by(lookup)) }).collect(), ..self }
+    }
+
+    /// Fetches the next page, and keeps its entries for [`Reading::entry`].
+    pub(super) async fn fetch(&mut self) -> Result<ViewResponse> {
+        let mut request = self.request.clone();
+        if let Some(Kind::Lookups(ViewLookups { lookups, .. })) = &mut request.kind {
+            let (count, mut bytes) = (if request.skip_bytes > 0 { 1 } else { LOOKUPS_MAX }, 0);
+            let fits = |lookup: &&ViewLookup| {
+                bytes += lookup.encoded_len();
+                bytes - lookup.encoded_len() < PAGE_BYTES_MAX
+            };
+            lookups.extend(self.lookups.iter().take(count).take_while(fits).cloned());
+            request.hold = lookups.len() < self.lookups.len();
+        }
+        let (consistency, stays) = (crate::Consistency::from(self.consistency).into(), request.hold);
+        let kind = call::Kind::View(ViewCall { consistency, request: Some(request) });
+        let holds = Vec::from_iter(std::iter::once(&self.hold).chain(self.view.as_deref()));
+        let reply::Kind::View(mut page) = self.client.call_holding(kind, &holds).await? else {
+            return Err(malformed("the reply is of another kind than the call"));
+        };
+        if !page.has_more && !stays {
+            self.hold.ended();
+        }
+        self.client.see(page.sequence);
+        self.advance(&page)?;
+        self.entries = std::mem::take(&mut page.entries).into_iter();
+        Ok(page)
+    }
+
+    /// Removes the entries of `page` from the request.
+    fn advance(&mut self, page: &ViewResponse) -> Result<()> {
+        let whole = page.entries.iter().take_while(|entry| entry.missing_bytes == 0).count();
+        let request = &mut self.request;
+        request.page += 1;
+        request.view.get_or_insert(ViewName {
+            sequence: page.sequence,
+            time_ns: Some(page.time_ns),
+            holder: 0,
+        });
+        let piece = page.entries.get(whole).and_then(|entry| entry.value.as_ref()).map_or(0, Bytes::len);
+        request.skip_bytes = if whole == 0 { request.skip_bytes } else { 0 } + piece as u64;
+        match &mut request.kind {
+            Some(Kind::Lookups(_)) => drop(self.lookups.drain(..whole.min(self.lookups.len()))),
+            Some(Kind::Scan(scan)) if whole > 0 => {
+                scan.after.clone_from(&page.entries[whole - 1].key);
+                scan.limit = scan.limit.saturating_sub(whole as u64);
+            }
+            Some(Kind::NewestFirst(ages)) => ages.skip += whole as u64,
+            _ => {}
+        }
+        self.has_more = match request.kind {
+            Some(Kind::Lookups(_)) => !self.lookups.is_empty(),
+            Some(Kind::LastValue(_)) => piece > 0,
+            _ => page.has_more,
+        };
+        if self.has_more && whole == 0 && piece == 0 {
+            return Err(malformed("a page has no entry, and is not the last one"));
+        }
+        Ok(())
+    }
+
+    /// The next entry, or the next piece of a long one.
+    pub(super) async fn piece(&mut self) -> Result<Option<ViewEntry>> {
+        if self.entries.len() == 0 && self.has_more {
+            self.fetch().await?;
+        }
+        Ok(self.entries.next())
+    }
+
+    /// The next entry with its whole value.
+    pub(super) async fn entry(&mut self) -> Result<Option<ViewEntry>> {
+        let mut entry = match self.piece().await? {
+            Some(entry) if entry.missing_bytes > 0 => entry,
+            whole => return Ok(whole),
+        };
+        let mut value = Vec::from(entry.value.take().unwrap_or_default());
+        value.try_reserve_exact(usize::try_from(entry.missing_bytes).unwrap_or(usize::MAX)).map_err(
+            |error| {
+                let length = entry.missing_bytes.saturating_add(value.len() as u64);
+                Error::new(
+                    ErrorKind::LimitExceeded,
+                    format!("cannot read a value of {length} bytes at once: {error}"),
+                )
+            },
+        )?;
+        while entry.missing_bytes > 0 {
+            entry = self.piece().await?.ok_or_else(|| malformed("a value ends before its length"))?;
+            value.extend_from_slice(entry.value.as_deref().unwrap_or_default());
+        }
+        Ok(Some(ViewEntry { value: Some(value.into()), ..entry }))
+    }
+
+    /// The values of all entries.
+    pub(super) async fn values(mut self) -> Result<Vec<Option<Bytes>>> {
+        let mut values = Vec::with_capacity(self.lookups.len());
+        while let Some(entry) = self.entry().await? {
+            values.push(entry.value);
+        }
+        Ok(values)
+    }
+
+    /// The remaining entries. The stream ends after an error.
+    pub(super) fn entries(self) -> Items<ViewEntry> {
+        stream::try_unfold(self, async |mut reading| Ok(reading.entry().await?.map(|entry| (entry, reading))))
+            .boxed()
+    }
+
+    /// The same, with long entries in pieces.
+    pub(super) fn pieces(self) -> Items<ViewEntry> {
+        stream::try_unfold(self, async |mut reading| Ok(reading.piece().await?.map(|piece| (piece, reading))))
+            .boxed()
+    }
+}
+
+/// The kind of a read of entries; [`Reading::of`] names them.
+pub(super) fn lookups(values: bool, infos: bool) -> Kind {
+    Kind::Lookups(ViewLookups { lookups: Vec::new(), values, infos })
+}
+
+fn malformed(text: &str) -> Error {
+    Failure::malformed(text).into()
+}

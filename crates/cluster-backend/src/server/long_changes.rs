@@ -1,0 +1,42 @@
+//! Fits the changes of a watch into messages.
+//!
+//! Invariant: no message is too long for the transport. A longer change is sent in pieces if the client has asked for
+//! that, and ends the watch otherwise.
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use pentad_client::wire::{Change, WatchResponse, WatchedCommit, watch_response::Event};
+use pentad_client::{Failure, PAGE_BYTES_MAX};
+use prost::Message as _;
+
+use crate::requests::{ANSWER_BYTES_MAX, check_answer};
+
+pub(super) fn fitted(
+    messages: impl Stream<Item = Result<WatchResponse, Failure>>,
+    in_pieces: bool,
+) -> impl Stream<Item = Result<WatchResponse, Failure>> {
+    messages
+        .map(move |message| Ok::<_, Failure>(stream::iter(split(message?, in_pieces)?).map(Ok)))
+        .try_flatten()
+}
+
+/// A long change is the only one in its message.
+fn split(mut message: WatchResponse, in_pieces: bool) -> Result<Vec<WatchResponse>, Failure> {
+    let (bytes, mut messages) = (message.encoded_len(), Vec::new());
+    if !in_pieces {
+        check_answer("a change", bytes)?;
+    } else if bytes > ANSWER_BYTES_MAX
+        && let Some(Event::Commit(commit)) = &mut message.event
+        && let Some(change) = commit.changes.first_mut()
+    {
+        let piece = |rest: &mut Bytes| rest.split_to(rest.len().min(PAGE_BYTES_MAX));
+        while [&change.value, &change.previous].into_iter().flatten().any(|rest| !rest.is_empty()) {
+            let (value, previous) = (change.value.as_mut().map(piece), change.previous.as_mut().map(piece));
+            let changes = vec![Change { value, previous, ..Change::default() }];
+            let pieces = WatchedCommit { sequence: 0, time_ns: 0, changes, is_continued: true };
+            messages.push(WatchResponse { event: Some(Event::Commit(pieces)) });
+        }
+    }
+    messages.push(message);
+    Ok(messages)
+}
