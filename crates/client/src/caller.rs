@@ -51,7 +51,7 @@ impl Default for InterfaceLimits {
     fn default() -> Self {
         Self {
             key_bytes_max: crate::limits::KEY_BYTES_MAX,
-            kv_value_bytes_max: crate::limits::VALUE_BYTES_MAX,
+            kv_value_bytes_max: crate::limits::STAGED_BYTES_MAX,
             kv_keys_max: None,
         }
     }

@@ -3,8 +3,9 @@
 //!
 //! Invariant: a conversion moves keys and values, and copies none.
 
+use crate::staging;
 use crate::wire::complete::{self, call, condition, operation, reply};
-use crate::wire::{self, Consistency, Failure};
+use crate::wire::{self, Consistency, Failure, FailureKind};
 
 /// As [`Caller`](crate::Caller), for every call of the protocol. For the other crates of Pentad.
 #[doc(hidden)]
@@ -12,12 +13,19 @@ pub trait CompleteCaller: Send + Sync {
     /// Executes one call. The reply has the kind of the call.
     fn call_complete(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send;
 
-    /// Executes a call in its released form.
+    /// Executes a call in its released form. Stages a write that does not fit into a message.
     fn call_released(
         &self,
         kind: wire::call::Kind,
     ) -> impl Future<Output = Result<wire::reply::Kind, Failure>> + Send {
-        async move { self.call_complete(kind.into()).await?.try_into() }
+        async move {
+            match kind.into() {
+                call::Kind::Write(request) => {
+                    Ok(wire::reply::Kind::Write(staging::write(self, request).await?.into()))
+                }
+                kind => self.call_complete(kind).await?.try_into(),
+            }
+        }
     }
 }
 
@@ -181,8 +189,31 @@ impl complete::Write {
         of_conditions.chain(of_operations).max().unwrap_or(0)
     }
 
+    /// Makes the deletes of keys spare the entries that were stored under their hashes alone.
+    pub fn delete_by_key_alone(&mut self) {
+        for operation in &mut self.operations {
+            if let Some(operation::Kind::DeleteWithHashed(delete)) = &mut operation.kind {
+                operation.kind = Some(operation::Kind::Delete(std::mem::take(delete)));
+            }
+        }
+    }
+
     /// The operations of a known kind.
     pub fn kinds(&self) -> impl Iterator<Item = &operation::Kind> {
         self.operations.iter().filter_map(|operation| operation.kind.as_ref())
+    }
+}
+
+#[doc(hidden)]
+impl Failure {
+    /// The refusal of a call that `node` does not know.
+    pub fn needs_upgrade(node: &str) -> Self {
+        let text = format!("this call needs a newer version of Pentad: upgrade {node}; nothing was done");
+        Self::new(FailureKind::Unsupported, text).with_action(format!("upgrade {node}"))
+    }
+
+    /// Whether the answering node does not know a kind in the call. Older nodes say this only in the message.
+    pub fn is_of_older_node(&self) -> bool {
+        self.kind() == FailureKind::Unsupported && self.message.contains("is the client newer")
     }
 }

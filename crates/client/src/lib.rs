@@ -36,6 +36,7 @@ pub mod keyspace;
 mod kv_backend;
 mod limits;
 pub mod security;
+mod staging;
 mod tokens;
 mod view;
 pub mod wire;

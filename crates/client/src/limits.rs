@@ -10,14 +10,19 @@ use crate::wire::complete::{self as wire, Failure, Write, condition, operation};
 /// Maximum length of a message with its framing: 64 MiB. It limits writes and responses.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Longest value: 63 MiB. Its key and the framing need the rest of the message.
+/// Longest value in one message: 63 MiB. Its key and the framing need the rest. A longer value, of up to 1 GiB, is
+/// staged in pieces.
 pub const VALUE_BYTES_MAX: usize = 63 << 20;
 
-/// Maximum bytes of all keys and values in one write: the longest value and the longest key.
+/// Maximum bytes of all keys and values in one message: the longest value and the longest key. A longer write, of
+/// up to 1 GiB, is staged in parts.
 pub const WRITE_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX;
 
 /// Maximum length of an encoded call or write. Many small operations reach this limit first.
 pub(crate) const CALL_BYTES_MAX: usize = MESSAGE_BYTES_MAX - (256 << 10);
+
+/// Longest value of a put, and maximum bytes of all keys and values in a write: 1 GiB, as in a directory.
+pub(crate) const STAGED_BYTES_MAX: usize = 1 << 30;
 
 /// Longest key in bytes.
 pub const KEY_BYTES_MAX: usize = 65_535;
@@ -43,13 +48,20 @@ impl crate::wire::Write {
 }
 
 impl Write {
+    /// Refuses too many operations. The request for the tail is none.
+    pub(crate) fn check_operations(&self) -> Result<(), Failure> {
+        let is_tail =
+            matches!(self.operations.last(), Some(wire::Operation { kind: Some(operation::Kind::Tail(_)) }));
+        check("operations", self.operations.len() - usize::from(is_tail), OPERATIONS_MAX)
+    }
+
     /// Refuses a write beyond a limit. The message gives the limit and the actual size.
     ///
     /// # Errors
     ///
     /// `INVALID_INPUT`.
     pub fn check_limits(&self) -> Result<(), Failure> {
-        check("operations", self.operations.len(), OPERATIONS_MAX)?;
+        self.check_operations()?;
         let mut bytes = 0;
         for condition in &self.conditions {
             check_key(&condition.key)?;

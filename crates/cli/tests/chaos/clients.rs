@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use pentad_client::wire::complete::{self as wire, condition::Expect, operation::Kind, stage::Step};
 use pentad_client::wire::{GetRequest, keys_client::KeysClient};
-use pentad_client::{Client, Consistency};
+use pentad_client::{Client, CompleteCaller as _, Consistency, Failure};
 use pentad_traits::conformance::history::{Action, Operation, Value};
 use pentad_traits::{ClientApi as _, ClientApiError, ErrorCode};
 use tokio::task::JoinSet;
@@ -133,7 +134,13 @@ async fn run(number: u64, client: Client, shared: Arc<Shared>, mut random: Rando
             _ => Action::Get(None),
         };
         let invoked = shared.history.now_ns();
-        match call(&client, &key, action, random.percent(50)).await {
+        let answer = match action {
+            Action::Put(_) | Action::Delete | Action::Swap { expected: None, .. } if random.percent(40) => {
+                call_extended(&client, &key, action, random.percent(30)).await.map_err(Into::into)
+            }
+            _ => call(&client, &key, action, random.percent(50)).await,
+        };
+        match answer {
             Ok(action) => {
                 *seen = match action {
                     Action::Get(value) => value,
@@ -174,6 +181,53 @@ async fn call(client: &Client, key: &str, action: Action, is_leased: bool) -> Re
                 if is_leased { client.get_lease(key).await? } else { client.get_linearizable(key).await? };
             Action::Get(value.map(decode))
         }
+    })
+}
+
+/// Makes a write with commands of level 1: a prehashed entry, a condition on a range, or an upload.
+async fn call_extended(
+    client: &Client,
+    key: &str,
+    action: Action,
+    is_staged: bool,
+) -> Result<Action, Failure> {
+    let (key, nothing) = (bytes::Bytes::from(key.to_owned()), wire::Nothing {});
+    let mut write = wire::Write { operations: vec![Kind::Tail(nothing).into()], ..Default::default() };
+    if let Action::Swap { .. } = action {
+        let bounds = Some(wire::Bounds::inclusive(&key, Some(&key)));
+        let expect = Some(Expect::Range(wire::RangeUnchanged { bounds, keys: 0, since: 0 }));
+        write.conditions.push(wire::Condition { expect, ..Default::default() });
+    }
+    let kinds = match action {
+        Action::Put(new) | Action::Swap { new, .. } => {
+            let value = bytes::Bytes::from(new.to_string());
+            let hashed = Kind::PutHashed(wire::PutHashed { hash: 7, value: value.clone(), staged: None });
+            if is_staged {
+                let staged = wire::Staged {
+                    upload: u128::from(new).to_be_bytes().to_vec().into(),
+                    length: value.len() as u64,
+                    keep: false,
+                };
+                let stage =
+                    wire::Stage { upload: staged.upload.clone(), offset: 0, step: Some(Step::Piece(value)) };
+                let step = wire::Write { operations: vec![Kind::Stage(stage).into()], ..Default::default() };
+                client.call_complete(step.into()).await?;
+                [Kind::PutStaged(wire::PutStaged { key, value: Some(staged), expiry: None }), hashed]
+            } else {
+                [Kind::Put(wire::Put { key, value, expiry: None }), hashed]
+            }
+        }
+        Action::Delete | Action::Get(_) => {
+            [Kind::DeleteWithHashed(wire::Delete { key }), Kind::DeleteHashed(7)]
+        }
+    };
+    write.operations.extend(kinds.map(Into::into));
+    let wire::reply::Kind::Write(result) = client.call_complete(write.into()).await? else {
+        panic!("a write has a result")
+    };
+    Ok(match action {
+        Action::Swap { expected, new, .. } => Action::Swap { expected, new, swapped: Some(result.applied) },
+        _ => action,
     })
 }
 

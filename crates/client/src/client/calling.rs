@@ -73,6 +73,9 @@ impl Client {
                     {
                         self.read_elsewhere(&link, &kind, holds, bytes, until).await.ok_or(failure)
                     }
+                    Err(failure) if failure.is_of_older_node() => {
+                        Err(Box::pin(self.name_older(&link, failure)).await)
+                    }
                     answer => answer,
                 };
             }
@@ -82,6 +85,20 @@ impl Client {
             }
             sleep(pause).await;
         }
+    }
+
+    /// Names the node that does not know a call.
+    async fn name_older(&self, link: &Link, failure: Failure) -> Failure {
+        // Without an answer the address alone names the node.
+        let members = super::connecting::members(link).await.unwrap_or_default().members;
+        let node = match members.iter().find(|member| member.address == link.address()) {
+            Some(member) => format!("node {} at {}", member.id, member.address),
+            None => format!("the node at {}", link.address()),
+        };
+        if failure.outcome_unknown {
+            return Failure { message: format!("{}; upgrade {node}", failure.message), ..failure };
+        }
+        Failure::needs_upgrade(&node)
     }
 
     /// Asks each other node once for a commit that the node `lacking` cannot read. That node may lag behind, or

@@ -147,13 +147,13 @@ impl Keyspace for Remote {
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
-        let outcome = write::commit(self.client()?, &self.name, batch).await?;
+        let outcome = write::commit(self.client()?, self, batch).await?;
         self.origin.see(outcome.sequence.unwrap_or(0));
         Ok(outcome)
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {
-        write::upload(self.origin.detached()?)
+        write::upload(self.origin.detached()?, self)
     }
 
     /// Every commit of a cluster is durable when it returns.

@@ -1,70 +1,176 @@
-//! Commits the batches of a keyspace through a [`Caller`].
+//! Commits the batches of a keyspace through a [`CompleteCaller`].
+//!
+//! Invariant: a batch uses commands of level 1 only for steps that need them, so older nodes take all others.
 
-use pentad_keyspace::{Batch, Content, Error, ErrorKind, Expect, Expiry, Outcome, Result, Step, Upload};
+use std::sync::Arc;
 
-use crate::caller::Caller;
-use crate::keys::Keys;
+use bytes::Bytes;
+use pentad_keyspace::{Batch, Content, Expect, Expiry, Keyspace, Outcome, Result, Step};
 
-/// [`Keyspace::commit`](pentad_keyspace::Keyspace::commit) in the namespace `name`.
-pub async fn commit(caller: impl Caller, name: &str, batch: Batch) -> Result<Outcome> {
-    let mut write = crate::Batch::new();
-    for step in batch.steps {
-        match step {
-            Step::InNamespace(name) => write.in_namespace(&name),
-            Step::When { key, expect } => write.require(key, expect_of(expect)),
-            Step::Put { key, value: Content::Bytes(value), expiry } => {
-                write.put_expiring(key, value, expiry_of(expiry))
-            }
-            Step::Delete { key } | Step::DeleteWithHashed { key } => write.delete(key),
-            Step::DeleteRange { range } => write.delete_range(range.into()),
-            Step::Increment { key, delta } => write.increment(key, delta),
-            Step::SetExpiry { key, expiry } => write.set_expiry(key, expiry_of(expiry)),
-            Step::Rename { from, to } => write.rename(from, to),
-            Step::DropNamespace(name) => write.drop_namespace(&name),
-            Step::WhenRange { .. } => return Err(unsupported("conditions on ranges")),
-            Step::Put { value: Content::Staged(_), .. } => return Err(unsupported("uploads")),
-            Step::PutHashed { .. } | Step::DeleteHashed { .. } => {
-                return Err(unsupported("prehashed writes"));
-            }
-        };
+pub use super::upload::upload;
+use super::upload::{Lease, Value};
+use crate::complete::CompleteCaller;
+use crate::staging;
+use crate::wire::complete::{
+    self as wire, Failure, FailureKind, Write, WriteRequest, WriteResult, condition, expiry::When,
+    operation::Kind,
+};
+
+/// [`Keyspace::commit`] of `keyspace`.
+pub async fn commit(caller: &impl CompleteCaller, keyspace: &dyn Keyspace, batch: Batch) -> Result<Outcome> {
+    let Batch { steps, is_ensured, previous, tail, always, keys_max, turn, .. } = batch;
+    let write =
+        Write { operations: Vec::with_capacity(steps.len()), previous, always, keys_max, ..Write::default() };
+    let mut conversion = Conversion { keyspace, write, selection: None, leases: Vec::new() };
+    if !keyspace.name().is_empty() {
+        conversion.select(keyspace.name().to_owned());
     }
-    if batch.previous {
-        write.with_previous();
+    steps.into_iter().try_for_each(|step| conversion.add(step))?;
+    if tail {
+        conversion.write.operations.push(Kind::Tail(wire::Nothing {}).into());
     }
-    if batch.always {
-        write.always();
+    let (write, used_up) = conversion.finish();
+    let WriteResult { applied, sequence, deleted, counter, renewed, previous, tail, .. } =
+        send(caller, write, turn).await?;
+    if applied {
+        used_up.iter().for_each(|lease| lease.end());
     }
-    if let Some(keys) = batch.keys_max {
-        write.limit_keys(keys);
-    }
-    let result = Keys::new(caller).in_namespace(name).commit(write).await?;
-    let crate::wire::WriteResult { applied, sequence, deleted, counter, renewed, previous } = result;
     let previous = previous.into_iter().map(|previous| previous.value).collect();
-    Outcome { applied, sequence, tail: 0, deleted, renewed, counter, previous }.ensured(batch.is_ensured)
+    Outcome { applied, sequence, tail, deleted, renewed, counter, previous }.ensured(is_ensured)
 }
 
-/// [`Keyspace::upload`](pentad_keyspace::Keyspace::upload).
-pub fn upload(_caller: impl Caller + 'static) -> Result<Box<dyn Upload>> {
-    Err(unsupported("uploads"))
+/// A cluster with an older member has taken no prehashed write, so deletes by key alone do the same there.
+async fn send(caller: &impl CompleteCaller, write: Write, turn: Option<u64>) -> Result<WriteResult, Failure> {
+    let has_deletes = write.kinds().any(|kind| matches!(kind, Kind::DeleteWithHashed(_)));
+    let plain = has_deletes.then(|| write.clone()).and_then(|mut plain| {
+        plain.delete_by_key_alone();
+        (plain.level() == 0).then_some(plain)
+    });
+    let request = |write| WriteRequest { write: Some(write), request: None, turn };
+    match (staging::write(caller, request(write)).await, plain) {
+        (Err(failure), Some(plain))
+            if failure.kind() == FailureKind::Unsupported && !failure.outcome_unknown =>
+        {
+            Box::pin(staging::write(caller, request(plain))).await
+        }
+        (result, _) => result,
+    }
 }
 
-fn unsupported(subject: &str) -> Error {
-    Error::new(ErrorKind::Unsupported, format!("a cluster takes no {subject}; nothing was written"))
+/// A batch on its way to a write.
+struct Conversion<'k> {
+    keyspace: &'k dyn Keyspace,
+    write: Write,
+    /// The namespace that the next condition has to select.
+    selection: Option<wire::Namespace>,
+    /// The uploads that the write puts, each once.
+    leases: Vec<Arc<Lease>>,
 }
 
-fn expect_of(expect: Expect) -> crate::Expect {
+impl Conversion<'_> {
+    fn add(&mut self, step: Step) -> Result<()> {
+        let kind = match step {
+            Step::InNamespace(name) => {
+                self.select(name);
+                return Ok(());
+            }
+            Step::When { key, expect } => {
+                self.require(key, expect_of(expect));
+                return Ok(());
+            }
+            Step::WhenRange { range, keys, since } => {
+                let range = wire::RangeUnchanged { bounds: Some(range.into()), keys, since };
+                self.require(Bytes::new(), condition::Expect::Range(range));
+                return Ok(());
+            }
+            Step::Put { key, value, expiry } => match self.value(value)? {
+                (value, None) => Kind::Put(wire::Put { key, value, expiry: expiry_of(expiry) }),
+                (_, value) => Kind::PutStaged(wire::PutStaged { key, value, expiry: expiry_of(expiry) }),
+            },
+            Step::PutHashed { hash, value } => {
+                let (value, staged) = self.value(value)?;
+                Kind::PutHashed(wire::PutHashed { hash, value, staged })
+            }
+            Step::Delete { key } => Kind::Delete(wire::Delete { key }),
+            Step::DeleteWithHashed { key } => Kind::DeleteWithHashed(wire::Delete { key }),
+            Step::DeleteHashed { hash } => Kind::DeleteHashed(hash),
+            Step::DeleteRange { range } => {
+                Kind::DeleteRange(wire::DeleteRange { bounds: Some(range.into()) })
+            }
+            Step::Increment { key, delta } => Kind::Increment(wire::Increment { key, delta }),
+            Step::SetExpiry { key, expiry } => {
+                Kind::SetExpiry(wire::SetExpiry { key, expiry: expiry_of(expiry) })
+            }
+            Step::Rename { from, to } => Kind::Rename(wire::Rename { from, to }),
+            Step::DropNamespace(name) => Kind::DropNamespace(wire::Namespace { name }),
+        };
+        self.write.operations.push(kind.into());
+        Ok(())
+    }
+
+    fn select(&mut self, name: String) {
+        self.selection = Some(wire::Namespace { name: name.clone() });
+        self.write.operations.push(Kind::Within(wire::Namespace { name }).into());
+    }
+
+    fn require(&mut self, key: Bytes, expect: condition::Expect) {
+        let within =
+            self.selection.take().map(|namespace| (Bytes::new(), condition::Expect::Within(namespace)));
+        let conditions = within.into_iter().chain([(key, expect)]);
+        self.write
+            .conditions
+            .extend(conditions.map(|(key, expect)| wire::Condition { key, expect: Some(expect) }));
+    }
+
+    /// The bytes of a value, or its upload.
+    fn value(&mut self, content: Content) -> Result<(Bytes, Option<wire::Staged>)> {
+        let value = match content {
+            Content::Bytes(bytes) => Value::Bytes(bytes),
+            Content::Staged(staged) => Value::of(&staged, self.keyspace)?,
+        };
+        Ok(match value {
+            Value::Bytes(bytes) => (bytes, None),
+            Value::Uploaded(staged, lease) => {
+                if !self.leases.iter().any(|known| Arc::ptr_eq(known, &lease)) {
+                    self.leases.push(lease);
+                }
+                (Bytes::new(), Some(staged))
+            }
+        })
+    }
+
+    /// The write, and the uploads that it removes, because no clone of their values is left.
+    fn finish(mut self) -> (Write, Vec<Arc<Lease>>) {
+        self.leases.retain(|lease| Arc::strong_count(lease) == 1);
+        if !self.leases.is_empty() {
+            for operation in &mut self.write.operations {
+                if let Some(
+                    Kind::PutStaged(wire::PutStaged { value: Some(staged), .. })
+                    | Kind::PutHashed(wire::PutHashed { staged: Some(staged), .. }),
+                ) = &mut operation.kind
+                {
+                    staged.keep = !self.leases.iter().any(|lease| lease.id == staged.upload);
+                }
+            }
+        }
+        (self.write, self.leases)
+    }
+}
+
+fn expect_of(expect: Expect) -> condition::Expect {
     match expect {
-        Expect::Absent => crate::Expect::Absent,
-        Expect::Present => crate::Expect::Present,
-        Expect::Value(value) => crate::Expect::Value(value),
-        Expect::Unmodified(sequence) => crate::Expect::Unmodified(sequence),
+        Expect::Absent => condition::Expect::Absent(wire::Nothing {}),
+        Expect::Present => condition::Expect::Present(wire::Nothing {}),
+        Expect::Value(value) => condition::Expect::Value(value),
+        Expect::Unmodified(sequence) => condition::Expect::UnmodifiedSince(sequence),
     }
 }
 
-fn expiry_of(expiry: Expiry) -> crate::Expiry {
-    match expiry {
-        Expiry::Never => crate::Expiry::Never,
-        Expiry::After(time) => crate::Expiry::After(time),
-        Expiry::At(deadline) => crate::Expiry::AtNs(deadline),
-    }
+fn expiry_of(expiry: Expiry) -> Option<wire::Expiry> {
+    let when = match expiry {
+        Expiry::Never => return None,
+        Expiry::After(time) => When::AfterNs(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)),
+        Expiry::At(deadline) => When::AtNs(deadline),
+    };
+    Some(wire::Expiry { when: Some(when) })
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pentad_client::security::{Scope, TOKENS, Token, TokenRecord, date};
-use pentad_client::wire::complete::{NamespacesResponse, StatusResponse, call};
+use pentad_client::wire::complete::{NamespacesResponse, StatusResponse, WriteRequest, call};
 use pentad_client::{Failure, FailureKind};
 
 use super::rate::{Rate, Rates};
@@ -164,6 +164,18 @@ impl Access {
         let Self::Limited(bearer) = self else { return Ok(None) };
         let record = bearer.record()?;
         Ok(scope::is_restricted(&record).then_some(record.prefix))
+    }
+
+    /// Turns the deletes of a token with a prefix into deletes by key alone. An entry without a key lies outside of
+    /// every prefix, and a client can choose a key with any hash.
+    pub(crate) fn narrow_deletes(&self, call: &mut call::Kind) -> Result<(), Failure> {
+        if let (Self::Limited(_), call::Kind::Write(WriteRequest { write: Some(write), .. })) = (self, call)
+            && write.level() > 0
+            && self.restriction()?.is_some_and(|prefix| !prefix.is_empty())
+        {
+            write.delete_by_key_alone();
+        }
+        Ok(())
     }
 
     /// Whether figures of the whole store describe only keys that the token covers.

@@ -10,9 +10,9 @@ use pentad_client::wire::complete::{
     within_request::Kind as Read,
 };
 use pentad_engine::escape_key;
-use prost::Message as _;
 
 use super::bearer::is_closed;
+use crate::command::decode_part;
 
 /// `Ok` if permitted. Otherwise the missing right, as the end of a sentence that begins with "the token".
 pub(super) type Verdict = Result<(), String>;
@@ -129,19 +129,20 @@ fn allows_write(record: &TokenRecord, write: &Write, metadata: Scope) -> Verdict
             Some(Change::Put(put)) => space.key(&put.key)?,
             Some(Change::PutStaged(put)) => space.key(&put.key)?,
             // A hash may belong to any key.
-            Some(Change::PutHashed(_) | Change::DeleteHashed(_)) => space.bounds(None)?,
+            Some(Change::PutHashed(_) | Change::DeleteHashed(_) | Change::DeleteWithHashed(_)) => {
+                space.bounds(None)?
+            }
             Some(Change::Stage(stage)) => {
-                // The node refuses a part that it cannot decode, or that stages another.
+                // An invalid part is refused for that reason.
                 if let Some(Step::Part(part)) = &stage.step
-                    && let Ok(part) = Write::decode(part.clone())
-                    && !part.kinds().any(|kind| matches!(kind, Change::Stage(_)))
+                    && let Ok(part) = decode_part(part)
                 {
                     allows_write(record, &part, metadata)?;
                 }
             }
             // Each part of the write was checked when it was staged.
             Some(Change::StagedWrite(_) | Change::Tail(_)) => {}
-            Some(Change::Delete(delete) | Change::DeleteWithHashed(delete)) => space.key(&delete.key)?,
+            Some(Change::Delete(delete)) => space.key(&delete.key)?,
             Some(Change::DeleteRange(delete)) => space.bounds(delete.bounds.as_ref())?,
             // The result reveals the value of the key.
             Some(Change::Increment(increment)) => space.read(&increment.key)?,

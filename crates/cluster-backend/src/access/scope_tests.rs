@@ -206,3 +206,41 @@ fn a_write_may_be_prepared_with_versions_but_not_with_values() {
         assert!(allows_for_write(&writer, &call).is_err(), "{call:?}");
     }
 }
+
+#[test]
+fn a_token_with_a_prefix_reaches_no_other_key_by_a_hash_a_range_or_a_part() {
+    use pentad_client::wire::complete as wire;
+    use prost::Message as _;
+
+    let of = |kind: Change| Write { operations: vec![kind.into()], ..Write::default() };
+    let counting = |prefix| {
+        let range = wire::RangeUnchanged { bounds: Some(Bounds::prefix(prefix)), keys: 1, since: 1 };
+        let expect = Some(wire::condition::Expect::Range(range));
+        Write { conditions: vec![wire::Condition { expect, ..Default::default() }], ..Write::default() }
+    };
+    let staged =
+        |key: &'static str| of(Change::PutStaged(wire::PutStaged { key: key.into(), ..Default::default() }));
+    let part = |write: &Write| {
+        of(Change::Stage(wire::Stage {
+            step: Some(Step::Part(write.encode_to_vec().into())),
+            ..Default::default()
+        }))
+    };
+    let both = [Scope::Read, Scope::Write];
+    let (whole, prefixed) = (token(&both, Some(""), ""), token(&both, None, "app/"));
+    for (write, is_inside) in [
+        (counting("app/"), true),
+        (staged("app/k"), true),
+        (counting("ap"), false),
+        (staged("k"), false),
+        (of(Change::PutHashed(wire::PutHashed::default())), false),
+        (of(Change::DeleteHashed(7)), false),
+        (of(Change::DeleteWithHashed(wire::Delete { key: "app/k".into() })), false),
+    ] {
+        for call in [call::Kind::from(part(&write)), write.into()] {
+            assert_eq!(allows(&prefixed, &call).is_ok(), is_inside, "{call:?}");
+            assert_eq!(allows(&whole, &call), Ok(()), "{call:?}");
+        }
+    }
+    assert!(allows(&token(&[Scope::Write], None, "app/"), &counting("app/").into()).is_err());
+}

@@ -7,6 +7,7 @@ pub(crate) fn fix_times(write: &mut Write, now_ns: u64) {
     for operation in &mut write.operations {
         let expiry = match &mut operation.kind {
             Some(Kind::Put(put)) => &mut put.expiry,
+            Some(Kind::PutStaged(put)) => &mut put.expiry,
             Some(Kind::SetExpiry(set)) => &mut set.expiry,
             _ => continue,
         };

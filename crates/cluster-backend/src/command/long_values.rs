@@ -20,7 +20,11 @@ pub(crate) fn long_put(operation: &wire::Operation) -> Option<&wire::Put> {
 /// The puts of long values in a command.
 pub(crate) fn long_puts(command: &wire::Command) -> impl Iterator<Item = &wire::Put> {
     let operations = match &command.kind {
-        Some(command::Kind::Write(write) | command::Kind::LargeWrite(write)) => &write.operations[..],
+        Some(
+            command::Kind::Write(write)
+            | command::Kind::LargeWrite(write)
+            | command::Kind::ExtendedWrite(write),
+        ) => &write.operations[..],
         _ => &[],
     };
     operations.iter().filter_map(long_put)

@@ -1,9 +1,11 @@
 //! Converts a write to a batch of the engine.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use pentad_client::wire::complete::{self as wire, condition, expiry::When, operation::Kind};
-use pentad_engine::{Batch, Expect, Expiry, Sequence, SharedRecord, Store, Timestamp};
+use pentad_engine::{Batch, Expect, Expiry, Sequence, SharedRecord, StagedStream, Store, Timestamp};
 
 use super::long_put;
 use crate::error::{Error, ErrorKind, Result};
@@ -12,7 +14,14 @@ use crate::requests::engine_bounds;
 /// Finds the keyspace of a name. With `None` the batch stays in its keyspace.
 type Find<'f> = &'f dyn Fn(&str) -> Result<Option<Store>>;
 
-/// Converts `write` to a batch, which depends only on the write and on the namespaces that `find` returns.
+/// The values of the uploads that a write refers to, by id.
+#[derive(Default)]
+pub(crate) struct StagedValues {
+    pub(crate) streams: BTreeMap<Bytes, StagedStream>,
+    pub(crate) expected: BTreeMap<Bytes, Bytes>,
+}
+
+/// Converts `write` to a batch, which depends only on the write, its uploads and the namespaces that `find` returns.
 /// Namespaces that the write creates must already exist. If the write was decoded from `record`, the store may
 /// refer to its long values there.
 ///
@@ -22,13 +31,15 @@ type Find<'f> = &'f dyn Fn(&str) -> Result<Option<Store>>;
 /// - [`ErrorKind::Unsupported`] if a required field is missing. Kinds of operations or conditions from a
 ///   newer version look like this, so the write itself may be valid;
 /// - [`ErrorKind::InvalidInput`] for contradictory bounds.
-pub(crate) fn batch_of(write: &wire::Write, record: Option<&SharedRecord>, find: Find<'_>) -> Result<Batch> {
+pub(crate) fn batch_of(
+    write: &wire::Write,
+    record: Option<&SharedRecord>,
+    staged: &StagedValues,
+    find: Find<'_>,
+) -> Result<Batch> {
     let mut batch = Batch::with_capacity(write.operations.len(), 0);
     for condition in &write.conditions {
-        match condition.expect.as_ref().ok_or_else(|| unknown("condition"))? {
-            condition::Expect::Within(namespace) => select_namespace(&mut batch, namespace, find)?,
-            expect => drop(batch.when(&condition.key, expect_of(expect)?)),
-        }
+        require(&mut batch, condition, staged, find)?;
     }
     let is_within =
         |condition: &wire::Condition| matches!(condition.expect, Some(condition::Expect::Within(_)));
@@ -37,7 +48,7 @@ pub(crate) fn batch_of(write: &wire::Write, record: Option<&SharedRecord>, find:
         select_namespace(&mut batch, &wire::Namespace::default(), find)?;
     }
     for operation in &write.operations {
-        add(&mut batch, operation, record, find)?;
+        add(&mut batch, operation, record, staged, find)?;
     }
     if write.previous {
         batch.with_previous();
@@ -51,27 +62,6 @@ pub(crate) fn batch_of(write: &wire::Write, record: Option<&SharedRecord>, find:
     Ok(batch)
 }
 
-/// Returns the error that [`batch_of`] would find in the write itself, without copying keys or values.
-pub(crate) fn check_kinds(write: &wire::Write) -> Result<()> {
-    if write.level() > 0 || write.conditions.iter().any(|condition| condition.expect.is_none()) {
-        return Err(unknown("condition"));
-    }
-    write.operations.iter().try_for_each(|operation| {
-        match operation.kind.as_ref().ok_or_else(|| unknown("operation"))? {
-            Kind::Put(put) => expiry_of(put.expiry.as_ref()).map(drop),
-            Kind::SetExpiry(set) => expiry_of(set.expiry.as_ref()).map(drop),
-            Kind::DeleteRange(range) => Ok(engine_bounds(range.bounds.as_ref()).map(drop)?),
-            Kind::Delete(_)
-            | Kind::Increment(_)
-            | Kind::Rename(_)
-            | Kind::Within(_)
-            | Kind::MakeNamespace(_)
-            | Kind::DropNamespace(_) => Ok(()),
-            _ => Err(unknown("operation")),
-        }
-    })
-}
-
 fn select_namespace(batch: &mut Batch, namespace: &wire::Namespace, find: Find<'_>) -> Result<()> {
     if let Some(keyspace) = find(&namespace.name)? {
         batch.in_namespace(&keyspace);
@@ -79,22 +69,38 @@ fn select_namespace(batch: &mut Batch, namespace: &wire::Namespace, find: Find<'
     Ok(())
 }
 
-fn expect_of(expect: &condition::Expect) -> Result<Expect> {
-    Ok(match expect {
-        condition::Expect::Within(_) | condition::Expect::Range(_) | condition::Expect::StagedValue(_) => {
-            return Err(unknown("condition"));
+fn require(
+    batch: &mut Batch,
+    condition: &wire::Condition,
+    staged: &StagedValues,
+    find: Find<'_>,
+) -> Result<()> {
+    let expect = match condition.expect.as_ref().ok_or_else(|| unknown("condition"))? {
+        condition::Expect::Within(namespace) => return select_namespace(batch, namespace, find),
+        condition::Expect::Range(range) => {
+            batch.when_range(engine_bounds(range.bounds.as_ref())?, range.keys, Sequence(range.since));
+            return Ok(());
         }
         condition::Expect::Absent(_) => Expect::Absent,
         condition::Expect::Present(_) => Expect::Present,
         condition::Expect::Value(value) => Expect::Value(value.clone()),
+        condition::Expect::StagedValue(value) => Expect::Value(found(&staged.expected, Some(value))?),
         condition::Expect::UnmodifiedSince(sequence) => Expect::Unmodified(Sequence(*sequence)),
-    })
+    };
+    batch.when(&condition.key, expect);
+    Ok(())
+}
+
+fn found<T: Clone>(values: &BTreeMap<Bytes, T>, staged: Option<&wire::Staged>) -> Result<T> {
+    let value = staged.and_then(|staged| values.get(&staged.upload)).cloned();
+    value.ok_or_else(|| Error::new(ErrorKind::InvalidInput, "a put of a staged value names no upload"))
 }
 
 fn add(
     batch: &mut Batch,
     operation: &wire::Operation,
     record: Option<&SharedRecord>,
+    staged: &StagedValues,
     find: Find<'_>,
 ) -> Result<()> {
     match operation.kind.as_ref().ok_or_else(|| unknown("operation"))? {
@@ -109,26 +115,43 @@ fn add(
         Kind::SetExpiry(set) => batch.set_expiry(&set.key, expiry_of(set.expiry.as_ref())?),
         Kind::Rename(rename) => batch.rename(&rename.from, &rename.to),
         Kind::Within(namespace) => return select_namespace(batch, namespace, find),
-        Kind::MakeNamespace(_) => batch,
+        Kind::MakeNamespace(_) | Kind::Tail(_) => batch,
         Kind::DropNamespace(namespace) => batch.drop_namespace(&namespace.name),
-        _ => return Err(unknown("operation")),
+        Kind::PutStaged(put) => batch.put_expiring(
+            &put.key,
+            found(&staged.streams, put.value.as_ref())?,
+            expiry_of(put.expiry.as_ref())?,
+        ),
+        Kind::PutHashed(put) if put.staged.is_some() => {
+            batch.put_hashed(put.hash, found(&staged.streams, put.staged.as_ref())?)
+        }
+        Kind::PutHashed(put) => batch.put_hashed(put.hash, &put.value),
+        Kind::DeleteWithHashed(delete) => batch.delete_with_hashed(&delete.key),
+        Kind::DeleteHashed(hash) => batch.delete_hashed(*hash),
+        Kind::Stage(_) | Kind::StagedWrite(_) => return Err(not_alone()),
     };
     Ok(())
 }
 
-fn expiry_of(expiry: Option<&wire::Expiry>) -> Result<Expiry> {
+pub(super) fn expiry_of(expiry: Option<&wire::Expiry>) -> Result<Expiry> {
     let Some(expiry) = expiry else {
         return Ok(Expiry::Never);
     };
     Ok(match expiry.when.as_ref().ok_or_else(|| unknown("expiry"))? {
         When::AtNs(at) => Expiry::At(Timestamp(*at)),
-        // Leaders never propose a duration. If an entry has one anyway, it counts from the time of the entry
-        // on every node.
+        // Only the parts of a staged write have durations. They count from the time of the entry on every node.
         When::AfterNs(after) => Expiry::After(Duration::from_nanos(*after)),
     })
 }
 
-fn unknown(what: &str) -> Error {
+pub(super) fn not_alone() -> Error {
+    Error::new(
+        ErrorKind::InvalidInput,
+        "a step of an upload and a staged write must each be a write of their own",
+    )
+}
+
+pub(super) fn unknown(what: &str) -> Error {
     Error::new(
         ErrorKind::Unsupported,
         format!("a write has an unknown kind of {what}; is the client newer than the node?"),

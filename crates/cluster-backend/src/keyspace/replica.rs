@@ -103,11 +103,11 @@ impl Keyspace for Replica {
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
-        write::commit(&*self.host, &self.name, batch).await
+        write::commit(&*self.host, self, batch).await
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {
-        write::upload(Host::clone(&self.host))
+        write::upload(Host::clone(&self.host), self)
     }
 
     /// Every commit of a cluster is durable when it returns.

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use pentad_client::InterfaceLimits;
 use pentad_client::security::{Credentials, NODE, Role, Security, check_address};
-use pentad_client::{InterfaceLimits, VALUE_BYTES_MAX};
 use pentad_engine::{Compression, Options, Retention};
 use tokio::runtime::{Builder, Runtime};
 
@@ -81,7 +81,7 @@ impl NodeBuilder {
             index_memory_bytes: None,
             security: Security::default(),
             threads,
-            interface: InterfaceLimits { kv_value_bytes_max: VALUE_BYTES_MAX, ..InterfaceLimits::default() },
+            interface: InterfaceLimits::default(),
         }
     }
 
@@ -252,9 +252,9 @@ impl NodeBuilder {
         self
     }
 
-    /// The maximum length of values for `KvBackend` on this handle, in bytes. Default and maximum: 63 MiB.
+    /// The maximum length of values for `KvBackend` on this handle, in bytes. Default and maximum: 1 GiB.
     pub fn kv_value_bytes_max(mut self, bytes: usize) -> Self {
-        self.interface.kv_value_bytes_max = bytes.min(VALUE_BYTES_MAX);
+        self.interface.kv_value_bytes_max = bytes.min(InterfaceLimits::default().kv_value_bytes_max);
         self
     }
 

@@ -13,7 +13,7 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::shared::Shared;
-use crate::command::{check_kinds, fix_times, may_delete_many};
+use crate::command::{check_write, fix_times, may_delete_many};
 use crate::error::{Error, ErrorKind, Result};
 use crate::peers;
 use crate::planted::{Bug, planted};
@@ -171,6 +171,9 @@ impl Shared {
             if Failure::of_change(status).outcome_unknown { error.with_unknown_outcome() } else { error }
         })?;
         match answer.into_inner().kind {
+            Some(reply::Kind::Failure(failure)) if failure.is_of_older_node() => {
+                Err(Failure::needs_upgrade(&format!("node {} at {}", leader.id, leader.address)).into())
+            }
             Some(reply::Kind::Failure(failure)) => Err(failure.into()),
             Some(kind) => Ok(kind),
             None => Err(Error::new(ErrorKind::Unsupported, "the leader gave an answer of an unknown kind")
@@ -253,8 +256,7 @@ impl Change {
         match kind {
             call::Kind::Write(wire::WriteRequest { write, request, turn }) => {
                 let write = write.unwrap_or_default();
-                write.check_limits()?;
-                check_kinds(&write)?;
+                check_write(&write)?;
                 Ok(Self { kind: command::Kind::Write(write), request, turn })
             }
             call::Kind::PruneBatches(wire::PruneBatchesRequest { prune, request }) => {
@@ -282,6 +284,10 @@ impl Change {
 /// Proposes a change on this node, after replacing all durations by times.
 pub(super) async fn propose(group: &Group, change: Change) -> Result<reply::Kind> {
     let Change { mut kind, request, .. } = change;
+    let level = if let command::Kind::Write(write) = &kind { write.level() } else { 0 };
+    if level > 0 {
+        Box::pin(group.require_level(level)).await?;
+    }
     // A node that is not the leader refuses the change for that reason, so it needs no room.
     let _room = match group.is_leader() && takes_room(&kind) {
         true => Some(group.room().admit_within(bytes_of(&kind) as u64, ROOM_WAIT_MAX).await?),
@@ -293,7 +299,9 @@ pub(super) async fn propose(group: &Group, change: Change) -> Result<reply::Kind
             write.conditions.truncate(1);
         }
         fix_times(write, time_ns);
-        if may_delete_many(&group.view().store(), write) {
+        if level > 0 {
+            kind = command::Kind::ExtendedWrite(std::mem::take(write));
+        } else if may_delete_many(&group.view().store(), write) {
             kind = command::Kind::LargeWrite(std::mem::take(write));
         }
     }
@@ -315,7 +323,16 @@ fn takes_room(kind: &command::Kind) -> bool {
     let gives = |operation: &wire::Operation| {
         matches!(
             operation.kind,
-            Some(Kind::Delete(_) | Kind::DeleteRange(_) | Kind::DropNamespace(_) | Kind::Within(_))
+            Some(
+                Kind::Delete(_)
+                    | Kind::DeleteWithHashed(_)
+                    | Kind::DeleteHashed(_)
+                    | Kind::DeleteRange(_)
+                    | Kind::DropNamespace(_)
+                    | Kind::Within(_)
+                    | Kind::Tail(_)
+                    | Kind::Stage(wire::Stage { step: Some(wire::stage::Step::Discard(_)), .. })
+            )
         )
     };
     match kind {

@@ -91,13 +91,19 @@ impl Shared {
     pub(crate) async fn let_in(
         self: &Arc<Self>,
         node: wire::NodeIdentity,
+        level: u32,
         becomes_voter: bool,
     ) -> Result<wire::JoinResponse> {
         let shared = Arc::clone(self);
-        self.change(async move { shared.let_in_now(node, becomes_voter).await }).await
+        self.change(async move { shared.let_in_now(node, level, becomes_voter).await }).await
     }
 
-    async fn let_in_now(&self, node: wire::NodeIdentity, becomes_voter: bool) -> Result<wire::JoinResponse> {
+    async fn let_in_now(
+        &self,
+        node: wire::NodeIdentity,
+        level: u32,
+        becomes_voter: bool,
+    ) -> Result<wire::JoinResponse> {
         let (group, state) = self.led_by_majority().await?;
         let cluster_id = self.me.now().cluster_id.clone();
         if !node.cluster_id.is_empty() && node.cluster_id != cluster_id {
@@ -107,7 +113,7 @@ impl Shared {
             );
             return Err(Error::new(ErrorKind::Mismatch, text));
         }
-        let id = self.admit(&group, &state, node, becomes_voter).await?;
+        let id = self.admit(&group, &state, node, level, becomes_voter).await?;
         Ok(wire::JoinResponse { cluster_id, node_id: id })
     }
 
@@ -117,6 +123,7 @@ impl Shared {
         group: &Group,
         state: &State,
         node: wire::NodeIdentity,
+        level: u32,
         becomes_voter: bool,
     ) -> Result<u32> {
         if let Some(id) = known(state, &node)? {
@@ -128,6 +135,7 @@ impl Shared {
                 "the leader is still recording its own address; nothing was changed. Try again in a moment";
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
+        group.admit_level(&node.address, level)?;
         let id = next_id(group, state, self.timing.silent_max()).await?;
         group.add_learner(as_member(id, node, becomes_voter)).await?;
         Ok(id)
@@ -141,7 +149,7 @@ impl Shared {
 
     async fn add_now(&self, address: &str, becomes_voter: bool) -> Result<()> {
         let (group, state) = self.led_by_majority().await?;
-        let node = self.greet(address).await?;
+        let (node, level) = self.greet_with_level(address).await?;
         let cluster_id = self.me.now().cluster_id.clone();
         if !node.cluster_id.is_empty() && node.cluster_id != cluster_id {
             return Err(Error::new(
@@ -152,7 +160,7 @@ impl Shared {
         if node.address != address {
             return Err(goes_by_another(address, &node.address));
         }
-        let id = self.admit(&group, &state, node, becomes_voter).await?;
+        let id = self.admit(&group, &state, node, level, becomes_voter).await?;
         self.invite(address, id, becomes_voter).await.map(drop)
     }
 

@@ -17,7 +17,7 @@ use super::shared::Shared;
 use crate::error::{Error, ErrorKind, Result};
 use crate::peers;
 use crate::planted::{Bug, planted};
-use crate::raft::Group;
+use crate::raft::{Group, LEVEL};
 use crate::random;
 use crate::seams;
 
@@ -96,7 +96,7 @@ impl Shared {
 
     async fn ask_to_join(&self, address: &str, becomes_voter: bool) -> Result<wire::JoinResponse> {
         let mut client = peers::cluster_client(self.channel(address)?);
-        let request = wire::JoinRequest { node: Some(self.me.now().to_wire()), becomes_voter, level: 0 };
+        let request = wire::JoinRequest { node: Some(self.me.now().to_wire()), becomes_voter, level: LEVEL };
         let answer = seams::timeout(GREETING_MAX * 2, client.join(request)).await;
         let answer =
             answer.map_err(|_| Error::new(ErrorKind::Unavailable, format!("{address} gave no answer")))?;
@@ -282,12 +282,17 @@ impl Shared {
 
     /// Asks the node at `address` for its identity.
     pub(super) async fn greet(&self, address: &str) -> Result<wire::NodeIdentity> {
+        Ok(self.greet_with_level(address).await?.0)
+    }
+
+    /// The same, with the highest level of commands that the node knows.
+    pub(super) async fn greet_with_level(&self, address: &str) -> Result<(wire::NodeIdentity, u32)> {
         let mut client = peers::client(self.channel(address)?);
         let greeting = wire::Greeting {
             versions: VERSIONS.to_vec(),
             node: Some(self.me.now().to_wire()),
             expected_node_id: 0,
-            level: 0,
+            level: LEVEL,
         };
         let answer = seams::timeout(GREETING_MAX, client.greet(greeting)).await;
         let unavailable = |why: &str| {
@@ -295,7 +300,7 @@ impl Shared {
         };
         let answer = answer.map_err(|_| unavailable("no answer in time"))?;
         let answer = answer.map_err(|status| unavailable(status.message()))?.into_inner();
-        answer.node.ok_or_else(|| unavailable("it does not say who it is"))
+        Ok((answer.node.ok_or_else(|| unavailable("it does not say who it is"))?, answer.level))
     }
 }
 

@@ -1,11 +1,12 @@
-//! Background tasks of a node: propose clock entries when keys expire, promote learners that have caught up,
+//! Background tasks of a node: propose clock entries when keys expire, record the level of the members, discard
+//! abandoned uploads, promote learners that have caught up,
 //! finish membership changes that a former leader left half done, take snapshots before the log grows too
 //! long, and notice a failed Raft group.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::wire::complete::{self as wire, command};
+use pentad_client::wire::complete::{self as wire, command, operation, stage::Step};
 
 use super::calls::{Change, propose};
 use super::changes::may_be_promoted;
@@ -13,9 +14,9 @@ use super::disk_keeper;
 use super::identity::Stage;
 use super::lookout;
 use super::shared::Shared;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
-use crate::raft::{Group, MemberState, State};
+use crate::raft::{Group, MemberState, State, idle_uploads};
 use crate::seams;
 
 /// The pause between two checks for expired keys. Keys expire at most about this late.
@@ -24,10 +25,14 @@ const CLOCK: Duration = Duration::from_millis(100);
 const ROUND: Duration = Duration::from_millis(200);
 /// The number of log entries after which a snapshot is taken, even if they are short.
 const SNAPSHOT_ENTRIES: u64 = 500_000;
+/// How long an upload may have no step, and the pause between two checks for that.
+const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(300);
+const UPLOAD_CHECK: Duration = Duration::from_secs(10);
 
 /// Starts the tasks. They end with the runtime.
 pub(super) fn start(shared: &Arc<Shared>) {
     seams::spawn(clock(Arc::clone(shared)));
+    seams::spawn(uploads(Arc::clone(shared)));
     seams::spawn(rounds(Arc::clone(shared)));
     seams::spawn(disk_keeper::run(Arc::clone(shared)));
     seams::spawn(lookout::run(Arc::clone(shared)));
@@ -39,7 +44,14 @@ async fn clock(shared: Arc<Shared>) {
     loop {
         ticks.tick().await;
         let Ok(group) = shared.group() else { continue };
-        if !group.state().is_leader() || planted(Bug::NoClockEntries) {
+        let state = group.state();
+        if !state.is_leader() {
+            continue;
+        }
+        if let Err(error) = record_level(&group, &state).await {
+            tracing::debug!(%error, "the level of the members was not recorded");
+        }
+        if planted(Bug::NoClockEntries) {
             continue;
         }
         let store = group.view().store();
@@ -50,6 +62,39 @@ async fn clock(shared: Arc<Shared>) {
             }
         }
     }
+}
+
+async fn record_level(group: &Group, state: &State) -> Result<()> {
+    let Some(known) = group.level_to_record(state)? else { return Ok(()) };
+    let kind = Some(command::Kind::Clock(wire::Nothing {}));
+    group
+        .propose(wire::Command { time_ns: group.time_now(), request: None, kind, known_level: Some(known) })
+        .await
+        .map(drop)
+}
+
+async fn uploads(shared: Arc<Shared>) {
+    loop {
+        seams::sleep(UPLOAD_CHECK).await;
+        if let Ok(group) = shared.group()
+            && group.is_leader()
+            && let Err(error) = discard_idle_uploads(&group).await
+        {
+            tracing::warn!(%error, "cannot discard an abandoned upload; it is tried again");
+        }
+    }
+}
+
+async fn discard_idle_uploads(group: &Group) -> Result<()> {
+    let since_ns = group.time_now().saturating_sub(UPLOAD_IDLE_MAX.as_secs() * 1_000_000_000);
+    for upload in idle_uploads(&group.view().store(), since_ns)? {
+        let stage = wire::Stage { upload, offset: 0, step: Some(Step::Discard(wire::Nothing {})) };
+        let write =
+            wire::Write { operations: vec![operation::Kind::Stage(stage).into()], ..Default::default() };
+        propose(group, Change { kind: command::Kind::Write(write), request: None, turn: None }).await?;
+        tracing::info!("an upload had no step for five minutes, and was discarded");
+    }
+    Ok(())
 }
 
 async fn rounds(shared: Arc<Shared>) {

@@ -73,7 +73,7 @@ impl Followers {
             }
             _ => return,
         }
-        replication.applied = answer.applied_index;
+        (replication.applied, replication.level) = (answer.applied_index, Some(answer.level));
         if !std::mem::replace(&mut stream.is_answered, true) {
             replication.version.clone_from(&answer.version);
         }

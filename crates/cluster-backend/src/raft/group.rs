@@ -421,7 +421,14 @@ impl Group {
             (true, _) => {
                 let (log_losses, is_set_back) = self.lost_entries.losses(applied);
                 let (version, applied) = (VERSION.to_owned(), applied.map(|id| id.index));
-                Replication { version, applied, log_losses, is_set_back, ..Replication::default() }
+                Replication {
+                    version,
+                    level: Some(super::LEVEL),
+                    applied,
+                    log_losses,
+                    is_set_back,
+                    ..Replication::default()
+                }
             }
             (false, ServerState::Leader) => self.followers.replication(id.0),
             (false, _) => Replication::default(),

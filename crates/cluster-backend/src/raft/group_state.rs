@@ -26,6 +26,8 @@ pub(crate) struct MemberState {
 pub(crate) struct Replication {
     /// The version of its program; empty if it reports none.
     pub(crate) version: String,
+    /// The highest level of commands that it knows; `None` until it answers this leader.
+    pub(crate) level: Option<u32>,
     /// The index up to which it has applied the log; `None` if it reports none.
     pub(crate) applied: Option<u64>,
     /// The age of the oldest committed entry that it has not applied; known only to the leader.

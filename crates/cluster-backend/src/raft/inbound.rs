@@ -152,6 +152,7 @@ impl Group {
                     is_full: group.room().is_full(),
                     applied_index: Some(group.view.progress().applied.map_or(0, |id| id.index)),
                     version: std::mem::take(&mut version),
+                    level: super::LEVEL,
                     ..append_answer(result)
                 },
                 Err(error) => append_failure(Error::new(ErrorKind::Stopped, error.to_string())),

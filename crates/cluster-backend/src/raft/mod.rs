@@ -23,6 +23,7 @@
 //! | `timing` | timeouts, and the configuration of openraft |
 //! | `time` | the time of the cluster, which decides about deadlines |
 //! | `followers` | the leader's record of the answers of the other members |
+//! | `levels` | keeps new kinds of commands from older members |
 //! | `lag` | measures in time how far members are behind |
 //! | `lost_entries` | protects elections from a node that has lost acknowledged entries |
 //! | `cause` | the causes of storage errors |
@@ -38,6 +39,7 @@ mod group;
 mod group_state;
 mod inbound;
 mod lag;
+mod levels;
 mod log_store;
 mod lost_entries;
 mod network;
@@ -56,7 +58,9 @@ pub(crate) use group::{Certainty, Group, LogSettings};
 pub(crate) use group_state::Replication;
 pub(crate) use group_state::{MemberState, State};
 pub(crate) use inbound::Inbound;
+pub(crate) use levels::LEVEL;
 #[cfg(test)]
 pub(crate) use log_store::DurableLog;
-pub(crate) use replica::{GroupDirectory, SnapshotFiles};
+#[expect(unused_imports, reason = "the views of a replica will use `offset_of`")]
+pub(crate) use replica::{GroupDirectory, SnapshotFiles, idle_uploads, offset_of, offset_of_commits};
 pub use timing::Timing;

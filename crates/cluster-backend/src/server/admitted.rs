@@ -21,6 +21,7 @@ use super::limits::ServiceLimits;
 use super::summaries::Summary;
 use crate::access::Access;
 use crate::keyspace::{HeldViews, ViewRoom};
+use crate::raft::offset_of_commits;
 
 /// The rights that the guard has found for a request. Only tests run without a guard, with full access.
 pub(super) fn access_of<T>(request: &Request<T>) -> Access {
@@ -70,13 +71,16 @@ impl<A: Answers> Answers for Admitted<A> {
 
     fn call(&self, call: Call) -> impl Future<Output = Reply> + Send + 'static {
         let number = call.number;
-        let call = match (&self.views, call) {
+        let mut call = match (&self.views, call) {
             (Some(views), Call { kind: Some(call::Kind::View(view)), .. }) => {
                 return Either::Left(self.view(views, number, view));
             }
             (_, call) => call,
         };
-        let judged = call.kind.as_ref().map_or(Ok(()), |kind| self.access.check(kind));
+        let judged = call
+            .kind
+            .as_mut()
+            .map_or(Ok(()), |kind| self.access.narrow_deletes(kind).and_then(|()| self.access.check(kind)));
         let judged = judged.and_then(|()| self.access.count());
         let answering = judged.and_then(|()| Summary::of(&call, &self.access)).map(|summary| match summary {
             // Boxed, because the future of every call is as large as its largest path.
@@ -93,6 +97,12 @@ impl<A: Answers> Answers for Admitted<A> {
                 && let Err(failure) = access.hide(namespaces)
             {
                 return reply(number, Kind::Failure(failure));
+            }
+            if let Some(Kind::Write(result)) = &mut answer.kind
+                && result.tail > 0
+                && !access.covers_all_keys()
+            {
+                result.tail = offset_of_commits(result.last_sequence);
             }
             answer
         })

@@ -98,7 +98,7 @@ impl Shared {
 
     async fn join_here(self: &Arc<Self>, request: wire::JoinRequest) -> Result<wire::JoinResponse> {
         let unnamed = || Error::new(ErrorKind::InvalidInput, "the node that wants to join is not named");
-        self.let_in(request.node.ok_or_else(unnamed)?, request.becomes_voter).await
+        self.let_in(request.node.ok_or_else(unnamed)?, request.level, request.becomes_voter).await
     }
 
     async fn add_here(self: &Arc<Self>, request: wire::AddLearnerRequest) -> Result<wire::MembersResponse> {

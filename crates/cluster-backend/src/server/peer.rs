@@ -57,7 +57,7 @@ impl Peer for PeerService {
             versions: VERSIONS.to_vec(),
             node: Some(me.to_wire()),
             expected_node_id: greeting.node.map_or(0, |node| node.node_id),
-            level: 0,
+            level: crate::raft::LEVEL,
         };
         Ok(Response::new(answer))
     }

@@ -4,7 +4,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::wire::complete::{self as wire, Consistency, call, condition, operation, reply};
+use pentad_client::wire::complete::{
+    self as wire, Consistency, call, condition, operation, reply, stage::Step,
+};
 
 use super::cluster::{cluster, on_node};
 use super::executor::{below, chance, count, pick};
@@ -70,6 +72,22 @@ impl Client {
         }
         count(if outcome == Outcome::Unknown { "writes of unknown outcome" } else { "refused writes" });
         outcome
+    }
+
+    /// Uploads `pieces`, each as a `step`. `None` if a step may have failed, which abandons the upload.
+    pub(super) async fn upload(
+        &mut self,
+        pieces: [Bytes; 2],
+        step: fn(Bytes) -> Step,
+    ) -> Option<wire::Staged> {
+        let (upload, mut offset) = (Bytes::from(below(u64::MAX).to_be_bytes().repeat(2)), 0);
+        for piece in pieces {
+            let length = piece.len() as u64;
+            let stage = wire::Stage { upload: upload.clone(), offset, step: Some(step(piece)) };
+            let outcome = self.write(Vec::new(), vec![operation::Kind::Stage(stage).into()]).await;
+            offset += (outcome == Outcome::Applied).then_some(length)?;
+        }
+        Some(wire::Staged { upload, length: offset, keep: chance(100) })
     }
 }
 

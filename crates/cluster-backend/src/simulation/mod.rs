@@ -34,6 +34,7 @@ mod storage;
 mod tasks;
 mod tests;
 mod timers;
+mod upload_tests;
 mod workloads;
 
 pub(crate) use executor::{is_running, process};

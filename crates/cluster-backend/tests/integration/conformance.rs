@@ -33,11 +33,6 @@ impl Nodes {
     }
 }
 
-fn limits() -> Limits {
-    let value_bytes_max = 63 << 20;
-    Limits { value_bytes_max, batch_bytes_max: value_bytes_max + 65_535, ..Limits::CONTRACT }
-}
-
 fn expiring(key: &[u8], value: &[u8], ttl: Duration) -> wire::call::Kind {
     let after = u64::try_from(ttl.as_nanos()).unwrap_or(u64::MAX);
     let expiry = Some(wire::Expiry { when: Some(wire::expiry::When::AfterNs(after)) });
@@ -75,7 +70,7 @@ impl StoreEngineFactory for Nodes {
     }
 
     fn limits(&self) -> Limits {
-        limits()
+        Limits::CONTRACT
     }
 }
 
@@ -96,7 +91,7 @@ impl Factory for Nodes {
     }
 
     fn limits(&self) -> Limits {
-        limits()
+        Limits::CONTRACT
     }
 }
 
@@ -189,7 +184,7 @@ impl Factory for Three {
     }
 
     fn limits(&self) -> Limits {
-        limits()
+        Limits::CONTRACT
     }
 }
 

@@ -19,3 +19,4 @@ mod snapshots;
 mod support;
 mod three;
 mod views;
+mod writes;

@@ -73,6 +73,7 @@ fn encode_in_parts(command: &wire::Command, bytes: &mut BytesMut) {
     let (kind, write): (fn(wire::Write) -> Kind, _) = match &mut rest.kind {
         Some(Kind::Write(write)) => (Kind::Write, write),
         Some(Kind::LargeWrite(write)) => (Kind::LargeWrite, write),
+        Some(Kind::ExtendedWrite(write)) => (Kind::ExtendedWrite, write),
         _ => unreachable!("only writes have values"),
     };
     let operations = std::mem::take(&mut write.operations);

@@ -279,7 +279,8 @@ impl Worker {
         None
     }
 
-    fn close(self) {
+    fn close(mut self) {
+        self.machine.uploads.drop_drafts();
         // This cancels a snapshot in progress, so that the store can be closed.
         self.view.fail();
         if let Err(error) = self.machine.store().close() {
@@ -335,6 +336,7 @@ impl Worker {
     }
 
     fn switch(&mut self, Replacement { files, machine, path }: Replacement) {
+        self.machine.uploads.drop_drafts();
         let old = std::mem::replace(&mut self.machine, machine);
         self.view.swap(self.machine.store().clone(), self.machine.applied());
         self.view.set_membership(self.machine.membership().clone(), self.machine.highest_id());

@@ -25,6 +25,17 @@ pub(super) const REQUESTS: &[u8] = b"raft/requests/";
 /// of the entry of the last forgotten request, and the number below which no request is applied any more
 /// (both u64 big-endian).
 pub(super) const FLOORS: &[u8] = b"raft/forgotten/";
+/// The level that the members know, as a `wire::KnownLevel`.
+pub(super) const KNOWN_LEVEL: &[u8] = b"raft/known-level";
+/// The highest level of any applied command, u64 big-endian; absent for 0.
+pub(super) const USED_LEVEL: &[u8] = b"raft/used-level";
+/// The prefix for the offsets of recent commits, followed by the sequence modulo 1,024 (u64 big-endian). The value
+/// is an [`OffsetRecord`].
+pub(super) const OFFSETS: &[u8] = b"raft/offsets/";
+/// The prefix for unfinished uploads, followed by the id (16 bytes). The value is an [`UploadRecord`].
+pub(super) const UPLOADS: &[u8] = b"raft/uploads/";
+/// The prefix for their pieces, followed by the id and the number of the piece (u64 big-endian).
+const PIECES: &[u8] = b"raft/pieces/";
 
 /// The length of a client id in bytes.
 pub(super) const CLIENT_BYTES: usize = 16;
@@ -104,6 +115,69 @@ impl FloorRecord {
         let (index, below) = bytes.split_first_chunk::<8>()?;
         Some(Self { index: u64::from_be_bytes(*index), below: number_of(below)? })
     }
+}
+
+/// The name of the entry for the offset of a commit.
+pub(super) fn offset_entry(sequence: u64) -> Vec<u8> {
+    [OFFSETS, &(sequence % 1_024).to_be_bytes()].concat()
+}
+
+/// The counted bytes of keys and values before and after a commit. Each field is a u64 big-endian.
+pub(super) struct OffsetRecord {
+    pub(super) sequence: u64,
+    pub(super) before: u64,
+    pub(super) after: u64,
+}
+
+impl OffsetRecord {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        [self.sequence, self.before, self.after].map(u64::to_be_bytes).concat()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        numbers_of(bytes).map(|[sequence, before, after]| Self { sequence, before, after })
+    }
+}
+
+/// The name of the entry for an upload.
+pub(super) fn upload_entry(id: &[u8]) -> Vec<u8> {
+    [UPLOADS, id].concat()
+}
+
+/// The name of the entry for a piece of an upload.
+pub(super) fn piece_entry(id: &[u8], number: u64) -> Vec<u8> {
+    [PIECES, id, &number.to_be_bytes()].concat()
+}
+
+/// The value of an upload entry. Each field is a u64 big-endian.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct UploadRecord {
+    pub(super) length: u64,
+    pub(super) pieces: u64,
+    /// The time of the last step.
+    pub(super) time_ns: u64,
+    /// Whether the pieces are the parts of a write, and not of a value.
+    pub(super) is_write: bool,
+}
+
+impl UploadRecord {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        [self.length, self.pieces, self.time_ns, self.is_write.into()].map(u64::to_be_bytes).concat()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        numbers_of(bytes).map(|[length, pieces, time_ns, kind]| Self {
+            length,
+            pieces,
+            time_ns,
+            is_write: kind == 1,
+        })
+    }
+}
+
+fn numbers_of<const N: usize>(bytes: &[u8]) -> Option<[u64; N]> {
+    let (numbers, []) = bytes.as_chunks() else { return None };
+    Some(<[[u8; 8]; N]>::try_from(numbers).ok()?.map(u64::from_be_bytes))
 }
 
 /// Decodes a value that is a single number.

@@ -16,11 +16,11 @@ use pentad_engine::{Batch, Durability, Outcome, Sequence, Store, Timestamp};
 use prost::Message;
 
 use super::keys::{self, CLIENT_BYTES, RequestKey, RequestRecord};
-use super::previous;
+use super::offsets::Offsets;
 use super::requests::{Passing, Requests, Row, Seen};
-use super::spaces;
+use super::uploads::Uploads;
 use crate::clock::Reading;
-use crate::command::{batch_of, write_result};
+use crate::command::write_result;
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::convert::Wire;
@@ -34,27 +34,37 @@ pub(super) struct Machine {
     highest_id: u64,
     batch_floor: u64,
     pub(super) requests: Requests,
+    /// Whether a command of level 1 was applied.
+    pub(super) is_extended: bool,
+    pub(super) offsets: Offsets,
+    pub(super) uploads: Uploads,
 }
 
 impl Machine {
     /// Loads the state machine from `store`.
     pub(super) fn load(store: Store) -> Result<Self> {
-        let number = |key| -> Result<u64> {
-            match store.get_system(key)? {
-                None => Ok(0),
-                Some(bytes) => keys::number_of(&bytes)
-                    .ok_or_else(|| damaged(&store, "a number of the state machine is not one")),
-            }
-        };
         let SnapshotMeta { last_log_id: applied, last_membership: membership } = meta_of(&store)?;
-        let (highest_id, batch_floor) = (number(keys::HIGHEST_ID)?, number(keys::BATCH_FLOOR)?);
+        let (highest_id, batch_floor) =
+            (number(&store, keys::HIGHEST_ID)?, number(&store, keys::BATCH_FLOOR)?);
         let rows = if planted(Bug::RequestsNotLoaded) {
             Vec::new()
         } else {
             store.system_entries(keys::REQUESTS)?
         };
         let requests = Requests::load(rows, store.system_entries(keys::FLOORS)?);
-        let machine = Self { store, applied, membership, highest_id, batch_floor, requests };
+        let (is_extended, offsets, uploads) =
+            (used_level(&store)? > 0, Offsets::load(&store)?, Uploads::load(&store)?);
+        let machine = Self {
+            store,
+            applied,
+            membership,
+            highest_id,
+            batch_floor,
+            requests,
+            is_extended,
+            offsets,
+            uploads,
+        };
         // The process may have stopped between the commit of the last prune and the prune itself.
         machine.prune()?;
         Ok(machine)
@@ -112,6 +122,7 @@ impl Machine {
             }
         };
         self.applied = Some(entry.log_id);
+        self.is_extended |= is_extended(entry);
         Ok(result)
     }
 
@@ -143,10 +154,16 @@ impl Machine {
         };
         let request = request.map(|(key, settled_below)| Request { key, settled_below, passing });
         match command.kind.as_ref() {
-            Some(Kind::Write(write) | Kind::LargeWrite(write)) => self.write(entry, command, request, write),
+            Some(Kind::Write(write) | Kind::LargeWrite(write) | Kind::ExtendedWrite(write)) => {
+                self.write(entry, command, request, write)
+            }
             Some(Kind::Clock(_)) => {
                 let result = command_result::Result::Clock(wire::Nothing {});
-                self.answer(entry, at(command), request, result)
+                let mut batch = at(command);
+                if let Some(known) = &command.known_level {
+                    batch.put_system(keys::KNOWN_LEVEL, known.encode_to_vec());
+                }
+                self.answer(entry, batch, request, result)
             }
             Some(Kind::PruneBatches(prune)) => {
                 let floor = self.batch_floor.max(1);
@@ -168,7 +185,7 @@ impl Machine {
                 }
                 Ok(result)
             }
-            Some(Kind::ExtendedWrite(_)) | None => {
+            None => {
                 let text = "the entry holds a command of no known kind: the leader is newer than this node";
                 // Nodes that know this command change the store by it. Continuing without it would make this
                 // replica differ.
@@ -177,52 +194,8 @@ impl Machine {
         }
     }
 
-    fn write(
-        &mut self,
-        entry: &Entry,
-        command: &wire::Command,
-        request: Option<Request>,
-        write: &wire::Write,
-    ) -> io::Result<command_result::Result> {
-        let made = spaces::make(&self.store, write);
-        let record =
-            if let EntryPayload::Normal(command) = &entry.payload { command.1.as_ref() } else { None };
-        let batch = made.and_then(|()| batch_of(write, record, &|name| spaces::find(&self.store, name)));
-        let mut batch = match batch {
-            Ok(batch) => batch,
-            Err(error) if spaces::is_of_the_command(&error) => {
-                return self.refuse(entry, command, request, error);
-            }
-            Err(error) => return Err(fatal(error)),
-        };
-        if let Some(error) = previous::refusal(&self.store, write).map_err(|error| fatal(error.into()))? {
-            return self.refuse(entry, command, request, error);
-        }
-        if matches!(command.kind, Some(Kind::Write(_))) {
-            // Older nodes cannot delete more keys, so all nodes refuse it.
-            batch.limit_ranges();
-        }
-        add_entry(&mut batch, entry, command, request.as_ref());
-        match self.store.commit(batch) {
-            Ok(outcome) if outcome.applied => {
-                let result = written(&outcome);
-                if let Some(request) = request {
-                    self.settle(request, entry.log_id.index, result.encoded_len());
-                }
-                Ok(result.result.expect("made just now"))
-            }
-            // The conditions failed, so the batch was not written, including its system entries.
-            Ok(outcome) => {
-                let result = command_result::Result::Write(write_result(&outcome));
-                self.answer(entry, at(command), request, result)
-            }
-            Err(error) if is_of_the_command(&error) => self.refuse(entry, command, request, error.into()),
-            Err(error) => Err(fatal(error.into())),
-        }
-    }
-
     /// Refuses a command that changes nothing, with an error as its result.
-    fn refuse(
+    pub(super) fn refuse(
         &mut self,
         entry: &Entry,
         command: &wire::Command,
@@ -245,7 +218,7 @@ impl Machine {
     }
 
     /// Commits a batch that has only system entries, with a result that is already known.
-    fn answer(
+    pub(super) fn answer(
         &mut self,
         entry: &Entry,
         mut batch: Batch,
@@ -265,13 +238,21 @@ impl Machine {
         Ok(message.result.expect("made just now"))
     }
 
+    /// Records the first command of level 1 in its commit, whatever its result is.
+    pub(super) fn add_level(&self, entry: &Entry, batch: &mut Batch) {
+        if !self.is_extended && is_extended(entry) {
+            batch.put_system(keys::USED_LEVEL, 1_u64.to_be_bytes());
+        }
+    }
+
     fn commit_system(&mut self, entry: &Entry, mut batch: Batch) -> io::Result<()> {
+        self.add_level(entry, &mut batch);
         batch.durability(Durability::Os);
         batch.put_system(keys::APPLIED, keys::applied_bytes(&entry.log_id));
         self.store.commit(batch).map(drop).map_err(|error| fatal(error.into()))
     }
 
-    fn settle(&mut self, request: Request, index: u64, result_bytes: usize) {
+    pub(super) fn settle(&mut self, request: Request, index: u64, result_bytes: usize) {
         let bytes = u64::try_from(result_bytes).unwrap_or(u64::MAX);
         let row = Row { index, settled_below: request.settled_below, bytes };
         self.requests.apply(&request.passing, request.key, row);
@@ -314,6 +295,7 @@ pub(super) fn add_entry(
     entry: &Entry,
     command: &wire::Command,
     request: Option<&Request>,
+    tail: Option<Tail>,
 ) {
     let time_ns = if planted(Bug::ClockReadInApply) { Reading::now().wall_ns } else { command.time_ns };
     batch.at(Timestamp(time_ns)).durability(Durability::Os);
@@ -323,7 +305,7 @@ pub(super) fn add_entry(
     if let Some(request) = request {
         let (index, settled_below) = (entry.log_id.index, request.settled_below);
         batch.put_system_with(keys::request_entry(&request.key), move |outcome| {
-            RequestRecord::encode(index, settled_below, &written(outcome))
+            RequestRecord::encode(index, settled_below, &written(outcome, tail))
         });
         request.passing.add_to(batch);
     }
@@ -374,24 +356,55 @@ pub(super) fn request_of(command: &wire::Command) -> Result<Option<(RequestKey, 
 }
 
 /// An empty batch at the time of the command.
-fn at(command: &wire::Command) -> Batch {
+pub(super) fn at(command: &wire::Command) -> Batch {
     let mut batch = Batch::new();
     batch.at(Timestamp(command.time_ns));
     batch
 }
 
-pub(super) fn written(outcome: &Outcome) -> wire::CommandResult {
-    wire::CommandResult { result: Some(command_result::Result::Write(write_result(outcome))) }
+/// The result of a write. Only writes of level 1 have a `tail`.
+pub(super) fn written(outcome: &Outcome, tail: Option<Tail>) -> wire::CommandResult {
+    let mut result = write_result(outcome);
+    if let Some(tail) = tail {
+        tail.fill(&mut result);
+    }
+    wire::CommandResult { result: Some(command_result::Result::Write(result)) }
 }
 
-/// Whether every node gets this error, because it follows from the command and the state and not from the
-/// disk.
-fn is_of_the_command(error: &pentad_engine::Error) -> bool {
-    use pentad_engine::ErrorKind as Engine;
-    matches!(
-        error.kind(),
-        Engine::InvalidInput | Engine::KeyNotFound | Engine::LimitExceeded | Engine::WrongType
-    )
+/// The last commit before a write, and the count of bytes after the write.
+#[derive(Clone, Copy)]
+pub(super) struct Tail {
+    pub(super) last: u64,
+    pub(super) offsets: Offsets,
+}
+
+impl Tail {
+    pub(super) fn fill(self, result: &mut wire::WriteResult) {
+        result.last_sequence = result.sequence.unwrap_or(self.last);
+        result.tail = self.offsets.tail(result.last_sequence);
+    }
+}
+
+/// Whether an entry has a command of level 1.
+pub(super) fn is_extended(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(command) if matches!(command.0.kind, Some(Kind::ExtendedWrite(_))))
+}
+
+/// The level that the members knew at the last record.
+pub(in crate::raft) fn known_level(store: &Store) -> Result<wire::KnownLevel> {
+    let record = store.get_system(keys::KNOWN_LEVEL)?;
+    let known = wire::KnownLevel::decode(record.as_deref().unwrap_or_default());
+    known.map_err(|_| damaged(store, "the level of the members cannot be read"))
+}
+
+/// The highest level of any applied command.
+pub(in crate::raft) fn used_level(store: &Store) -> Result<u64> {
+    number(store, keys::USED_LEVEL)
+}
+
+fn number(store: &Store, key: &[u8]) -> Result<u64> {
+    let Some(bytes) = store.get_system(key)? else { return Ok(0) };
+    keys::number_of(&bytes).ok_or_else(|| damaged(store, "a number of the state machine is not one"))
 }
 
 pub(super) fn fatal(error: Error) -> io::Error {

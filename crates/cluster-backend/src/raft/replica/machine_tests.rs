@@ -15,6 +15,8 @@ use super::*;
 use crate::raft::types::{LeaderId, Member, Membership, NodeId};
 use crate::seams::DiskPath;
 
+#[path = "write_tests.rs"]
+mod extended;
 #[path = "full_disk_tests.rs"]
 mod full_disk;
 
@@ -74,7 +76,7 @@ fn log() -> Vec<Entry> {
         let number = if index % 5 == 0 { index - 3 } else { index };
         log.push(command(index, (index % 4 != 0).then_some((client, number)), kind));
     }
-    for (index, kind) in (40..).zip(about_namespaces()) {
+    for (index, kind) in (40..).zip(about_namespaces().into_iter().chain(extended::commands())) {
         log.push(command(index, (index % 2 != 0).then_some((4, index)), kind));
     }
     log

@@ -3,6 +3,9 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `machine` | applies one entry as a commit |
+//! | `write` | applies a write |
+//! | `uploads` | long values and writes that arrive in pieces |
+//! | `offsets` | the count of logical bytes |
 //! | `run` | applies many entries at once, if none of them can be refused |
 //! | `applier` | the thread that applies entries and installs snapshots |
 //! | `requests` | the applied requests, so that none is applied twice |
@@ -19,6 +22,7 @@ mod applier;
 mod directory;
 mod keys;
 mod machine;
+mod offsets;
 mod previous;
 mod requests;
 mod run;
@@ -26,11 +30,16 @@ mod saver;
 mod snapshot;
 mod spaces;
 mod stopped;
+mod uploads;
 mod view;
+mod write;
 
 pub(crate) use applier::Applier;
 pub(crate) use directory::GroupDirectory;
+pub(in crate::raft) use machine::{known_level, used_level};
+pub(crate) use offsets::{offset_of, offset_of_commits};
 pub(crate) use saver::Saver;
 pub(crate) use snapshot::{SnapshotData, SnapshotFiles};
 pub(in crate::raft) use stopped::StoppedStore;
+pub(crate) use uploads::idle_uploads;
 pub(crate) use view::View;

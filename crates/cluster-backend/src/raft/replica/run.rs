@@ -16,9 +16,9 @@ use pentad_engine::Batch;
 use prost::Message;
 
 use super::keys::RequestKey;
-use super::machine::{Machine, Request, add_entry, fatal, request_of, written};
+use super::machine::{Machine, Request, Tail, add_entry, fatal, request_of, written};
 use super::requests::{Row, Seen};
-use crate::command::batch_of;
+use crate::command::{StagedValues, batch_of};
 use crate::error::{Error, ErrorKind};
 use crate::raft::types::{Command, CommandResult, Entry, LogId};
 
@@ -83,12 +83,13 @@ impl Machine {
         entries: impl IntoIterator<Item = &'e Entry>,
     ) -> io::Result<Vec<CommandResult>> {
         let (mut planned, mut batches, mut run) = (Vec::new(), Vec::new(), Run::default());
+        let mut tail = Tail { last: self.store.sequence().0, offsets: self.offsets };
         for entry in entries {
             let next = planned.last().map_or(self.applied, |before: &Planned| Some(before.log_id));
             let follows = entry.log_id.index == next.map_or(0, |next| next.index + 1);
             let batch = match &entry.payload {
                 EntryPayload::Normal(command) if follows && run.takes(&command.0) => {
-                    self.plan(entry, command)
+                    self.plan(entry, command, &mut tail)
                 }
                 _ => None,
             };
@@ -116,7 +117,7 @@ impl Machine {
                 let text = "a write without a condition was not carried out";
                 return Err(fatal(Error::new(ErrorKind::Damaged, text)));
             }
-            let result = written(&outcome);
+            let result = written(&outcome, None);
             if let Some(request) = request {
                 let bytes = u64::try_from(result.encoded_len()).unwrap_or(u64::MAX);
                 debug_assert!(bytes <= RESULT_BYTES_MAX, "{bytes} bytes");
@@ -125,6 +126,7 @@ impl Machine {
             self.applied = Some(log_id);
             results.push(CommandResult(result));
         }
+        self.offsets = tail.offsets;
         Ok(results)
     }
 
@@ -133,6 +135,7 @@ impl Machine {
         &mut self,
         entry: &Entry,
         Command(command, record): &Command,
+        tail: &mut Tail,
     ) -> Option<(Batch, Option<RequestKey>)> {
         let Some(Kind::Write(write)) = &command.kind else { return None };
         let request = request_of(command).ok()?;
@@ -144,7 +147,7 @@ impl Machine {
             return None;
         }
         // The write uses only the default keyspace, so there is no namespace to find.
-        let mut batch = batch_of(write, record.as_ref(), &|_| Ok(None)).ok()?;
+        let mut batch = batch_of(write, record.as_ref(), &StagedValues::default(), &|_| Ok(None)).ok()?;
         let request = request.map(|(key, settled_below)| Request {
             key,
             settled_below,
@@ -153,7 +156,12 @@ impl Machine {
         if request.as_ref().is_some_and(|request| request.passing.is_long()) {
             return None;
         }
-        add_entry(&mut batch, entry, command, request.as_ref());
+        if self.is_extended {
+            tail.offsets = tail.offsets.record(&mut batch, tail.last, write);
+            // A delete may take no sequence, but a run of deletes records no offsets.
+            tail.last += u64::from(write.always || !write.operations.is_empty());
+        }
+        add_entry(&mut batch, entry, command, request.as_ref(), None);
         if let Some(Request { key, settled_below, passing }) = &request {
             let row =
                 Row { index: entry.log_id.index, settled_below: *settled_below, bytes: RESULT_BYTES_MAX };

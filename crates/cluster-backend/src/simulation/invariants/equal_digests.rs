@@ -7,6 +7,7 @@ use pentad_engine::{Result, Store};
 
 use super::Ledger;
 use crate::simulation::executor::{count, fail, here};
+use crate::simulation::workloads::registers::HASH;
 
 pub(super) fn check(ledger: &mut Ledger, index: u64, store: &Store) {
     let digest = match digest(store) {
@@ -24,7 +25,8 @@ pub(super) fn check(ledger: &mut Ledger, index: u64, store: &Store) {
 
 fn digest(store: &Store) -> Result<u32> {
     let mut hasher = crc32fast::Hasher::new();
-    (store.sequence().0, store.now().0, store.system_entries("")?).hash(&mut hasher);
+    (store.sequence().0, store.now().0, store.len(), store.system_entries("")?).hash(&mut hasher);
+    store.get_hashed(HASH)?.as_deref().hash(&mut hasher);
     for row in store.iter() {
         let (key, value) = row?;
         let info = store

@@ -19,6 +19,8 @@ pub(in crate::simulation) struct Ledger {
     pub(super) applied: BTreeMap<u64, (LogId, CommandResult)>,
     /// The digest of the first store that was seen at each index.
     pub(super) digests: BTreeMap<u64, u32>,
+    /// The bytes of each upload, according to the commands.
+    pub(super) uploads: BTreeMap<Bytes, Vec<u8>>,
     /// The changes at each sequence, according to the commands.
     pub(in crate::simulation) commits: BTreeMap<u64, Changes>,
 }

@@ -1,26 +1,57 @@
 //! Sequences have no holes: each commit gets the next number, and only its repetitions get that number too.
 
-use pentad_client::wire::complete::{command, command_result, operation};
+use pentad_client::wire::complete::{Write, command, command_result, operation::Kind, stage::Step};
+use prost::Message as _;
 
 use super::{Changes, Ledger};
 use crate::raft::types::{CommandResult, Entry, Payload};
-use crate::simulation::executor::fail;
+use crate::simulation::executor::{count, fail};
 
 pub(super) fn check(ledger: &mut Ledger, entry: &Entry, result: &CommandResult) {
     let Payload::Normal(command) = &entry.payload else { return };
-    let Some(command::Kind::Write(write)) = &command.0.kind else { return };
-    let Some(command_result::Result::Write(result)) = &result.0.result else { return };
-    let Some(sequence) = result.sequence else { return };
-    let change = |kind| match kind {
-        Some(operation::Kind::Put(put)) => (put.key, Some(put.value)),
-        Some(operation::Kind::Delete(delete)) => (delete.key, None),
-        other => unreachable!("no workload sends {other:?}"),
+    let Some(command::Kind::Write(write) | command::Kind::ExtendedWrite(write)) = &command.0.kind else {
+        return;
     };
-    let changes: Changes = write.operations.iter().map(|operation| change(operation.kind.clone())).collect();
+    let Some(command_result::Result::Write(result)) = &result.0.result else { return };
+    if let Some(Kind::Stage(stage)) = write.kinds().next()
+        && let Some(Step::Piece(bytes) | Step::Part(bytes)) = &stage.step
+    {
+        let upload = ledger.uploads.entry(stage.upload.clone()).or_default();
+        // A repeated step gets its first result.
+        if upload.len() as u64 == stage.offset {
+            upload.extend_from_slice(bytes);
+        }
+    }
+    let Some(sequence) = result.sequence else { return };
+    let changes = changes(ledger, write);
     let next = ledger.commits.len() as u64 + 1;
     if sequence == next {
         ledger.commits.insert(sequence, changes);
     } else if ledger.commits.get(&sequence) != Some(&changes) {
         fail("sequences", format!("{} gets the sequence {sequence} instead of {next}", entry.log_id));
     }
+}
+
+fn changes(ledger: &Ledger, write: &Write) -> Changes {
+    let mut all = Changes::new();
+    for kind in write.kinds().cloned() {
+        match kind {
+            Kind::Put(put) => all.extend([(put.key, Some(put.value))]),
+            Kind::PutStaged(put) => {
+                count("committed uploads");
+                all.insert(put.key, put.value.map(|staged| ledger.uploads[&staged.upload].clone().into()));
+            }
+            Kind::StagedWrite(staged) => {
+                count("committed uploads");
+                all.extend(changes(
+                    ledger,
+                    &Write::decode(&*ledger.uploads[&staged.upload]).expect("a write"),
+                ));
+            }
+            Kind::Delete(delete) | Kind::DeleteWithHashed(delete) => all.extend([(delete.key, None)]),
+            Kind::PutHashed(_) | Kind::DeleteHashed(_) | Kind::Tail(_) => {}
+            other => unreachable!("no workload sends {other:?}"),
+        }
+    }
+    all
 }

@@ -5,14 +5,19 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use pentad_client::wire::complete::{self as wire, Consistency, operation};
+use pentad_client::wire::complete::{
+    self as wire, Consistency, condition::Expect, operation::Kind, stage::Step,
+};
 use pentad_traits::conformance::history::{Action, Operation, Value, is_linearizable, print};
+use prost::Message as _;
 
 use crate::simulation::client::{Client, Outcome, holds, put, read, read_surely};
 use crate::simulation::cluster::cluster;
 use crate::simulation::executor::{chance, fail, pick, time_ns};
 
 const KEYS: [&str; 2] = ["register-a", "register-b"];
+/// The hash that some writes put or delete beside their key.
+pub(in crate::simulation) const HASH: u64 = 7;
 
 /// The history of each key.
 #[derive(Default)]
@@ -77,17 +82,51 @@ async fn get(key: Bytes) -> Option<Operation> {
 async fn change(client: &mut Client, key: Bytes, expected: Option<Value>) -> Option<Operation> {
     // No two calls begin at the same time, so the time is a unique value.
     let (invoked_ns, new) = (time_ns(), time_ns());
-    let puts = vec![put(key.clone(), encode(new), None)];
-    let (action, outcome) = if chance(500) {
+    let puts = put_somehow(client, key.clone(), encode(new)).await?;
+    // A staged write takes no further condition.
+    let (action, outcome) = if matches!(puts[0].kind, Some(Kind::StagedWrite(_))) || chance(500) {
         (Action::Put(new), client.write(Vec::new(), puts).await)
     } else if chance(200) {
-        let delete = wire::Operation { kind: Some(operation::Kind::Delete(wire::Delete { key })) };
-        (Action::Delete, client.write(Vec::new(), vec![delete]).await)
+        let delete = wire::Delete { key };
+        let deletes = match chance(500) {
+            true => vec![Kind::Delete(delete).into()],
+            false => vec![Kind::DeleteWithHashed(delete).into(), Kind::DeleteHashed(HASH).into()],
+        };
+        (Action::Delete, client.write(Vec::new(), deletes).await)
     } else {
-        let outcome = client.write(vec![holds(key, expected.map(encode))], puts).await;
+        let condition = match expected {
+            None if chance(500) => {
+                let range =
+                    wire::RangeUnchanged { bounds: Some(wire::Bounds::prefix(key)), keys: 0, since: 0 };
+                wire::Condition { key: Bytes::new(), expect: Some(Expect::Range(range)) }
+            }
+            _ => holds(key, expected.map(encode)),
+        };
+        let outcome = client.write(vec![condition], puts).await;
         let swapped = (outcome != Outcome::Unknown).then_some(outcome == Outcome::Applied);
         (Action::Swap { expected, new, swapped }, outcome)
     };
     let returned_ns = (outcome != Outcome::Unknown).then(time_ns);
     (outcome != Outcome::Refused).then_some(Operation { action, invoked_ns, returned_ns })
+}
+
+/// The operations that put a value: directly, from an upload, or as a staged write. `None` if the upload failed.
+async fn put_somehow(client: &mut Client, key: Bytes, value: Bytes) -> Option<Vec<wire::Operation>> {
+    let hashed = Kind::PutHashed(wire::PutHashed { hash: HASH, value: value.clone(), staged: None }).into();
+    Some(if chance(100) {
+        let value = Some(client.upload([value.slice(..3), value.slice(3..)], Step::Piece).await?);
+        vec![Kind::PutStaged(wire::PutStaged { key, value, expiry: None }).into()]
+    } else if chance(50) {
+        let part = |operation| {
+            wire::Write { operations: vec![operation], ..Default::default() }.encode_to_vec().into()
+        };
+        vec![
+            Kind::StagedWrite(client.upload([put(key, value, None), hashed].map(part), Step::Part).await?)
+                .into(),
+        ]
+    } else if chance(100) {
+        vec![put(key, value, None), hashed, Kind::Tail(wire::Nothing {}).into()]
+    } else {
+        vec![put(key, value, None)]
+    })
 }

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use pentad_client::VALUE_BYTES_MAX;
 use pentad_cluster_backend::Node;
 use pentad_traits::conformance::Limits;
 
@@ -53,5 +52,5 @@ impl Nodes {
 /// How late a key may expire while many tests share a processor: the clock entry has to be synced first.
 pub(super) const LATE_MAX: Duration = Duration::from_millis(500);
 
-/// A value has to fit into a message; the other limits are those of the contract.
-pub(super) const LIMITS: Limits = Limits { value_bytes_max: VALUE_BYTES_MAX, ..Limits::CONTRACT };
+/// A cluster has the limits of the contract.
+pub(super) const LIMITS: Limits = Limits::CONTRACT;

@@ -1,0 +1,70 @@
+//! Refuses an invalid write before it enters any log.
+
+use bytes::Bytes;
+use pentad_client::wire::complete::{self as wire, condition::Expect, operation::Kind, stage::Step};
+use prost::Message as _;
+
+use super::write::{expiry_of, not_alone, unknown};
+use crate::error::{Error, ErrorKind, Result};
+use crate::requests::engine_bounds;
+
+/// The length of the id of an upload.
+const UPLOAD_ID_BYTES: usize = 16;
+
+/// Refuses a write beyond a limit, with an unknown kind, or with contradictory fields. Copies no key or value.
+pub(crate) fn check_write(write: &wire::Write) -> Result<()> {
+    write.check_limits()?;
+    for condition in &write.conditions {
+        if let Expect::Range(range) = condition.expect.as_ref().ok_or_else(|| unknown("condition"))? {
+            engine_bounds(range.bounds.as_ref())?;
+        }
+    }
+    let is_alone = || {
+        let wire::Write { conditions, operations, previous, always, keys_max } = write;
+        conditions.is_empty() && operations.len() == 1 && !previous && !always && keys_max.is_none()
+    };
+    write.operations.iter().try_for_each(|operation| {
+        match operation.kind.as_ref().ok_or_else(|| unknown("operation"))? {
+            Kind::Put(wire::Put { expiry, .. })
+            | Kind::PutStaged(wire::PutStaged { expiry, .. })
+            | Kind::SetExpiry(wire::SetExpiry { expiry, .. }) => expiry_of(expiry.as_ref()).map(drop),
+            Kind::DeleteRange(range) => Ok(engine_bounds(range.bounds.as_ref()).map(drop)?),
+            Kind::PutHashed(put) if put.staged.is_some() && !put.value.is_empty() => {
+                Err(Error::new(ErrorKind::InvalidInput, "a put has both a value and an upload"))
+            }
+            Kind::Stage(_) | Kind::StagedWrite(_) if !is_alone() => Err(not_alone()),
+            Kind::Stage(stage) => check_stage(stage),
+            Kind::Delete(_)
+            | Kind::Increment(_)
+            | Kind::Rename(_)
+            | Kind::Within(_)
+            | Kind::MakeNamespace(_)
+            | Kind::DropNamespace(_)
+            | Kind::PutHashed(_)
+            | Kind::DeleteWithHashed(_)
+            | Kind::DeleteHashed(_)
+            | Kind::StagedWrite(_)
+            | Kind::Tail(_) => Ok(()),
+        }
+    })
+}
+
+fn check_stage(stage: &wire::Stage) -> Result<()> {
+    if stage.upload.len() != UPLOAD_ID_BYTES {
+        let text = format!("the id of an upload has {UPLOAD_ID_BYTES} bytes, not {}", stage.upload.len());
+        return Err(Error::new(ErrorKind::InvalidInput, text));
+    }
+    match stage.step.as_ref().ok_or_else(|| unknown("step"))? {
+        Step::Part(part) => check_write(&decode_part(part)?),
+        Step::Piece(_) | Step::Discard(_) => Ok(()),
+    }
+}
+
+/// Decodes a part of a staged write. The result shares the bytes.
+pub(crate) fn decode_part(part: &Bytes) -> Result<wire::Write> {
+    let part = wire::Write::decode(part.clone()).map_err(|error| {
+        Error::new(ErrorKind::InvalidInput, format!("a part of a staged write cannot be decoded: {error}"))
+    })?;
+    let is_nested = part.kinds().any(|kind| matches!(kind, Kind::Stage(_) | Kind::StagedWrite(_)));
+    if is_nested { Err(not_alone()) } else { Ok(part) }
+}

@@ -1,0 +1,120 @@
+//! Applies a write alone: an ordinary one, a step of an upload, or a write that refers to uploads.
+//!
+//! Invariant: the uploads and the count of bytes in memory change only after their commit, so an entry can be
+//! applied again after a full disk.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use bytes::Bytes;
+use openraft::EntryPayload;
+use pentad_client::wire::complete::{self as wire, command::Kind, command_result, operation};
+use pentad_engine::Batch;
+use prost::Message as _;
+
+use super::machine::{Machine, Request, Tail, add_entry, at, fatal, is_extended, written};
+use super::{previous, spaces, uploads};
+use crate::command::batch_of;
+use crate::error::Result;
+use crate::raft::types::Entry;
+
+impl Machine {
+    pub(super) fn write(
+        &mut self,
+        entry: &Entry,
+        command: &wire::Command,
+        request: Option<Request>,
+        write: &wire::Write,
+    ) -> io::Result<command_result::Result> {
+        let staged = match write.kinds().next() {
+            Some(operation::Kind::Stage(stage)) => return self.stage(entry, command, request, stage),
+            Some(operation::Kind::StagedWrite(staged)) => Some(staged),
+            _ => None,
+        };
+        let prepared = staged.map(|staged| self.uploads.write(staged)).transpose().and_then(|joined| {
+            let batch = self.prepare(entry, joined.as_ref().unwrap_or(write))?;
+            Ok((joined, batch))
+        });
+        let (joined, mut batch) = match prepared {
+            Ok(prepared) => prepared,
+            Err(error) if spaces::is_of_the_command(&error) => {
+                return self.refuse(entry, command, request, error);
+            }
+            Err(error) => return Err(fatal(error)),
+        };
+        let write = joined.as_ref().unwrap_or(write);
+        if let Some(error) = previous::refusal(&self.store, write).map_err(|error| fatal(error.into()))? {
+            return self.refuse(entry, command, request, error);
+        }
+        if matches!(command.kind, Some(Kind::Write(_))) {
+            // Older nodes cannot delete more keys, so all nodes refuse it.
+            batch.limit_ranges();
+        }
+        let used = uploads::used_by(write).chain(staged).filter(|staged| !staged.keep);
+        let used: BTreeSet<&Bytes> = used.map(|staged| &staged.upload).collect();
+        used.iter().for_each(|id| self.uploads.remove(id, &mut batch));
+        let (last, is_extended) = (self.store.sequence().0, is_extended(entry));
+        let offsets = match self.is_extended || is_extended {
+            true => self.offsets.record(&mut batch, last, write),
+            false => self.offsets,
+        };
+        let tail = |offsets| is_extended.then_some(Tail { last, offsets });
+        self.add_level(entry, &mut batch);
+        add_entry(&mut batch, entry, command, request.as_ref(), tail(offsets));
+        match self.store.commit(batch) {
+            Ok(outcome) if outcome.applied => {
+                self.offsets = offsets;
+                used.iter().for_each(|id| self.uploads.forget(id));
+                let result = written(&outcome, tail(offsets));
+                if let Some(request) = request {
+                    self.settle(request, entry.log_id.index, result.encoded_len());
+                }
+                Ok(result.result.expect("made just now"))
+            }
+            // The conditions failed, so the batch was not written, including its system entries.
+            Ok(outcome) => {
+                let result = written(&outcome, tail(self.offsets)).result.expect("made just now");
+                self.answer(entry, at(command), request, result)
+            }
+            Err(error) if is_of_the_command(&error) => self.refuse(entry, command, request, error.into()),
+            Err(error) => Err(fatal(error.into())),
+        }
+    }
+
+    /// Creates the namespaces of a write, and converts it.
+    fn prepare(&mut self, entry: &Entry, write: &wire::Write) -> Result<Batch> {
+        spaces::make(&self.store, write)?;
+        let record =
+            if let EntryPayload::Normal(command) = &entry.payload { command.1.as_ref() } else { None };
+        batch_of(write, record, &self.uploads.values(write)?, &|name| spaces::find(&self.store, name))
+    }
+
+    fn stage(
+        &mut self,
+        entry: &Entry,
+        command: &wire::Command,
+        request: Option<Request>,
+        stage: &wire::Stage,
+    ) -> io::Result<command_result::Result> {
+        let mut batch = at(command);
+        let record = match self.uploads.plan(stage, command.time_ns, &mut batch) {
+            Ok(record) => record,
+            Err(error) => return self.refuse(entry, command, request, error),
+        };
+        let mut result = wire::WriteResult { applied: true, ..wire::WriteResult::default() };
+        Tail { last: self.store.sequence().0, offsets: self.offsets }.fill(&mut result);
+        let result = self.answer(entry, batch, request, command_result::Result::Write(result))?;
+        self.uploads.note(stage, record);
+        Ok(result)
+    }
+}
+
+/// Whether every node gets this error, because it follows from the command and the state and not from the
+/// disk.
+fn is_of_the_command(error: &pentad_engine::Error) -> bool {
+    use pentad_engine::ErrorKind as Engine;
+    matches!(
+        error.kind(),
+        Engine::InvalidInput | Engine::KeyNotFound | Engine::LimitExceeded | Engine::WrongType
+    )
+}

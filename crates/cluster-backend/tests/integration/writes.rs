@@ -1,0 +1,210 @@
+//! Writes of level 1 on several nodes: offsets, uploads, long writes, and members of an older version.
+
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use pentad_client::Client;
+use pentad_cluster_backend::Node;
+use pentad_keyspace::{Batch, ErrorKind, Expect, Expiry, KeyRange, Keyspace, Outcome, Result, Upload};
+use tokio::task::block_in_place;
+
+use crate::support::{Trio, until};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+async fn connect(addresses: impl IntoIterator<Item = String>) -> Arc<dyn Keyspace> {
+    Client::connect(addresses).await.unwrap().with_deadline(PATIENCE).keyspace()
+}
+
+async fn commit(
+    keyspace: &Arc<dyn Keyspace>,
+    fill: impl FnOnce(&mut Batch) -> &mut Batch,
+) -> Result<Outcome> {
+    let mut batch = Batch::new();
+    fill(&mut batch);
+    keyspace.commit(batch).await
+}
+
+async fn tail(keyspace: &Arc<dyn Keyspace>) -> Result<u64> {
+    let mut batch = Batch::new();
+    batch.tail = true;
+    Ok(keyspace.commit(batch).await?.tail)
+}
+
+/// Bytes in which a misplaced piece shows.
+fn pattern(length: usize) -> Bytes {
+    let mut bytes = Vec::from_iter(0..251_u8).repeat(length / 251 + 1);
+    bytes.truncate(length);
+    bytes.into()
+}
+
+fn send(upload: &mut Box<dyn Upload>, bytes: &[u8]) {
+    block_in_place(|| upload.write(bytes)).unwrap();
+}
+
+fn has_uploads(node: &Node) -> bool {
+    !node.store().unwrap().system_entries("raft/uploads/").unwrap().is_empty()
+}
+
+fn leader(trio: &Trio) -> usize {
+    trio.all().find_map(|node| node.status().leader_id).map_or(0, |id| id as usize - 1)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upload_survives_the_loss_of_the_leader_and_a_snapshot() {
+    let mut trio = Trio::start().await;
+    let keyspace = connect((0..3).map(|number| trio.address(number))).await;
+    let value = pattern((9 << 20) + 5);
+    let mut upload = keyspace.upload().unwrap();
+    send(&mut upload, &value[..3 << 20]);
+    // The next leader never hears from this member, and finds its level in the log.
+    let lost = leader(&trio);
+    trio.kill(lost);
+    send(&mut upload, &value[3 << 20..7 << 20]);
+    for number in 0..20 {
+        commit(&keyspace, |batch| batch.put_hashed(number, vec![7])).await.unwrap();
+    }
+    for node in trio.all() {
+        let index = node.snapshot().await.unwrap();
+        until("the log is purged", PATIENCE, async || node.status().purged_index.map(|at| at + 10) >= index)
+            .await;
+    }
+    trio.restart(lost).await;
+    until("it has a snapshot", PATIENCE, async || trio.node(lost).status().snapshots_installed > 0).await;
+    send(&mut upload, &value[7 << 20..]);
+    let staged = block_in_place(|| upload.finish()).unwrap();
+    let before = tail(&keyspace).await.unwrap();
+    commit(&keyspace, |batch| batch.put_content("a", staged.clone(), Expiry::Never)).await.unwrap();
+    let stale =
+        commit(&keyspace, |batch| batch.when_range(KeyRange::ALL, 0, 0).put_hashed(99, staged.clone()));
+    assert!(!stale.await.unwrap().applied);
+    commit(&keyspace, |batch| batch.put_hashed(99, staged)).await.unwrap();
+    let after = tail(&keyspace).await.unwrap();
+    assert_eq!(after - before, 2 * (16 + value.len() as u64) + 1 + 8);
+    trio.agree().await;
+    for node in trio.all() {
+        let store = node.store().unwrap();
+        assert!(
+            *store.get("a").unwrap().unwrap() == value && *store.get_hashed(99).unwrap().unwrap() == value
+        );
+        assert!(!has_uploads(node));
+        assert_eq!(tail(&node.keyspace()).await.unwrap(), after);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_upload_leaves_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::builder(dir.path()).start().unwrap();
+    let keyspace = node.keyspace();
+    let mut upload = keyspace.upload().unwrap();
+    send(&mut upload, &pattern(5 << 20));
+    assert!(has_uploads(&node));
+    drop(upload);
+    until("it is discarded", PATIENCE, async || !has_uploads(&node)).await;
+    assert_eq!(tail(&keyspace).await.unwrap(), 0);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f14_a_write_beyond_a_message_is_one_commit_and_ends_where_a_directory_does() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::builder(dir.path()).listen("127.0.0.1:0").start().unwrap();
+    let own = connect([node.address().unwrap().to_string()]).await;
+    let keyspace = own.namespace("long", true).await.unwrap().unwrap();
+    let (long, short) = (pattern(9 << 20), pattern(1 << 20));
+    commit(&keyspace, |batch| batch.put("old", &long)).await.unwrap();
+    let outcome = commit(&keyspace, |batch| {
+        batch.ensure("old", Expect::Value(long.clone())).put_content("new", long.clone(), Expiry::Never);
+        (0..64_u8).for_each(|key| _ = batch.put_content([key], short.clone(), Duration::from_secs(3_600)));
+        batch.in_namespace("").put("last", "")
+    });
+    assert_eq!(outcome.await.unwrap().sequence, Some(2));
+    let store = node.store().unwrap();
+    let namespace = store.find_namespace("long").unwrap().unwrap();
+    assert_eq!((store.len(), namespace.len()), (1, 66));
+    assert!(
+        *namespace.get("new").unwrap().unwrap() == long && *namespace.get([63]).unwrap().unwrap() == short
+    );
+    assert!(namespace.entry_info([63]).unwrap().unwrap().deadline.is_some() && !has_uploads(&node));
+
+    let huge = Bytes::from(vec![0; (1 << 30) + 1]);
+    let directory = pentad_local_backend::Directory::new(pentad_engine::Store::in_memory().unwrap());
+    for values in [vec![huge.clone()], vec![huge.slice(1 << 29..); 2]] {
+        let mut batch = Batch::new();
+        values.into_iter().for_each(|value| _ = batch.put_content("k", value, Expiry::Never));
+        let (error, expected) =
+            (own.commit(batch.clone()).await.unwrap_err(), directory.commit(batch).await.unwrap_err());
+        assert_eq!(error.kind(), ErrorKind::InvalidInput);
+        assert!(error.to_string().contains(&expected.to_string()), "{error} and {expected}");
+    }
+    node.shutdown().await;
+}
+
+/// A node of the program that `PENTAD_OLDER` names.
+struct Older(Child);
+
+impl Older {
+    fn start(directory: &std::path::Path, address: &str, join: &str) -> Self {
+        let mut command = Command::new(std::env::var("PENTAD_OLDER").expect("PENTAD_OLDER names a program"));
+        command.arg("serve").arg("--store").arg(directory).args(["--listen", address, "--join", join]);
+        Self(command.stdout(Stdio::null()).spawn().unwrap())
+    }
+}
+
+impl Drop for Older {
+    fn drop(&mut self) {
+        _ = self.0.kill();
+        self.0.wait().unwrap();
+    }
+}
+
+fn free_address() -> String {
+    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a release without commands of level 1 in PENTAD_OLDER"]
+async fn new_commands_wait_until_the_older_member_is_upgraded() {
+    let (trio, dir, address) = (Trio::start().await, tempfile::tempdir().unwrap(), free_address());
+    let older = Older::start(&dir.path().join("older"), &address, &trio.address(0));
+    let first = trio.node(0);
+    until("it votes", PATIENCE, async || {
+        let members = first.members().await.unwrap().members;
+        members.get(3).is_some_and(|member| member.role() == pentad_client::wire::Role::Follower)
+    })
+    .await;
+    let places = [first.keyspace(), trio.node(1).keyspace(), connect([address.clone()]).await];
+    for leader in [1, 4] {
+        until("it leads", PATIENCE, async || first.transfer(Some(leader)).await.is_ok()).await;
+        for keyspace in &places {
+            for error in [
+                tail(keyspace).await.unwrap_err(),
+                commit(keyspace, |batch| batch.delete_hashed(1)).await.unwrap_err(),
+            ] {
+                assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
+                assert!(error.to_string().contains(&format!("upgrade node 4 at {address}")), "{error}");
+            }
+            let mut upload = keyspace.upload().unwrap();
+            send(&mut upload, &pattern(3 << 20));
+            let staged = block_in_place(|| upload.finish()).unwrap();
+            commit(keyspace, |batch| batch.delete_with_hashed("k").put_content("k", staged, Expiry::Never))
+                .await
+                .unwrap();
+        }
+    }
+    until("it leads", PATIENCE, async || first.transfer(Some(2)).await.is_ok()).await;
+    drop(older);
+    let error = tail(&places[0]).await.unwrap_err();
+    assert!(error.to_string().contains(&format!("node 4 at {address}")), "{error}");
+
+    let upgraded = Node::builder(dir.path().join("older")).listen(&address).start().unwrap();
+    until("all know the commands", PATIENCE, async || tail(&places[0]).await.is_ok()).await;
+    assert_eq!(tail(&upgraded.keyspace()).await.unwrap(), 6 * 16);
+    assert!(*upgraded.store().unwrap().get("k").unwrap().unwrap() == pattern(3 << 20));
+    let mut late = Older::start(&dir.path().join("late"), &free_address(), &trio.address(0));
+    until("an older node is refused", PATIENCE, async || late.0.try_wait().unwrap().is_some()).await;
+    assert_eq!(first.members().await.unwrap().members.len(), 4);
+}
