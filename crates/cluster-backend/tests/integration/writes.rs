@@ -149,7 +149,13 @@ struct Older(Child);
 impl Older {
     fn start(directory: &std::path::Path, address: &str, join: &str) -> Self {
         let mut command = Command::new(std::env::var("PENTAD_OLDER").expect("PENTAD_OLDER names a program"));
-        command.arg("serve").arg("--store").arg(directory).args(["--listen", address, "--join", join]);
+        command.arg("serve").arg("--store").arg(directory).args([
+            "--insecure",
+            "--listen",
+            address,
+            "--join",
+            join,
+        ]);
         Self(command.stdout(Stdio::null()).spawn().unwrap())
     }
 }
