@@ -7,13 +7,14 @@
 //! | `reading` | one read on a view, page by page |
 //! | `retained` | a view that no node holds, for nodes without held views |
 //! | `watch` | watches and the batch log |
-//! | `calls`, `write`, `upload` | the parts that a node shares with a client |
+//! | `calls`, `turn`, `write`, `upload` | the parts that a node shares with a client |
 
 pub mod calls;
 mod held;
 mod reading;
 mod remote;
 mod retained;
+pub mod turn;
 mod upload;
 mod watch;
 pub mod write;

@@ -5,15 +5,16 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::{
-    At, Batch, Capabilities, Change, Commit, Consistency, ErrorKind, Info, Items, Keyspace, Lookup, Members,
-    Namespaces, Outcome, Result, Row, Scan, Status, Upload, Values, View, Watch, WatchRequest, async_trait,
+    At, Batch, Capabilities, Change, Commit, Consistency, ErrorKind, Info, Items, KeyRange, Keyspace, Lookup,
+    Members, Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, Values, View, Watch, WatchRequest,
+    async_trait,
 };
 
 use super::held::{Held, info_of, or_older, rows, scan_of};
 use super::reading::{Reading, lookups};
 use super::retained::{Retained, describe, key_of, keys_of, too_old};
 use super::watch::{self, RemoteWatch};
-use super::{calls, write};
+use super::{calls, turn, write};
 use crate::wire::complete::{Nothing, view_request::Kind};
 use crate::{Caller as _, Client, FailureKind, Keys, Within};
 
@@ -150,6 +151,13 @@ impl Keyspace for Remote {
         let outcome = write::commit(self.client()?, self, batch).await?;
         self.origin.see(outcome.sequence.unwrap_or(0));
         Ok(outcome)
+    }
+
+    async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {
+        let client = self.client()?;
+        // A client without a private runtime makes its calls on that of the caller.
+        let runtime = client.runtime().cloned().unwrap_or_else(tokio::runtime::Handle::current);
+        turn::turn(client, &runtime, &self.name, ranges).await
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {

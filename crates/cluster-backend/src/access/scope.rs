@@ -69,7 +69,7 @@ fn allows_with(record: &TokenRecord, call: &call::Kind, metadata: Scope) -> Verd
         // The view checks each read as the call that asks for the same keys; see `keyspace/host.rs`.
         call::Kind::View(_) => Ok(()),
         // Turns delay other writers.
-        call::Kind::Turn(_) => has(record, Scope::Admin),
+        call::Kind::Turn(turn) => allows_ranges(record, &[Scope::Write], &turn.namespace, &turn.ranges),
         // The reply later omits the namespaces that the token does not cover.
         call::Kind::Namespaces(_) => Ok(()),
         call::Kind::Within(within) => {
@@ -88,6 +88,20 @@ fn allows_with(record: &TokenRecord, call: &call::Kind, metadata: Scope) -> Verd
             }
         }
     }
+}
+
+/// Whether the token has all `scopes` for all `ranges` of a namespace.
+pub(super) fn allows_ranges(
+    record: &TokenRecord,
+    scopes: &[Scope],
+    namespace: &str,
+    ranges: &[Bounds],
+) -> Verdict {
+    if record.has(Scope::Admin) {
+        return Ok(());
+    }
+    scopes.iter().try_for_each(|scope| has(record, *scope))?;
+    ranges.iter().try_for_each(|bounds| Space { record, namespace }.bounds(Some(bounds)))
 }
 
 /// Whether the token permits a stream of all keys with `prefix` in a namespace.

@@ -2,8 +2,8 @@
 
 use pentad_client::security::TOKENS;
 use pentad_client::wire::complete::{
-    DeleteRange, GetRequest, Namespace, Operation, PruneBatchesRequest, RangeRequest, WithinRequest,
-    WriteRequest, operation,
+    DeleteRange, GetRequest, Namespace, Operation, PruneBatchesRequest, RangeRequest, TurnRequest,
+    WithinRequest, WriteRequest, operation,
 };
 use pentad_client::{Batch, Expect, Expiry};
 
@@ -243,4 +243,16 @@ fn a_token_with_a_prefix_reaches_no_other_key_by_a_hash_a_range_or_a_part() {
         }
     }
     assert!(allows(&token(&[Scope::Write], None, "app/"), &counting("app/").into()).is_err());
+}
+
+#[test]
+fn a_turn_needs_the_right_to_write_all_its_keys() {
+    let is_allowed = |scope, namespace: &str, prefix| {
+        let ranges = vec![Bounds::prefix("user:1"), Bounds::prefix(prefix)];
+        let turn = TurnRequest { namespace: namespace.to_owned(), ranges, release: None };
+        allows(&token(&[scope], Some("shop"), "user:"), &call::Kind::Turn(turn)).is_ok()
+    };
+    assert!(is_allowed(Scope::Write, "shop", "user:"));
+    assert!(!is_allowed(Scope::Read, "shop", "user:"));
+    assert!(!is_allowed(Scope::Write, "shop", "user") && !is_allowed(Scope::Write, "", "user:"));
 }

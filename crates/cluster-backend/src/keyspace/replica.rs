@@ -7,13 +7,13 @@ use std::any::Any;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_client::keyspace::{calls, write};
+use pentad_client::keyspace::{calls, turn, write};
 use pentad_client::security::Scope;
 use pentad_client::wire::complete::call;
 use pentad_client::{Failure, Keys};
 use pentad_keyspace::{
     At, Batch, Capabilities, Commit, Consistency, Error, Info, Items, KeyRange, Keyspace, Lookup, Members,
-    Namespaces, Outcome, Result, Row, Scan, Status, Upload, View, Watch, WatchRequest, async_trait,
+    Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, View, Watch, WatchRequest, async_trait,
 };
 use pentad_local_backend::Directory;
 
@@ -104,6 +104,10 @@ impl Keyspace for Replica {
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
         write::commit(&*self.host, self, batch).await
+    }
+
+    async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {
+        turn::turn(&*self.host, &self.host.runtime, &self.name, ranges).await
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {

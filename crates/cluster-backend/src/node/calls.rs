@@ -55,8 +55,7 @@ impl Shared {
             call::Kind::View(_) => {
                 Err(Error::new(ErrorKind::Unsupported, "only the service Keys holds views"))
             }
-            // The leader keeps the queue of turns.
-            call::Kind::Turn(_) => Err(Error::new(ErrorKind::Unsupported, "this node gives no turns")),
+            call::Kind::Turn(request) => Box::pin(self.turn(request, until)).await,
             read => self.read(read, until).await,
         }
     }
@@ -91,12 +90,21 @@ impl Shared {
     pub(crate) async fn answer_as_leader(self: &Arc<Self>, call: wire::Call) -> wire::Reply {
         let (number, until) = (call.number, end_of(&call));
         let Some(kind) = call.kind else { return server::unknown_kind(number) };
+        if let call::Kind::Turn(request) = kind {
+            let answered = Box::pin(self.turn_as_leader(request, until)).await;
+            return server::reply(
+                number,
+                answered.unwrap_or_else(|error| reply::Kind::Failure(error.into())),
+            );
+        }
         let change = Change::of(kind);
         let answered = match (change, self.group()) {
-            (Ok(change), Ok(group)) => match seams::timeout_at(until, propose(&group, change)).await {
-                Ok(answered) => answered,
-                Err(_) => Err(out_of_time(true)),
-            },
+            (Ok(change), Ok(group)) => {
+                match seams::timeout_at(until, self.propose_in_order(&group, change, until)).await {
+                    Ok(answered) => answered,
+                    Err(_) => Err(out_of_time(true)),
+                }
+            }
             (Err(error), _) | (_, Err(error)) => Err(error),
         };
         server::reply(number, answered.unwrap_or_else(|error| reply::Kind::Failure(error.into())))
@@ -135,7 +143,7 @@ impl Shared {
 
     async fn attempt(&self, group: &Group, change: &Change, until: Instant) -> Result<reply::Kind> {
         if group.is_leader() {
-            return propose(group, change.clone()).await;
+            return self.propose_in_order(group, change.clone(), until).await;
         }
         let state = group.state();
         match state.leader_hint() {

@@ -12,6 +12,7 @@
 //! | `membership` | founds or joins a cluster, or accepts an invitation |
 //! | `belonging` | hears from other nodes that this one was removed, or took the address of a lost member |
 //! | `calls` | executes calls: consistency, forwarding, time limits |
+//! | `turns` | lets a transaction that has lost a conflict commit next |
 //! | `outgoing` | assigns ids to requests that have none |
 //! | `read_index` | asks the leader for a read index, once for many readers |
 //! | `reading` | the replica for reads in the task of the caller |
@@ -46,6 +47,7 @@ mod restored;
 mod shared;
 mod steward;
 mod survivor;
+mod turns;
 mod writability;
 
 pub(crate) use belonging::removed;

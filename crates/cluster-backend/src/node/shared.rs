@@ -11,6 +11,7 @@ use super::comparing::Differences;
 use super::identity::{Me, Stage};
 use super::outgoing::Outgoing;
 use super::read_index::ReadIndexes;
+use super::turns;
 use crate::error::{Error, ErrorKind, Result};
 use crate::raft::{Group, GroupDirectory, LogSettings, Timing};
 use crate::seams::Channel;
@@ -40,6 +41,7 @@ pub(crate) struct Shared {
     /// Set when the node has failed.
     pub(super) failed: Failed,
     pub(super) outgoing: Outgoing,
+    pub(super) turns: turns::Queue,
     pub(super) read_indexes: OnceLock<ReadIndexes>,
     /// Replicas that differ from the majority.
     pub(crate) differences: Differences,
@@ -68,6 +70,7 @@ impl Shared {
             group: watch::Sender::new(None),
             failed: watch::Sender::new(None),
             outgoing: Outgoing::new()?,
+            turns: turns::Queue::default(),
             read_indexes: OnceLock::new(),
             differences: Differences::default(),
             channels: Mutex::default(),

@@ -18,5 +18,6 @@ mod set_back;
 mod snapshots;
 mod support;
 mod three;
+mod turns;
 mod views;
 mod writes;
