@@ -31,6 +31,8 @@ use crate::server::{
 };
 use crate::telemetry::Reason;
 
+mod rights;
+
 /// How long a client may take for the TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// How long a read may wait for its consistency.

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use pentad_keyspace::Expiry;
 
 use crate::refusal::{Refusal, wrong};
-use crate::transaction::Deadline;
 
 /// A whole number.
 pub(crate) fn integer(argument: &[u8]) -> Result<i64, Refusal> {
@@ -46,7 +46,7 @@ pub(crate) fn deadline(
     unit: Unit,
     from: From,
     command: &str,
-) -> Result<Option<Deadline>, Refusal> {
+) -> Result<Option<Expiry>, Refusal> {
     let invalid = || wrong(format!("invalid expire time in '{command}' command"));
     let milliseconds = match unit {
         Unit::Seconds => number.checked_mul(1_000),
@@ -58,8 +58,8 @@ pub(crate) fn deadline(
     let Some(nanoseconds) = milliseconds.checked_mul(1_000_000) else { return invalid() };
     Ok(match from {
         From::Now if nanoseconds == 0 => None,
-        From::Now => Some(Deadline::After(Duration::from_nanos(nanoseconds))),
-        From::Epoch => Some(Deadline::AtNs(nanoseconds)),
+        From::Now => Some(Expiry::After(Duration::from_nanos(nanoseconds))),
+        From::Epoch => Some(Expiry::At(nanoseconds)),
     })
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn expiry_of(
     number: Option<&Bytes>,
     (unit, from): (Unit, From),
     command: &str,
-) -> Result<Deadline, Refusal> {
+) -> Result<Expiry, Refusal> {
     let Some(number) = number else { return wrong("syntax error") };
     let number = integer(number)?;
     match deadline(number, unit, from, command)? {
@@ -108,8 +108,8 @@ mod tests {
     #[test]
     fn times_that_cannot_be_are_refused() {
         let at = |number, unit, from| deadline(number, unit, from, "set");
-        assert_eq!(at(2, Unit::Seconds, From::Now).unwrap(), Some(Deadline::After(Duration::from_secs(2))));
-        assert_eq!(at(2, Unit::Milliseconds, From::Epoch).unwrap(), Some(Deadline::AtNs(2_000_000)));
+        assert_eq!(at(2, Unit::Seconds, From::Now).unwrap(), Some(Expiry::After(Duration::from_secs(2))));
+        assert_eq!(at(2, Unit::Milliseconds, From::Epoch).unwrap(), Some(Expiry::At(2_000_000)));
         assert_eq!(at(-1, Unit::Seconds, From::Now).unwrap(), None);
         assert!(at(i64::MAX, Unit::Seconds, From::Now).is_err());
         assert!(at(i64::MAX, Unit::Milliseconds, From::Now).is_err());

@@ -29,6 +29,5 @@ mod request;
 mod rounds;
 mod server;
 mod session;
-mod transaction;
 
 pub use server::Redis;

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use pentad_client::wire::{WatchRequest, watch_response::Event};
 use pentad_cluster_backend::Guest;
+use pentad_keyspace::{ErrorKind, Event, WatchRequest};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::pattern::fits;
 use crate::reply::Reply;
+use crate::session::selected;
 
 /// Messages that wait for a subscriber.
 const WAITING_MAX: usize = 1_024;
@@ -113,11 +114,11 @@ async fn watch(
     let database = if namespace.is_empty() { "0" } else { &namespace };
     let mut from = None;
     loop {
-        let request = WatchRequest { from, ..WatchRequest::default() };
-        let mut watching = match guest.watch(&namespace, request).await {
+        let request = WatchRequest { from, skip_lost: true, ..WatchRequest::default() };
+        let mut watching = match async { selected(&guest, &namespace).await?.watch(request).await }.await {
             Ok(watching) => watching,
-            Err(failure) if failure.code == i32::from(pentad_client::ErrorCode::StoragePermissionDenied) => {
-                tracing::debug!(%failure, "a subscription ended");
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                tracing::debug!(%error, "a subscription ended");
                 return;
             }
             Err(_) => {
@@ -125,18 +126,9 @@ async fn watch(
                 continue;
             }
         };
-        while let Some(Ok(told)) = watching.next().await {
-            let changes = match told.event {
-                Some(
-                    Event::WatchingFrom(sequence) | Event::ResumeAt(sequence) | Event::ToldBefore(sequence),
-                ) => {
-                    from = Some(sequence);
-                    continue;
-                }
-                Some(Event::Commit(commit)) => {
-                    if !commit.is_continued {
-                        from = Some(commit.sequence + 1);
-                    }
+        while let Some(Ok(event)) = watching.next().await {
+            let changes = match event {
+                Event::Commit(commit) => {
                     let event = |is_put| if is_put { "set" } else { "del" };
                     commit
                         .changes
@@ -144,8 +136,8 @@ async fn watch(
                         .map(|change| (change.key, event(change.value.is_some())))
                         .collect()
                 }
-                Some(Event::Expired(expired)) => vec![(expired.key, "expired")],
-                None => continue,
+                Event::Expired { key, .. } => vec![(key, "expired")],
+                Event::Lost(_) | Event::Progress(_) => continue,
             };
             for (key, event) in changes {
                 for message in messages_of(&channels, database, &key, event) {
@@ -155,6 +147,7 @@ async fn watch(
                 }
             }
         }
+        from = Some(watching.resume_at());
         tokio::time::sleep(PAUSE).await;
     }
 }

@@ -1,24 +1,25 @@
 //! Errors of commands: in the words of Redis where clients look for them, and in the node's own words otherwise.
 
 use pentad_client::{Failure, FailureKind};
+use pentad_keyspace::{Error, ErrorKind};
 
 use crate::reply::Reply;
 
 /// Why a command did nothing.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(crate) enum Refusal {
     /// The command is wrong. The commands around it are not affected.
     Command(String),
     /// The store did not answer.
-    Store(Box<Failure>),
+    Store(Error),
 }
 
 /// The reply to a command.
 pub(crate) type Outcome = Result<Reply, Refusal>;
 
-impl From<Failure> for Refusal {
-    fn from(failure: Failure) -> Self {
-        Self::Store(Box::new(failure))
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Self {
+        Self::Store(error)
     }
 }
 
@@ -31,22 +32,22 @@ impl From<Refusal> for Reply {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::Command(text) => Self::Error(text),
-            Refusal::Store(failure) => Self::Error(text_of(&failure)),
+            Refusal::Store(error) => Self::Error(text_of(&error)),
         }
     }
 }
 
-/// The failure behind the first word that clients expect for its kind.
-pub(crate) fn text_of(failure: &Failure) -> String {
-    let word = match failure.kind() {
-        _ if failure.code == i32::from(pentad_client::ErrorCode::StoragePermissionDenied) => "NOPERM",
-        FailureKind::NotLeader
-        | FailureKind::Unavailable
-        | FailureKind::LeaseNotHeld
-        | FailureKind::Stopped => "CLUSTERDOWN",
-        FailureKind::DiskFull => "OOM",
+/// The error behind the first word that clients expect for its kind.
+pub(crate) fn text_of(error: &Error) -> String {
+    let failure = error.cause::<Failure>();
+    let is_slow =
+        failure.is_some_and(|it| matches!(it.kind(), FailureKind::TimedOut | FailureKind::Overloaded));
+    let word = match error.kind() {
+        ErrorKind::PermissionDenied => "NOPERM",
+        ErrorKind::Unavailable | ErrorKind::Closed if !is_slow => "CLUSTERDOWN",
+        ErrorKind::DiskFull => "OOM",
         _ => "ERR",
     };
-    let unknown = if failure.outcome_unknown { "; the write may have happened" } else { "" };
-    format!("{word} {}{unknown}", failure.message)
+    let unknown = if error.is_outcome_unknown() { "; the write may have happened" } else { "" };
+    format!("{word} {}{unknown}", failure.map_or_else(|| error.to_string(), |it| it.message.clone()))
 }

@@ -44,6 +44,15 @@ impl Reply {
         Self::Bulk(text.into().into())
     }
 
+    /// The bytes of the values in the reply.
+    pub(crate) fn value_bytes(&self) -> u64 {
+        match self {
+            Self::Bulk(value) => value.len() as u64,
+            Self::Array(parts) => parts.iter().map(Self::value_bytes).sum(),
+            _ => 0,
+        }
+    }
+
     /// A value that may not be there.
     pub(crate) fn value(value: Option<Bytes>) -> Self {
         value.map_or(Self::Null, Self::Bulk)

@@ -5,36 +5,37 @@
 //! commands of a connection take effect in their order.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::{Failure, FailureKind};
-use pentad_cluster_backend::Guest;
+use pentad_keyspace::{Consistency, Error, ErrorKind, Keyspace, Result, Transaction};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::commands::{Command, perform};
-use crate::random;
+use crate::commands::{Command, Needs, perform, set_depends};
 use crate::refusal::{Refusal, text_of};
 use crate::reply::Reply;
-use crate::transaction::Transaction;
 
 /// Jobs that wait; further connections wait to be let in.
 const WAITING_MAX: usize = 1_024;
 /// Words and bytes of one round, if it has more than one job.
 const ROUND_WORDS_MAX: usize = 10_000;
 const ROUND_BYTES_MAX: usize = 4 << 20;
-/// Bytes of values that a round reads before its other commands have to wait for the next one.
-const READ_BYTES_MAX: usize = 16 << 20;
+/// Bytes of values that a round reads and writes before its other commands have to wait for the next one.
+const VALUE_BYTES_MAX: u64 = 16 << 20;
 /// The same for one block of MULTI, which cannot be divided.
-const BLOCK_BYTES_MAX: usize = 256 << 20;
-/// How often a round is tried while others change its keys.
-const ATTEMPTS_MAX: u32 = 100;
+const BLOCK_BYTES_MAX: u64 = 256 << 20;
 
 /// A command and its arguments.
 #[derive(Clone, Debug)]
 pub(crate) struct Asked {
     pub(crate) command: &'static Command,
     pub(crate) arguments: Vec<Bytes>,
+}
+
+impl Asked {
+    /// Whether the command writes depending on the present state.
+    pub(crate) fn is_update(&self) -> bool {
+        self.command.needs == Needs::Updates && (self.command.name != "set" || set_depends(&self.arguments))
+    }
 }
 
 /// A key of WATCH, with the commit that had written it; `None` if it was not there.
@@ -56,6 +57,21 @@ impl Job {
         }
     }
 
+    /// Whether the job reads nothing.
+    fn is_blind(&self) -> bool {
+        let is_blind = |asked: &Asked| asked.command.needs != Needs::Reads && !asked.is_update();
+        matches!(self, Self::Each(commands) if commands.iter().all(is_blind))
+    }
+
+    fn replies(&self) -> usize {
+        if let Self::Each(commands) = self { commands.len() } else { 1 }
+    }
+
+    /// The replies if the whole job fails.
+    pub(crate) fn failed(&self, error: &Error) -> Vec<Reply> {
+        vec![Reply::Error(text_of(error)); self.replies()]
+    }
+
     fn words(&self) -> usize {
         self.commands().iter().map(|asked| asked.arguments.len()).sum()
     }
@@ -74,45 +90,37 @@ struct Waiting {
 #[derive(Debug)]
 pub(crate) struct Rounds {
     waiting: mpsc::Sender<Waiting>,
-    guest: Guest,
-    namespace: Arc<str>,
+    keyspace: Arc<dyn Keyspace>,
 }
 
 impl Rounds {
-    /// A queue whose commands `guest` carries out. It ends with its last user.
-    pub(crate) fn start(guest: Guest, namespace: Arc<str>) -> Self {
+    /// A queue for commands on `keyspace`. It ends with its last user.
+    pub(crate) fn start(keyspace: Arc<dyn Keyspace>) -> Self {
         let (waiting, jobs) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(work(jobs, guest.clone(), Arc::clone(&namespace)));
-        Self { waiting, guest, namespace }
+        tokio::spawn(work(jobs, Arc::clone(&keyspace)));
+        Self { waiting, keyspace }
     }
 
     /// The replies to a job that may depend on what is there.
     pub(crate) async fn queue(&self, job: Job) -> Vec<Reply> {
-        let replies = replies_of(&job);
+        let replies = job.replies();
         let (done, answer) = oneshot::channel();
         if self.waiting.send(Waiting { job, done }).await.is_ok()
             && let Ok(answer) = answer.await
         {
             return answer;
         }
-        let failure = Failure::unknown_outcome("the node ends");
-        vec![Reply::Error(text_of(&failure)); replies]
+        let error = Error::new(ErrorKind::Other, "the node ends").with_unknown_outcome(true);
+        vec![Reply::Error(text_of(&error)); replies]
     }
 
     /// The replies to a job at once: it only reads, or writes whatever is there.
     pub(crate) async fn answer(&self, job: Job) -> Vec<Reply> {
-        carry_out(&self.guest, &self.namespace, std::slice::from_ref(&job)).await.pop().unwrap_or_default()
+        carry_out(&self.keyspace, std::slice::from_ref(&job)).await.pop().unwrap_or_default()
     }
 }
 
-fn replies_of(job: &Job) -> usize {
-    match job {
-        Job::Each(commands) => commands.len(),
-        Job::Block { .. } => 1,
-    }
-}
-
-async fn work(mut jobs: mpsc::Receiver<Waiting>, guest: Guest, namespace: Arc<str>) {
+async fn work(mut jobs: mpsc::Receiver<Waiting>, keyspace: Arc<dyn Keyspace>) {
     let mut next = None;
     loop {
         let first = match next.take() {
@@ -135,7 +143,7 @@ async fn work(mut jobs: mpsc::Receiver<Waiting>, guest: Guest, namespace: Arc<st
             round.push(more.job);
             waiting.push(more.done);
         }
-        for (done, replies) in waiting.into_iter().zip(carry_out(&guest, &namespace, &round).await) {
+        for (done, replies) in waiting.into_iter().zip(carry_out(&keyspace, &round).await) {
             // The connection may have ended.
             drop(done.send(replies));
         }
@@ -143,75 +151,69 @@ async fn work(mut jobs: mpsc::Receiver<Waiting>, guest: Guest, namespace: Arc<st
 }
 
 /// The replies to each of the jobs, all of them in one transaction if that is possible.
-async fn carry_out(guest: &Guest, namespace: &str, jobs: &[Job]) -> Vec<Vec<Reply>> {
-    match together(guest, namespace, jobs).await {
+async fn carry_out(keyspace: &Arc<dyn Keyspace>, jobs: &[Job]) -> Vec<Vec<Reply>> {
+    match together(keyspace, jobs).await {
         Ok(replies) => replies,
         // One job may be to blame, as by the length of a key.
-        Err(failure) if jobs.len() > 1 && !failure.outcome_unknown => {
+        Err(error) if jobs.len() > 1 && !error.is_outcome_unknown() => {
             let mut replies = Vec::with_capacity(jobs.len());
             for job in jobs {
-                let alone = std::slice::from_ref(job);
-                replies.push(match together(guest, namespace, alone).await {
-                    Ok(mut alone) => alone.pop().unwrap_or_default(),
-                    Err(failure) => vec![Reply::Error(text_of(&failure)); replies_of(job)],
-                });
+                let alone = together(keyspace, std::slice::from_ref(job)).await;
+                replies.extend(alone.unwrap_or_else(|error| vec![job.failed(&error)]));
             }
             replies
         }
-        Err(failure) => {
-            jobs.iter().map(|job| vec![Reply::Error(text_of(&failure)); replies_of(job)]).collect()
-        }
+        Err(error) => jobs.iter().map(|job| job.failed(&error)).collect(),
     }
 }
 
-async fn together(guest: &Guest, namespace: &str, jobs: &[Job]) -> Result<Vec<Vec<Reply>>, Failure> {
-    for attempt in 0..ATTEMPTS_MAX {
-        let mut keys = Transaction::new(guest, namespace);
-        keys.is_atomic = jobs.iter().any(|job| matches!(job, Job::Block { .. }));
-        let mut replies = Vec::with_capacity(jobs.len());
+async fn together(keyspace: &Arc<dyn Keyspace>, jobs: &[Job]) -> Result<Vec<Vec<Reply>>> {
+    let consistency =
+        if jobs.iter().all(Job::is_blind) { Consistency::Eventual } else { Consistency::Linearizable };
+    let mut keys = Transaction::begin_with(Arc::clone(keyspace), consistency).await?;
+    loop {
+        let (mut replies, mut reply_bytes) = (Vec::with_capacity(jobs.len()), 0);
         for job in jobs {
-            replies.push(run(&mut keys, job).await?);
+            replies.push(run(&mut keys, job, &mut reply_bytes).await?);
         }
-        if keys.commit().await? {
-            return Ok(replies);
+        match keys.commit().await {
+            Err(error) if error.kind() == ErrorKind::Conflict => keys = keys.again().await?,
+            committed => return committed.map(|_| replies),
         }
-        // Another node, or a client of another protocol, was faster. Both wait for different times.
-        let pause = Duration::from_micros(random::number() % (1_000 * u64::from(attempt.min(20) + 1)));
-        tokio::time::sleep(pause).await;
     }
-    let text = format!("other clients changed the same keys {ATTEMPTS_MAX} times meanwhile; try again");
-    Err(Failure::new(FailureKind::Overloaded, text))
 }
 
-async fn run(keys: &mut Transaction<'_>, job: &Job) -> Result<Vec<Reply>, Failure> {
-    let (watched, commands) = match job {
-        Job::Each(commands) => (&[][..], commands),
-        Job::Block { watched, commands } => (&watched[..], commands),
-    };
-    for (key, version) in watched {
-        let there = keys.look(key).await?;
-        // An entry without a version was written by a command before this one.
-        if there.as_ref().is_some_and(|entry| entry.version.is_none())
-            || there.and_then(|entry| entry.version) != *version
-        {
-            return Ok(vec![Reply::NullArray]);
+async fn run(keys: &mut Transaction, job: &Job, reply_bytes: &mut u64) -> Result<Vec<Reply>> {
+    let is_block = matches!(job, Job::Block { .. });
+    if let Job::Block { watched, .. } = job {
+        for (key, version) in watched {
+            // An entry without stored metadata was written by an earlier command of this round.
+            let found = keys.info(key).await?.map(|entry| entry.stored.map(|info| info.sequence));
+            if found != version.map(Some) {
+                return Ok(vec![Reply::NullArray]);
+            }
         }
     }
-    let is_block = matches!(job, Job::Block { .. });
-    let mut replies = Vec::with_capacity(commands.len());
-    for Asked { command, arguments } in commands {
-        if !is_block && keys.read_bytes() > READ_BYTES_MAX {
+    let mut replies = Vec::with_capacity(job.commands().len());
+    for Asked { command, arguments } in job.commands() {
+        let bytes = *reply_bytes + keys.written_bytes();
+        if !is_block && bytes > VALUE_BYTES_MAX {
             break;
         }
-        if keys.read_bytes() > BLOCK_BYTES_MAX {
-            let text = format!("a block of MULTI reads more than {BLOCK_BYTES_MAX} bytes");
-            return Err(Failure::invalid(text));
+        if bytes > BLOCK_BYTES_MAX {
+            let text = format!("a block of MULTI reads and writes more than {BLOCK_BYTES_MAX} bytes");
+            return Err(Error::new(ErrorKind::InvalidInput, text));
         }
-        replies.push(match perform(command, arguments, keys).await {
-            Ok(reply) => reply,
-            Err(Refusal::Store(failure)) => return Err(*failure),
-            Err(refusal) => refusal.into(),
-        });
+        // The commit depends on the plain reads of a block too.
+        for key in command.keys_in(arguments).filter(|_| is_block && command.needs == Needs::Reads) {
+            keys.info(key).await?;
+        }
+        let reply = match perform(command, arguments, keys).await {
+            Err(Refusal::Store(error)) => return Err(error),
+            reply => reply.unwrap_or_else(Reply::from),
+        };
+        *reply_bytes += reply.value_bytes();
+        replies.push(reply);
     }
     Ok(if is_block { vec![Reply::Array(replies)] } else { replies })
 }

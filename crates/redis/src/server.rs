@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Instant;
 
-use pentad_cluster_backend::{Connection, Gateway, Guest, Protocol};
+use pentad_cluster_backend::{Connection, Gateway, Protocol};
+use pentad_keyspace::Keyspace;
 
 use crate::cursors::Cursors;
 use crate::rounds::Rounds;
@@ -18,7 +19,7 @@ pub struct Redis {
 }
 
 /// The token of the commands, and their namespace.
-type RoundsName = (String, Arc<str>);
+type RoundsName = (String, String);
 
 /// The state that connections share.
 #[derive(Debug)]
@@ -42,14 +43,14 @@ impl Default for Shared {
 
 impl Shared {
     /// The queue of the commands that come with `token`; without one it is empty.
-    pub(crate) fn rounds(&self, token: &str, namespace: &Arc<str>, guest: &Guest) -> Arc<Rounds> {
+    pub(crate) fn rounds(&self, token: &str, keyspace: Arc<dyn Keyspace>) -> Arc<Rounds> {
         let mut all = self.rounds.lock().unwrap_or_else(PoisonError::into_inner);
-        let name = (token.to_owned(), Arc::clone(namespace));
+        let name = (token.to_owned(), keyspace.name().to_owned());
         if let Some(rounds) = all.get(&name).and_then(Weak::upgrade) {
             return rounds;
         }
         all.retain(|_, rounds| rounds.strong_count() > 0);
-        let rounds = Arc::new(Rounds::start(guest.preparing_writes(), Arc::clone(namespace)));
+        let rounds = Arc::new(Rounds::start(keyspace));
         all.insert(name, Arc::downgrade(&rounds));
         rounds
     }

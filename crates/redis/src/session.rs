@@ -6,19 +6,18 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use pentad_client::{Failure, Keys};
 use pentad_cluster_backend::{Connection, Gateway, Guest};
+use pentad_keyspace::{At, Error, ErrorKind, Keyspace, Lookup};
 use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use crate::commands::{Needs, answer_alone, find, set_depends};
+use crate::commands::{Needs, answer_alone, find};
 use crate::notifications::Subscriptions;
 use crate::permission;
-use crate::refusal::text_of;
+use crate::refusal::{Outcome, text_of, wrong};
 use crate::reply::{Reply, Version};
 use crate::request::{HTTP_REFUSAL, Request, Requests};
 use crate::rounds::{Asked, Job, Rounds, Watched};
 use crate::server::Shared;
-use crate::transaction::Transaction;
 
 mod connection;
 
@@ -180,7 +179,7 @@ impl Session {
                 }
                 Needs::Whole => {
                     self.settle(&mut group, sink).await?;
-                    sink.add(&self.whole_command(&asked).await).await?;
+                    sink.add(&self.whole_command(&asked).await.unwrap_or_else(Reply::from)).await?;
                 }
                 Needs::Reads | Needs::Writes | Needs::Updates => group.push(asked),
             }
@@ -224,7 +223,7 @@ impl Session {
         }
         let asked = Asked { command, arguments };
         if let Some(guest) = self.guest.as_ref().filter(|_| self.gateway.needs_token()) {
-            permission::check(guest, &self.namespace, &asked)?;
+            permission::check(guest, &self.namespace, &asked).map_err(|error| text_of(&error))?;
         }
         Ok(asked)
     }
@@ -236,14 +235,12 @@ impl Session {
         sink: &mut Sink<'_, W>,
     ) -> Sent {
         while !group.is_empty() {
-            let depends = |asked: &Asked| {
-                asked.command.needs == Needs::Updates
-                    && (asked.command.name != "set" || set_depends(&asked.arguments))
-            };
-            let is_queued = group.iter().any(depends);
-            let Some(rounds) = self.rounds() else { return Ok(()) };
             let job = Job::Each(group.clone());
-            let replies = if is_queued { rounds.queue(job).await } else { rounds.answer(job).await };
+            let replies = match self.rounds().await {
+                Ok(rounds) if group.iter().any(Asked::is_update) => rounds.queue(job).await,
+                Ok(rounds) => rounds.answer(job).await,
+                Err(error) => job.failed(&error),
+            };
             group.drain(..replies.len().min(group.len()));
             for reply in replies {
                 sink.add(&reply).await?;
@@ -253,42 +250,47 @@ impl Session {
     }
 
     /// The queue for the token and the namespace of this connection.
-    fn rounds(&mut self) -> Option<Arc<Rounds>> {
-        let guest = self.guest.as_ref()?;
-        let rounds =
-            self.rounds.get_or_insert_with(|| self.shared.rounds(&self.token, &self.namespace, guest));
-        Some(Arc::clone(rounds))
-    }
-
-    async fn whole_command(&self, asked: &Asked) -> Reply {
-        let Some(guest) = &self.guest else { return Reply::Null };
-        let keys = Keys::new(guest).in_namespace(&self.namespace);
-        answer_alone(asked.command, &asked.arguments, &keys, &self.shared.cursors)
-            .await
-            .unwrap_or_else(Reply::from)
-    }
-
-    async fn execute(&mut self) -> Reply {
-        let watched = std::mem::take(&mut self.watched);
-        let Some(block) = self.block.take() else { return Reply::error("EXEC without MULTI") };
-        if block.is_broken {
-            return Reply::Error("EXECABORT Transaction discarded because of previous errors.".to_owned());
+    async fn rounds(&mut self) -> Result<Arc<Rounds>, Error> {
+        if let Some(rounds) = &self.rounds {
+            return Ok(Arc::clone(rounds));
         }
-        let Some(rounds) = self.rounds() else { return Reply::Null };
-        let mut replies = rounds.queue(Job::Block { watched, commands: block.commands }).await;
-        replies.pop().unwrap_or(Reply::NullArray)
+        let keyspace = selected(&self.guest().preparing_writes(), &self.namespace).await?;
+        Ok(Arc::clone(self.rounds.insert(self.shared.rounds(&self.token, keyspace))))
     }
 
-    async fn watch(&mut self, keys: &[Bytes]) -> Result<(), Failure> {
-        let Some(guest) = &self.guest else { return Ok(()) };
-        let mut transaction = Transaction::new(guest, &self.namespace);
+    fn guest(&self) -> &Guest {
+        self.guest.as_ref().expect("`understand` refuses the commands of a client without a token")
+    }
+
+    async fn keyspace(&self) -> Result<Arc<dyn Keyspace>, Error> {
+        selected(self.guest(), &self.namespace).await
+    }
+
+    async fn whole_command(&self, asked: &Asked) -> Outcome {
+        answer_alone(asked.command, &asked.arguments, &*self.keyspace().await?, &self.shared.cursors).await
+    }
+
+    async fn execute(&mut self) -> Outcome {
+        let watched = std::mem::take(&mut self.watched);
+        let Some(block) = self.block.take() else { return wrong("EXEC without MULTI") };
+        if block.is_broken {
+            return Ok(Reply::Error(
+                "EXECABORT Transaction discarded because of previous errors.".to_owned(),
+            ));
+        }
+        let mut replies = self.rounds().await?.queue(Job::Block { watched, commands: block.commands }).await;
+        Ok(replies.pop().unwrap_or(Reply::NullArray))
+    }
+
+    async fn watch(&mut self, keys: &[Bytes]) -> Outcome {
+        let view = self.keyspace().await?.view(At::NOW).await?;
         for key in keys {
-            let version = transaction.look(key).await?.and_then(|entry| entry.version);
+            let version = view.info(Lookup::Key(key)).await?.map(|info| info.sequence);
             if !self.watched.iter().any(|(known, _)| known == key) {
                 self.watched.push((key.clone(), version));
             }
         }
-        Ok(())
+        Ok(Reply::OK)
     }
 
     /// Admits the client with a token.
@@ -305,24 +307,24 @@ impl Session {
         }
     }
 
-    async fn select(&mut self, database: &[u8]) -> Reply {
-        let Some(guest) = &self.guest else { return Reply::Null };
-        let Ok(name) = std::str::from_utf8(database) else { return Reply::error("invalid DB index") };
+    async fn select(&mut self, database: &[u8]) -> Outcome {
+        let Ok(name) = std::str::from_utf8(database) else { return wrong("invalid DB index") };
         let name = if name == "0" { "" } else { name };
-        if !name.is_empty() {
-            let keys = Keys::new(guest);
-            let is_there = match keys.namespaces().await {
-                Ok(known) => known.names.iter().any(|known| known == name),
-                Err(failure) => return Reply::Error(text_of(&failure)),
-            };
-            if !is_there && let Err(failure) = keys.make_namespace(name).await {
-                return Reply::Error(text_of(&failure));
-            }
+        let keyspace = self.guest().keyspace();
+        // A token that only reads may select an existing namespace.
+        if !name.is_empty() && keyspace.namespace(name, false).await?.is_none() {
+            keyspace.namespace(name, true).await?;
         }
         self.namespace = Arc::from(name);
         self.rounds = None;
-        Reply::OK
+        Ok(Reply::OK)
     }
+}
+
+/// The keyspace of a database.
+pub(crate) async fn selected(guest: &Guest, namespace: &str) -> Result<Arc<dyn Keyspace>, Error> {
+    let missing = || Error::new(ErrorKind::KeyNotFound, format!("there is no namespace {namespace:?}"));
+    guest.keyspace().namespace(namespace, false).await?.ok_or_else(missing)
 }
 
 /// Whether the client still takes replies.

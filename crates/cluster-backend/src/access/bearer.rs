@@ -10,6 +10,7 @@ use bytes::Bytes;
 use pentad_client::security::{Scope, TOKENS, Token, TokenRecord, date};
 use pentad_client::wire::complete::{NamespacesResponse, StatusResponse, WriteRequest, call};
 use pentad_client::{Failure, FailureKind};
+use pentad_keyspace::KeyRange;
 
 use super::rate::{Rate, Rates};
 use super::refusal::denied;
@@ -195,6 +196,17 @@ impl Access {
     /// them.
     pub(crate) fn check_told(&self, namespace: &str, prefix: &[u8]) -> Result<(), Failure> {
         self.judge(|record| scope::allows_telling(record, namespace, prefix))
+    }
+
+    /// Refuses a request unless the token has all `scopes` for all `ranges` of a namespace.
+    pub(crate) fn check_ranges(
+        &self,
+        scopes: &[Scope],
+        namespace: &str,
+        ranges: impl IntoIterator<Item = KeyRange>,
+    ) -> Result<(), Failure> {
+        let bounds = ranges.into_iter().map(Into::into);
+        self.judge(|record| scope::allows_ranges(record, scopes, namespace, &Vec::from_iter(bounds)))
     }
 
     /// Removes the namespaces that the token does not cover.

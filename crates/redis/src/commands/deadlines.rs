@@ -1,15 +1,15 @@
 //! When keys end.
 
 use bytes::Bytes;
+use pentad_keyspace::{Expiry, Transaction};
 
 use crate::arguments::{From, Unit, deadline, integer, is};
 use crate::refusal::{Outcome, wrong};
 use crate::reply::Reply;
-use crate::transaction::{Deadline, Transaction};
 
 const MILLISECOND_NS: u64 = 1_000_000;
 
-pub(super) async fn set(keys: &mut Transaction<'_>, arguments: &[Bytes], name: &str) -> Outcome {
+pub(super) async fn set(keys: &mut Transaction, arguments: &[Bytes], name: &str) -> Outcome {
     let unit = if name.starts_with('p') { Unit::Milliseconds } else { Unit::Seconds };
     let from = if name.ends_with("at") { From::Epoch } else { From::Now };
     let (mut if_none, mut if_any, mut if_later, mut if_earlier) = (false, false, false, false);
@@ -32,29 +32,29 @@ pub(super) async fn set(keys: &mut Transaction<'_>, arguments: &[Bytes], name: &
         return wrong("GT and LT options at the same time are not compatible");
     }
     let new = deadline(integer(&arguments[1])?, unit, from, name)?;
-    let Some(entry) = keys.look(&arguments[0]).await? else { return Ok(Reply::yes(false)) };
-    let now_ns = keys.now_ns();
+    let Some(entry) = keys.info(&arguments[0]).await? else { return Ok(Reply::yes(false)) };
+    let now_ns = keys.view().time();
     // A key without a deadline ends later than all others.
     let end = |deadline| end_ns(deadline, now_ns).unwrap_or(u64::MAX);
-    let (old_end, new_end) = (end(entry.deadline), new.map_or(0, end));
-    let is_refused = (if_none && entry.deadline != Deadline::Never)
-        || (if_any && entry.deadline == Deadline::Never)
+    let (old_end, new_end) = (end(entry.expiry), new.map_or(0, end));
+    let is_refused = (if_none && entry.expiry != Expiry::Never)
+        || (if_any && entry.expiry == Expiry::Never)
         || (if_later && new_end <= old_end)
         || (if_earlier && new_end >= old_end);
     if is_refused {
         return Ok(Reply::yes(false));
     }
     match new {
-        Some(new) if new_end > now_ns => keys.expire(&arguments[0], new),
+        Some(new) if new_end > now_ns => keys.set_expiry(&arguments[0], new),
         _ => keys.delete(&arguments[0]),
-    }
+    };
     Ok(Reply::yes(true))
 }
 
-pub(super) async fn tell(keys: &mut Transaction<'_>, arguments: &[Bytes], name: &str) -> Outcome {
-    let Some(entry) = keys.look(&arguments[0]).await? else { return Ok(Reply::Integer(-2)) };
-    let now_ns = keys.now_ns();
-    let Some(end_ns) = end_ns(entry.deadline, now_ns) else { return Ok(Reply::Integer(-1)) };
+pub(super) async fn tell(keys: &mut Transaction, arguments: &[Bytes], name: &str) -> Outcome {
+    let Some(entry) = keys.info(&arguments[0]).await? else { return Ok(Reply::Integer(-2)) };
+    let now_ns = keys.view().time();
+    let Some(end_ns) = end_ns(entry.expiry, now_ns) else { return Ok(Reply::Integer(-1)) };
     let told_ns = if name.ends_with("time") { end_ns } else { end_ns.saturating_sub(now_ns) };
     let milliseconds = told_ns.div_ceil(MILLISECOND_NS);
     // Rounded, as Redis does it.
@@ -62,21 +62,21 @@ pub(super) async fn tell(keys: &mut Transaction<'_>, arguments: &[Bytes], name: 
     Ok(Reply::count(told))
 }
 
-pub(super) async fn clear(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
-    let entry = keys.look(&arguments[0]).await?;
-    let has_deadline = entry.is_some_and(|entry| entry.deadline != Deadline::Never);
+pub(super) async fn clear(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+    let entry = keys.info(&arguments[0]).await?;
+    let has_deadline = entry.is_some_and(|entry| entry.expiry != Expiry::Never);
     if has_deadline {
-        keys.expire(&arguments[0], Deadline::Never);
+        keys.set_expiry(&arguments[0], Expiry::Never);
     }
     Ok(Reply::yes(has_deadline))
 }
 
-fn end_ns(deadline: Deadline, now_ns: u64) -> Option<u64> {
+fn end_ns(deadline: Expiry, now_ns: u64) -> Option<u64> {
     match deadline {
-        Deadline::Never => None,
-        Deadline::After(time) => {
+        Expiry::Never => None,
+        Expiry::After(time) => {
             Some(now_ns.saturating_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)))
         }
-        Deadline::AtNs(at) => Some(at),
+        Expiry::At(at) => Some(at),
     }
 }

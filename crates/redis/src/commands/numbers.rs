@@ -1,15 +1,15 @@
 //! Values as numbers.
 
 use bytes::Bytes;
+use pentad_keyspace::Transaction;
 
 use super::strings::write_back;
 use crate::arguments::{float, integer};
 use crate::refusal::{Outcome, wrong};
 use crate::reply::Reply;
-use crate::transaction::Transaction;
 
 pub(super) async fn add_argument(
-    keys: &mut Transaction<'_>,
+    keys: &mut Transaction,
     arguments: &[Bytes],
     is_subtracted: bool,
 ) -> Outcome {
@@ -21,8 +21,8 @@ pub(super) async fn add_argument(
     }
 }
 
-pub(super) async fn add(keys: &mut Transaction<'_>, key: &Bytes, delta: i64) -> Outcome {
-    let before = match keys.read(key).await? {
+pub(super) async fn add(keys: &mut Transaction, key: &Bytes, delta: i64) -> Outcome {
+    let before = match keys.get(key).await? {
         Some(value) => integer(&value)?,
         None => 0,
     };
@@ -33,8 +33,8 @@ pub(super) async fn add(keys: &mut Transaction<'_>, key: &Bytes, delta: i64) -> 
     Ok(Reply::Integer(sum))
 }
 
-pub(super) async fn add_float(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
-    let before = match keys.read(&arguments[0]).await? {
+pub(super) async fn add_float(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+    let before = match keys.get(&arguments[0]).await? {
         Some(value) => float(&value)?,
         None => 0.0,
     };

@@ -1,17 +1,17 @@
 //! Which function carries out which command.
 
 use bytes::Bytes;
+use pentad_keyspace::Transaction;
 
 use super::table::Command;
 use super::{deadlines, keys, numbers, strings};
 use crate::refusal::{Outcome, wrong};
-use crate::transaction::Transaction;
 
 /// Carries out a command on keys. Its name and the number of its arguments were checked.
 pub(crate) async fn perform(
     command: &Command,
     arguments: &[Bytes],
-    transaction: &mut Transaction<'_>,
+    transaction: &mut Transaction,
 ) -> Outcome {
     match command.name {
         "get" => strings::get(transaction, arguments).await,

@@ -1,25 +1,33 @@
 //! Values as strings of bytes.
 
 use bytes::{Bytes, BytesMut};
+use pentad_keyspace::{Expiry, Lookup, Transaction};
 
 use crate::arguments::{expiry_of, expiry_option, integer, is};
 use crate::refusal::{Outcome, Refusal, wrong};
 use crate::reply::Reply;
-use crate::transaction::{Deadline, Transaction};
 
-pub(super) async fn get(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
-    Ok(Reply::value(keys.get(&arguments[0]).await?))
+pub(super) async fn get(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+    Ok(Reply::value(keys.peek(&arguments[0]).await?))
 }
 
-pub(super) async fn get_many(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
-    let values = keys.get_many(arguments).await?;
+pub(super) async fn get_many(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+    let mut values = Vec::new();
+    if arguments.iter().any(|key| keys.has_written(key)) {
+        // A written value exists only from the commit on, so the other values must last until then.
+        for key in arguments {
+            values.push(keys.get(key).await?);
+        }
+    } else {
+        values = keys.view().get_many(&Vec::from_iter(arguments.iter().map(|key| Lookup::Key(key)))).await?;
+    }
     Ok(Reply::Array(values.into_iter().map(Reply::value).collect()))
 }
 
 /// The arguments of SET besides key and value.
 #[derive(Debug, Default)]
 struct SetOptions {
-    deadline: Option<Deadline>,
+    deadline: Option<Expiry>,
     keeps_deadline: bool,
     /// Whether the key has to be there, or must not.
     needs: Option<bool>,
@@ -54,38 +62,38 @@ pub(crate) fn set_depends(arguments: &[Bytes]) -> bool {
     arguments[2..].iter().any(|option| ["NX", "XX", "GET", "KEEPTTL"].iter().any(|word| is(option, word)))
 }
 
-pub(super) async fn set(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn set(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
     let [key, value, options @ ..] = arguments else { return wrong("syntax error") };
     let options = SetOptions::of(options)?;
     check_length(keys, value.len())?;
-    let mut deadline = options.deadline.unwrap_or(Deadline::Never);
+    let mut deadline = options.deadline.unwrap_or(Expiry::Never);
     let mut before = None;
     if options.needs.is_some() || options.keeps_deadline || options.gets {
-        let there = keys.look(key).await?;
+        let there = keys.info(key).await?;
         if options.gets {
-            before = keys.read(key).await?;
+            before = keys.get(key).await?;
         }
         if options.needs.is_some_and(|needs| needs != there.is_some()) {
             return Ok(if options.gets { Reply::value(before) } else { Reply::Null });
         }
         if let Some(entry) = there.filter(|_| options.keeps_deadline) {
-            deadline = entry.deadline;
+            deadline = entry.expiry;
         }
     }
     keys.put(key, value.clone(), deadline);
     Ok(if options.gets { Reply::value(before) } else { Reply::OK })
 }
 
-pub(super) async fn set_if_absent(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn set_if_absent(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
     check_length(keys, arguments[1].len())?;
-    let is_absent = keys.look(&arguments[0]).await?.is_none();
+    let is_absent = keys.info(&arguments[0]).await?.is_none();
     if is_absent {
-        keys.put(&arguments[0], arguments[1].clone(), Deadline::Never);
+        keys.put(&arguments[0], arguments[1].clone(), Expiry::Never);
     }
     Ok(Reply::yes(is_absent))
 }
 
-pub(super) fn set_expiring(keys: &mut Transaction<'_>, arguments: &[Bytes], name: &str) -> Outcome {
+pub(super) fn set_expiring(keys: &mut Transaction, arguments: &[Bytes], name: &str) -> Outcome {
     let option = if name == "psetex" { "PX" } else { "EX" };
     let expiry = expiry_option(option.as_bytes()).expect("this is one of the options");
     let deadline = expiry_of(Some(&arguments[1]), expiry, name)?;
@@ -94,69 +102,69 @@ pub(super) fn set_expiring(keys: &mut Transaction<'_>, arguments: &[Bytes], name
     Ok(Reply::OK)
 }
 
-pub(super) fn set_many(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
+pub(super) fn set_many(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
     check_pairs(keys, arguments, "mset")?;
     for pair in arguments.chunks_exact(2) {
-        keys.put(&pair[0], pair[1].clone(), Deadline::Never);
+        keys.put(&pair[0], pair[1].clone(), Expiry::Never);
     }
     Ok(Reply::OK)
 }
 
-pub(super) async fn set_many_if_absent(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn set_many_if_absent(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
     check_pairs(keys, arguments, "msetnx")?;
     for pair in arguments.chunks_exact(2) {
-        if keys.look(&pair[0]).await?.is_some() {
+        if keys.info(&pair[0]).await?.is_some() {
             return Ok(Reply::yes(false));
         }
     }
     for pair in arguments.chunks_exact(2) {
-        keys.put(&pair[0], pair[1].clone(), Deadline::Never);
+        keys.put(&pair[0], pair[1].clone(), Expiry::Never);
     }
     Ok(Reply::yes(true))
 }
 
-fn check_pairs(keys: &Transaction<'_>, arguments: &[Bytes], name: &str) -> Result<(), Refusal> {
+fn check_pairs(keys: &Transaction, arguments: &[Bytes], name: &str) -> Result<(), Refusal> {
     if !arguments.len().is_multiple_of(2) {
         return wrong(format!("wrong number of arguments for '{name}' command"));
     }
     arguments.chunks_exact(2).try_for_each(|pair| check_length(keys, pair[1].len()))
 }
 
-pub(super) async fn get_and_set(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn get_and_set(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
     check_length(keys, arguments[1].len())?;
-    let before = keys.read(&arguments[0]).await?;
-    keys.put(&arguments[0], arguments[1].clone(), Deadline::Never);
+    let before = keys.get(&arguments[0]).await?;
+    keys.put(&arguments[0], arguments[1].clone(), Expiry::Never);
     Ok(Reply::value(before))
 }
 
-pub(super) async fn get_and_delete(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
-    let before = keys.read(&arguments[0]).await?;
+pub(super) async fn get_and_delete(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+    let before = keys.get(&arguments[0]).await?;
     if before.is_some() {
         keys.delete(&arguments[0]);
     }
     Ok(Reply::value(before))
 }
 
-pub(super) async fn get_and_expire(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn get_and_expire(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
     let deadline = match &arguments[1..] {
         [] => None,
-        [option] if is(option, "PERSIST") => Some(Deadline::Never),
+        [option] if is(option, "PERSIST") => Some(Expiry::Never),
         [option, number] => match expiry_option(option) {
             Some(expiry) => Some(expiry_of(Some(number), expiry, "getex")?),
             None => return wrong("syntax error"),
         },
         _ => return wrong("syntax error"),
     };
-    let value = keys.read(&arguments[0]).await?;
+    let value = keys.get(&arguments[0]).await?;
     if let Some(deadline) = deadline.filter(|_| value.is_some()) {
-        keys.expire(&arguments[0], deadline);
+        keys.set_expiry(&arguments[0], deadline);
     }
     Ok(Reply::value(value))
 }
 
-pub(super) async fn append(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn append(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
     let (key, more) = (&arguments[0], &arguments[1]);
-    let before = keys.read(key).await?.unwrap_or_default();
+    let before = keys.get(key).await?.unwrap_or_default();
     check_length(keys, before.len() + more.len())?;
     let mut value = BytesMut::with_capacity(before.len() + more.len());
     value.extend_from_slice(&before);
@@ -166,13 +174,13 @@ pub(super) async fn append(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> O
     Ok(Reply::count(length))
 }
 
-pub(super) async fn length(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
-    Ok(Reply::count(keys.look(&arguments[0]).await?.map_or(0, |entry| entry.value_bytes)))
+pub(super) async fn length(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+    Ok(Reply::count(keys.info(&arguments[0]).await?.map_or(0, |entry| entry.length)))
 }
 
-pub(super) async fn get_range(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn get_range(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
     let (first, last) = (integer(&arguments[1])?, integer(&arguments[2])?);
-    let value = keys.get(&arguments[0]).await?.unwrap_or_default();
+    let value = keys.peek(&arguments[0]).await?.unwrap_or_default();
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
     // Negative places count from the end.
     let place = |at: i64| if at < 0 { length.saturating_add(at) } else { at };
@@ -184,10 +192,10 @@ pub(super) async fn get_range(keys: &mut Transaction<'_>, arguments: &[Bytes]) -
     Ok(Reply::Bulk(part))
 }
 
-pub(super) async fn set_range(keys: &mut Transaction<'_>, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn set_range(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
     let (key, part) = (&arguments[0], &arguments[2]);
     let Ok(offset) = usize::try_from(integer(&arguments[1])?) else { return wrong("offset is out of range") };
-    let before = keys.read(key).await?;
+    let before = keys.get(key).await?;
     if part.is_empty() {
         return Ok(Reply::count(before.map_or(0, |before| before.len())));
     }
@@ -204,15 +212,15 @@ pub(super) async fn set_range(keys: &mut Transaction<'_>, arguments: &[Bytes]) -
 }
 
 /// Stores a changed value, which ends when the one before would have.
-pub(super) async fn write_back(keys: &mut Transaction<'_>, key: &Bytes, value: Bytes) -> Result<(), Refusal> {
-    let deadline = keys.look(key).await?.map_or(Deadline::Never, |entry| entry.deadline);
+pub(super) async fn write_back(keys: &mut Transaction, key: &Bytes, value: Bytes) -> Result<(), Refusal> {
+    let deadline = keys.info(key).await?.map_or(Expiry::Never, |entry| entry.expiry);
     keys.put(key, value, deadline);
     Ok(())
 }
 
-fn check_length(keys: &Transaction<'_>, length: usize) -> Result<(), Refusal> {
-    let max = keys.value_bytes_max();
-    if length > max {
+fn check_length(keys: &Transaction, length: usize) -> Result<(), Refusal> {
+    let max = keys.keyspace().capabilities().kv_value_bytes_max;
+    if length as u64 > max {
         return wrong(format!(
             "string exceeds maximum allowed size: {length} bytes, and {max} are the limit"
         ));

@@ -1,33 +1,33 @@
 //! Commands about all keys of a namespace.
 
 use bytes::Bytes;
-use pentad_client::wire::Bounds;
-use pentad_client::{Batch, Caller, Keys, PageRequest};
+use futures_util::TryStreamExt as _;
+use pentad_keyspace::{At, Batch, Consistency, KeyRange, Keyspace, Scan, page};
 
 use super::table::Command;
 use crate::arguments::{integer, is};
 use crate::cursors::{Cursors, Place};
 use crate::pattern::{fits, prefix};
 use crate::random;
-use crate::refusal::{Outcome, Refusal, wrong};
+use crate::refusal::{Outcome, wrong};
 use crate::reply::Reply;
 
-/// Rows of a page when KEYS reads all of them.
-const PAGE_ROWS: u32 = 10_000;
+/// The most keys that one SCAN looks at.
+const SCAN_ROWS_MAX: usize = 10_000;
 /// Keys that KEYS lists.
 const LISTED_MAX: usize = 1_000_000;
 /// Keys that SCAN looks at if it is not told how many.
-const SCAN_ROWS: u32 = 10;
+const SCAN_ROWS: usize = 10;
 
 /// Carries out a command that needs a whole namespace.
-pub(crate) async fn answer<C: Caller>(
+pub(crate) async fn answer(
     command: &Command,
     arguments: &[Bytes],
-    keys: &Keys<C>,
+    keys: &dyn Keyspace,
     cursors: &Cursors,
 ) -> Outcome {
     match command.name {
-        "dbsize" => Ok(Reply::count(keys.extent().await?.live_keys)),
+        "dbsize" => Ok(Reply::count(keys.status(Consistency::Linearizable).await?.entries)),
         "flushdb" | "flushall" => flush(keys, arguments).await,
         "keys" => list(keys, &arguments[0]).await,
         "randomkey" => any(keys).await,
@@ -36,52 +36,42 @@ pub(crate) async fn answer<C: Caller>(
     }
 }
 
-async fn flush<C: Caller>(keys: &Keys<C>, arguments: &[Bytes]) -> Outcome {
+async fn flush(keys: &dyn Keyspace, arguments: &[Bytes]) -> Outcome {
     match arguments {
         [] => {}
         [option] if is(option, "ASYNC") || is(option, "SYNC") => {}
         _ => return wrong("syntax error"),
     }
     let mut batch = Batch::new();
-    batch.delete_range(Bounds::all());
+    batch.delete_range(KeyRange::ALL);
     keys.commit(batch).await?;
     Ok(Reply::OK)
 }
 
-async fn list<C: Caller>(keys: &Keys<C>, pattern: &[u8]) -> Outcome {
-    let mut request = PageRequest {
-        limit: PAGE_ROWS,
-        keys_only: true,
-        one_view: true,
-        ..PageRequest::new(Bounds::prefix(prefix(pattern)))
-    };
+async fn list(keys: &dyn Keyspace, pattern: &[u8]) -> Outcome {
+    let mut rows = keys.view(At::NOW).await?.scan(Scan::keys(KeyRange::prefix(prefix(pattern))));
     let mut found = Vec::new();
-    loop {
-        let page = keys.page(request.clone()).await?;
-        let fitting = page.rows.into_iter().filter(|row| fits(pattern, &row.key));
-        found.extend(fitting.map(|row| Reply::Bulk(row.key)));
+    while let Some(row) = rows.try_next().await? {
+        if fits(pattern, &row.key) {
+            found.push(Reply::Bulk(row.key));
+        }
         if found.len() > LISTED_MAX {
             return wrong(format!("more than {LISTED_MAX} keys fit the pattern; use SCAN"));
         }
-        match page.next {
-            Some(next) => request.token = Some(next),
-            None => return Ok(Reply::Array(found)),
-        }
+        // The rows of a replica are always ready, and other tasks need the thread too.
+        tokio::task::coop::consume_budget().await;
     }
+    Ok(Reply::Array(found))
 }
 
-async fn any<C: Caller>(keys: &Keys<C>) -> Outcome {
-    let first = |bounds, descending| PageRequest {
-        limit: 1,
-        keys_only: true,
-        descending,
-        ..PageRequest::new(bounds)
+async fn any(keys: &dyn Keyspace) -> Outcome {
+    let view = keys.view(At::NOW).await?;
+    let first = |range, reverse| {
+        let mut rows = view.scan(Scan { reverse, limit: 1, ..Scan::keys(range) }).map_ok(|row| row.key);
+        async move { rows.try_next().await }
     };
-    let end = async |descending| {
-        let page = keys.page(first(Bounds::all(), descending)).await?;
-        Ok::<_, Refusal>(page.rows.into_iter().next().map(|row| row.key))
-    };
-    let (Some(low), Some(high)) = (end(false).await?, end(true).await?) else { return Ok(Reply::Null) };
+    let (low, high) = (first(KeyRange::ALL, false).await?, first(KeyRange::ALL, true).await?);
+    let (Some(low), Some(high)) = (low, high) else { return Ok(Reply::Null) };
     // A random place between both ends, behind what they begin with alike.
     let alike = low.iter().zip(&high).take_while(|(low, high)| low == high).count();
     let number = |key: &Bytes| {
@@ -95,11 +85,10 @@ async fn any<C: Caller>(keys: &Keys<C>) -> Outcome {
     let place = from + random::number() % (to - from).saturating_add(1).max(1);
     let mut start = low[..alike].to_vec();
     start.extend_from_slice(&place.to_be_bytes());
-    let page = keys.page(first(Bounds { start: start.into(), ..Bounds::all() }, false)).await?;
-    Ok(Reply::Bulk(page.rows.into_iter().next().map_or(high, |row| row.key)))
+    Ok(Reply::Bulk(first(KeyRange::new(start..), false).await?.unwrap_or(high)))
 }
 
-async fn scan<C: Caller>(keys: &Keys<C>, arguments: &[Bytes], cursors: &Cursors) -> Outcome {
+async fn scan(keys: &dyn Keyspace, arguments: &[Bytes], cursors: &Cursors) -> Outcome {
     let [cursor, options @ ..] = arguments else { return wrong("syntax error") };
     let cursor = std::str::from_utf8(cursor).ok().and_then(|cursor| cursor.parse::<u64>().ok());
     let Some(cursor) = cursor else { return wrong("invalid cursor") };
@@ -107,8 +96,8 @@ async fn scan<C: Caller>(keys: &Keys<C>, arguments: &[Bytes], cursors: &Cursors)
     for option in options.chunks(2) {
         match option {
             [name, value] if is(name, "MATCH") => pattern = value.clone(),
-            [name, value] if is(name, "COUNT") => match u32::try_from(integer(value)?) {
-                Ok(number) if number > 0 => count = number,
+            [name, value] if is(name, "COUNT") => match usize::try_from(integer(value)?) {
+                Ok(number) if number > 0 => count = number.min(SCAN_ROWS_MAX),
                 _ => return wrong("syntax error"),
             },
             [name, value] if is(name, "TYPE") => is_string = is(value, "string"),
@@ -127,9 +116,8 @@ async fn scan<C: Caller>(keys: &Keys<C>, arguments: &[Bytes], cursors: &Cursors)
         Some(Place { prefix, token }) => (prefix, Some(token)),
         None => (prefix(&pattern), None),
     };
-    let request =
-        PageRequest { limit: count, keys_only: true, token, ..PageRequest::new(Bounds::prefix(&prefix)) };
-    let page = keys.page(request).await?;
+    let scan = Scan { limit: count, ..Scan::keys(KeyRange::prefix(&prefix)) };
+    let page = page(&*keys.view(At::NOW).await?, scan, token.as_deref()).await?;
     let next = page.next.map_or(0, |token| cursors.add(Place { prefix, token }));
     let fitting = page.rows.into_iter().filter(|row| is_string && fits(&pattern, &row.key));
     let found = fitting.map(|row| Reply::Bulk(row.key)).collect();

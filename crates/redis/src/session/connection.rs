@@ -3,14 +3,13 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use pentad_client::Keys;
+use pentad_keyspace::{Consistency, KeyRange};
 
 use super::{Block, Session};
 use crate::arguments::is;
 use crate::commands::{COMMANDS, Command, Needs, find};
 use crate::notifications::is_channel;
-use crate::permission::check_subscription;
-use crate::refusal::text_of;
+use crate::refusal::{Outcome, text_of};
 use crate::reply::{Reply, Version};
 use crate::rounds::Asked;
 
@@ -29,14 +28,14 @@ impl Session {
             "echo" => Reply::Bulk(arguments[0].clone()),
             "hello" => self.hello(arguments).await,
             "auth" => self.auth(arguments).await,
-            "select" if self.block.is_none() => self.select(&arguments[0]).await,
+            "select" if self.block.is_none() => self.select(&arguments[0]).await.unwrap_or_else(Reply::from),
             "select" => Reply::error("SELECT cannot be used in a block of MULTI"),
             "multi" if self.block.is_some() => Reply::error("MULTI calls can not be nested"),
             "multi" => {
                 self.block = Some(Block::default());
                 Reply::OK
             }
-            "exec" => self.execute().await,
+            "exec" => self.execute().await.unwrap_or_else(Reply::from),
             "discard" => match self.block.take() {
                 Some(_) => {
                     self.watched.clear();
@@ -45,10 +44,7 @@ impl Session {
                 None => Reply::error("DISCARD without MULTI"),
             },
             "watch" if self.block.is_some() => Reply::error("WATCH inside MULTI is not allowed"),
-            "watch" => self
-                .watch(arguments)
-                .await
-                .map_or_else(|failure| Reply::Error(text_of(&failure)), |()| Reply::OK),
+            "watch" => self.watch(arguments).await.unwrap_or_else(Reply::from),
             "unwatch" => {
                 self.watched.clear();
                 Reply::OK
@@ -61,7 +57,7 @@ impl Session {
             "client" => self.client(arguments),
             "command" => command(arguments),
             "config" => config(arguments),
-            "info" => self.info().await,
+            "info" => self.info().await.unwrap_or_else(Reply::from),
             "time" => time(),
             name => Reply::error(format!("'{name}' cannot be used here")),
         }]
@@ -179,24 +175,20 @@ impl Session {
         if self.namespace.is_empty() { "0" } else { &self.namespace }
     }
 
-    async fn info(&self) -> Reply {
-        let Some(guest) = &self.guest else { return Reply::Null };
-        let keys = match Keys::new(guest).in_namespace(&self.namespace).extent().await {
-            Ok(extent) => extent.live_keys,
-            Err(failure) => return Reply::Error(text_of(&failure)),
-        };
+    async fn info(&self) -> Outcome {
+        let keys = self.keyspace().await?.status(Consistency::Linearizable).await?.entries;
         let uptime = self.shared.started.elapsed().as_secs();
-        Reply::text(format!(
+        Ok(Reply::text(format!(
             "# Server\r\nredis_version:{REDIS_VERSION}\r\npentad_version:{}\r\nredis_mode:standalone\r\nuptime_in_seconds:{uptime}\r\n\r\n\
              # Persistence\r\nloading:0\r\naof_enabled:1\r\n\r\n# Replication\r\nrole:master\r\n\r\n\
              # Keyspace\r\ndb{}:keys={keys}\r\n",
             env!("CARGO_PKG_VERSION"),
             self.database(),
-        ))
+        )))
     }
 
     fn subscribe(&mut self, channels: &[Bytes], are_patterns: bool) -> Vec<Reply> {
-        let Some(guest) = self.guest.clone() else { return Vec::new() };
+        let guest = self.guest().clone();
         if self.block.is_some() {
             return vec![Reply::error("subscriptions cannot be changed in a block of MULTI")];
         }
@@ -205,8 +197,8 @@ impl Session {
             let text = "there are notifications of keys alone: __keyspace@0__:KEY and __keyevent@0__:EVENT";
             return vec![Reply::error(format!("no channel '{other}'; {text}"))];
         }
-        if let Err(text) = check_subscription(&guest, &self.namespace) {
-            return vec![Reply::Error(text)];
+        if let Err(error) = guest.may_read(&self.namespace, [KeyRange::ALL]) {
+            return vec![Reply::Error(text_of(&error))];
         }
         let kind = if are_patterns { "psubscribe" } else { "subscribe" };
         let mut replies = Vec::with_capacity(channels.len());
