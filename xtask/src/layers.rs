@@ -80,7 +80,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         package: "pentad-etcd",
-        uses: &["pentad-keyspace", "pentad-client", "pentad-cluster-backend", "pentad-engine"],
+        uses: &["pentad-keyspace", "pentad-client", "pentad-cluster-backend"],
         tests_use: &["pentad-etcd"],
         only: None,
         never: &["clap"],

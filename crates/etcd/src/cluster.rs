@@ -1,11 +1,11 @@
 //! Members, the state of a node, and authentication.
 
 use pentad_client::Caller as _;
-use pentad_client::wire::Role;
+use pentad_client::wire::{Consistency, ExtentRequest, Role, call};
 use tonic::{Request, Response, Status};
 
 use crate::fault;
-use crate::session::{Session, header_now, replica};
+use crate::session::{Session, header_now};
 use crate::wire::{
     AlarmRequest, AlarmResponse, AuthStatusRequest, AuthStatusResponse, AuthenticateRequest,
     AuthenticateResponse, DefragmentRequest, DefragmentResponse, Member, MemberListRequest,
@@ -55,8 +55,8 @@ impl Maintenance for Session {
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let guest = self.guest(&request).await?;
         let status = guest.status();
-        let store = replica(&guest).await?;
-        let stats = store.stats();
+        let extent = call::Kind::Extent(ExtentRequest { consistency: Consistency::Eventual.into() });
+        let stats = guest.replica_for(&extent).await.map_err(fault::of)?.stats();
         let shows_sizes = guest.covers_all_keys();
         let bytes = |bytes: u64| if shows_sizes { i64::try_from(bytes).unwrap_or(i64::MAX) } else { 0 };
         let errors = (!status.puts_refused.is_empty()).then(|| status.puts_refused.clone());

@@ -1,6 +1,7 @@
 //! Errors in the words of etcd: its clients compare texts.
 
 use pentad_client::{Failure, FailureKind};
+use pentad_keyspace::{Error, ErrorKind};
 use tonic::{Code, Status};
 
 pub(crate) fn compacted() -> Status {
@@ -47,33 +48,31 @@ pub(crate) fn lease_too_long() -> Status {
     Status::out_of_range("etcdserver: too large lease TTL")
 }
 
-/// A failure of the node.
-pub(crate) fn of(failure: Failure) -> Status {
-    // The texts are fixed, so the reason goes to the log.
-    tracing::debug!(%failure, "a call of an etcd client failed");
-    if failure.code == i32::from(pentad_client::ErrorCode::StoragePermissionDenied) {
-        return Status::permission_denied("etcdserver: permission denied");
-    }
-    let (code, text) = match failure.kind() {
-        FailureKind::DiskFull => (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
-        FailureKind::NotLeader | FailureKind::LeaseNotHeld => (Code::Unavailable, "etcdserver: not leader"),
-        FailureKind::Unavailable => (Code::Unavailable, "etcdserver: no leader"),
-        FailureKind::Stopped => (Code::Unavailable, "etcdserver: server stopped"),
-        FailureKind::TimedOut => (Code::Unavailable, "etcdserver: request timed out"),
-        FailureKind::Overloaded => (Code::ResourceExhausted, "etcdserver: too many requests"),
-        FailureKind::Pruned => return compacted(),
-        FailureKind::InvalidInput | FailureKind::LimitExceeded => {
-            return Status::invalid_argument(format!("etcdserver: {}", failure.message));
-        }
-        _ => return Status::internal(format!("etcdserver: {}", failure.message)),
-    };
-    Status::new(code, text)
+pub(crate) fn answer_lost(cause: Status) -> Status {
+    Status::unknown(format!(
+        "etcdserver: the transaction was committed, but its answer is lost: {}",
+        cause.message()
+    ))
 }
 
-/// A failure of the node's store.
-pub(crate) fn of_store(error: &pentad_engine::Error) -> Status {
-    match error.kind() {
-        pentad_engine::ErrorKind::NotRetained => compacted(),
-        _ => Status::internal(format!("etcdserver: {error}")),
-    }
+/// An error of the node.
+pub(crate) fn of(error: impl Into<Error>) -> Status {
+    let error = error.into();
+    // The texts are fixed, so the reason goes to the log.
+    tracing::debug!(%error, "a call of an etcd client failed");
+    let cause = error.to_string();
+    let (code, text) = match (error.kind(), error.cause().map(Failure::kind)) {
+        (ErrorKind::PermissionDenied, _) => (Code::PermissionDenied, "permission denied"),
+        (ErrorKind::DiskFull, _) => (Code::ResourceExhausted, "mvcc: database space exceeded"),
+        (_, Some(FailureKind::NotLeader | FailureKind::LeaseNotHeld)) => (Code::Unavailable, "not leader"),
+        (_, Some(FailureKind::TimedOut)) => (Code::Unavailable, "request timed out"),
+        (_, Some(FailureKind::Overloaded)) => (Code::ResourceExhausted, "too many requests"),
+        (ErrorKind::Closed, _) | (_, Some(FailureKind::Stopped)) => (Code::Unavailable, "server stopped"),
+        (ErrorKind::Unavailable, _) => (Code::Unavailable, "no leader"),
+        (ErrorKind::NotRetained, _) => return compacted(),
+        (ErrorKind::Conflict, _) => (Code::Unavailable, &*cause),
+        (ErrorKind::InvalidInput | ErrorKind::LimitExceeded, _) => (Code::InvalidArgument, &*cause),
+        _ => (Code::Internal, &*cause),
+    };
+    Status::new(code, format!("etcdserver: {text}"))
 }

@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use pentad_client::Failure;
-use pentad_client::wire::{Role, WatchRequest, watch_request::Filter, watch_response::Event};
+use pentad_client::wire::Role;
 use pentad_cluster_backend::{Gateway, Guest};
+use pentad_keyspace::{Event, Result, WatchFilter, WatchRequest};
 
-use crate::leases::{NAMESPACE, end, orphans};
+use crate::leases::{end, orphans, records};
 
 /// How often all leases are looked at: one may have ended while nobody listened.
 const ROUND: Duration = Duration::from_secs(10);
@@ -23,8 +23,9 @@ pub(crate) async fn keep(gateway: Gateway) {
     let guest = gateway.trusted();
     loop {
         // The watch begins before the round, so that no lease ends unnoticed between the two.
-        let request = WatchRequest { filter: Some(Filter::Prefix("l".into())), ..WatchRequest::default() };
-        let Ok(mut watching) = guest.watch(NAMESPACE, request).await else {
+        let request = WatchRequest { filter: WatchFilter::prefix("l"), ..WatchRequest::default() };
+        let watching = async { records(&guest).await.ok()??.watch(request).await.ok() };
+        let Some(mut watching) = watching.await else {
             tokio::time::sleep(RETRY).await;
             continue;
         };
@@ -32,8 +33,8 @@ pub(crate) async fn keep(gateway: Gateway) {
             tracing::debug!(%failure, "the keys of ended leases could not be deleted; this is tried again");
         }
         let expiry = async {
-            while let Some(Ok(message)) = watching.next().await {
-                if let Some(Event::Expired(_)) = message.event {
+            while let Some(Ok(event)) = watching.next().await {
+                if let Event::Expired { .. } = event {
                     return;
                 }
             }
@@ -43,7 +44,7 @@ pub(crate) async fn keep(gateway: Gateway) {
     }
 }
 
-async fn round(guest: &Guest) -> Result<(), Failure> {
+async fn round(guest: &Guest) -> Result<()> {
     if guest.status().role() != Role::Leader {
         tokio::time::sleep(AFTER_LEADER).await;
     }

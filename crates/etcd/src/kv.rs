@@ -1,12 +1,15 @@
 //! The service of keys.
 
-use pentad_client::wire::{PruneBatchesRequest, RangeRequest as Wanted, call};
-use pentad_client::{Consistency, Keys};
+use std::sync::Arc;
+
+use pentad_keyspace::{At, Consistency, KeyRange, Keyspace, Scan, View, wait};
 use tonic::{Request, Response, Status};
 
 use crate::fault;
-use crate::rows::{Span, View};
-use crate::session::{Session, header, header_now, newest, revision, sequence};
+use crate::permission;
+use crate::ranges::{range_of, single_key};
+use crate::rows::{rows, view_at};
+use crate::session::{Session, header, header_now, revision, sequence};
 use crate::transaction::perform;
 use crate::wire::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest,
@@ -20,20 +23,22 @@ impl Kv for Session {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
         let guest = self.guest(&request).await?;
         let request = request.into_inner();
-        let span = Span::new(&request.key, &request.range_end)?;
+        let range = range_of(&request.key, &request.range_end)?;
+        permission::check_read(&guest, &range)?;
         let consistency =
             if request.serializable { Consistency::Eventual } else { Consistency::Linearizable };
-        let wanted =
-            Wanted { bounds: Some(span.bounds()), consistency: consistency.into(), ..Wanted::default() };
-        let store = guest.replica_for(&call::Kind::Range(wanted)).await.map_err(fault::of)?;
-        let mut response = match span.only() {
-            Some(_) => answer(&store, &span, &request)?,
-            None => tokio::task::spawn_blocking(move || answer(&store, &span, &request))
+        let present = self.unchecked.view(At::Now(consistency)).await.map_err(fault::of)?;
+        // Clients watch from the revision after that of the header, so it must not be newer than the rows.
+        let header = header(&guest, revision(present.sequence()));
+        let is_single = single_key(&range).is_some();
+        let answering = answer(Arc::clone(&self.unchecked), present, range, request);
+        let response = match is_single {
+            true => answering.await?,
+            false => tokio::task::spawn_blocking(|| wait(answering))
                 .await
                 .map_err(|_| Status::unavailable("etcdserver: server stopped"))??,
         };
-        response.header = header(&guest, response.header.unwrap_or_default().revision);
-        Ok(Response::new(response))
+        Ok(Response::new(RangeResponse { header, ..response }))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
@@ -55,7 +60,7 @@ impl Kv for Session {
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
         let guest = self.guest(&request).await?;
-        Ok(Response::new(perform(&guest, request.get_ref()).await?))
+        Ok(Response::new(perform(&guest, &self.unchecked, request.get_ref()).await?))
     }
 
     async fn compact(
@@ -63,17 +68,16 @@ impl Kv for Session {
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
         let guest = self.guest(&request).await?;
-        guest.permits(&call::Kind::PruneBatches(PruneBatchesRequest::default())).map_err(fault::of)?;
+        guest.may_prune().map_err(fault::of)?;
         let wanted = request.get_ref().revision;
-        let store = newest(&guest).await?;
-        if wanted > revision(store.sequence().0) {
+        let status = self.unchecked.status(Consistency::Linearizable).await.map_err(fault::of)?;
+        if wanted > revision(status.sequence) {
             return Err(fault::future_revision());
         }
-        let oldest = store.oldest_readable().map_or(0, |oldest| oldest.0);
-        if sequence(wanted) < oldest || wanted <= 0 {
+        if Some(sequence(wanted)) < status.oldest_view || wanted <= 0 {
             return Err(fault::compacted());
         }
-        Keys::new(&guest).prune(sequence(wanted)).await.map_err(fault::of)?;
+        guest.keyspace().prune(sequence(wanted)).await.map_err(fault::of)?;
         Ok(Response::new(CompactionResponse { header: header_now(&guest) }))
     }
 }
@@ -84,7 +88,7 @@ impl Session {
         let guest = self.guest(&request).await?;
         let operation = RequestOp { request: Some(operation(request.into_inner())) };
         let request = TxnRequest { success: vec![operation], ..TxnRequest::default() };
-        let response = perform(&guest, &request).await?.responses.pop();
+        let response = perform(&guest, &self.unchecked, &request).await?.responses.pop();
         response.and_then(|ResponseOp { response }| response).ok_or_else(unfit)
     }
 }
@@ -93,29 +97,24 @@ fn unfit() -> Status {
     Status::internal("etcdserver: the transaction gave an answer of another kind")
 }
 
-fn answer(
-    store: &pentad_engine::Store,
-    span: &Span,
-    request: &RangeRequest,
+async fn answer(
+    keyspace: Arc<dyn Keyspace>,
+    present: Arc<dyn View>,
+    range: KeyRange,
+    request: RangeRequest,
 ) -> Result<RangeResponse, Status> {
-    let view = View::at(store, request.revision)?;
-    // Clients watch from the revision after that of the header, so it must not be newer than the rows.
-    let now = if request.revision <= 0 { view.revision() } else { revision(store.sequence().0) };
-    let header = Some(crate::wire::ResponseHeader { revision: now, ..Default::default() });
-    if request.count_only {
-        let count = i64::try_from(view.count(span)?).unwrap_or(i64::MAX);
-        return Ok(RangeResponse { header, count, ..RangeResponse::default() });
-    }
+    let view = view_at(&*keyspace, &present, request.revision).await?;
     // A limit can only be kept while reading if the rows stay in this order, and all of them.
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
-    let stays = is_in_order(request) && !is_filtered(request);
-    let (rows_max, count) = match limit.filter(|_| stays) {
-        Some(limit) => (limit, Some(view.count(span)?)),
-        None => (usize::MAX, None),
+    let limit = limit.filter(|_| is_in_order(&request) && !is_filtered(&request));
+    let limit = if request.count_only { Some(0) } else { limit };
+    let count = match limit {
+        Some(_) => Some(view.count(range.clone()).await.map_err(fault::of)?),
+        None => None,
     };
-    let by_value = request.sort_target() == SortTarget::Value && !is_in_order(request);
-    let rows = view.rows(span, rows_max, !request.keys_only || by_value)?;
-    Ok(RangeResponse { header, ..select(request, rows, count) })
+    let by_value = request.sort_target() == SortTarget::Value && !is_in_order(&request);
+    let scan = if request.keys_only && !by_value { Scan::keys(range) } else { Scan::new(range) };
+    Ok(select(&request, rows(&*view, Scan { limit: limit.unwrap_or(usize::MAX), ..scan }).await?, count))
 }
 
 fn is_in_order(request: &RangeRequest) -> bool {
@@ -137,7 +136,7 @@ fn is_filtered(request: &RangeRequest) -> bool {
     .any(|revision| *revision != 0)
 }
 
-/// The rows that a request asks for, of those in its span. `count` is how many there are, where `rows` are fewer.
+/// The rows that a request asks for, of those in its range. `count` is how many there are, where `rows` are fewer.
 pub(crate) fn select(request: &RangeRequest, mut rows: Vec<KeyValue>, count: Option<u64>) -> RangeResponse {
     let within = |revision: i64, min: i64, max: i64| revision >= min && (max == 0 || revision <= max);
     let count = count.unwrap_or(rows.len() as u64);

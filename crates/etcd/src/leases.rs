@@ -9,25 +9,24 @@
 //! Invariant: a note counts only if the commit that wrote it also wrote the key. So a later write without a lease detaches the key, whatever
 //! interface it came by.
 
-use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use futures_util::Stream;
-use pentad_client::wire::Bounds;
-use pentad_client::{Batch, Consistency, Expect, Expiry, Keys, PageRequest, Within};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use pentad_cluster_backend::Guest;
-use tokio_stream::StreamExt as _;
+use pentad_keyspace::{At, Batch, Expect, KeyRange, Keyspace, Lookup, Result, Scan, View};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::fault;
 use crate::session::{Session, header_now};
 use crate::wire::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse, lease_server::Lease,
 };
+use crate::{fault, permission};
 
 /// The namespace.
 pub(crate) const NAMESPACE: &str = "etcd-leases";
@@ -58,34 +57,43 @@ fn named(kind: u8, id: i64, key: &[u8]) -> Bytes {
 }
 
 /// Attaches keys to leases in the commit that writes them.
-pub(crate) fn attach(batch: &mut Batch, leased: &[(Bytes, i64)]) {
-    batch.in_namespace(NAMESPACE);
-    let leases: BTreeSet<i64> = leased.iter().map(|(_, id)| *id).collect();
-    for id in leases {
-        batch.require(record(id), Expect::Present);
+pub(crate) async fn attach(
+    guest: &Guest,
+    view: &dyn View,
+    batch: &mut Batch,
+    leased: &[(Bytes, i64)],
+) -> Result<(), Status> {
+    if leased.is_empty() {
+        return Ok(());
     }
+    let leases = view.namespace(NAMESPACE).await.map_err(fault::of)?.ok_or_else(fault::lease_not_found)?;
+    batch.in_namespace(NAMESPACE);
     for (key, id) in leased {
+        permission::check_lease(guest, *id)?;
+        written(&*leases, &record(*id)).await.map_err(fault::of)?.ok_or_else(fault::lease_not_found)?;
+        batch.when(record(*id), Expect::Present);
         batch.put(note(key), id.to_be_bytes()).put(named(b'a', *id, key), "");
     }
+    Ok(())
 }
 
-fn keys(guest: &Guest) -> Keys<Within<'_, &Guest>> {
-    Keys::new(guest).in_namespace(NAMESPACE)
+/// The namespace; `None` before the first lease.
+pub(crate) async fn records(guest: &Guest) -> Result<Option<Arc<dyn Keyspace>>> {
+    guest.keyspace().namespace(NAMESPACE, false).await
 }
 
-/// The keys that were written with a lease.
-async fn attached(guest: &Guest, id: i64) -> Result<Vec<Bytes>, pentad_client::Failure> {
-    let prefix = named(b'a', id, b"");
-    let mut request = PageRequest { keys_only: true, ..PageRequest::new(Bounds::prefix(&prefix)) };
-    let mut found = Vec::new();
-    loop {
-        let page = keys(guest).page(request.clone()).await?;
-        found.extend(page.rows.into_iter().map(|row| row.key.slice(prefix.len()..)));
-        match page.next {
-            Some(next) => request.token = Some(next),
-            None => return Ok(found),
-        }
-    }
+/// The present state of the namespace; `None` before the first lease.
+async fn present(guest: &Guest) -> Result<Option<Arc<dyn View>>> {
+    let Some(records) = records(guest).await? else { return Ok(None) };
+    records.view(At::NOW).await.map(Some)
+}
+
+/// The ends of the keys with a prefix.
+async fn suffixes(view: &dyn View, prefix: &[u8]) -> Result<Vec<Bytes>> {
+    view.scan(Scan::keys(KeyRange::prefix(prefix)))
+        .map_ok(|row| row.key.slice(prefix.len()..))
+        .try_collect()
+        .await
 }
 
 /// A key that was written with a lease.
@@ -97,66 +105,59 @@ struct Attachment {
     is_held: bool,
 }
 
-async fn attachments(guest: &Guest, id: i64) -> Result<Vec<Attachment>, pentad_client::Failure> {
+async fn attachments(leases: &dyn View, id: i64) -> Result<Vec<Attachment>> {
     let mut found = Vec::new();
-    // The listing has waited for the leader, so this replica is recent enough for the other reads.
-    for key in attached(guest, id).await? {
-        let Some(sequence) = written(guest, NAMESPACE, &named(b'a', id, &key)).await? else { continue };
-        let is_held = written(guest, "", &key).await? == Some(sequence);
+    let Some(keys) = leases.namespace("").await? else { return Ok(found) };
+    for key in suffixes(leases, &named(b'a', id, b"")).await? {
+        let Some(sequence) = written(leases, &named(b'a', id, &key)).await? else { continue };
+        let is_held = written(&*keys, &key).await? == Some(sequence);
         found.push(Attachment { key, sequence, is_held });
     }
     Ok(found)
 }
 
-/// The commit that wrote a key, according to this replica.
-async fn written(guest: &Guest, namespace: &str, key: &[u8]) -> Result<Option<u64>, pentad_client::Failure> {
-    let keys = Keys::new(guest).reading(Consistency::Eventual).in_namespace(namespace);
-    Ok(keys.describe(key).await?.map(|entry| entry.modified_sequence))
+/// The commit that wrote a key.
+async fn written(view: &dyn View, key: &[u8]) -> Result<Option<u64>> {
+    Ok(view.info(Lookup::Key(key)).await?.map(|info| info.sequence))
 }
 
 /// Deletes a lease, its keys and its notes. The keeper deletes a key that is attached meanwhile.
-pub(crate) async fn end(guest: &Guest, id: i64) -> Result<(), pentad_client::Failure> {
-    loop {
-        let attachments = attachments(guest, id).await?;
+pub(crate) async fn end(guest: &Guest, id: i64) -> Result<()> {
+    while let Some(leases) = present(guest).await? {
+        let attachments = attachments(&*leases, id).await?;
         let mut batch = Batch::new();
         for Attachment { key, sequence, .. } in attachments.iter().filter(|it| it.is_held) {
-            batch.require(key, Expect::Unmodified(*sequence)).delete(key);
+            batch.when(key, Expect::Unmodified(*sequence)).delete(key);
         }
         batch.in_namespace(NAMESPACE).delete(record(id));
         for Attachment { key, sequence, .. } in attachments {
-            let is_own_note = written(guest, NAMESPACE, &note(&key)).await? == Some(sequence);
+            let is_own_note = written(&*leases, &note(&key)).await? == Some(sequence);
             for name in is_own_note.then(|| note(&key)).into_iter().chain([named(b'a', id, &key)]) {
-                batch.require(&name, Expect::Unmodified(sequence)).delete(&name);
+                batch.when(&name, Expect::Unmodified(sequence)).delete(&name);
             }
         }
-        if Keys::new(guest).commit(batch).await?.applied {
-            return Ok(());
+        if guest.keyspace().commit(batch).await?.applied {
+            break;
         }
     }
+    Ok(())
 }
 
 /// The ids of leases that are gone while keys are still attached to them.
-pub(crate) async fn orphans(guest: &Guest) -> Result<BTreeSet<i64>, pentad_client::Failure> {
-    let mut orphans = BTreeSet::new();
-    let known = Keys::new(guest).namespaces().await?;
-    if !known.names.iter().any(|name| name == NAMESPACE) {
-        return Ok(orphans);
-    }
-    let mut start = Bytes::from_static(b"a");
-    loop {
-        // One row of each lease is enough.
-        let bounds = Bounds { start, end: Bytes::from_static(b"b"), ..Bounds::default() };
-        let page =
-            keys(guest).page(PageRequest { keys_only: true, limit: 1, ..PageRequest::new(bounds) }).await?;
-        let Some(id) = page.rows.first().and_then(|row| id(row.key.get(1..9)?)) else { return Ok(orphans) };
-        if keys(guest).describe(record(id)).await?.is_none() {
-            orphans.insert(id);
+pub(crate) async fn orphans(guest: &Guest) -> Result<Vec<i64>> {
+    let (mut orphans, mut range) = (Vec::new(), KeyRange::prefix("a"));
+    let Some(leases) = present(guest).await? else { return Ok(orphans) };
+    // One row of each lease is enough.
+    while let Some(row) = leases.scan(Scan { limit: 1, ..Scan::keys(range.clone()) }).try_next().await? {
+        let Some(id) = row.key.get(1..9).and_then(id) else { break };
+        if written(&*leases, &record(id)).await?.is_none() {
+            orphans.push(id);
         }
-        match id.cast_unsigned().checked_add(1) {
-            Some(next) => start = named(b'a', next.cast_signed(), b""),
-            None => return Ok(orphans),
-        }
+        let Some(next) = id.cast_unsigned().checked_add(1) else { break };
+        range.start = Bound::Included(named(b'a', next.cast_signed(), b""));
+        tokio::task::coop::consume_budget().await;
     }
+    Ok(orphans)
 }
 
 #[tonic::async_trait]
@@ -172,20 +173,17 @@ impl Lease for Session {
         }
         // etcd grants no shorter ones either.
         let seconds = u64::try_from(ttl).unwrap_or(0).max(1);
-        Keys::new(&guest).make_namespace(NAMESPACE).await.map_err(fault::of)?;
+        let keyspace = guest.keyspace();
+        keyspace.namespace(NAMESPACE, true).await.map_err(fault::of)?;
         loop {
             let chosen = match id {
                 0 => i64::from_be_bytes(getrandom::u64().unwrap_or(1).to_be_bytes()) & i64::MAX,
                 id => id,
             };
             let mut batch = Batch::new();
-            batch.require(record(chosen), Expect::Absent);
-            batch.put_expiring(
-                record(chosen),
-                seconds.to_string(),
-                Expiry::After(Duration::from_secs(seconds)),
-            );
-            if keys(&guest).commit(batch).await.map_err(fault::of)?.applied {
+            batch.in_namespace(NAMESPACE).when(record(chosen), Expect::Absent);
+            batch.put_expiring(record(chosen), seconds.to_string(), Duration::from_secs(seconds));
+            if keyspace.commit(batch).await.map_err(fault::of)?.applied {
                 let ttl = i64::try_from(seconds).unwrap_or(i64::MAX);
                 return Ok(Response::new(LeaseGrantResponse {
                     header: header_now(&guest),
@@ -237,10 +235,10 @@ impl Lease for Session {
         let guest = self.guest(&request).await?;
         let LeaseTimeToLiveRequest { id, keys: with_keys } = request.into_inner();
         let header = header_now(&guest);
-        let Some((granted, left)) = granted(&guest, id).await? else {
+        let Some((leases, granted, left)) = granted(&guest, id).await? else {
             return Ok(Response::new(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
         };
-        let found = if with_keys { attachments(&guest, id).await.map_err(fault::of)? } else { Vec::new() };
+        let found = if with_keys { attachments(&*leases, id).await.map_err(fault::of)? } else { Vec::new() };
         let keys = found.into_iter().filter(|it| it.is_held).map(|it| it.key).collect();
         Ok(Response::new(LeaseTimeToLiveResponse { header, id, ttl: left, granted_ttl: granted, keys }))
     }
@@ -250,44 +248,33 @@ impl Lease for Session {
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         let guest = self.guest(&request).await?;
-        let known = Keys::new(&guest).namespaces().await.map_err(fault::of)?;
-        let mut leases = Vec::new();
-        if known.names.iter().any(|name| name == NAMESPACE) {
-            let mut wanted = PageRequest { keys_only: true, ..PageRequest::new(Bounds::prefix("l")) };
-            loop {
-                let page = keys(&guest).page(wanted.clone()).await.map_err(fault::of)?;
-                leases.extend(
-                    page.rows.iter().filter_map(|row| id(&row.key[1..])).map(|id| LeaseStatus { id }),
-                );
-                match page.next {
-                    Some(next) => wanted.token = Some(next),
-                    None => break,
-                }
-            }
-        }
+        let ids = match present(&guest).await.map_err(fault::of)? {
+            Some(leases) => suffixes(&*leases, b"l").await.map_err(fault::of)?,
+            None => Vec::new(),
+        };
+        let leases = ids.iter().filter_map(|bytes| id(bytes)).map(|id| LeaseStatus { id }).collect();
         Ok(Response::new(LeaseLeasesResponse { header: header_now(&guest), leases }))
     }
 }
 
-/// For how many seconds a lease was granted, and how many are left; `None` if there is none.
-async fn granted(guest: &Guest, id: i64) -> Result<Option<(i64, i64)>, Status> {
-    let found = match keys(guest).describe(record(id)).await {
-        Err(failure) if failure.kind() == pentad_client::FailureKind::KeyNotFound => return Ok(None),
-        found => found.map_err(fault::of)?,
+/// A view with the lease, the seconds that it was granted for, and the seconds left; `None` if there is no such lease.
+async fn granted(guest: &Guest, id: i64) -> Result<Option<(Arc<dyn View>, i64, i64)>, Status> {
+    permission::check_lease(guest, id)?;
+    let Some(leases) = present(guest).await.map_err(fault::of)? else { return Ok(None) };
+    let Some((value, info)) = leases.entry(Lookup::Key(&record(id))).await.map_err(fault::of)? else {
+        return Ok(None);
     };
-    let Some(found) = found else { return Ok(None) };
-    let value = keys(guest).get(record(id)).await.map_err(fault::of)?.unwrap_or_default();
     let granted = std::str::from_utf8(&value).ok().and_then(|seconds| seconds.parse().ok()).unwrap_or(0);
-    let left_ns = found.deadline_ns.unwrap_or(0).saturating_sub(found.now_ns);
-    Ok(Some((granted, i64::try_from(left_ns / 1_000_000_000).unwrap_or(i64::MAX))))
+    let left_ns = info.deadline.unwrap_or(0).saturating_sub(leases.time());
+    Ok(Some((leases, granted, i64::try_from(left_ns / 1_000_000_000).unwrap_or(i64::MAX))))
 }
 
 /// Begins the time of a lease again. Returns its seconds; 0 if there is none.
 async fn keep(guest: &Guest, id: i64) -> Result<i64, Status> {
-    let Some((granted, _)) = granted(guest, id).await? else { return Ok(0) };
+    let Some((_, granted, _)) = granted(guest, id).await? else { return Ok(0) };
     let time = Duration::from_secs(u64::try_from(granted).unwrap_or(0));
     let mut batch = Batch::new();
-    batch.set_expiry(record(id), Expiry::After(time));
-    let renewed = keys(guest).commit(batch).await.map_err(fault::of)?.renewed;
+    batch.in_namespace(NAMESPACE).set_expiry(record(id), time);
+    let renewed = guest.keyspace().commit(batch).await.map_err(fault::of)?.renewed;
     Ok(if renewed == 1 { granted } else { 0 })
 }

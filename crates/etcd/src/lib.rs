@@ -22,6 +22,7 @@ mod keeper;
 mod kv;
 mod leases;
 mod permission;
+mod ranges;
 mod rows;
 mod server;
 mod session;

@@ -1,57 +1,55 @@
-//! Checks a transaction against the token of its client.
+//! Checks a request against the token of its client, and counts it for the rate of the token.
 //!
 //! Invariant: the check looks at no data, and covers both branches, as in etcd. So a refusal reveals nothing
 //! about any key.
 
-use pentad_client::wire::{Bounds, RangeRequest, WriteRequest, call};
-use pentad_client::{Batch, Expect};
 use pentad_cluster_backend::Guest;
+use pentad_keyspace::KeyRange;
 use tonic::Status;
 
-use crate::rows::Span;
+use crate::ranges::range_of;
 use crate::wire::{TxnRequest, request_op::Request as Op};
 use crate::{fault, leases};
 
 /// Refuses a transaction unless the token permits all its comparisons and operations.
 pub(crate) fn check(guest: &Guest, request: &TxnRequest) -> Result<(), Status> {
-    for compare in &request.compare {
-        check_read(guest, Span::new(&compare.key, &compare.range_end)?.bounds())?;
-    }
-    for operation in request.success.iter().chain(&request.failure) {
-        let mut batch = Batch::new();
-        let reads = match &operation.request {
-            Some(Op::RequestPut(put)) => {
-                batch.put(&put.key, "");
-                if put.lease != 0 {
-                    batch.in_namespace(leases::NAMESPACE).require(leases::record(put.lease), Expect::Present);
-                }
-                put.prev_kv || put.ignore_value || put.ignore_lease
-            }
-            Some(Op::RequestDeleteRange(delete)) => {
-                batch.delete_range(Span::new(&delete.key, &delete.range_end)?.bounds());
-                delete.prev_kv
-            }
-            Some(Op::RequestRange(range)) => {
-                check_read(guest, Span::new(&range.key, &range.range_end)?.bounds())?;
-                continue;
-            }
-            Some(Op::RequestTxn(inner)) => {
-                check(guest, inner)?;
-                continue;
-            }
-            // The transaction refuses an operation of an unknown kind.
-            None => continue,
-        };
-        if reads {
-            batch.with_previous();
-        }
-        let write = WriteRequest { write: Some(batch.into()), request: None };
-        guest.permits(&call::Kind::Write(write)).map_err(fault::of)?;
-    }
-    Ok(())
+    check_keys(guest, request)?;
+    guest.may_call().map_err(fault::of)
 }
 
-fn check_read(guest: &Guest, bounds: Bounds) -> Result<(), Status> {
-    let range = RangeRequest { bounds: Some(bounds), ..RangeRequest::default() };
-    guest.permits(&call::Kind::Range(range)).map_err(fault::of)
+/// Refuses a read unless the token permits it.
+pub(crate) fn check_read(guest: &Guest, range: &KeyRange) -> Result<(), Status> {
+    guest.may_read("", [range.clone()]).and_then(|()| guest.may_call()).map_err(fault::of)
+}
+
+/// Refuses the use of a lease unless the token permits it.
+pub(crate) fn check_lease(guest: &Guest, id: i64) -> Result<(), Status> {
+    guest.may_read(leases::NAMESPACE, [KeyRange::only(leases::record(id))]).map_err(fault::of)
+}
+
+fn check_keys(guest: &Guest, request: &TxnRequest) -> Result<(), Status> {
+    for compare in &request.compare {
+        guest.may_read("", [range_of(&compare.key, &compare.range_end)?]).map_err(fault::of)?;
+    }
+    let write =
+        |range, reads| if reads { guest.may_update("", [range]) } else { guest.may_write("", [range]) };
+    for operation in request.success.iter().chain(&request.failure) {
+        match &operation.request {
+            Some(Op::RequestPut(put)) => {
+                if put.lease != 0 {
+                    check_lease(guest, put.lease)?;
+                }
+                write(KeyRange::only(put.key.clone()), put.prev_kv || put.ignore_value || put.ignore_lease)
+            }
+            Some(Op::RequestDeleteRange(delete)) => {
+                write(range_of(&delete.key, &delete.range_end)?, delete.prev_kv)
+            }
+            Some(Op::RequestRange(range)) => guest.may_read("", [range_of(&range.key, &range.range_end)?]),
+            Some(Op::RequestTxn(inner)) => Ok(check_keys(guest, inner)?),
+            // The transaction refuses an operation of an unknown kind.
+            None => Ok(()),
+        }
+        .map_err(fault::of)?;
+    }
+    Ok(())
 }

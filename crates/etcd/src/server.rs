@@ -28,7 +28,7 @@ impl Protocol for Etcd {
         b"\0\0\0\x04\0\0\0\0\0\0\0\x32\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cthis node takes encrypted connections only";
 
     async fn serve(&self, connection: Connection, gateway: Gateway) {
-        let session = Session { gateway };
+        let session = Session { unchecked: gateway.trusted().keyspace(), gateway };
         let services =
             Routes::new(KvServer::new(session.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
                 .add_service(WatchServer::new(session.clone()))

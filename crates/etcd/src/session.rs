@@ -1,12 +1,11 @@
 //! A connection: the identity of the client, and the header of every answer.
 
-use pentad_client::Consistency;
-use pentad_client::wire::{ExtentRequest, call};
+use std::sync::Arc;
+
 use pentad_cluster_backend::{Gateway, Guest};
-use pentad_engine::Store;
+use pentad_keyspace::Keyspace;
 use tonic::{Request, Status};
 
-use crate::fault;
 use crate::wire::ResponseHeader;
 
 /// The metadata in which clients of etcd send their token.
@@ -16,6 +15,9 @@ const TOKEN: &str = "token";
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
     pub(crate) gateway: Gateway,
+    /// The keys without checks of a token: a row shows its lease, and a delete counts rows, also for a client that
+    /// may read neither. A request passes `permission` before it uses them.
+    pub(crate) unchecked: Arc<dyn Keyspace>,
 }
 
 impl Session {
@@ -44,21 +46,6 @@ pub(crate) fn header(guest: &Guest, revision: i64) -> Option<ResponseHeader> {
 /// The header of an answer about the newest revision that this node has.
 pub(crate) fn header_now(guest: &Guest) -> Option<ResponseHeader> {
     header(guest, revision(guest.status().applied_sequence))
-}
-
-/// The replica of this node with everything that was acknowledged before.
-pub(crate) async fn newest(guest: &Guest) -> Result<Store, Status> {
-    replica_at(guest, Consistency::Linearizable).await
-}
-
-/// The replica of this node as it is now, which may be behind the leader.
-pub(crate) async fn replica(guest: &Guest) -> Result<Store, Status> {
-    replica_at(guest, Consistency::Eventual).await
-}
-
-async fn replica_at(guest: &Guest, consistency: Consistency) -> Result<Store, Status> {
-    let extent = ExtentRequest { consistency: consistency.into() };
-    guest.replica_for(&call::Kind::Extent(extent)).await.map_err(fault::of)
 }
 
 /// The revision of a commit. An empty store is at revision 1.

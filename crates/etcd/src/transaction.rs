@@ -1,163 +1,199 @@
 //! Transactions: comparisons, and a branch of operations for each outcome. A single put or delete is a
 //! transaction too.
 //!
-//! Invariants: the commit depends on every key that was compared or read, so a change by another client makes
-//! the transaction begin again. A condition cannot cover keys that are added to a range. So if other commits
-//! came between the view and the commit, the answer is computed again from the revision just before the commit.
-//! The locks and elections of etcd's clients rely on that.
+//! Invariants: the commit depends on the keys and ranges of the comparisons, and on the keys whose value or lease a
+//! put keeps. It does not depend on rows that the answer only reports. If other commits came between the view and
+//! the commit, these rows are read again from the revision just before the commit. The locks and elections of etcd's
+//! clients rely on that.
 
 use std::collections::BTreeMap;
 use std::slice;
-use std::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_client::wire::call;
-use pentad_client::{Batch, Expect};
 use pentad_cluster_backend::Guest;
-use pentad_engine::Store;
+use pentad_keyspace::{
+    At, Batch, Consistency, ErrorKind, Expiry, KeyRange, Keyspace, Scan, Transaction, View,
+};
 use tonic::Status;
 
-use crate::fault;
-use crate::kv;
-use crate::leases;
-use crate::permission;
-use crate::rows::{Span, View};
-use crate::session::{header, newest, replica, revision, sequence};
+use crate::ranges::{range_of, single_key};
+use crate::rows::{row, rows, view_at};
+use crate::session::{header, revision};
 use crate::wire::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse, RequestOp,
     ResponseOp, TxnRequest, TxnResponse, compare, request_op::Request as Op, response_op::Response as Answer,
 };
+use crate::{fault, kv, leases, permission};
 
 /// Comparisons, and operations in each branch, as in etcd.
 const OPERATIONS_MAX: usize = 128;
-/// How often a transaction begins again.
-const ATTEMPTS_MAX: u32 = 100;
 /// The revision of this transaction, until it is known. It sorts after all others.
 const OWN: i64 = i64::MAX;
 
-/// The reads and changes of one attempt.
-struct Attempt<'a> {
-    guest: &'a Guest,
-    store: &'a Store,
-    view: &'a View,
-    batch: Batch,
-    /// Puts that have a lease.
-    leased: Vec<(Bytes, i64)>,
-    /// The commit depends on these.
-    seen: BTreeMap<Bytes, Option<i64>>,
-    /// Keys as this transaction leaves them.
-    changed: BTreeMap<Bytes, Option<KeyValue>>,
-    has_writes: bool,
-    /// Whether the answer shows more than the keys in `seen`.
-    has_unguarded_reads: bool,
-    /// Whether there is one operation and no comparison, so that nothing reads its changes.
-    is_single: bool,
-}
-
-/// The result of a commit.
-#[derive(Clone, Copy)]
-struct Committed {
-    revision: i64,
-    deleted: i64,
-}
-
 /// Carries out a transaction.
-pub(crate) async fn perform(guest: &Guest, request: &TxnRequest) -> Result<TxnResponse, Status> {
+pub(crate) async fn perform(
+    guest: &Guest,
+    keyspace: &Arc<dyn Keyspace>,
+    request: &TxnRequest,
+) -> Result<TxnResponse, Status> {
     check(request)?;
     permission::check(guest, request)?;
-    // A delete depends on the keys that it counts, also for a client that may only write.
-    let guest = &guest.preparing_writes();
-    for attempt in 0..ATTEMPTS_MAX {
-        let store = if is_blind(request) { replica(guest).await? } else { newest(guest).await? };
-        let view = View::now(&store)?;
-        let mut work = Attempt::new(guest, &store, &view, request);
+    let consistency = if is_blind(request) { Consistency::Eventual } else { Consistency::Linearizable };
+    let begin = || Transaction::begin_with(Arc::clone(keyspace), consistency);
+    let mut transaction = begin().await.map_err(fault::of)?;
+    let (mut has_range_conditions, mut is_first) = (true, true);
+    loop {
+        let view = Arc::clone(transaction.view());
         let mut path = Vec::new();
-        work.choose(request, &mut path)?;
-        let mut response = work.run(request, &mut path.iter())?;
-        let has_unguarded_reads = work.has_unguarded_reads;
-        let now = view.revision();
-        let Some(committed) = work.commit(now).await? else {
-            let pause = getrandom::u64().unwrap_or(0) % (1_000 * u64::from(attempt.min(20) + 1));
-            tokio::time::sleep(Duration::from_micros(pause)).await;
-            continue;
-        };
-        if has_unguarded_reads && committed.revision > now + 1 {
-            let again = async {
-                let store = newest(guest).await?;
-                let before = View::at(&store, committed.revision - 1)?;
-                Attempt::new(guest, &store, &before, request).run(request, &mut path.iter())
-            };
-            response = again.await.map_err(|status| {
-                let cause = status.message();
-                Status::unknown(format!(
-                    "etcdserver: the transaction was committed, but its answer is lost: {cause}"
-                ))
-            })?;
+        choose(&mut transaction, request, has_range_conditions, &mut path).await?;
+        let mut work = Branches::new(&**keyspace, &view, request);
+        let mut response = work.run(request, &mut path.iter()).await?;
+        if !work.has_writes {
+            settle(&mut response, guest, revision(view.sequence()), 0);
+            return Ok(response);
         }
-        settle(&mut response, guest, committed);
-        return Ok(response);
+        for key in &work.kept {
+            transaction.info(key).await.map_err(fault::of)?;
+        }
+        leases::attach(guest, &*view, &mut work.batch, &work.leased).await?;
+        let next = match transaction.commit_with(work.batch).await {
+            // Other commits have deleted the reported rows first, so the answer has no revision.
+            Ok(outcome) if outcome.sequence.is_none() && work.has_reports => transaction.again().await,
+            Ok(outcome) => {
+                let sequence = outcome.sequence.unwrap_or(view.sequence());
+                if work.has_reports && sequence > view.sequence() + 1 {
+                    response = report(&**keyspace, request, &path, sequence - 1)
+                        .await
+                        .map_err(fault::answer_lost)?;
+                }
+                settle(&mut response, guest, revision(sequence), outcome.deleted);
+                return Ok(response);
+            }
+            // After a conflict the comparison mostly fails, and the transaction needs no turn then.
+            Err(error) if error.kind() == ErrorKind::Conflict && std::mem::take(&mut is_first) => {
+                begin().await
+            }
+            Err(error) if error.kind() == ErrorKind::Conflict => transaction.again().await,
+            // A member is too old for conditions on ranges.
+            Err(error)
+                if error.kind() == ErrorKind::Unsupported
+                    && !error.is_outcome_unknown()
+                    && std::mem::take(&mut has_range_conditions) =>
+            {
+                begin().await
+            }
+            Err(error) => Err(error),
+        };
+        transaction = next.map_err(fault::of)?;
     }
-    Err(Status::unavailable("etcdserver: other clients changed the same keys meanwhile; try again"))
 }
 
 /// Whether the request is one put that depends on nothing in the store, and so needs no read index.
 fn is_blind(request: &TxnRequest) -> bool {
     let [RequestOp { request: Some(Op::RequestPut(put)) }] = &request.success[..] else { return false };
-    request.compare.is_empty() && put.lease == 0 && !(put.prev_kv || put.ignore_value || put.ignore_lease)
+    request.compare.is_empty() && put.lease == 0 && !(put.ignore_value || put.ignore_lease)
 }
 
-impl<'a> Attempt<'a> {
-    fn new(guest: &'a Guest, store: &'a Store, view: &'a View, request: &TxnRequest) -> Self {
-        let is_one =
-            matches!(&request.success[..], [only] if !matches!(only.request, Some(Op::RequestTxn(_))));
-        Self {
-            guest,
-            store,
-            view,
-            batch: Batch::new(),
-            leased: Vec::new(),
-            seen: BTreeMap::new(),
-            changed: BTreeMap::new(),
-            has_writes: false,
-            has_unguarded_reads: false,
-            is_single: request.compare.is_empty() && is_one,
-        }
-    }
-
-    /// Adds the outcome of the comparisons to `path`, then those of the nested transactions. As in etcd, no
-    /// comparison sees a write of the same request.
-    fn choose(&mut self, request: &TxnRequest, path: &mut Vec<bool>) -> Result<(), Status> {
-        let mut succeeded = true;
-        for compare in &request.compare {
-            succeeded &= self.compare(compare)?;
-        }
-        path.push(succeeded);
-        for operation in if succeeded { &request.success } else { &request.failure } {
-            if let Some(Op::RequestTxn(inner)) = &operation.request {
-                self.choose(inner, path)?;
+/// Adds the outcome of the comparisons to `path`, then those of the nested transactions. As in etcd, no comparison
+/// sees a write of the same request.
+async fn choose(
+    transaction: &mut Transaction,
+    request: &TxnRequest,
+    has_range_conditions: bool,
+    path: &mut Vec<bool>,
+) -> Result<(), Status> {
+    let mut succeeded = true;
+    for compare in &request.compare {
+        let range = range_of(&compare.key, &compare.range_end)?;
+        let found = rows(&**transaction.view(), Scan::new(range.clone())).await?;
+        if single_key(&range).is_none() && has_range_conditions {
+            drop(transaction.scan(Scan::keys(range)));
+        } else {
+            for key in found.iter().map(|row| &row.key).chain(single_key(&range)) {
+                transaction.info(key).await.map_err(fault::of)?;
             }
         }
-        Ok(())
+        succeeded &= match found.is_empty() {
+            // An absent key, and a range without keys, has no value and 0 for all numbers.
+            true => compare.target() != compare::CompareTarget::Value && holds(compare, &KeyValue::default()),
+            false => found.iter().all(|row| holds(compare, row)),
+        };
+    }
+    path.push(succeeded);
+    for operation in if succeeded { &request.success } else { &request.failure } {
+        if let Some(Op::RequestTxn(inner)) = &operation.request {
+            Box::pin(choose(transaction, inner, has_range_conditions, path)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The answer of a transaction whose commit follows the commit `before`.
+async fn report(
+    keyspace: &dyn Keyspace,
+    request: &TxnRequest,
+    path: &[bool],
+    before: u64,
+) -> Result<TxnResponse, Status> {
+    let view = keyspace.view(At::Commit(before)).await.map_err(fault::of)?;
+    Branches::new(keyspace, &view, request).run(request, &mut path.iter()).await
+}
+
+/// Computes the writes and the answers of the chosen branches from one view.
+struct Branches<'a> {
+    keyspace: &'a dyn Keyspace,
+    view: &'a Arc<dyn View>,
+    request: &'a TxnRequest,
+    batch: Batch,
+    /// Puts that have a lease.
+    leased: Vec<(Bytes, i64)>,
+    /// Puts that keep the value or the lease of their key.
+    kept: Vec<Bytes>,
+    /// Rows as this transaction leaves them.
+    changed: BTreeMap<Bytes, Option<KeyValue>>,
+    has_writes: bool,
+    /// Whether the answer shows rows that the commit does not depend on.
+    has_reports: bool,
+}
+
+impl<'a> Branches<'a> {
+    fn new(keyspace: &'a dyn Keyspace, view: &'a Arc<dyn View>, request: &'a TxnRequest) -> Self {
+        let (batch, leased, kept, changed) = Default::default();
+        Self { keyspace, view, request, batch, leased, kept, changed, has_writes: false, has_reports: false }
+    }
+
+    /// Whether there is one operation and no comparison, so that nothing reads its changes.
+    fn is_single(&self) -> bool {
+        let TxnRequest { compare, success, .. } = self.request;
+        compare.is_empty()
+            && matches!(&success[..], [only] if !matches!(only.request, Some(Op::RequestTxn(_))))
     }
 
     /// Runs the branches that `path` selects.
-    fn run(&mut self, request: &TxnRequest, path: &mut slice::Iter<'_, bool>) -> Result<TxnResponse, Status> {
+    async fn run(
+        &mut self,
+        request: &TxnRequest,
+        path: &mut slice::Iter<'_, bool>,
+    ) -> Result<TxnResponse, Status> {
         let succeeded = *path.next().expect("the path was chosen for this request");
         let branch = if succeeded { &request.success } else { &request.failure };
         let mut responses = Vec::with_capacity(branch.len());
         for operation in branch {
             let answer = match &operation.request {
                 Some(Op::RequestRange(range)) => {
-                    let span = Span::new(&range.key, &range.range_end)?;
+                    let scan = Scan::new(range_of(&range.key, &range.range_end)?);
                     let found = match range.revision {
-                        ..=0 => self.rows(&span)?,
-                        older => View::at(self.store, older)?.rows(&span, usize::MAX, true)?,
+                        ..=0 => self.rows(scan).await?,
+                        older => rows(&*view_at(self.keyspace, self.view, older).await?, scan).await?,
                     };
                     Answer::ResponseRange(kv::select(range, found, None))
                 }
-                Some(Op::RequestPut(put)) => Answer::ResponsePut(self.put(put)?),
-                Some(Op::RequestDeleteRange(delete)) => Answer::ResponseDeleteRange(self.delete(delete)?),
-                Some(Op::RequestTxn(inner)) => Answer::ResponseTxn(self.run(inner, path)?),
+                Some(Op::RequestPut(put)) => Answer::ResponsePut(self.put(put).await?),
+                Some(Op::RequestDeleteRange(delete)) => {
+                    Answer::ResponseDeleteRange(self.delete(delete).await?)
+                }
+                Some(Op::RequestTxn(inner)) => Answer::ResponseTxn(Box::pin(self.run(inner, path)).await?),
                 None => return Err(Status::invalid_argument("etcdserver: an operation of no known kind")),
             };
             responses.push(ResponseOp { response: Some(answer) });
@@ -165,48 +201,21 @@ impl<'a> Attempt<'a> {
         Ok(TxnResponse { header: None, succeeded, responses })
     }
 
-    fn entry(&mut self, key: &Bytes) -> Result<Option<KeyValue>, Status> {
-        if let Some(changed) = self.changed.get(key) {
-            self.has_unguarded_reads = true;
-            return Ok(changed.clone());
-        }
-        let found = self.view.entry(key)?;
-        self.seen.insert(key.clone(), found.as_ref().map(|row| row.mod_revision));
-        Ok(found)
+    /// Rows for the answer, with the changes so far.
+    async fn rows(&mut self, scan: Scan) -> Result<Vec<KeyValue>, Status> {
+        let range = scan.range.clone();
+        self.has_reports |= !self
+            .request
+            .compare
+            .iter()
+            .any(|it| single_key(&range) == Some(&it.key) && it.range_end.is_empty());
+        let found = rows(&**self.view, scan).await?.into_iter().map(|row| (row.key.clone(), Some(row)));
+        let changed = self.changed.iter().filter(|(key, _)| range.holds(key));
+        let merged = BTreeMap::from_iter(found.chain(changed.map(|(key, row)| (key.clone(), row.clone()))));
+        Ok(merged.into_values().flatten().collect())
     }
 
-    fn rows(&mut self, span: &Span) -> Result<Vec<KeyValue>, Status> {
-        if let Some(key) = span.only() {
-            return Ok(self.entry(key)?.into_iter().collect());
-        }
-        self.has_unguarded_reads = true;
-        let found = self.view.rows(span, usize::MAX, true)?;
-        for row in &found {
-            self.seen.entry(row.key.clone()).or_insert(Some(row.mod_revision));
-        }
-        let mut rows: BTreeMap<Bytes, KeyValue> =
-            found.into_iter().map(|row| (row.key.clone(), row)).collect();
-        for (key, changed) in self.changed.iter().filter(|(key, _)| span.holds(key)) {
-            match changed {
-                Some(row) => rows.insert(key.clone(), row.clone()),
-                None => rows.remove(key),
-            };
-        }
-        Ok(rows.into_values().collect())
-    }
-
-    fn compare(&mut self, compare: &Compare) -> Result<bool, Status> {
-        let span = Span::new(&compare.key, &compare.range_end)?;
-        let rows = self.rows(&span)?;
-        if rows.is_empty() {
-            // An absent key, and a range without keys, has no value and 0 for all numbers.
-            let is_value = compare.target() == compare::CompareTarget::Value;
-            return Ok(!is_value && holds(compare, &KeyValue::default()));
-        }
-        Ok(rows.iter().all(|row| holds(compare, row)))
-    }
-
-    fn put(&mut self, put: &PutRequest) -> Result<PutResponse, Status> {
+    async fn put(&mut self, put: &PutRequest) -> Result<PutResponse, Status> {
         if put.key.is_empty() {
             return Err(fault::no_key());
         }
@@ -216,25 +225,26 @@ impl<'a> Attempt<'a> {
         if put.ignore_lease && put.lease != 0 {
             return Err(fault::lease_provided());
         }
-        let mut before = None;
-        if put.prev_kv || put.ignore_value || put.ignore_lease {
-            before = self.entry(&put.key)?;
-        }
-        let kept = |is_kept: bool| {
-            if is_kept { before.clone().ok_or_else(fault::key_not_found).map(Some) } else { Ok(None) }
+        let keeps = put.ignore_value || put.ignore_lease;
+        let before = match self.changed.get(&put.key) {
+            _ if put.prev_kv => self.rows(Scan::new(KeyRange::only(put.key.clone()))).await?.pop(),
+            Some(changed) => changed.clone(),
+            None if self.is_single() && !keeps => None,
+            None => row(&**self.view, &put.key).await?,
         };
-        let value = kept(put.ignore_value)?.map_or_else(|| put.value.clone(), |row| row.value);
-        let lease = kept(put.ignore_lease)?.map_or(put.lease, |row| row.lease);
+        let (mut value, mut lease) = (put.value.clone(), put.lease);
+        if keeps {
+            let before = before.as_ref().ok_or_else(fault::key_not_found)?;
+            value = if put.ignore_value { before.value.clone() } else { value };
+            lease = if put.ignore_lease { before.lease } else { lease };
+            self.kept.push(put.key.clone());
+        }
         if lease != 0 {
             self.leased.push((put.key.clone(), lease));
         }
-        let known = match self.changed.get(&put.key) {
-            Some(changed) => changed.clone(),
-            None if self.is_single => None,
-            None => self.view.entry(&put.key)?,
-        };
-        let (create_revision, version) = known.map_or((OWN, 1), |row| (row.create_revision, row.version + 1));
-        self.batch.put(&put.key, &value);
+        let (create_revision, version) =
+            before.as_ref().map_or((OWN, 1), |row| (row.create_revision, row.version + 1));
+        self.batch.put_content(&put.key, value.clone(), Expiry::Never);
         self.has_writes = true;
         let row =
             KeyValue { key: put.key.clone(), value, create_revision, mod_revision: OWN, version, lease };
@@ -242,66 +252,26 @@ impl<'a> Attempt<'a> {
         Ok(PutResponse { header: None, prev_kv: before.filter(|_| put.prev_kv) })
     }
 
-    fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse, Status> {
-        let span = Span::new(&delete.key, &delete.range_end)?;
-        if self.is_single && !delete.prev_kv {
+    async fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse, Status> {
+        let range = range_of(&delete.key, &delete.range_end)?;
+        match single_key(&range) {
+            Some(key) => self.batch.delete(key),
+            None => self.batch.delete_range(range.clone()),
+        };
+        if self.is_single() && !delete.prev_kv {
             // The commit counts them, however many there are.
-            match span.only() {
-                Some(key) => self.batch.delete(key),
-                None => self.batch.delete_range(span.bounds()),
-            };
             self.has_writes = true;
             return Ok(DeleteRangeResponse { header: None, deleted: OWN, prev_kvs: Vec::new() });
         }
-        let rows = self.rows(&span)?;
-        let deleted = i64::try_from(rows.len()).unwrap_or(i64::MAX);
-        for row in &rows {
-            self.changed.insert(row.key.clone(), None);
-        }
-        match span.only() {
-            Some(key) => self.batch.delete(key),
-            // Keys that come in between are deleted as well.
-            None => self.batch.delete_range(span.bounds()),
-        };
+        let rows = self.rows(if delete.prev_kv { Scan::new(range) } else { Scan::keys(range) }).await?;
+        self.changed.extend(rows.iter().map(|row| (row.key.clone(), None)));
         self.has_writes |= !rows.is_empty();
+        let deleted = i64::try_from(rows.len()).unwrap_or(i64::MAX);
         Ok(DeleteRangeResponse {
             header: None,
             deleted,
             prev_kvs: if delete.prev_kv { rows } else { Vec::new() },
         })
-    }
-
-    /// Writes the changes; `None` if a key has changed meanwhile.
-    async fn commit(mut self, now: i64) -> Result<Option<Committed>, Status> {
-        if !self.has_writes {
-            return Ok(Some(Committed { revision: now, deleted: 0 }));
-        }
-        for (_, lease) in &self.leased {
-            if !self.view.has_lease(*lease)? {
-                return Err(fault::lease_not_found());
-            }
-        }
-        let mut batch = Batch::new();
-        for (key, seen) in &self.seen {
-            let expect = seen.map_or(Expect::Absent, |revision| Expect::Unmodified(sequence(revision)));
-            batch.require(key, expect);
-        }
-        if !self.leased.is_empty() {
-            leases::attach(&mut self.batch, &self.leased);
-        }
-        let write = pentad_client::wire::Write::from(batch);
-        let mut whole = pentad_client::wire::Write::from(self.batch);
-        whole.conditions.splice(0..0, write.conditions);
-        let request = pentad_client::wire::WriteRequest { write: Some(whole), request: None };
-        let answer =
-            pentad_client::Caller::call(self.guest, call::Kind::Write(request)).await.map_err(fault::of)?;
-        let pentad_client::wire::reply::Kind::Write(result) = answer else {
-            return Err(Status::internal("etcdserver: the node gave an answer of another kind"));
-        };
-        Ok(result.applied.then(|| Committed {
-            revision: result.sequence.map_or(now, revision),
-            deleted: i64::try_from(result.deleted).unwrap_or(i64::MAX),
-        }))
     }
 }
 
@@ -351,18 +321,18 @@ fn check(request: &TxnRequest) -> Result<(), Status> {
         collect(branch, &mut puts, &mut deletes)?;
         puts.sort_unstable();
         let is_twice = puts.windows(2).any(|pair| pair[0] == pair[1]);
-        if is_twice || puts.iter().any(|put| deletes.iter().any(|span| span.holds(put))) {
+        if is_twice || puts.iter().any(|put| deletes.iter().any(|range| range.holds(put))) {
             return Err(fault::duplicate_key());
         }
     }
     Ok(())
 }
 
-fn collect(branch: &[RequestOp], puts: &mut Vec<Bytes>, deletes: &mut Vec<Span>) -> Result<(), Status> {
+fn collect(branch: &[RequestOp], puts: &mut Vec<Bytes>, deletes: &mut Vec<KeyRange>) -> Result<(), Status> {
     for operation in branch {
         match &operation.request {
             Some(Op::RequestPut(put)) => puts.push(put.key.clone()),
-            Some(Op::RequestDeleteRange(delete)) => deletes.push(Span::new(&delete.key, &delete.range_end)?),
+            Some(Op::RequestDeleteRange(delete)) => deletes.push(range_of(&delete.key, &delete.range_end)?),
             Some(Op::RequestTxn(inner)) => {
                 check(inner)?;
                 collect(&inner.success, puts, deletes)?;
@@ -374,13 +344,13 @@ fn collect(branch: &[RequestOp], puts: &mut Vec<Bytes>, deletes: &mut Vec<Span>)
 }
 
 /// Fills in the revision and the count of the commit.
-fn settle(response: &mut TxnResponse, guest: &Guest, committed: Committed) {
-    let header = header(guest, committed.revision);
+fn settle(response: &mut TxnResponse, guest: &Guest, committed: i64, deleted: u64) {
+    let header = header(guest, committed);
     response.header.clone_from(&header);
     let known = |row: &mut KeyValue| {
         for revision in [&mut row.create_revision, &mut row.mod_revision] {
             if *revision == OWN {
-                *revision = committed.revision;
+                *revision = committed;
             }
         }
     };
@@ -397,11 +367,11 @@ fn settle(response: &mut TxnResponse, guest: &Guest, committed: Committed) {
             Some(Answer::ResponseDeleteRange(delete)) => {
                 delete.header.clone_from(&header);
                 if delete.deleted == OWN {
-                    delete.deleted = committed.deleted;
+                    delete.deleted = i64::try_from(deleted).unwrap_or(i64::MAX);
                 }
                 delete.prev_kvs.iter_mut().for_each(known);
             }
-            Some(Answer::ResponseTxn(inner)) => settle(inner, guest, committed),
+            Some(Answer::ResponseTxn(inner)) => settle(inner, guest, committed, deleted),
             None => {}
         }
     }

@@ -10,19 +10,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt as _};
-use pentad_client::FailureKind;
-use pentad_client::wire::{Change, WatchRequest as Wanted, watch_request::Filter, watch_response};
+use futures_util::{Stream, StreamExt as _, stream};
 use pentad_cluster_backend::Guest;
-use pentad_engine::Store;
+use pentad_keyspace::{self as keyspace, At, Change, Consistency, ErrorKind, KeyRange, Keyspace};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::fault;
-use crate::rows::{Span, View};
-use crate::session::{Session, header, header_now, replica, revision, sequence};
+use crate::ranges::{filter_of, range_of};
+use crate::rows::{row, view_at};
+use crate::session::{Session, header, header_now, revision, sequence};
 use crate::wire::event::EventType;
 use crate::wire::watch_create_request::FilterType;
 use crate::wire::watch_request::RequestUnion;
@@ -58,13 +57,18 @@ impl Watch for Session {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let guest = self.guest(&request).await?;
         let (messages, sent) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(listen(guest, request.into_inner(), messages));
+        tokio::spawn(listen(guest, Arc::clone(&self.unchecked), request.into_inner(), messages));
         Ok(Response::new(Box::pin(ReceiverStream::new(sent))))
     }
 }
 
 /// Follows the requests of a stream until the client ends it.
-async fn listen(guest: Guest, mut requests: Streaming<WatchRequest>, messages: Messages) {
+async fn listen(
+    guest: Guest,
+    unchecked: Arc<dyn Keyspace>,
+    mut requests: Streaming<WatchRequest>,
+    messages: Messages,
+) {
     let mut watches: HashMap<i64, Watching> = HashMap::new();
     let mut next_id = 0;
     while let Some(Ok(request)) = requests.next().await {
@@ -84,8 +88,15 @@ async fn listen(guest: Guest, mut requests: Streaming<WatchRequest>, messages: M
                 if let Entry::Vacant(place) = watches.entry(id) {
                     let sent = Arc::new(AtomicI64::new(0));
                     let (answered, answer) = oneshot::channel::<()>();
-                    let watch =
-                        watch(guest.clone(), id, create, Arc::clone(&sent), messages.clone(), answered);
+                    let watch = watch(
+                        guest.clone(),
+                        Arc::clone(&unchecked),
+                        id,
+                        create,
+                        Arc::clone(&sent),
+                        messages.clone(),
+                        answered,
+                    );
                     place.insert(Watching { task: tokio::spawn(watch), sent });
                     // Clients match the ids to their requests by the order of the answers.
                     drop(answer.await);
@@ -137,22 +148,24 @@ fn refused(guest: &Guest, watch_id: i64, why: &str) -> WatchResponse {
 /// Runs a watch. Drops `answered` when its first message is queued.
 async fn watch(
     guest: Guest,
+    unchecked: Arc<dyn Keyspace>,
     id: i64,
     create: WatchCreateRequest,
     sent: Arc<AtomicI64>,
     messages: Messages,
     answered: oneshot::Sender<()>,
 ) {
-    let span = match Span::new(&create.key, &create.range_end) {
-        Ok(span) => span,
+    let range = match range_of(&create.key, &create.range_end) {
+        Ok(range) => range,
         Err(status) => {
             drop(messages.send(Ok(refused(&guest, id, status.message()))).await);
             return;
         }
     };
     let mut unanswered = Some(answered);
-    let end =
-        Watcher { guest, id, create, span, sent: Arc::clone(&sent), messages }.run(&mut unanswered).await;
+    let end = Watcher { guest, unchecked, id, create, range, sent: Arc::clone(&sent), messages }
+        .run(&mut unanswered)
+        .await;
     // A watch that has ended does not hold back the progress of the stream.
     sent.store(i64::MAX, Ordering::Release);
     if let Some(last) = end {
@@ -164,9 +177,10 @@ async fn watch(
 /// One watch at work.
 struct Watcher {
     guest: Guest,
+    unchecked: Arc<dyn Keyspace>,
     id: i64,
     create: WatchCreateRequest,
-    span: Span,
+    range: KeyRange,
     sent: Arc<AtomicI64>,
     messages: Messages,
 }
@@ -179,23 +193,19 @@ impl Watcher {
         // A watch of a future revision begins with the next one, and skips the events that are too early.
         // Revision 1 has no commit.
         let from = Some(sequence(if (1..=now).contains(&first) { first.max(2) } else { now + 1 }));
-        let filter = match self.span.only() {
-            Some(key) => Some(Filter::Key(key.clone())),
-            None => Some(self.span.prefix()).filter(|prefix| !prefix.is_empty()).map(Filter::Prefix),
-        };
-        let mut wanted = Wanted { filter, from, previous: self.create.prev_kv, ..Wanted::default() };
-        let mut events = Vec::new();
+        let (filter, previous) = (filter_of(&self.range), self.create.prev_kv);
+        let mut wanted = keyspace::WatchRequest { filter, from, previous, skip_lost: false };
         loop {
-            let mut watching = match self.guest.watch("", wanted.clone()).await {
+            let mut watching = match self.guest.keyspace().watch(wanted.clone()).await {
                 Ok(watching) => watching,
-                Err(failure) if failure.kind() == FailureKind::Pruned => {
+                Err(error) if error.kind() == ErrorKind::NotRetained => {
                     if unanswered.is_some() && !self.send(self.created(now)).await {
                         return None;
                     }
                     return Some(self.compacted().await);
                 }
-                Err(failure) => {
-                    let refused = refused(&self.guest, self.id, fault::of(failure).message());
+                Err(error) => {
+                    let refused = refused(&self.guest, self.id, fault::of(error).message());
                     return Some((self.messages, refused));
                 }
             };
@@ -203,55 +213,38 @@ impl Watcher {
                 return None;
             }
             *unanswered = None;
-            while let Some(Ok(message)) = watching.next().await {
-                match message.event {
-                    Some(
-                        watch_response::Event::WatchingFrom(next) | watch_response::Event::ToldBefore(next),
-                    ) => {
-                        wanted.from = Some(next);
-                        self.sent.store(revision(next.saturating_sub(1)), Ordering::Release);
-                        if self.create.progress_notify
-                            && !self.send(self.response(revision(next.saturating_sub(1)))).await
-                        {
-                            return None;
-                        }
+            let begun = Ok(keyspace::Event::Progress(watching.resume_at()));
+            let mut reported = stream::iter([begun]).chain(&mut watching);
+            while let Some(event) = reported.next().await {
+                let is_progress = matches!(event, Ok(keyspace::Event::Progress(_)));
+                let (at, events) = match event {
+                    Ok(keyspace::Event::Progress(next)) => (revision(next.saturating_sub(1)), Vec::new()),
+                    Ok(keyspace::Event::Commit(commit)) if revision(commit.sequence) < first => {
+                        (revision(commit.sequence), Vec::new())
                     }
-                    Some(watch_response::Event::ResumeAt(_)) => return Some(self.compacted().await),
-                    Some(watch_response::Event::Commit(commit)) => {
+                    Ok(keyspace::Event::Commit(commit)) => {
                         let at = revision(commit.sequence);
-                        if at >= first {
-                            match self.events(at, commit.changes).await {
-                                Ok(more) => events.extend(more),
-                                Err(_) => return Some(self.compacted().await),
-                            }
-                        }
-                        if commit.is_continued {
-                            continue;
-                        }
-                        wanted.from = Some(commit.sequence + 1);
-                        let events = std::mem::take(&mut events);
-                        if !events.is_empty()
-                            && !self.send(WatchResponse { events, ..self.response(at) }).await
-                        {
-                            return None;
-                        }
-                        self.sent.store(at, Ordering::Release);
+                        let Ok(events) = self.events(at, commit.changes).await else {
+                            return Some(self.compacted().await);
+                        };
+                        (at, events)
                     }
-                    Some(watch_response::Event::Expired(expired)) => {
-                        let at = revision(expired.sequence);
-                        let events = self.wanted(EventType::Delete).then(|| deleted(expired.key, at, None));
-                        let events: Vec<_> = events.into_iter().filter(|event| self.holds(event)).collect();
-                        if !events.is_empty()
-                            && !self.send(WatchResponse { events, ..self.response(at) }).await
-                        {
-                            return None;
-                        }
+                    Ok(keyspace::Event::Expired { key, sequence, .. }) => {
+                        let is_wanted = self.wanted(EventType::Delete) && self.range.holds(&key);
+                        let at = revision(sequence);
+                        (at, Vec::from_iter(is_wanted.then(|| deleted(key, at, None))))
                     }
-                    None => {}
+                    Err(error) if error.kind() != ErrorKind::NotRetained => break,
+                    Ok(keyspace::Event::Lost(_)) | Err(_) => return Some(self.compacted().await),
+                };
+                let is_sent = !events.is_empty() || (is_progress && self.create.progress_notify);
+                if is_sent && !self.send(WatchResponse { events, ..self.response(at) }).await {
+                    return None;
                 }
+                self.sent.fetch_max(at, Ordering::Release);
             }
             // The node has put a new store in the place of its old one, or is about to end. The watch goes on where it was.
-            events.clear();
+            wanted.from = Some(watching.resume_at());
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
     }
@@ -270,9 +263,9 @@ impl Watcher {
 
     /// Reports that the history does not reach back to where the watch is.
     async fn compacted(self) -> (Messages, WatchResponse) {
-        let store = replica(&self.guest).await.ok();
+        let status = self.unchecked.status(Consistency::Eventual).await.ok();
         let now = self.guest.status().applied_sequence;
-        let oldest = store.and_then(|store| store.oldest_batch()).map_or(now, |oldest| oldest.0);
+        let oldest = status.and_then(|status| status.oldest_commit).unwrap_or(now);
         let compact_revision = revision(oldest);
         let response = WatchResponse { canceled: true, compact_revision, ..self.response(compact_revision) };
         (self.messages, response)
@@ -286,23 +279,18 @@ impl Watcher {
         !self.create.filters.contains(&refused.into())
     }
 
-    fn holds(&self, event: &Event) -> bool {
-        event.kv.as_ref().is_some_and(|row| self.span.holds(&row.key))
-    }
-
     /// The events of a revision, with the revisions and the lease of each key.
     async fn events(&self, at: i64, changes: Vec<Change>) -> Result<Vec<Event>, Status> {
-        let store = replica(&self.guest).await?;
         let mut events = Vec::with_capacity(changes.len());
-        for change in changes.into_iter().filter(|change| self.span.holds(&change.key)) {
+        for change in changes.into_iter().filter(|change| self.range.holds(&change.key)) {
             let before = match change.previous {
-                Some(value) => Some(described(&store, at - 1, &change.key, value)?),
+                Some(value) => Some(described(&*self.unchecked, at - 1, &change.key, value).await?),
                 None => None,
             };
             let event = match change.value {
                 Some(value) if self.wanted(EventType::Put) => Event {
                     r#type: EventType::Put.into(),
-                    kv: Some(described(&store, at, &change.key, value)?),
+                    kv: Some(described(&*self.unchecked, at, &change.key, value).await?),
                     prev_kv: before,
                 },
                 None if self.wanted(EventType::Delete) => deleted(change.key, at, before),
@@ -320,11 +308,12 @@ fn deleted(key: Bytes, at: i64, prev_kv: Option<KeyValue>) -> Event {
 }
 
 /// The row of a key at a revision.
-fn described(store: &Store, at: i64, key: &Bytes, value: Bytes) -> Result<KeyValue, Status> {
+async fn described(keyspace: &dyn Keyspace, at: i64, key: &Bytes, value: Bytes) -> Result<KeyValue, Status> {
     // Mostly nothing has happened to it since.
-    let row = match View::now(store)?.entry(key)? {
+    let present = keyspace.view(At::Now(Consistency::Eventual)).await.map_err(fault::of)?;
+    let row = match row(&*present, key).await? {
         Some(row) if row.mod_revision <= at => Some(row),
-        _ => View::at(store, at)?.entry(key)?,
+        _ => row(&*view_at(keyspace, &present, at).await?, key).await?,
     };
     Ok(row.unwrap_or(KeyValue {
         key: key.clone(),

@@ -40,7 +40,7 @@ async fn keys_have_the_revisions_that_made_and_changed_them() {
     served.node.shutdown().await;
 }
 
-fn unchanged_since(key: &str, revision: i64) -> Compare {
+pub(crate) fn unchanged_since(key: &str, revision: i64) -> Compare {
     Compare {
         target: CompareTarget::Mod.into(),
         key: key.to_owned().into(),
@@ -49,7 +49,7 @@ fn unchanged_since(key: &str, revision: i64) -> Compare {
     }
 }
 
-fn operation(request: Request) -> RequestOp {
+pub(crate) fn operation(request: Request) -> RequestOp {
     RequestOp { request: Some(request) }
 }
 

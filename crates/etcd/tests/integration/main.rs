@@ -2,5 +2,6 @@
 
 mod beside_etcd;
 mod calls;
+mod contention;
 mod support;
 mod views;
