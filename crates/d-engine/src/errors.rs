@@ -32,7 +32,8 @@ fn is_denied(failure: &Failure) -> bool {
 
 /// Puts a failure into a response, unless a status expresses it better.
 #[expect(clippy::result_large_err, reason = "every call of a node has this error type")]
-pub(crate) fn in_response(failure: Failure) -> Result<ClientResponse, Failure> {
+pub(crate) fn in_response(failure: impl Into<Failure>) -> Result<ClientResponse, Failure> {
+    let failure = failure.into();
     if understood_code(&failure).is_some() || failure.code == i32::from(ErrorCode::Success) {
         return Err(failure);
     }

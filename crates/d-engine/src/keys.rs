@@ -1,55 +1,66 @@
-//! Writes, reads and scans, as calls of a node.
+//! Writes, reads and scans.
 
 use std::time::Duration;
 
-use pentad_client::{Batch, Caller, Consistency, Expiry, Failure, Keys, MESSAGE_BYTES_MAX};
+use futures_util::TryStreamExt as _;
+use pentad_keyspace::{
+    Batch, Consistency, Error, ErrorKind, Expect, Expiry, KeyRange, Keyspace, Lookup, Result, Row, Scan,
+};
 
 use crate::wire::client_response::Success;
 use crate::wire::write_command::Operation;
 use crate::wire::{
-    ClientResponse, Entry, Policy, ReadRequest, ReadResults, ScanRequest, ScanResponse, WriteRequest,
-    WriteResult,
+    ClientResponse, Entry, Policy, ReadRequest, ReadResults, ScanResponse, WriteRequest, WriteResult,
 };
 
-pub(crate) async fn write(caller: impl Caller, request: WriteRequest) -> Result<ClientResponse, Failure> {
-    let mut batch = Batch::new();
-    match request.command.and_then(|command| command.operation) {
-        Some(Operation::Insert(insert)) => {
-            let expiry = match insert.ttl_secs {
-                0 => Expiry::Never,
-                secs => Expiry::After(Duration::from_secs(secs)),
-            };
-            batch.put_expiring(insert.key, insert.value, expiry);
+pub(crate) async fn write(keyspace: &dyn Keyspace, request: WriteRequest) -> Result<ClientResponse> {
+    let (mut batch, mut commands) = (Batch::new(), vec![request.command.unwrap_or_default()]);
+    while let Some(command) = commands.pop() {
+        let unknown = || Error::new(ErrorKind::InvalidInput, "the write has an operation of no known kind");
+        match command.operation.ok_or_else(unknown)? {
+            Operation::Insert(put) => {
+                let time_to_live = (put.ttl_secs > 0).then(|| Duration::from_secs(put.ttl_secs).into());
+                batch.put_content(put.key, put.value, time_to_live.unwrap_or(Expiry::Never));
+            }
+            Operation::Delete(delete) => _ = batch.delete(delete.key),
+            Operation::CompareAndSwap(swap) => {
+                batch.when(&swap.key, swap.expected_value.map_or(Expect::Absent, Expect::Value));
+                batch.put(swap.key, swap.new_value);
+            }
+            Operation::Batch(more) => commands.extend(more.ops.into_iter().rev()),
         }
-        Some(Operation::Delete(delete)) => {
-            batch.delete(delete.key);
-        }
-        Some(Operation::CompareAndSwap(swap)) => {
-            batch = Batch::swapping(&swap.key, swap.expected_value.as_deref(), &swap.new_value);
-        }
-        None => return Err(Failure::invalid("the write is no insert, delete or compare-and-swap")),
     }
-    let succeeded = Keys::new(caller).commit(batch).await?.applied;
-    Ok(success(Success::WriteResult(WriteResult { succeeded })))
+    Ok(success(Success::WriteResult(WriteResult { succeeded: keyspace.commit(batch).await?.applied })))
 }
 
-pub(crate) async fn read(caller: impl Caller, request: ReadRequest) -> Result<ClientResponse, Failure> {
+pub(crate) async fn read(keyspace: &dyn Keyspace, request: ReadRequest) -> Result<ClientResponse> {
     let consistency = match request.consistency_policy.map(Policy::try_from) {
         Some(Ok(Policy::Lease)) => Consistency::Lease,
         Some(Ok(Policy::Eventual)) => Consistency::Eventual,
         // The strongest level also satisfies a policy of a later version.
         Some(Ok(Policy::Linearizable) | Err(_)) | None => Consistency::Linearizable,
     };
-    let values = Keys::new(caller).reading(consistency).get_many(request.keys.clone()).await?;
+    let lookups = Vec::from_iter(request.keys.iter().map(|key| Lookup::Key(key)));
+    let values = keyspace.get_many(&lookups, consistency).await?;
     let found =
         request.keys.into_iter().zip(values).filter_map(|(key, value)| Some(Entry { key, value: value? }));
     Ok(success(Success::ReadData(ReadResults { results: found.collect() })))
 }
 
-pub(crate) async fn scan(caller: impl Caller, request: ScanRequest) -> Result<ScanResponse, Failure> {
-    let scan = Keys::new(caller).scan_prefix(&request.prefix, MESSAGE_BYTES_MAX).await?;
-    let entries = scan.entries.into_iter().map(|(key, value)| Entry { key, value }).collect();
-    Ok(ScanResponse { entries, revision: scan.revision })
+pub(crate) async fn scan(keyspace: &dyn Keyspace, prefix: &[u8], bytes_max: usize) -> Result<ScanResponse> {
+    let scan = Scan::new(KeyRange::prefix(prefix));
+    let (revision, mut rows) = keyspace.scan(scan, Consistency::Linearizable).await?;
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    while let Some((key, value)) = rows.try_next().await?.map(Row::into_pair) {
+        bytes += key.len() + value.len();
+        if bytes > bytes_max {
+            let text = format!("the scan exceeds the limit of {bytes_max} bytes: use a longer prefix");
+            return Err(Error::new(ErrorKind::LimitExceeded, text));
+        }
+        entries.push(Entry { key, value });
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(ScanResponse { entries, revision })
 }
 
 fn success(success: Success) -> ClientResponse {
@@ -58,7 +69,7 @@ fn success(success: Success) -> ClientResponse {
 
 #[cfg(test)]
 mod tests {
-    use pentad_client::{ClientApi as _, FailureKind, PAGE_BYTES_MAX};
+    use pentad_client::{ClientApi as _, Keys, PAGE_BYTES_MAX};
     use pentad_cluster_backend::Node;
 
     use super::*;
@@ -73,7 +84,8 @@ mod tests {
 
     async fn succeeds(node: &Node, operation: Operation) -> bool {
         let request = WriteRequest { command: Some(WriteCommand { operation: Some(operation) }) };
-        write(node, request).await.unwrap() == success(Success::WriteResult(WriteResult { succeeded: true }))
+        write(&*node.keyspace(), request).await.unwrap()
+            == success(Success::WriteResult(WriteResult { succeeded: true }))
     }
 
     #[tokio::test]
@@ -89,11 +101,17 @@ mod tests {
         }
         let request = ReadRequest { keys: vec!["missing".into(), "k".into()], consistency_policy: None };
         let results = vec![Entry { key: "k".into(), value: "v".into() }];
-        assert_eq!(read(&node, request).await, Ok(success(Success::ReadData(ReadResults { results }))));
         assert_eq!(
-            write(&node, WriteRequest::default()).await.unwrap_err().kind(),
-            FailureKind::InvalidInput
+            read(&*node.keyspace(), request).await.unwrap(),
+            success(Success::ReadData(ReadResults { results }))
         );
+        let refusal = write(&*node.keyspace(), WriteRequest::default()).await.unwrap_err();
+        assert_eq!(refusal.kind(), ErrorKind::InvalidInput);
+        // A batch as d-engine encodes it: it inserts `n` and deletes `k`.
+        let batch = b"\x12\x13\x22\x11\x0a\x08\x0a\x06\x0a\x01n\x12\x01v\x0a\x05\x12\x03\x0a\x01k";
+        write(&*node.keyspace(), prost::Message::decode(&batch[..]).unwrap()).await.unwrap();
+        let left = node.scan_prefix("").await.unwrap();
+        assert_eq!((left.entries, left.revision), (vec![("n".into(), "v".into())], 3));
     }
 
     #[tokio::test]
@@ -102,11 +120,11 @@ mod tests {
         for key in ["a/3", "a/1", "b", "a/2"] {
             node.put(key, vec![7; PAGE_BYTES_MAX / 2]).await.unwrap();
         }
-        let found = scan(&node, ScanRequest { prefix: "a/".into() }).await.unwrap();
+        let found = scan(&*node.keyspace(), b"a/", usize::MAX).await.unwrap();
         assert_eq!(found.entries.iter().map(|entry| &entry.key).collect::<Vec<_>>(), ["a/1", "a/2", "a/3"]);
         assert_eq!(found.revision, 4);
         assert_eq!(node.scan_prefix("").await.unwrap().entries.len(), 4);
-        let refusal = Keys::new(&node).scan_prefix(b"a/", PAGE_BYTES_MAX).await.unwrap_err();
-        assert_eq!(refusal.kind(), FailureKind::LimitExceeded);
+        let refusal = scan(&*node.keyspace(), b"a/", PAGE_BYTES_MAX).await.unwrap_err();
+        assert_eq!(refusal.kind(), ErrorKind::LimitExceeded);
     }
 }

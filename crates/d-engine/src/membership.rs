@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use pentad_client::wire::{MemberStatus, MembersResponse};
-use pentad_client::{Caller as _, Failure, Keys};
+use pentad_client::{Caller as _, Failure};
 use pentad_cluster_backend::{Gateway, Guest};
+use pentad_keyspace::At;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -59,9 +60,9 @@ impl Membership {
     /// The members, all at `address`. A node that is cut off names no leader, so that the client tries its
     /// next endpoint.
     pub(crate) async fn metadata(&self, guest: &Guest, address: &str) -> Result<ClusterMembership, Failure> {
-        let keys = Keys::new(guest);
+        let keys = guest.keyspace();
         let (confirmation, observation) =
-            tokio::join!(timeout(CONFIRMATION_MAX, keys.extent()), self.observe(guest, Duration::ZERO));
+            tokio::join!(timeout(CONFIRMATION_MAX, keys.view(At::NOW)), self.observe(guest, Duration::ZERO));
         let Observation { response, snapshot, .. } = observation?;
         let nodes = response.members.iter().map(|member| NodeMeta {
             id: member.id,

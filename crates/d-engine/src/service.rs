@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use hyper::Uri;
-use pentad_client::Failure;
+use pentad_client::{Failure, MESSAGE_BYTES_MAX};
 use pentad_cluster_backend::{Gateway, Guest};
 use tonic::{Request, Response, Status};
 
@@ -36,10 +36,8 @@ impl Service {
     async fn admit<T>(&self, request: &Request<T>) -> Result<(Guest, String), Status> {
         let address =
             dialled(request).ok_or_else(|| Status::invalid_argument("the request has no :authority"))?;
-        match self.gateway.admit(token(request)).await {
-            Ok(guest) => Ok((guest, address)),
-            Err(failure) => Err(errors::status(failure, &address)),
-        }
+        let guest = self.gateway.admit(token(request)).await;
+        Ok((guest.map_err(|failure| errors::status(failure, &address))?, address))
     }
 }
 
@@ -55,15 +53,15 @@ fn dialled<T>(request: &Request<T>) -> Option<String> {
     Some(format!("{scheme}{}", uri.authority()?))
 }
 
-fn answer<T>(result: Result<T, Failure>, address: &str) -> Answer<T> {
-    result.map(Response::new).map_err(|failure| errors::status(failure, address))
+fn answer<T>(result: Result<T, impl Into<Failure>>, address: &str) -> Answer<T> {
+    result.map(Response::new).map_err(|error| errors::status(error.into(), address))
 }
 
 fn messages<T>(
-    stream: impl Stream<Item = Result<T, Failure>> + Send + 'static,
+    stream: impl Stream<Item = Result<T, impl Into<Failure>>> + Send + 'static,
     address: String,
 ) -> Messages<T> {
-    stream.map_err(move |failure| errors::status(failure, &address)).boxed()
+    stream.map_err(move |error| errors::status(error.into(), &address)).boxed()
 }
 
 #[tonic::async_trait]
@@ -73,22 +71,24 @@ impl RaftClientService for Service {
 
     async fn handle_client_write(&self, request: Request<WriteRequest>) -> Answer<ClientResponse> {
         let (guest, address) = self.admit(&request).await?;
-        answer(keys::write(guest, request.into_inner()).await.or_else(errors::in_response), &address)
+        let written = keys::write(&*guest.keyspace(), request.into_inner()).await;
+        answer(written.or_else(errors::in_response), &address)
     }
 
     async fn handle_client_read(&self, request: Request<ReadRequest>) -> Answer<ClientResponse> {
         let (guest, address) = self.admit(&request).await?;
-        answer(keys::read(guest, request.into_inner()).await.or_else(errors::in_response), &address)
+        let read = keys::read(&*guest.keyspace(), request.into_inner()).await;
+        answer(read.or_else(errors::in_response), &address)
     }
 
     async fn handle_client_scan(&self, request: Request<ScanRequest>) -> Answer<ScanResponse> {
         let (guest, address) = self.admit(&request).await?;
-        answer(keys::scan(guest, request.into_inner()).await, &address)
+        answer(keys::scan(&*guest.keyspace(), &request.get_ref().prefix, MESSAGE_BYTES_MAX).await, &address)
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Answer<Self::WatchStream> {
         let (guest, address) = self.admit(&request).await?;
-        let events = watch::start(guest, request.into_inner()).await;
+        let events = watch::start(&*guest.keyspace(), request.into_inner()).await;
         answer(events.map(|events| messages(events, address.clone())), &address)
     }
 

@@ -5,11 +5,9 @@
 
 use std::time::Duration;
 
-use futures_util::stream::{self, BoxStream};
-use futures_util::{StreamExt as _, TryStreamExt as _};
-use pentad_client::wire::{self as native, watch_request::Filter, watch_response::Event};
-use pentad_client::{Bytes, ErrorCode, Failure};
-use pentad_cluster_backend::Guest;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pentad_client::ErrorCode;
+use pentad_keyspace::{self as keyspace, Bytes, Change, Event, Items, Keyspace, Result, WatchFilter};
 use tokio::time::Instant;
 
 use crate::wire::{EventType, WatchRequest, WatchResponse};
@@ -17,59 +15,39 @@ use crate::wire::{EventType, WatchRequest, WatchResponse};
 /// The least time between two `PROGRESS` events, as in d-engine.
 const HEARTBEAT: Duration = Duration::from_secs(30);
 
-type Events<T> = BoxStream<'static, Result<T, Failure>>;
-
 /// Starts a watch. It reports every commit after this call has returned.
-pub(crate) async fn start(guest: Guest, request: WatchRequest) -> Result<Events<WatchResponse>, Failure> {
+pub(crate) async fn start(keyspace: &dyn Keyspace, request: WatchRequest) -> Result<Items<WatchResponse>> {
     let WatchRequest { key, prefix, prev_kv } = request;
-    let filter = if prefix { Filter::Prefix(key.clone()) } else { Filter::Key(key.clone()) };
-    let request = native::WatchRequest { filter: Some(filter), previous: prev_kv, ..Default::default() };
-    let events = guest.watch("", request).await?.boxed();
-    Ok(Watch { key, events, heartbeat: Instant::now() + HEARTBEAT }.into_stream())
+    let filter = if prefix { WatchFilter::prefix(&key) } else { WatchFilter::key(&key) };
+    let request = keyspace::WatchRequest { filter, from: None, previous: prev_kv, skip_lost: true };
+    Ok(translate(key, keyspace.watch(request).await?.boxed(), Instant::now() + HEARTBEAT))
 }
 
-struct Watch {
-    key: Bytes,
-    events: Events<native::WatchResponse>,
-    /// The earliest time for the next `PROGRESS` event.
-    heartbeat: Instant,
-}
-
-impl Watch {
-    fn into_stream(self) -> Events<WatchResponse> {
-        let groups = stream::try_unfold(self, |mut watch| async move {
-            let Some(response) = watch.events.try_next().await? else { return Ok::<_, Failure>(None) };
-            let responses = response.event.map(|event| watch.translate(event)).unwrap_or_default();
-            Ok(Some((stream::iter(responses).map(Ok), watch)))
-        });
-        groups.try_flatten().boxed()
-    }
-
-    fn translate(&mut self, event: Event) -> Vec<WatchResponse> {
-        match event {
-            Event::Commit(commit) => {
-                commit.changes.into_iter().map(|change| changed(change, commit.sequence)).collect()
-            }
-            Event::ResumeAt(_) => {
-                self.events = stream::empty().boxed();
+/// `heartbeat` is the earliest time for the next `PROGRESS` event.
+fn translate(key: Bytes, events: Items<Event>, heartbeat: Instant) -> Items<WatchResponse> {
+    let groups = stream::try_unfold((key, events, heartbeat), async |(key, mut events, mut heartbeat)| {
+        let Some(event) = events.try_next().await? else { return Result::<_>::Ok(None) };
+        let notice = |kind| WatchResponse { key: key.clone(), event_type: kind, ..WatchResponse::default() };
+        let responses = match event {
+            Event::Commit(it) => it.changes.into_iter().map(|change| changed(change, it.sequence)).collect(),
+            Event::Lost(_) => {
+                events = stream::empty().boxed();
                 let error = ErrorCode::WatchBufferOverflow.into();
-                vec![WatchResponse { error, ..self.notice(EventType::Canceled) }]
+                vec![WatchResponse { error, ..notice(EventType::Canceled.into()) }]
             }
-            Event::ToldBefore(next) if Instant::now() >= self.heartbeat => {
-                self.heartbeat = Instant::now() + HEARTBEAT;
-                vec![WatchResponse { revision: next.saturating_sub(1), ..self.notice(EventType::Progress) }]
+            Event::Progress(next) if Instant::now() >= heartbeat => {
+                heartbeat = Instant::now() + HEARTBEAT;
+                vec![WatchResponse { revision: next.saturating_sub(1), ..notice(EventType::Progress.into()) }]
             }
             // The protocol has no event for an expiry: `DELETE` means an explicit delete.
-            Event::Expired(_) | Event::ToldBefore(_) | Event::WatchingFrom(_) => Vec::new(),
-        }
-    }
-
-    fn notice(&self, kind: EventType) -> WatchResponse {
-        WatchResponse { key: self.key.clone(), event_type: kind.into(), ..WatchResponse::default() }
-    }
+            Event::Expired { .. } | Event::Progress(_) => Vec::new(),
+        };
+        Ok(Some((stream::iter(responses).map(Ok), (key, events, heartbeat))))
+    });
+    groups.try_flatten().boxed()
 }
 
-fn changed(change: native::Change, revision: u64) -> WatchResponse {
+fn changed(change: Change, revision: u64) -> WatchResponse {
     let kind = if change.value.is_some() { EventType::Put } else { EventType::Delete };
     WatchResponse {
         key: change.key,
@@ -87,14 +65,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_gap_cancels_the_watch() {
-        let delete = |sequence| {
-            let changes = vec![native::Change::default()];
-            Event::Commit(native::WatchedCommit { sequence, changes, ..Default::default() })
-        };
-        let events = [Event::WatchingFrom(1), delete(1), Event::ToldBefore(3), Event::ResumeAt(9), delete(9)];
-        let events =
-            stream::iter(events).map(|event| native::WatchResponse { event: Some(event) }).map(Ok).boxed();
-        let sent = Watch { key: Bytes::new(), events, heartbeat: Instant::now() }.into_stream();
+        let change = Change { key: Bytes::new(), value: None, deadline: None, previous: None };
+        let delete =
+            |sequence| Event::Commit(keyspace::Commit { sequence, time: 0, changes: vec![change.clone()] });
+        let events = stream::iter([delete(1), Event::Progress(3), Event::Lost(9), delete(9)]).map(Ok).boxed();
+        let sent = translate(Bytes::new(), events, Instant::now());
         let sent = sent.map_ok(|event| (event.event_type(), event.revision, event.error));
         assert_eq!(
             sent.try_collect::<Vec<_>>().await.unwrap(),

@@ -85,6 +85,24 @@ impl From<Failure> for pentad_keyspace::Error {
     }
 }
 
+impl From<pentad_keyspace::Error> for Failure {
+    /// The failure behind the error, or else one with its message and its `ClientApi` code.
+    fn from(error: pentad_keyspace::Error) -> Self {
+        if let Some(failure) = error.cause::<Self>() {
+            return failure.clone();
+        }
+        let kind = match error.kind() {
+            ErrorKind::InvalidInput => FailureKind::InvalidInput,
+            ErrorKind::LimitExceeded => FailureKind::LimitExceeded,
+            ErrorKind::Closed => FailureKind::Stopped,
+            _ => FailureKind::Unspecified,
+        };
+        let failure =
+            Self { outcome_unknown: error.is_outcome_unknown(), ..Self::new(kind, error.to_string()) };
+        failure.with_code(ClientApiError::from(error).code())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
