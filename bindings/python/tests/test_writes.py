@@ -117,17 +117,17 @@ def test_transact_repeats_its_function_until_no_commit_interferes(db: pentad.Sto
     assert db["a"] == b"21"
 
 
-def test_a_transaction_reads_ranges(local: pentad.Store) -> None:
-    local.update({"a": b"1", "b": b"2", "c": b"3"})
-    with local.transaction() as transaction:
+def test_a_transaction_reads_ranges(db: pentad.Store) -> None:
+    db.update({"a": b"1", "b": b"2", "c": b"3"})
+    with db.transaction() as transaction:
         transaction.delete("a")
         transaction["bb"] = b"new"
         assert list(transaction["a":"c"]) == [(b"b", b"2"), (b"bb", b"new")]
         assert list(transaction.prefix("b")) == [(b"b", b"2"), (b"bb", b"new")]
-    with pytest.raises(pentad.ConflictError), local.transaction() as transaction:
+    with pytest.raises(pentad.ConflictError), db.transaction() as transaction:
         list(transaction.range())
         transaction["sum"] = b"6"
-        local["d"] = b"4"
+        db["d"] = b"4"
 
 
 def test_transact_loses_no_update_of_a_hot_key(db: pentad.Store) -> None:
