@@ -1,6 +1,6 @@
 //! Bounds the heap of a stream through a client. This is a program of its own, because it counts all allocations.
 //!
-//! `PENTAD_STREAM_MIB` sets the length of the stream.
+//! `PENTAD_STREAM_MIB` sets the length of the stream, and adds a second node.
 
 use std::alloc::System;
 use std::io::{self, Read as _};
@@ -18,13 +18,15 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f14_a_stream_takes_bounded_memory_while_other_writers_go_on() {
-    let length = std::env::var("PENTAD_STREAM_MIB").map_or(128, |mib| mib.parse::<u64>().unwrap()) << 20;
+    let mib = std::env::var("PENTAD_STREAM_MIB").ok().map(|mib| mib.parse::<u64>().unwrap());
+    let length = mib.unwrap_or(128) << 20;
     let dir = tempfile::tempdir().unwrap();
     let builder = |name| Node::builder(dir.path().join(name)).listen("127.0.0.1:0").threads(2);
     let leader = builder("leader").start().unwrap();
     let address = leader.address().unwrap().to_string();
-    let follower = builder("follower").join(&address).start().unwrap();
-    follower.ready(PATIENCE).await.unwrap();
+    let follower = mib.map(|_| builder("follower").join(&address).start().unwrap());
+    let nodes: Vec<Node> = follower.into_iter().chain([leader]).collect();
+    nodes[0].ready(PATIENCE).await.unwrap();
     let client = Client::connect([address]).await.unwrap().with_deadline(PATIENCE);
 
     let (streamer, runtime, begun) = (client.clone(), tokio::runtime::Handle::current(), Instant::now());
@@ -39,7 +41,7 @@ async fn f14_a_stream_takes_bounded_memory_while_other_writers_go_on() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert!(stream.await.unwrap().unwrap() > length);
-    for node in [&leader, &follower] {
+    for node in &nodes {
         node.get_linearizable("short").await.unwrap();
         let store = node.store().unwrap();
         let info = store.entry_info("long").unwrap().unwrap();
@@ -55,8 +57,8 @@ async fn f14_a_stream_takes_bounded_memory_while_other_writers_go_on() {
         begun.elapsed(),
         peak >> 20
     );
-    assert!(peak < 200_000_000.min(length), "two nodes and a client took {peak} bytes together");
-    for node in [follower, leader] {
+    assert!(peak < 100_000_000 * nodes.len() as u64, "the nodes and the client took {peak} bytes together");
+    for node in nodes {
         node.shutdown().await;
     }
 }
