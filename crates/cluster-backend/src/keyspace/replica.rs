@@ -85,8 +85,10 @@ impl Keyspace for Replica {
     }
 
     async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
-        let lookup = self.host.admit_info(&self.name, lookup)?;
-        let info = async { self.directory(consistency).await?.info(lookup, consistency).await };
+        self.host.admit_namespace(&self.name)?;
+        let info = async {
+            ReplicaView::open(&self.host, &self.name, At::Now(consistency)).await?.info(lookup).await
+        };
         self.host.measured(call::Kind::Describe(Default::default()), info).await
     }
 

@@ -40,7 +40,7 @@ async fn start() -> (tempfile::TempDir, Node) {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::builder(dir.path().join("node")).threads(1).start().unwrap();
     let mut batch = Batch::new();
-    batch.put("shop/a", "1").put("secret", "2");
+    batch.put("shop/a", "1").put("secret", "2").put_hashed(key_hash(b"shop/h"), vec![3]);
     node.keyspace().commit(batch).await.unwrap();
     (dir, node)
 }
@@ -68,6 +68,7 @@ async fn f24_every_read_of_a_view_is_checked_against_the_token() {
     let keyspace = Replica::new(host, None);
     let view = keyspace.view(At::NOW).await.unwrap();
     assert_eq!(view.get(Lookup::KeyOrHash(b"shop/a")).await.unwrap().unwrap(), "1");
+    assert_eq!(view.get(Lookup::KeyOrHash(b"shop/h")).await.unwrap(), None, "it may be the entry of any key");
     assert_eq!(view.estimate(KeyRange::prefix("shop/")).await.unwrap().bytes, 7);
     assert_eq!(keyspace.status(Default::default()).await.unwrap().entries, 1);
     for lookup in [Lookup::Key(b"secret"), Lookup::KeyOrHash(b"secret"), Lookup::Hash(key_hash(b"shop/a"))] {

@@ -18,6 +18,7 @@ use pentad_local_backend::DirectoryView;
 use super::host::Host;
 use super::replica::Replica;
 use crate::access::Access;
+use crate::raft::{offset_of, offset_of_commits};
 use crate::requests::{failure_of, keyspace, no_namespace};
 
 /// The token of a listing is checked again after this many rows.
@@ -32,6 +33,8 @@ pub(super) struct ReplicaView {
     /// The store of the snapshot. A snapshot from the leader may replace it in the replica.
     store: Arc<Store>,
     view: DirectoryView,
+    /// Whether the view checks nothing, but serves a token that does not cover all keys.
+    hides_offsets: bool,
 }
 
 impl ReplicaView {
@@ -83,7 +86,7 @@ impl ReplicaView {
     ) -> Result<Self, Failure> {
         let store = host.store(consistency).await?;
         let view = DirectoryView(take(&keyspace(&store, name)?)?);
-        Ok(Self { host: Arc::clone(host), name: name.to_owned(), store, view })
+        Ok(Self { host: Arc::clone(host), name: name.to_owned(), store, view, hides_offsets: false })
     }
 
     /// The same view of the namespace `name`, without a check of the token.
@@ -94,7 +97,7 @@ impl ReplicaView {
         let store = self.host.shared.group()?.view().store();
         let found = self.current()?.0.in_namespace(name).map_err(|error| failure_of(&error))?;
         let view = DirectoryView(found.ok_or_else(|| no_namespace(name))?);
-        Ok(Self { host: Arc::clone(&self.host), name: name.to_owned(), store, view })
+        Ok(Self { name: name.to_owned(), store, view, ..self.clone() })
     }
 
     /// The present keyspace, with the rights of this view.
@@ -122,7 +125,19 @@ impl ReplicaView {
     }
 
     fn unchecked(&self) -> Self {
-        Self { host: Arc::new(Host { access: Access::Full, ..Host::clone(&self.host) }), ..self.clone() }
+        let host = Arc::new(Host { access: Access::Full, ..Host::clone(&self.host) });
+        Self { host, hides_offsets: !self.host.access.covers_all_keys(), ..self.clone() }
+    }
+
+    /// Replaces the offset in the log of this replica by the one that all nodes share.
+    fn with_offset(&self, info: Info) -> Result<Info> {
+        let offset = if self.hides_offsets || !self.host.access.covers_all_keys() {
+            offset_of_commits(info.sequence.saturating_sub(1))
+        } else {
+            let store = self.host.shared.group().map_err(Failure::from)?.view().store();
+            offset_of(&store, info.sequence).map_err(|error| failure_of(&error))?
+        };
+        Ok(Info { offset, ..info })
     }
 
     /// The snapshot, or the same view in the history of the store that has replaced its own.
@@ -180,12 +195,13 @@ impl View for ReplicaView {
 
     async fn info(&self, lookup: Lookup<'_>) -> Result<Option<Info>> {
         let lookup = self.host.admit_info(&self.name, lookup)?;
-        self.current()?.info(lookup).await
+        self.current()?.info(lookup).await?.map(|info| self.with_offset(info)).transpose()
     }
 
     async fn entry(&self, lookup: Lookup<'_>) -> Result<Option<(Bytes, Info)>> {
         let lookup = self.host.admit_value(&self.name, lookup)?;
-        self.current()?.entry(lookup).await
+        let entry = self.current()?.entry(lookup).await?;
+        entry.map(|(value, info)| Ok((value, self.with_offset(info)?))).transpose()
     }
 
     async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {

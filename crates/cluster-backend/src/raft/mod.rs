@@ -61,6 +61,5 @@ pub(crate) use inbound::Inbound;
 pub(crate) use levels::LEVEL;
 #[cfg(test)]
 pub(crate) use log_store::DurableLog;
-#[expect(unused_imports, reason = "the views of a replica will use `offset_of`")]
 pub(crate) use replica::{GroupDirectory, SnapshotFiles, idle_uploads, offset_of, offset_of_commits};
 pub use timing::Timing;

@@ -6,6 +6,7 @@ mod client;
 mod comparing;
 mod conformance;
 mod crowds;
+mod data_store;
 mod directory;
 mod http;
 mod keyspace;

@@ -163,13 +163,13 @@ async fn many_lookups_and_long_listings_come_in_pages() {
 async fn f14_replies_that_are_longer_than_a_message_come_in_pieces() {
     let (_dir, node, addresses) = start();
     let keyspace = Client::builder().deadline(LIMIT).connect(addresses).await.unwrap().keyspace();
-    let (a, b) = (long(33 << 20, 3), long(32 << 20, 4));
-    put(&*node.keyspace(), "a", &a);
-    put(&*node.keyspace(), "b", &b);
-    let values = keyspace.get_many(&[Lookup::Key(b"a"), Lookup::Key(b"b")], Consistency::Linearizable).await;
-    assert!(values.unwrap() == [Some(a.clone()), Some(b.clone())]);
+    let (a, b) = (long(65 << 20, 3), long(2 << 20, 4));
+    put(&*node.keyspace(), "a", &b);
+    let sequence = put(&*node.keyspace(), "a", &a);
+    assert!(keyspace.get(Lookup::Key(b"a"), Consistency::Linearizable).await.unwrap().unwrap() == a);
+    assert!(keyspace.pairs(sequence).await.unwrap().unwrap() == [("a".into(), a.clone())]);
 
-    let from = Some(put(&*node.keyspace(), "b", &a));
+    let from = Some(sequence);
     let watch = keyspace.watch(WatchRequest { from, previous: true, ..Default::default() }).await.unwrap();
     let mut events = watch.try_filter(|event| std::future::ready(!matches!(event, Event::Progress(_))));
     let Some(Event::Commit(commit)) = events.try_next().await.unwrap() else { panic!("no commit") };

@@ -184,7 +184,7 @@ async fn new_commands_wait_until_the_older_member_is_upgraded() {
     .await;
     let places = [first.keyspace(), trio.node(1).keyspace(), connect([address.clone()]).await];
     for leader in [1, 4] {
-        until("it leads", PATIENCE, async || first.transfer(Some(leader)).await.is_ok()).await;
+        until("it leads", PATIENCE, async || first.transfer_leadership(Some(leader)).await.is_ok()).await;
         for keyspace in &places {
             for error in [
                 tail(keyspace).await.unwrap_err(),
@@ -201,7 +201,7 @@ async fn new_commands_wait_until_the_older_member_is_upgraded() {
                 .unwrap();
         }
     }
-    until("it leads", PATIENCE, async || first.transfer(Some(2)).await.is_ok()).await;
+    until("it leads", PATIENCE, async || first.transfer_leadership(Some(2)).await.is_ok()).await;
     drop(older);
     let error = tail(&places[0]).await.unwrap_err();
     assert!(error.to_string().contains(&format!("node 4 at {address}")), "{error}");
