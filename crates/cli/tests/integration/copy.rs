@@ -62,11 +62,13 @@ pub(crate) fn assert_equal(source: &Path, copy: &Path) {
 }
 
 #[test]
-fn a_store_comes_back_whole() {
+fn a_store_comes_back_whole_from_a_cluster() {
     let both = Both::new();
     let path = |name| both.sandbox.path(name);
     fill(&path("source"));
-    for line in ["copy source other --json", "copy other back --json"] {
+    ends(&both, "copy source NODE", 2, "it has 1 entry already; --force");
+    ends(&both, "--store NODE del first", 0, "");
+    for line in ["copy source NODE --json", "copy NODE back --json"] {
         let report = ends(&both, line, 0, "").json().remove(0);
         let counts = ["copied", "prehashed", "namespaces", "target_entries"].map(|name| &report[name]);
         assert_eq!(counts, [2_511, 5, 2, 2_511], "{line}");
@@ -78,7 +80,7 @@ fn a_store_comes_back_whole() {
     assert!(ends(&both, "copy source back --force", 0, "").text().contains("the target has 2,511 entries"));
     assert_equal(&path("source"), &path("back"));
 
-    ends(&both, "copy other part --namespace orders", 0, "");
+    ends(&both, "copy NODE part --namespace orders", 0, "");
     assert_eq!(ends(&both, "--store part namespaces", 0, "").text(), "orders\n");
     assert_eq!(ends(&both, "--store part scan --count", 0, "").text(), "0\n");
     ends(&both, "copy store part", 2, "it has 3 entries already");
@@ -127,6 +129,21 @@ fn the_url_of_a_cluster_works_wherever_endpoints_do() {
     ends(&both, "--store store backup NODE", 2, "not at a pentad:// URL");
     ends(&both, "--store pentad://127.0.0.1:x get k", 2, "no port");
     assert!(!both.sandbox.path("pentad:").exists());
+}
+
+#[test]
+fn a_cluster_takes_the_prehashed_entries_of_a_container() {
+    let both = Both::new();
+    let mut container = crate::container::Container::new(64);
+    container.put("a", "1").put("b", "2");
+    both.sandbox.write("old.bin", container.bytes);
+    both.sandbox.write("keys", "a\n");
+    let import = ["import", "--format", "simd-r-drive", "old.bin", "--keys", "keys"];
+    for import in [&import[..4], &import] {
+        assert_eq!(both.same(import).code, 0);
+        assert_eq!(both.same(&["scan", "--newest-first"]).text().lines().count(), 3);
+    }
+    assert!(both.same(&["export", "--format", "tsv", "-"]).errors.contains("1 entry stored under a hash"));
 }
 
 #[test]
