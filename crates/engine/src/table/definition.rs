@@ -8,7 +8,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::key::TableKey;
-use crate::batch::Bounds;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::store::prefix_bounds;
 
@@ -81,19 +80,22 @@ impl<K, V> TableDefinition<K, V> {
         start
     }
 
-    pub(super) fn all(self) -> Bounds {
+    /// The bounds of all rows.
+    pub fn all(self) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
         prefix_bounds(&self.start())
     }
 }
 
 impl<K: TableKey, V> TableDefinition<K, V> {
-    pub(super) fn key(self, key: &K::Given<'_>) -> Vec<u8> {
+    /// The key of a row in the store.
+    pub fn key(self, key: &K::Given<'_>) -> Vec<u8> {
         let mut bytes = self.start();
         K::write(key, true, &mut bytes);
         bytes
     }
 
-    pub(super) fn range<'k>(self, bounds: &impl RangeBounds<K::Given<'k>>) -> Bounds {
+    /// The bounds of the rows with keys in `bounds`.
+    pub fn range<'k>(self, bounds: &impl RangeBounds<K::Given<'k>>) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
         let (first, last) = self.all();
         let bound = |bound: Bound<&K::Given<'k>>, open| match bound {
             Bound::Unbounded => open,
@@ -102,7 +104,8 @@ impl<K: TableKey, V> TableDefinition<K, V> {
         (bound(bounds.start_bound(), first), bound(bounds.end_bound(), last))
     }
 
-    pub(super) fn prefix(self, head: &K::Head<'_>) -> Bounds {
+    /// The bounds of the rows whose keys begin with `head`.
+    pub fn prefix(self, head: &K::Head<'_>) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
         let mut start = self.start();
         K::write_head(head, &mut start);
         prefix_bounds(&start)
@@ -111,7 +114,11 @@ impl<K: TableKey, V> TableDefinition<K, V> {
 
 impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     /// The key and the value of a row as bytes.
-    pub(super) fn row(self, key: &K::Given<'_>, value: &V) -> Result<(Vec<u8>, Vec<u8>)> {
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`] if the value has no form in JSON.
+    pub fn row(self, key: &K::Given<'_>, value: &V) -> Result<(Vec<u8>, Vec<u8>)> {
         let key = self.key(key);
         let value = serde_json::to_vec(value).map_err(|error| {
             let text = format!("the value for {} cannot be written as JSON: {error}", escape_key(&key));
@@ -122,7 +129,12 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
 }
 
 impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
-    pub(super) fn read_value(self, key: &[u8], value: &[u8]) -> Result<V> {
+    /// Decodes the value of the stored key `key`.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::WrongType`] if it is not of the table's type.
+    pub fn read_value(self, key: &[u8], value: &[u8]) -> Result<V> {
         serde_json::from_slice(value).map_err(|error| {
             let type_name = std::any::type_name::<V>();
             let text = format!("the value of {} is not a {type_name}: {error}", escape_key(key));
@@ -130,7 +142,12 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
         })
     }
 
-    pub(super) fn read_row(self, key: &[u8], value: &[u8]) -> Result<(K::Read, V)> {
+    /// Decodes a stored key and its value.
+    ///
+    /// # Errors
+    ///
+    /// As [`TableDefinition::read_value`].
+    pub fn read_row(self, key: &[u8], value: &[u8]) -> Result<(K::Read, V)> {
         let mut rest = key.get(self.name.len() + 1..).unwrap_or_default();
         let Some(read) = K::read(&mut rest, true).filter(|_| rest.is_empty()) else {
             let text = format!("{} is not a key of the table {:?}", escape_key(key), self.name);

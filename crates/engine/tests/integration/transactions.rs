@@ -400,3 +400,27 @@ fn batches_that_are_committed_together_have_their_own_results_and_a_refusal_stop
     })]);
     assert_eq!(late.unwrap_err().kind(), ErrorKind::Closed);
 }
+
+/// The batches of one group are judged before any of them is in the index.
+#[test]
+fn a_condition_on_a_range_sees_the_earlier_commits_of_its_group() {
+    type Change = fn(&mut Batch) -> &mut Batch;
+    let changes: [(Change, u64, bool); 6] = [
+        (|batch| batch.put("s", ""), 3, true),
+        (|batch| batch.put("r/4", ""), 3, false),
+        (|batch| batch.put("r/1", ""), 3, false),
+        (|batch| batch.delete("r/1"), 3, false),
+        (|batch| batch.delete("r/1").delete("r/2"), 1, true),
+        (|batch| batch.delete("r/1").delete("r/2"), 0, false),
+    ];
+    for (number, (change, keys, holds)) in changes.into_iter().enumerate() {
+        let store = Store::in_memory().unwrap().namespace("inner").unwrap();
+        let [mut fill, mut first, mut second] = [(); 3].map(|()| Batch::new());
+        fill.put("r/1", "").put("r/2", "").put("r/3", "");
+        let since = store.commit(fill).unwrap().sequence.unwrap();
+        change(&mut first);
+        second.when_range("r/".."r0", keys, since).put("done", "");
+        let outcomes = store.commit_all(vec![first, second]).unwrap();
+        assert_eq!(outcomes[1].as_ref().unwrap().applied, holds, "change {number}");
+    }
+}
