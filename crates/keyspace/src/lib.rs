@@ -37,6 +37,7 @@ mod blocking;
 mod copies;
 mod error;
 mod handoff;
+mod hash;
 mod interfaces;
 mod keyspace;
 mod page;
@@ -51,6 +52,7 @@ pub use blocking::{Blocking, ValueReader, wait, wait_for};
 pub use copies::{carry, copy, transfer};
 pub use error::{Error, ErrorKind, Result, escape_key};
 pub use handoff::{Caller, on_thread};
+pub use hash::key_hash;
 pub use interfaces::Interfaces;
 pub use keyspace::{At, Capabilities, Consistency, Keyspace, Members, Namespaces, Status, Turn, Upload};
 pub use page::{Page, PageToken, page};
@@ -63,8 +65,3 @@ pub use async_trait::async_trait;
 pub use bytes::Bytes;
 #[doc(hidden)]
 pub use pentad_traits as traits;
-
-/// The hash under which prehashed entries are stored: XXH3 with 64 bits and the seed 0.
-pub fn key_hash(key: &[u8]) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(key)
-}
