@@ -72,6 +72,20 @@ const LAYERS: &[Layer] = &[
         never: &["clap"],
     },
     Layer {
+        package: "pentad-any",
+        uses: &[
+            "pentad-traits",
+            "pentad-keyspace",
+            "pentad-engine",
+            "pentad-local-backend",
+            "pentad-client",
+            "pentad-object-backend",
+        ],
+        tests_use: &["pentad-any", "pentad-cluster-backend"],
+        only: None,
+        never: &["clap", "openraft"],
+    },
+    Layer {
         package: "pentad-d-engine",
         uses: &["pentad-keyspace", "pentad-client", "pentad-cluster-backend"],
         tests_use: &[],

@@ -1,6 +1,6 @@
-//! Checks the backend for object storage, and the command with it.
+//! Checks the backend for object storage, and the command and `pentad-any` with it.
 //!
-//! Both are behind features that `ci` leaves off. Invariant: all builds here select the same packages
+//! All of this is behind features that `ci` leaves off. Invariant: all builds here select the same packages
 //! and features, so cargo compiles SlateDB once.
 
 use cargo_metadata::TargetKind;
@@ -16,8 +16,9 @@ use crate::workspaces::UNOPTIMISED_ENGINE;
 const SELECTION: &[&str] = &[
     "--locked",
     "--package=pentad",
+    "--package=pentad-any",
     "--package=pentad-object-backend",
-    "--features=pentad/s3,pentad/gcs,pentad/azure",
+    "--features=pentad-any/s3,pentad/s3,pentad/gcs,pentad/azure",
     UNOPTIMISED_ENGINE,
 ];
 /// The load of `--measure` in MiB, and the bound on its memory.
@@ -52,7 +53,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     }
     Task::program(&example("one_changed_line")?.path, &[]).run()?;
     let mut tests = Tests::default();
-    for program in built.iter().filter(|program| program.name == "integration") {
+    for program in built.iter().filter(|program| matches!(&*program.name, "integration" | "places")) {
         tests.add(test(program, arguments.quick).run_tests()?);
     }
     tests.add(cargo(&["test", "--lib"]).run_tests()?);
@@ -64,7 +65,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
 fn test(program: &Program, quick: bool) -> Task {
     // They mostly wait.
     let mut arguments = vec!["--test-threads", "4"];
-    if program.directory.ends_with("cli") {
+    if !program.directory.ends_with("object-backend") {
         arguments.push("object::");
     }
     if quick {

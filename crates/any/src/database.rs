@@ -1,0 +1,55 @@
+//! `Database`: the five traits, beside the methods of a store.
+//!
+//! Invariant: no inherent method has the name of a trait method, because it would shadow it.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use pentad_keyspace::{Interfaces, Keyspace};
+
+use crate::store::Store;
+
+/// An open store in any place. Clones share it, also between threads.
+///
+/// It implements the five traits, and dereferences to [`Store`]. Where a trait in scope has a method of the same
+/// name, such as `get`, the trait's method wins; [`Database::store`] then reaches the other one.
+///
+/// `copy` and `transfer` of `AsyncDataStoreWriter` work between any two databases:
+///
+/// ```no_run
+/// use pentad_any::AsyncDataStoreWriter as _;
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let (here, there) = (pentad_any::open("data.pentad")?, pentad_any::open("pentad://a:7420,b:7420")?);
+/// here.transfer(b"video:1", &there).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Database(Store);
+
+impl Database {
+    /// Wraps a keyspace, for example that of a `Node` in this process.
+    pub fn new(keyspace: Arc<dyn Keyspace>) -> Self {
+        Self(Store(Interfaces(keyspace)))
+    }
+
+    /// The same store without the traits.
+    pub fn store(&self) -> &Store {
+        &self.0
+    }
+
+    fn interfaces(&self) -> &Interfaces {
+        &self.0.0
+    }
+}
+
+impl Deref for Database {
+    type Target = Store;
+
+    fn deref(&self) -> &Store {
+        &self.0
+    }
+}
+
+pentad_keyspace::forward!(AsyncDataStoreReader, AsyncDataStoreWriter, StoreEngine, KvBackend, ClientApi for Database);

@@ -1,0 +1,82 @@
+//! One suite of behaviour for every place, in every state.
+//!
+//! | file | what is in it |
+//! | --- | --- |
+//! | `site.rs` | the places, and how each is restarted or loses its leader |
+//! | `state.rs` | the entries that every store begins with, and the states |
+//! | `rules/` | the behaviour beyond the five traits |
+//! | `conformance.rs` | the suites of the five traits |
+//! | `program.rs` | a random program, whose answers must equal those of a store in memory |
+//! | `between.rs` | copies between places, addresses, and the example of the README |
+
+mod between;
+mod conformance;
+#[cfg(feature = "object")]
+mod object;
+mod program;
+mod rules;
+mod site;
+mod state;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::thread;
+
+use site::{Place, Site};
+use state::State;
+
+/// Runs the suite on a store for each state. The stores mostly wait, so they run side by side.
+fn check(place: Place, states: &[State]) {
+    let failed: Vec<String> = thread::scope(|scope| {
+        let runs: Vec<_> = states
+            .iter()
+            .map(|&state| {
+                let thread = thread::Builder::new().name(format!("{place:?}, {state:?}"));
+                thread.spawn_scoped(scope, move || failures(place, state, states)).unwrap()
+            })
+            .collect();
+        runs.into_iter().flat_map(|run| run.join().unwrap()).collect()
+    });
+    assert!(failed.is_empty(), "{failed:#?}");
+}
+
+/// The conformance suites take most of the time. So the states share them out, unless `PENTAD_EVERY_STATE` is set.
+fn failures(place: Place, state: State, states: &[State]) -> Vec<String> {
+    let is_whole = std::env::var_os("PENTAD_EVERY_STATE").is_some();
+    let turn = states.iter().position(|other| *other == state).unwrap();
+    // A cluster of one has no other leader.
+    let place = if (place, state) == (Place::Node, State::NewLeader) { Place::NodeOfThree } else { place };
+    let mut site = Site::start(place);
+    let mut program = program::Program::begin(&site.database());
+    let case = state.enter(&mut site);
+    let mut failed = Vec::new();
+    let mut run = |name: &str, rule: &mut dyn FnMut()| {
+        if catch_unwind(AssertUnwindSafe(rule)).is_err() {
+            failed.push(format!("{place:?}, {state:?}: {name}"));
+        }
+    };
+    for (name, rule) in rules::ALL {
+        run(name, &mut || rule(&case));
+    }
+    run("the random program", &mut || program.finish(&case.database));
+    for (number, (name, suite)) in conformance::ALL.into_iter().enumerate() {
+        if is_whole || number % states.len() == turn {
+            run(name, &mut || suite(&case.database, place));
+        }
+    }
+    failed
+}
+
+#[test]
+fn f16_f17_a_directory_behaves_like_every_place() {
+    check(Place::Directory, &State::OF_ONE_COPY);
+}
+
+#[test]
+fn f16_f17_a_node_behaves_like_every_place() {
+    check(Place::Node, &[&State::OF_ONE_COPY[..], &[State::NewLeader]].concat());
+}
+
+#[test]
+fn f16_f17_a_client_of_three_nodes_behaves_like_every_place() {
+    check(Place::ClientOfThree, &[&State::OF_ONE_COPY[..], &[State::NewLeader]].concat());
+}

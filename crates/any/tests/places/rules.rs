@@ -1,0 +1,76 @@
+//! The behaviour beyond the five traits.
+//!
+//! The rules of `reads` run first, before any commit can change the state. The others work in a namespace of their own.
+
+mod commits;
+mod reads;
+mod transactions;
+mod views;
+mod watches;
+
+use pentad_any::{Batch, Bytes, Database, ErrorKind, Outcome, Result};
+
+use crate::state::Case;
+
+macro_rules! rules {
+    ($($rule:path,)*) => { &[$((stringify!($rule), $rule),)*] };
+}
+
+type Rule = fn(&Case);
+
+pub(crate) const ALL: &[(&str, Rule)] = rules![
+    reads::the_newest_commit_is_readable,
+    reads::gets_find_keys_and_hashes,
+    reads::metadata_describes_the_entry,
+    reads::ranges_run_from_both_ends,
+    reads::pages_continue_from_their_tokens,
+    reads::a_long_value_comes_in_pieces,
+    reads::entries_are_listed_by_age,
+    reads::the_batch_log_has_what_is_retained,
+    transactions::the_first_commit_after_the_state_is_a_transaction,
+    commits::the_end_of_the_log_only_grows,
+    commits::conditions_guard_the_whole_batch,
+    commits::a_condition_on_a_range_sees_every_change,
+    commits::operations_report_what_they_did,
+    commits::a_refused_batch_writes_nothing,
+    commits::a_batch_of_client_api_is_one_commit,
+    commits::one_batch_spans_namespaces,
+    commits::an_aborted_stream_leaves_nothing,
+    views::a_snapshot_outlives_writes_and_prunes,
+    views::a_snapshot_keeps_its_time,
+    views::older_commits_are_read_or_refused,
+    transactions::a_transaction_reads_its_own_writes,
+    transactions::a_change_to_what_was_read_is_a_conflict,
+    transactions::a_hot_key_loses_no_update,
+    transactions::tables_share_a_transaction,
+    watches::a_watch_has_old_commits_and_then_new_ones,
+    watches::an_expiry_is_reported,
+    watches::lost_commits_are_reported,
+];
+
+impl Case {
+    /// A new, empty namespace.
+    fn fresh(&self, name: &str) -> Database {
+        self.database.namespace(name).unwrap()
+    }
+}
+
+fn commit(store: &Database, fill: impl FnOnce(&mut Batch) -> &mut Batch) -> Result<Outcome> {
+    let mut batch = Batch::new();
+    fill(&mut batch);
+    store.commit(batch)
+}
+
+fn text(bytes: &Bytes) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// The rows as `key=value`, with spaces between them.
+fn listed(rows: impl Iterator<Item = Result<(Bytes, Bytes)>>) -> String {
+    let rows = rows.map(|row| row.map(|(key, value)| format!("{}={}", text(&key), text(&value))).unwrap());
+    rows.collect::<Vec<_>>().join(" ")
+}
+
+fn kind<T>(result: Result<T>) -> Option<ErrorKind> {
+    result.err().map(|error| error.kind())
+}
