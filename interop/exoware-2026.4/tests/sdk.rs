@@ -10,7 +10,7 @@ use exoware_sdk::{RangeMode, StoreClient};
 use exoware_server::{AppState, StoreEngine as _, connect_stack};
 use pentad_interop_exoware_2026_4::{Engine, import};
 
-async fn serve(engine: Engine) -> StoreClient {
+async fn serve(engine: impl exoware_server::StoreEngine) -> StoreClient {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = StoreClient::new(&format!("http://{}", listener.local_addr().unwrap()));
     let app = axum::Router::new().fallback_service(connect_stack(AppState::new(Arc::new(engine))));
@@ -60,6 +60,19 @@ async fn a_client_ingests_queries_prunes_and_resumes_on_the_imported_store() {
             assert_eq!((frame.sequence_number, &frame.entries[0].key), (sequence, &key.into()));
         }
     }
+}
+
+#[tokio::test]
+async fn a_server_on_three_nodes_goes_on_without_the_leader() {
+    let mut nodes = pentad_interop_test_cluster::three_voters().await;
+    let client = serve(Engine::new(nodes[1].client().await)).await;
+    assert_eq!(client.ingest().put(&[(&"a".into(), b"a")]).await.unwrap(), 1);
+    drop(nodes.remove(0));
+    assert_eq!(client.ingest().put(&[(&"b".into(), b"b")]).await.unwrap(), 2);
+    assert_eq!(client.query().range(&"".into(), &"".into(), 9).await.unwrap(), rows(&["a", "b"]));
+    let filter = StreamFilter { match_keys: vec![matching(".")], value_filters: Vec::new() };
+    let mut frames = client.stream().subscribe(filter, Some(1)).await.unwrap();
+    assert_eq!(frames.next().await.unwrap().unwrap().sequence_number, 1);
 }
 
 #[test]

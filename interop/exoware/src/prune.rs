@@ -10,7 +10,7 @@ use exoware_sdk::prune_policy::{
     OrderEncoding, PrunePolicy, PrunePolicyDocument, RetainPolicy, validate_policy_document,
 };
 use exoware_sdk::selector::compile_payload_regex;
-use pentad_engine::{Batch, Store};
+use pentad_keyspace::{At, Batch, Blocking, KeyRange, Keyspace, Scan, wait};
 
 use crate::engine::text;
 
@@ -37,17 +37,18 @@ impl Rank {
 }
 
 /// Applies the policies in order. An invalid document deletes nothing.
-pub(crate) fn apply(store: &Store, document: &PrunePolicyDocument) -> Result<(), String> {
+pub(crate) fn apply(store: &dyn Keyspace, document: &PrunePolicyDocument) -> Result<(), String> {
     validate_policy_document(document).map_err(text)?;
     document.policies.iter().try_for_each(|policy| apply_policy(store, policy))
 }
 
-fn apply_policy(store: &Store, PrunePolicy { scope, retain }: &PrunePolicy) -> Result<(), String> {
+fn apply_policy(store: &dyn Keyspace, PrunePolicy { scope, retain }: &PrunePolicy) -> Result<(), String> {
     let regex = compile_payload_regex(&scope.selector.payload_regex).map_err(text)?;
     let mut groups = HashMap::<Vec<Vec<u8>>, BTreeSet<_>>::new();
     let mut deletes = Batch::new();
-    for key in store.prefix(&scope.selector.prefix).keys() {
-        let key = key.map_err(text)?;
+    for row in Blocking(wait(store.view(At::NOW))?.scan(Scan::keys(KeyRange::prefix(&scope.selector.prefix))))
+    {
+        let key = row?.key;
         let Some(captures) = regex.captures(&key[scope.selector.prefix.len()..]) else { continue };
         let capture = |name: &str| captures.name(name).map(|found| found.as_bytes());
         let group = scope.group_by.capture_groups.iter().map(|name| capture(name).map(<[u8]>::to_vec));
@@ -70,10 +71,10 @@ fn apply_policy(store: &Store, PrunePolicy { scope, retain }: &PrunePolicy) -> R
             }
         };
         if let Some(key) = dropped
-            && deletes.delete(key).len() == COMMIT_KEYS_MAX
+            && deletes.delete(key).steps.len() == COMMIT_KEYS_MAX
         {
-            store.commit(std::mem::take(&mut deletes)).map_err(text)?;
+            store.commit_blocking(std::mem::take(&mut deletes)).map_err(text)?;
         }
     }
-    store.commit(deletes).map(drop).map_err(text)
+    store.commit_blocking(deletes).map(drop).map_err(text)
 }

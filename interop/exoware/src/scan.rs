@@ -5,21 +5,21 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use exoware_server::{RangeScan, RangeScanBatch};
-use pentad_engine::{Store, Value};
+use futures_util::StreamExt as _;
+use pentad_keyspace::{self as pentad, Blocking, Items, KeyRange, Row, View};
 
 use crate::engine::{blocking, text};
 
-type Rows = dyn Iterator<Item = pentad_engine::Result<(Bytes, Value)>> + Send;
-
 /// The rows of a range. All batches come from the view in which the scan began.
-pub struct Scan(Arc<Mutex<Rows>>);
+pub struct Scan(Arc<Mutex<Blocking<Items<Row>>>>);
 
 impl Scan {
-    pub(crate) fn new(store: &Store, start: Bytes, end: Bytes, limit: usize, forward: bool) -> Self {
+    pub(crate) fn new(view: &dyn View, start: Bytes, end: Bytes, limit: usize, forward: bool) -> Self {
         let end = if end.is_empty() { Bound::Unbounded } else { Bound::Included(end) };
-        let mut range = store.range((Bound::Included(start), end));
-        let rows = std::iter::from_fn(move || if forward { range.next() } else { range.next_back() });
-        Self(Arc::new(Mutex::new(rows.take(limit))))
+        let range = KeyRange { start: Bound::Included(start), end };
+        let rows = view.scan(pentad::Scan { reverse: !forward, limit, ..pentad::Scan::new(range) });
+        // The server asks once more after the last row.
+        Self(Arc::new(Mutex::new(Blocking(rows.fuse().boxed()))))
     }
 }
 
@@ -28,7 +28,7 @@ impl RangeScan for Scan {
         let rows = Arc::clone(&self.0);
         blocking(move || {
             let mut rows = rows.lock().map_err(text)?;
-            let rows = (&mut *rows).take(max_items).map(|row| row.map(|(key, value)| (key, value.into())));
+            let rows = (&mut *rows).take(max_items).map(|row| row.map(Row::into_pair));
             Ok(RangeScanBatch { rows: rows.collect::<Result<_, _>>().map_err(text)?, ..Default::default() })
         })
         .await

@@ -12,6 +12,7 @@ use exoware_server::{
     AppState, Ingest as _, Log as _, Query as _, RangeScan as _, Retention as _, connect_stack,
 };
 use pentad_interop_exoware::{Engine, import};
+use pentad_interop_test_cluster::{PATIENCE, three_voters};
 
 async fn serve(engine: impl exoware_server::StoreEngine) -> PrefixedStoreClient {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -61,6 +62,35 @@ async fn a_client_ingests_queries_prunes_and_resumes_on_the_imported_store() {
             assert_eq!((frame.sequence_number, &frame.entries[0].key), (sequence, &key.into()));
         }
     }
+}
+
+#[tokio::test]
+async fn a_server_on_three_nodes_keeps_its_rows_and_its_rule_without_the_leader() {
+    let mut nodes = three_voters().await;
+    let addresses: Vec<_> = nodes.iter().map(|node| node.address.clone()).collect();
+    let start = async || {
+        let client = pentad_client::Client::builder().deadline(PATIENCE).connect(&addresses).await.unwrap();
+        serve(Engine::on(client.keyspace()).await.unwrap()).await
+    };
+    let client = start().await;
+    for (sequence, (key, value)) in (1..).zip(rows(&["a", "b", "c"])) {
+        assert_eq!(client.ingest().put(&[(&key, &value)]).await.unwrap(), sequence);
+    }
+    let scope = KeysScope { selector: matching("^b$"), group_by: GroupBy::default(), order_by: None };
+    client.prune().prune(&[PrunePolicy { scope, retain: RetainPolicy::DropAll }]).await.unwrap();
+    let rule = RetentionPolicy::KeepLatest { count: 4 };
+    assert_eq!(client.retention().set_retention(Some(rule)).await.unwrap(), Some(2));
+
+    drop(nodes.remove(0));
+    let client = start().await;
+    let filter = StreamFilter { selectors: vec![matching(".")], value_filters: Vec::new() };
+    let mut frames = client.stream().subscribe(filter, Some(3)).await.unwrap();
+    assert_eq!(client.ingest().put(&[(&"d".into(), b"d")]).await.unwrap(), 6);
+    for sequence in [3, 6] {
+        assert_eq!(frames.next().await.unwrap().unwrap().sequence_number, sequence);
+    }
+    assert_eq!(client.stream().get(2).await.unwrap(), None);
+    assert_eq!(client.query().range(&"".into(), &"".into(), 9).await.unwrap(), rows(&["a", "c", "d"]));
 }
 
 #[tokio::test]
