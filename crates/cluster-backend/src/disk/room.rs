@@ -6,7 +6,10 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::seams::{self, DiskPath};
@@ -41,6 +44,8 @@ pub(crate) struct DiskRoom {
     is_majority_low: AtomicBool,
     /// Whether the node may still free space: it has not tried since the disk became low.
     is_making_room: AtomicBool,
+    /// Since when no write has found room.
+    short_since: Mutex<Option<Instant>>,
 }
 
 impl DiskRoom {
@@ -61,6 +66,7 @@ impl DiskRoom {
             is_low: AtomicBool::new(false),
             is_majority_low: AtomicBool::new(false),
             is_making_room: AtomicBool::new(true),
+            short_since: Mutex::new(None),
         };
         room.note(free_bytes);
         room
@@ -164,14 +170,24 @@ impl DiskRoom {
         }
     }
 
-    /// The same, but waits up to `limit` while the node may still free space.
+    /// The same, but waits while the node may still free space. `limit` counts from the first write that found no
+    /// room, because a client gives up each attempt sooner and repeats it.
     pub(crate) async fn admit_within(&self, bytes: u64, limit: Duration) -> Result<Taken<'_>> {
-        let until = seams::now() + limit;
+        let short_since = || self.short_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut until = None;
         loop {
-            match self.admit(bytes) {
-                Err(_) if self.is_making_room() && seams::now() < until => seams::sleep(AGAIN).await,
-                admitted => return admitted,
+            let refusal = match self.admit(bytes) {
+                Ok(taken) => {
+                    *short_since() = None;
+                    return Ok(taken);
+                }
+                Err(refusal) => refusal,
+            };
+            let until = *until.get_or_insert_with(|| *short_since().get_or_insert_with(seams::now) + limit);
+            if !self.is_making_room() || seams::now() >= until {
+                return Err(refusal);
             }
+            seams::sleep(AGAIN).await;
         }
     }
 
@@ -284,6 +300,18 @@ mod tests {
         assert!(room.is_making_room() && !room.is_low());
         let admitted = tokio::time::timeout(Duration::from_secs(60), room.admit_within(MIB, AGAIN)).await;
         assert_eq!(admitted.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
+    }
+
+    /// A client gives up an attempt after three seconds, and each attempt had seven seconds to wait for room. So the
+    /// client never heard of the full disk.
+    #[tokio::test(start_paused = true)]
+    async fn f09_the_attempts_of_a_write_share_one_wait_for_room() {
+        let (room, second) = (room(64, 9), Duration::from_secs(1));
+        let attempt = || tokio::time::timeout(3 * second, room.admit_within(MIB, 7 * second));
+        assert!(attempt().await.is_err() && attempt().await.is_err());
+        assert_eq!(attempt().await.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
+        room.admit_within(1, second).await.unwrap();
+        assert!(attempt().await.is_err(), "a new shortage has a new wait");
     }
 
     #[test]
