@@ -68,7 +68,9 @@ impl Server {
     /// Closes all connections at once, like a killed process.
     pub(super) fn kill(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
+            // A task that ran on could still send the commits that follow. A runtime cannot wait inside another one.
+            let stop = move || runtime.shutdown_timeout(std::time::Duration::from_secs(60));
+            std::thread::spawn(stop).join().expect("the runtime ends");
         }
     }
 
