@@ -49,7 +49,7 @@ impl From<Option<u64>> for Expiry {
     }
 }
 
-/// What a commit survives when it returns.
+/// The failures that a commit survives once it has returned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
     /// As the options of the store say.
@@ -165,7 +165,7 @@ pub struct Batch {
     pub always: bool,
     /// Refuses the batch if it adds keys and leaves more live keys than this.
     pub keys_max: Option<u64>,
-    /// What the commit survives when it returns.
+    /// The failures that the commit survives once it has returned.
     pub durability: Durability,
     /// The id of the [`Turn`](crate::Turn) that this commit ends.
     pub turn: Option<u64>,

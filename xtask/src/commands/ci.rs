@@ -21,9 +21,9 @@ use crate::{faults, layers, tidy};
 
 /// Printed before the first check. Measured on two idle processors.
 const DURATION: &str =
-    "12 to 18 minutes from a fresh clone, most of them to build; seconds where nothing has changed";
+    "about 20 minutes from a fresh clone, half of them to build; seconds where nothing has changed";
 /// The same for `--all`.
-const DURATION_OF_ALL: &str = "about 40 minutes from a fresh clone, most of them to build";
+const DURATION_OF_ALL: &str = "about 50 minutes from a fresh clone, most of them to build";
 
 /// The options of `ci`.
 #[derive(Debug, Args)]
