@@ -37,10 +37,14 @@ const BEYOND_THE_LIMITS: [&str; 4] =
     ["a_delete_of_too_many", "a_payload_beyond", "a_value_beyond", "a_batch_of_too_many"];
 /// This rule expects the log of the target to stand still after a transfer, but two namespaces share one log.
 const NEEDS_TWO_STORES: &str = "the_entry_moves_to_the_target";
+/// This rule compares two durations, and here the other states load the machine. Each place's crate runs it.
+const NEEDS_A_QUIET_MACHINE: &str = "cost_follows_the_rows_answered";
 
 fn judge(report: &Report) {
-    let applies =
-        |rule: &str| rule != NEEDS_TWO_STORES && !BEYOND_THE_LIMITS.iter().any(|name| rule.starts_with(name));
+    let applies = |rule: &str| {
+        ![NEEDS_TWO_STORES, NEEDS_A_QUIET_MACHINE].contains(&rule)
+            && !BEYOND_THE_LIMITS.iter().any(|name| rule.starts_with(name))
+    };
     let broken = report.outcomes().iter().filter_map(|outcome| match &outcome.verdict {
         Verdict::Broken(finding) if applies(outcome.rule) => Some(format!("{}: {finding}", outcome.rule)),
         _ => None,
