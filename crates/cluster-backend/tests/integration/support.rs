@@ -64,8 +64,24 @@ pub(crate) async fn get(node: &Node, key: &str) -> Option<String> {
 /// A hash of everything that users see in the store of a node, with the last applied index. Equal on all
 /// nodes at the same index.
 pub(crate) fn digest(node: &Node) -> (Option<u64>, u64) {
-    let store = node.store().expect("a store");
-    let applied = node.status().applied_index;
+    // A node that installs a snapshot closes the store that is being read, and continues with a new one.
+    let deadline = std::time::Instant::now() + Duration::from_secs(60);
+    loop {
+        let store = node.store().expect("a store");
+        let applied = node.status().applied_index;
+        match hash_of(&store) {
+            Err(error)
+                if error.kind() == pentad_engine::ErrorKind::Closed
+                    && std::time::Instant::now() < deadline =>
+            {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+            hash => return (applied, hash.expect("a readable store")),
+        }
+    }
+}
+
+fn hash_of(store: &pentad_engine::Store) -> pentad_engine::Result<u64> {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     let mut add = |bytes: &[u8]| {
         for byte in bytes {
@@ -75,27 +91,28 @@ pub(crate) fn digest(node: &Node) -> (Option<u64>, u64) {
     };
     add(&store.sequence().0.to_be_bytes());
     add(&store.now().0.to_be_bytes());
-    // A namespace may be dropped in the meantime.
-    let found =
-        |name: String| store.find_namespace(&name).expect("readable").map(|keyspace| (name, keyspace));
-    let namespaces = store.namespaces().into_iter().filter_map(found);
-    for (name, keyspace) in [(String::new(), store.own_keyspace())].into_iter().chain(namespaces) {
+    let mut keyspaces = vec![(String::new(), store.own_keyspace())];
+    for name in store.namespaces() {
+        // A namespace may be dropped in the meantime.
+        keyspaces.extend(store.find_namespace(&name)?.map(|keyspace| (name, keyspace)));
+    }
+    for (name, keyspace) in keyspaces {
         add(name.as_bytes());
         for row in keyspace.range::<&[u8]>(..) {
-            let (key, value) = row.expect("a row");
+            let (key, value) = row?;
             add(&key);
             add(&value);
             // A key may expire in the meantime.
-            let Some(info) = keyspace.entry_info(&key).expect("readable") else { continue };
+            let Some(info) = keyspace.entry_info(&key)? else { continue };
             add(format!("{} {:?} {:?}", info.sequence, info.checksum, info.deadline).as_bytes());
             add(format!("{:?} {:?}", info.created, info.versions).as_bytes());
         }
     }
-    for (key, value) in store.system_entries("raft/").expect("readable") {
+    for (key, value) in store.system_entries("raft/")? {
         add(&key);
         add(&value);
     }
-    (applied, hash)
+    Ok(hash)
 }
 
 /// Waits until `done` is true; fails after `limit`.
