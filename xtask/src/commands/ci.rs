@@ -90,7 +90,11 @@ const SIDE_BY_SIDE: &[Step] = &[
         mend: "the seed stands above, and `cargo xtask chaos --quick --seed S` repeats the faults",
         check: chaos::check,
     },
-    Step { name: "loom", mend: "docs/testing.md, `Loom`, says how to replay a model", check: loom::check },
+    Step {
+        name: "loom",
+        mend: "docs/internals/testing.md, `Loom`, says how to replay a model",
+        check: loom::check,
+    },
     Step {
         name: "examples",
         mend: "run it by hand: `cargo run --package CRATE --example NAME`; one that needs input is named in its crate's \

@@ -1,10 +1,10 @@
-//! Reads the fault cases from the table in `docs/faults.md`.
+//! Reads the fault cases from the table in `docs/reference/faults.md`.
 
 use crate::finding::Finding;
 use crate::tidy::Tree;
 
 /// The page with the table.
-pub(super) const PAGE: &str = "docs/faults.md";
+pub(super) const PAGE: &str = "docs/reference/faults.md";
 
 /// A row of the table.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Checks `docs/guarantees.md`: every promise must name tests that exist and run.
+//! Checks `docs/reference/guarantees.md`: every promise must name tests that exist and run.
 //!
 //! A promise is a row of a table whose last column is headed `verified by`. That cell has names of tests in
 //! backticks.
@@ -7,7 +7,7 @@ use crate::faults::test_names::Test;
 use crate::finding::Finding;
 use crate::tidy::Tree;
 
-const PAGE: &str = "docs/guarantees.md";
+const PAGE: &str = "docs/reference/guarantees.md";
 const COLUMN: &str = "verified by";
 const RULE: &str = "guarantees";
 

@@ -160,7 +160,7 @@ fn poll_one() {
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
             match text.unwrap_or("a task panicked") {
-                // docs/simulation.md, "Limits", explains this assertion.
+                // docs/internals/simulation.md, "Limits", explains this assertion.
                 text if text.contains("read_log_entries received reversed range") => {
                     count("reversed ranges in openraft")
                 }

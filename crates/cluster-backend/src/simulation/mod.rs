@@ -1,4 +1,4 @@
-//! A whole cluster in one thread, driven by one seed. `docs/simulation.md` is the manual.
+//! A whole cluster in one thread, driven by one seed. `docs/internals/simulation.md` is the manual.
 //!
 //! Invariant: the seed decides everything, so a seed that fails once fails every time.
 //!

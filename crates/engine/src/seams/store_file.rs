@@ -2,7 +2,7 @@
 //! require.
 //!
 //! **Nobody but the store changes its files.** Neither the language nor the system can enforce this, so
-//! `docs/guarantees.md` demands it from the other programs on the machine. The store's lock excludes every
+//! `docs/reference/guarantees.md` demands it from the other programs on the machine. The store's lock excludes every
 //! program that respects it. A program that writes anyway, with `std::fs` or its own
 //! [`RealDisk`](super::RealDisk), changes bytes that the compiler considers constant. Opening a store is
 //! still a safe function: if it were unsafe, every caller would have to promise what no caller can ensure.

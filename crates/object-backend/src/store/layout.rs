@@ -21,7 +21,7 @@
 //! | `w` | number of a namespace, the key of a row `e`, `n`, `h` or `r` | as that row, for the namespace |
 //! | `g` | number of a namespace | nothing: it was dropped, and its rows `w` are not all removed yet |
 //!
-//! The last four kinds exist only in [`FORMAT_WITH_NAMESPACES`]. `docs/bucket-format.md` has the bytes of each row.
+//! The last four kinds exist only in [`FORMAT_WITH_NAMESPACES`]. `docs/reference/bucket-format.md` has the bytes of each row.
 
 use bytes::{BufMut as _, Bytes};
 

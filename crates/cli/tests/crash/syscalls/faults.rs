@@ -1,4 +1,4 @@
-//! The injected failures, with one test per case of `docs/faults.md`.
+//! The injected failures, with one test per case of `docs/reference/faults.md`.
 
 use std::collections::BTreeMap;
 

@@ -274,7 +274,7 @@ fn f09_stores_of_any_size_come_out_of_a_full_disk() {
         for (every, newest_first) in [(1, false), (2, false), (3, false), (1, true), (3, true)] {
             if newest_first && value < 1000 {
                 // The remaining values would first have to be copied, which takes 32 more bytes for each: see
-                // docs/guarantees.md.
+                // docs/reference/guarantees.md.
                 continue;
             }
             let case = format!("{capacity} bytes, values of {value}, {every}, {newest_first}");
