@@ -12,7 +12,7 @@
 //! # }
 //! ```
 //!
-//! A revision is the sequence of a commit plus one, and the history is the batch log. `docs/etcd.md` lists what differs.
+//! A revision is the sequence of a commit plus one, and the history is the batch log. `docs/guide/etcd.md` lists what differs.
 
 #![forbid(unsafe_code)]
 

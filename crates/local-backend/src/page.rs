@@ -1,3 +1,3 @@
-//! Runs the examples of `docs/interfaces.md` as doc tests.
-#![doc = include_str!("../../../docs/interfaces.md")]
-#![doc = include_str!("../../../docs/library.md")]
+//! Runs the examples of `docs/guide/features.md` as doc tests.
+#![doc = include_str!("../../../docs/guide/features.md")]
+#![doc = include_str!("../../../docs/guide/library.md")]

@@ -12,7 +12,7 @@
 //! # }
 //! ```
 //!
-//! A write is on the disks of a majority of the nodes when it is answered. `docs/redis.md` lists the commands, and where they differ.
+//! A write is on the disks of a majority of the nodes when it is answered. `docs/guide/redis.md` lists the commands, and where they differ.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Three machines, operated as `docs/operations.md` describes: certificates and tokens, then the loss of one
+//! Three machines, operated as `docs/operations/security.md` describes: certificates and tokens, then the loss of one
 //! machine, of two, and of all three.
 //!
 //! Each machine is a network namespace with an address of its own, connected by a bridge. The visible test

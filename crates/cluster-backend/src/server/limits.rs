@@ -1,7 +1,7 @@
 //! Limits on clients that an operator can configure.
 //!
 //! All other limits are fixed, because both sides of the protocol rely on them or because changing them gains
-//! nothing. They are constants next to the code that enforces them, and `docs/operations.md` lists all of
+//! nothing. They are constants next to the code that enforces them, and `docs/reference/limits.md` lists all of
 //! them.
 
 use std::num::NonZeroU32;

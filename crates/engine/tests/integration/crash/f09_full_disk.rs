@@ -265,7 +265,7 @@ fn f09_disk_that_reserves_no_blocks_fills_up_and_is_emptied() {
     }
 }
 
-/// Empties a full disk as `docs/operations.md` describes: delete what can be spared, prune, compact, and
+/// Empties a full disk as `docs/operations/store.md` describes: delete what can be spared, prune, compact, and
 /// continue. This once needed 64 MB of free space for a store of 24 MB.
 #[test]
 fn f09_stores_of_any_size_come_out_of_a_full_disk() {
