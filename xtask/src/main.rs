@@ -1,8 +1,8 @@
 //! The tasks of this project. `cargo xtask ci` decides whether a change is good; the other tasks are parts of
 //! it or tools.
 //!
-//! Invariant: no task changes tracked files, except `fix`, `golden` and `bench --publish`. This file only
-//! declares the tasks; each is implemented in a file in `commands`.
+//! Invariant: no task changes tracked files, except `fix`, `faults --write`, `golden` and `bench --publish`.
+//! This file only declares the tasks; each is implemented in a file in `commands`.
 #![forbid(unsafe_code)]
 
 mod commands;
@@ -42,14 +42,18 @@ struct Arguments {
 enum Task {
     /// Run every check, cheapest first, and stop at the first failure
     Ci(ci::Arguments),
-    /// Apply the suggestions of clippy, format, and bring the lock files up to date
+    /// Apply the suggestions of clippy, format, and update the lock files and the tests of the guarantees
     Fix,
     /// Check the conventions that no compiler checks: file headers, sizes, names, manifests, committed files
     Tidy,
     /// Check which crates may use which, from `cargo metadata`
     Layers,
     /// Print the fault cases with their tests; fail if a case has no test, or a guarantee names none
-    Faults,
+    Faults {
+        /// First write the list of the tests of the guarantees, as `fix` does
+        #[arg(long)]
+        write: bool,
+    },
     /// Build the documentation and treat warnings as errors
     Doc,
     /// Build every crate from its package and treat warnings as errors
@@ -91,7 +95,7 @@ impl Task {
         Some(match self {
             Self::Tidy => "tidy",
             Self::Layers => "layers",
-            Self::Faults => "faults",
+            Self::Faults { .. } => "faults",
             Self::Doc | Self::Packages => "packages",
             Self::Loom(_) => "loom",
             Self::Sim(_) | Self::OverTime(_) | Self::Planted(_) => "test",
@@ -136,7 +140,12 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::Fix => fix::perform(workspace),
         Task::Tidy => commands::tell(tidy::check(workspace)),
         Task::Layers => commands::tell(layers::check(workspace)),
-        Task::Faults => commands::tell(faults::report(workspace)),
+        Task::Faults { write } => {
+            if *write {
+                faults::write_list(workspace)?;
+            }
+            commands::tell(faults::report(workspace))
+        }
         Task::Doc => commands::tell(doc::check(workspace)),
         Task::Packages => commands::tell(packages::check(workspace)),
         Task::Loom(arguments) => commands::tell(loom::perform(workspace, arguments)),

@@ -1,4 +1,5 @@
-//! Applies automatic corrections: first the suggestions of clippy, then the formatting and the lock files.
+//! Applies automatic corrections: first the suggestions of clippy, then the formatting, the lock files and
+//! the list of the tests of the guarantees.
 //!
 //! Snapshots and golden files stay unchanged, because only a person can say whether a changed output is
 //! right.
@@ -6,7 +7,7 @@
 use crate::commands::format;
 use crate::error::Result;
 use crate::workspace::Workspace;
-use crate::workspaces;
+use crate::{faults, workspaces};
 
 /// Changes files in the working tree, committed or not.
 pub(crate) fn perform(workspace: &Workspace) -> Result<()> {
@@ -19,6 +20,7 @@ pub(crate) fn perform(workspace: &Workspace) -> Result<()> {
     for manifest in workspaces::manifests() {
         workspace.cargo(&["update", "--quiet", "--workspace", "--manifest-path", &manifest]).run()?;
     }
-    println!("Mended what can be mended; see `git diff`. `cargo xtask ci` says what is left.");
+    faults::write_list(workspace)?;
+    println!("Applied the automatic fixes; see `git diff`. `cargo xtask ci` reports the remaining problems.");
     Ok(())
 }

@@ -1,106 +1,183 @@
-//! Checks `docs/reference/guarantees.md`: every promise must name tests that exist and run.
+//! Links the promises of the manual to their tests, and generates the list of these tests.
 //!
-//! A promise is a row of a table whose last column is headed `verified by`. That cell has names of tests in
-//! backticks.
+//! A promise is a paragraph that opens with a bold sentence. It ends with a marker, which a rendered page
+//! does not show: `<!-- tests: first_name second_name -->`.
+//!
+//! Invariant: every promise names at least one test, every named test exists and runs, and the generated
+//! list matches the markers and the sources.
 
-use crate::faults::test_names::Test;
+use std::fs;
+
+use crate::error::{Error, Result};
+use crate::faults::test_names::{self, Test};
 use crate::finding::Finding;
-use crate::tidy::Tree;
+use crate::tidy::{File, Tree};
+use crate::workspace::Workspace;
 
-const PAGE: &str = "docs/reference/guarantees.md";
-const COLUMN: &str = "verified by";
+const FIRST_PAGE: &str = "docs/reference/guarantees.md";
+/// The folder of the other pages, and of the list.
+const FOLDER: &str = "docs/reference/guarantees/";
+const LIST: &str = "docs/reference/guarantees/tests.md";
+/// The way from the list to the root of the repository.
+const ROOT: &str = "../../../";
+const MARKER: &str = "<!-- tests:";
 const RULE: &str = "guarantees";
 
-/// The promises without valid tests.
-pub(crate) fn findings(tree: &Tree, tests: &[Test]) -> Vec<Finding> {
-    let finding = |line: usize, what: String, mend: &str| Finding::new(RULE, PAGE, line, what, mend);
-    let Some(page) = tree.file(PAGE) else {
-        return vec![finding(
-            1,
-            "the page is not there".to_owned(),
-            "say what the store promises, and since which test",
-        )];
-    };
+const LIST_HEADER: &str = "# Tests of the guarantees
+
+`cargo xtask fix` generates this list from the markers in the [guarantees](../guarantees.md). Do not
+edit it. Each test links to its file, and fails if the promise above it is broken.
+";
+
+/// A promise, and the names in its marker.
+struct Promise<'a> {
+    line: usize,
+    title: String,
+    tests: Vec<&'a str>,
+}
+
+/// Writes the list of tests.
+pub(crate) fn write_list(workspace: &Workspace) -> Result<()> {
+    let tree = Tree::of_git(workspace.root())?;
+    let path = workspace.root().join(LIST);
+    fs::write(&path, list(&tree, &test_names::of_tree(&tree))).map_err(|source| Error::File { path, source })
+}
+
+/// Finds promises without running tests, and a stale list.
+pub(super) fn findings(tree: &Tree, tests: &[Test]) -> Vec<Finding> {
     let mut found = Vec::new();
-    let mut promises = 0;
-    let mut in_table = false;
-    for (line, text) in (1..).zip(page.text.lines()) {
-        let Some(last) = last_cell(text) else {
-            in_table = false;
-            continue;
-        };
-        if last == COLUMN {
-            in_table = true;
-            continue;
+    if tree.file(FIRST_PAGE).is_none() {
+        found.push(Finding::new(RULE, FIRST_PAGE, 1, "the page is missing", "restore it"));
+    }
+    for page in pages(tree) {
+        let promises = promises(page);
+        if promises.is_empty() || page.text.matches(MARKER).count() > promises.len() {
+            let problem = "the page has no promise, or a marker outside a promise";
+            found.push(Finding::new(RULE, &page.path, 1, problem, "open each promise with a bold sentence"));
         }
-        if !in_table || last.bytes().all(|byte| matches!(byte, b'-' | b':')) {
-            continue;
-        }
-        promises += 1;
-        let names: Vec<&str> = last.split('`').skip(1).step_by(2).collect();
-        if names.is_empty() {
-            found.push(finding(
-                line,
-                "a promise names no test".to_owned(),
-                "name one, or move it to what is not promised",
-            ));
-        }
-        for name in names {
-            let of_name = || tests.iter().filter(|test| test.name == name);
-            if of_name().next().is_none() {
-                found.push(finding(line, format!("there is no test `{name}`"), "name one that shows it"));
-            } else if of_name().all(|test| test.ignored) {
-                found.push(finding(
-                    line,
-                    format!("`{name}` is ignored, so it shows nothing"),
-                    "name one that runs",
-                ));
+        for promise in promises {
+            let mut report = |problem: String, remedy: &str| {
+                found.push(Finding::new(RULE, &page.path, promise.line, problem, remedy));
+            };
+            if promise.tests.is_empty() {
+                let remedy = "end its paragraph with `<!-- tests: NAME -->`, or list it under `Not promised`";
+                report("a promise names no test".to_owned(), remedy);
+            }
+            for name in promise.tests {
+                if tests.iter().all(|test| test.name != name) {
+                    report(format!("there is no test `{name}`"), "correct the name in the marker");
+                } else if running(tests, name).next().is_none() {
+                    report(format!("`{name}` is ignored"), "name a test that runs");
+                }
             }
         }
     }
-    if promises == 0 {
-        let what = format!("no table has a column `{COLUMN}`");
-        found.push(finding(1, what, "put the promises into one"));
+    if tree.file(LIST).is_none_or(|file| file.text != list(tree, tests)) {
+        let remedy = "run `cargo xtask fix`, or only `cargo xtask faults --write`";
+        found.push(Finding::new(RULE, LIST, 1, "the list is stale", remedy));
     }
     found
 }
 
-/// The last cell of a table row; `None` for other text.
-fn last_cell(line: &str) -> Option<&str> {
-    let row = line.trim().strip_prefix('|')?.strip_suffix('|')?;
-    row.rsplit('|').next().map(str::trim)
+fn pages(tree: &Tree) -> impl Iterator<Item = &File> {
+    let others = tree.files().filter(|file| file.path.starts_with(FOLDER) && file.path != LIST);
+    tree.file(FIRST_PAGE).into_iter().chain(others)
+}
+
+fn promises(page: &File) -> Vec<Promise<'_>> {
+    let mut promises = Vec::new();
+    let mut line = 1;
+    for paragraph in page.text.split_inclusive("\n\n") {
+        if let Some((title, rest)) =
+            paragraph.trim_start().strip_prefix("**").and_then(|text| text.split_once("**"))
+        {
+            let marker = rest.split_once(MARKER).and_then(|(_, marker)| marker.split_once("-->"));
+            let tests = marker.map_or("", |(names, _)| names).split_whitespace().collect();
+            promises.push(Promise { line, title: title.replace('\n', " "), tests });
+        }
+        line += paragraph.matches('\n').count();
+    }
+    promises
+}
+
+/// The tests called `name` that are not ignored. Several crates may use one name.
+fn running<'a>(tests: &'a [Test], name: &'a str) -> impl Iterator<Item = &'a Test> {
+    tests.iter().filter(move |test| test.name == name && !test.ignored)
+}
+
+/// The text of the list: a section for each page, and the tests of each promise.
+fn list(tree: &Tree, tests: &[Test]) -> String {
+    let mut text = LIST_HEADER.to_owned();
+    for page in pages(tree) {
+        let heading = page.text.lines().next().unwrap_or_default();
+        text.push_str(&format!("\n#{heading}\n"));
+        for promise in promises(page) {
+            text.push_str(&format!("\n{}\n\n", promise.title));
+            for test in promise.tests.iter().flat_map(|name| running(tests, name)) {
+                text.push_str(&format!("- [`{}`]({ROOT}{})\n", test.name, test.path));
+            }
+        }
+    }
+    text
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{PAGE, findings};
+    use super::{FIRST_PAGE, LIST, findings, list};
     use crate::faults::test_names::Test;
     use crate::tidy::Tree;
 
-    fn whats(rows: &str) -> Vec<String> {
-        let page = format!("# A\n\n| promise | verified by |\n| --- | :-- |\n{rows}");
-        let test =
-            |name: &str, ignored| Test { name: name.to_owned(), path: "a.rs".to_owned(), line: 1, ignored };
-        let tests = [test("f01_x", false), test("f01_slow", true)];
-        let found = findings(&Tree::of(&[(PAGE, &page)]), &tests);
+    const VALID: &str = "# A\n\n**It\nholds.** Mostly.\n<!-- tests: f01_x\nf02_y -->\n\n- **No promise.**\n";
+
+    fn tests_in(path: &str) -> [Test; 3] {
+        [("f01_x", false), ("f02_y", false), ("slow", true)].map(|(name, ignored)| Test {
+            name: name.to_owned(),
+            path: path.to_owned(),
+            line: 1,
+            ignored,
+        })
+    }
+
+    fn problems(files: &[(&str, &str)], tests: &[Test]) -> Vec<String> {
+        let found = findings(&Tree::of(files), tests);
         found.into_iter().map(|finding| format!("{}: {}", finding.line, finding.what)).collect()
     }
 
-    #[test]
-    fn a_promise_with_tests_that_exist_passes() {
-        assert_eq!(whats("| `Disk` survives | `f01_x`, `f01_x` |\n\n| not | a promise |\n"), [""; 0]);
+    /// The problems of a second page, beside a valid first page and a fresh list.
+    fn problems_of(page: &str) -> Vec<String> {
+        let [first, second] = [(FIRST_PAGE, VALID), ("docs/reference/guarantees/b.md", page)];
+        let tests = tests_in("a.rs");
+        problems(&[first, second, (LIST, &list(&Tree::of(&[first, second]), &tests))], &tests)
     }
 
     #[test]
-    fn a_promise_without_a_test_or_with_one_that_is_not_there_is_found() {
-        assert_eq!(whats("| `f01_x` | surely |\n"), ["5: a promise names no test"]);
-        assert_eq!(whats("| a | `f01_x`, `f01_y` |\n"), ["5: there is no test `f01_y`"]);
-        assert_eq!(whats("| a | `f01_slow` |\n"), ["5: `f01_slow` is ignored, so it shows nothing"]);
+    fn promises_with_running_tests_pass_and_are_listed() {
+        assert_eq!(problems_of(VALID), [""; 0]);
+        let text = list(&Tree::of(&[(FIRST_PAGE, VALID)]), &tests_in("a.rs"));
+        let expected = "\n## A\n\nIt holds.\n\n- [`f01_x`](../../../a.rs)\n- [`f02_y`](../../../a.rs)\n";
+        assert!(text.ends_with(expected), "{text}");
     }
 
     #[test]
-    fn a_page_without_promises_is_found() {
-        assert_eq!(whats(""), ["1: no table has a column `verified by`"]);
-        assert_eq!(findings(&Tree::of(&[]), &[])[0].what, "the page is not there");
+    fn a_promise_without_a_running_test_is_found() {
+        assert_eq!(problems_of("# B\n\n**A.** `f01_x`\n"), ["3: a promise names no test"]);
+        assert_eq!(problems_of("**A.**\n<!-- tests: f01_x f01_y -->"), ["1: there is no test `f01_y`"]);
+        assert_eq!(problems_of("**A.**\n<!-- tests: slow -->"), ["1: `slow` is ignored"]);
+    }
+
+    #[test]
+    fn a_missing_page_an_empty_page_and_a_stray_marker_are_found() {
+        let expected = ["1: the page has no promise, or a marker outside a promise"];
+        assert_eq!(problems_of("# B\n"), expected);
+        assert_eq!(problems_of(&format!("{VALID}\nText.\n<!-- tests: f01_x -->\n")), expected);
+        assert_eq!(problems(&[], &[])[0], "1: the page is missing");
+    }
+
+    #[test]
+    fn a_missing_list_and_a_list_with_a_moved_test_are_stale() {
+        let page = (FIRST_PAGE, VALID);
+        let old = list(&Tree::of(&[page]), &tests_in("a.rs"));
+        assert_eq!(problems(&[page], &tests_in("a.rs")), ["1: the list is stale"]);
+        assert_eq!(problems(&[page, (LIST, &old)], &tests_in("b.rs")), ["1: the list is stale"]);
     }
 }
