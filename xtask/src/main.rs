@@ -46,7 +46,7 @@ enum Task {
     Fix,
     /// Check the conventions that no compiler checks: file headers, sizes, names, manifests, committed files
     Tidy,
-    /// Check which crates may use which, from `cargo metadata`
+    /// Check which crates may use which, and the order of the folders inside a crate
     Layers,
     /// Print the fault cases with their tests; fail if a case has no test, or a guarantee names none
     Faults {

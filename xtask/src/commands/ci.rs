@@ -55,7 +55,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "layers",
-        mend: "each line above says how; the table is xtask/src/layers.rs, `cargo xtask layers` repeats this check",
+        mend: "each line above says how; the tables are in xtask/src/layers, `cargo xtask layers` repeats this check",
         check: layers::check,
     },
     Step {

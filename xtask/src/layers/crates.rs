@@ -1,4 +1,4 @@
-//! Checks the layers: which crates of the workspace each crate may use, and which third-party crates are
+//! Checks which crates of the workspace each crate may use, and which third-party crates are
 //! forbidden for some.
 //!
 //! Invariant: the table below has all permissions. A crate or dependency that is missing from it fails the
@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use cargo_metadata::{DependencyKind, Metadata};
 
 use crate::error::Result;
-use crate::finding::{Finding, settle};
+use crate::finding::Finding;
 use crate::workspace::Workspace;
 
 /// The file that findings refer to, and that must change if a new dependency is intended.
-const TABLE: &str = "xtask/src/layers.rs";
+const TABLE: &str = "xtask/src/layers/crates.rs";
 
 /// The permissions of one crate.
 #[derive(Debug)]
@@ -149,11 +149,10 @@ struct Edge {
     only_tests: bool,
 }
 
-/// Compares the graph with the table.
-pub(crate) fn check(workspace: &Workspace) -> Result<String> {
+/// Compares the graph with the table. Returns the number of crates and the findings.
+pub(super) fn check(workspace: &Workspace) -> Result<(usize, Vec<Finding>)> {
     let graph = Graph::of(&workspace.graph("Cargo.toml")?, workspace)?;
-    settle("layers", findings(&graph, LAYERS))?;
-    Ok(format!("{} crates", graph.members.len()))
+    Ok((graph.members.len(), findings(&graph, LAYERS)))
 }
 
 fn findings(graph: &Graph, layers: &[Layer]) -> Vec<Finding> {

@@ -1,0 +1,16 @@
+//! Runs the check of crates and the check of folders, and reports the findings of both together.
+
+use crate::error::Result;
+use crate::finding::settle;
+use crate::layers::{crates, folders};
+use crate::tidy::Tree;
+use crate::workspace::Workspace;
+
+/// Fails if a crate or a folder uses one above it.
+pub(crate) fn check(workspace: &Workspace) -> Result<String> {
+    let (crates, mut findings) = crates::check(workspace)?;
+    findings.extend(folders::findings(&Tree::of_git(workspace.root())?, folders::ORDERS));
+    settle("layers", findings)?;
+    let modules: usize = folders::ORDERS.iter().map(|order| order.modules.len()).sum();
+    Ok(format!("{crates} crates, {modules} modules"))
+}

@@ -1,0 +1,15 @@
+//! Checks the layers of the workspace.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `check` | runs both checks |
+//! | `crates` | which crates each crate may use |
+//! | `folders` | the order and the size of the folders inside a crate |
+//! | `modules` | reads the modules of a crate, and the paths that they name |
+
+mod check;
+mod crates;
+mod folders;
+mod modules;
+
+pub(crate) use check::check;
