@@ -4,7 +4,7 @@ fn main() -> Result<(), pentad_engine::Error> {
     let store = pentad_engine::Store::open("data.pentad")?;
     store.put("user:1", "Ada")?; // durable when it returns
     for row in store.prefix("user:") {
-        let (key, value) = row?; // the value is read where it lies, not copied
+        let (key, value) = row?; // the value is read in place, not copied
         println!("{key:?} = {value:?}");
     }
     Ok(())
