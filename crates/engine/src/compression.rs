@@ -4,8 +4,8 @@
 
 use std::ops::RangeInclusive;
 
+use crate::env::StoreMap;
 use crate::format::CHUNKED_ABOVE;
-use crate::seams::StoreMap;
 use crate::value::Value;
 
 /// Shorter values hardly shrink. Longer ones must stay readable piece by piece.

@@ -25,58 +25,75 @@
 //! `docs/format.md` defines the files on disk, and `docs/architecture.md` explains how the modules fit
 //! together.
 
-mod address;
+mod api;
 mod backup;
-mod batch;
-mod commit;
+mod check;
 mod compression;
+pub mod env;
 mod error;
 mod format;
 #[cfg(feature = "fuzz")]
 pub mod fuzzing;
-mod hash;
 mod index;
-mod keyspace;
 mod log;
+mod maintenance;
 mod numbers;
+mod open;
 mod options;
-mod payload;
 #[cfg(feature = "sim")]
 pub mod planted;
 #[cfg(not(feature = "sim"))]
 mod planted;
+mod progress;
+mod read;
 mod record_log;
-pub mod seams;
-mod shared_record;
-mod store;
-mod stream;
-#[cfg(feature = "tables")]
-mod table;
+mod repair;
+mod state;
 mod value;
+mod write;
 
-pub use backup::{ArrivingBackup, BackupInfo, BackupReport, Backups, MissingPart, RestoreReport};
-pub use batch::{Batch, Expect, Expiry, Outcome, Payload};
-pub use compression::Compression;
-pub use error::{Error, ErrorKind, Result, escape_key};
-pub use hash::key_hash;
-pub use numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
-pub use options::{
-    Alignment, BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, Durability, KEY_BYTES_MAX, Options, Retention,
-    VALUE_BYTES_MAX, VerifyReads,
+#[cfg(feature = "tables")]
+pub use api::table::{BatchTable, SnapshotTable, Table, TableDefinition, TableKey, TransactionTable};
+pub use api::{
+    stats::Stats,
+    store::Store,
+    transaction::{Rows, Transaction},
 };
+pub use backup::{ArrivingBackup, BackupInfo, BackupReport, Backups, MissingPart, RestoreReport};
+pub use check::{
+    report::{Damage, TornTail, VerifyReport},
+    scrub::ScrubStats,
+    verify::verify,
+};
+pub use compression::Compression;
+/// The former name of [`env`](mod@env).
+#[doc(no_inline)]
+pub use env as seams;
+pub use env::{give_back_freed_memory, report_bus_errors};
+pub use error::{Error, ErrorKind, Result, escape_key};
+pub use format::keyspace::key_hash;
+pub use format::limits::{Alignment, BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+pub use log::recovery::policy::Skipped;
+pub use maintenance::compaction::CompactReport;
+pub use numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
+pub use options::{Durability, Options, Retention, VerifyReads};
+pub use progress::{Answer, Progress};
+pub use read::commits::{CommitRecord, Commits};
+pub use read::entry::EntryInfo;
+pub use read::newest_first::{Entries, Entry};
+pub use read::range::Range;
+pub use read::range::estimate::Estimate;
+pub use read::range::page::{Order, Page, PageToken};
+pub use read::snapshot::Snapshot;
+pub use read::value_reader::ValueReader;
+pub use read::watch::{Watch, WatchEvent, WatchFilter, WatchStream, WatchedChange, WatchedCommit};
+pub use record_log::shared_record::SharedRecord;
 pub use record_log::{
     Group, RECORD_BYTES_MAX, RecordLog, RecordLogOptions, RecordLogStats, SMALL_BYTES_MAX, SMALL_COUNT_MAX,
     SMALL_KEY_BYTES_MAX,
 };
-pub use seams::{give_back_freed_memory, report_bus_errors};
-pub use shared_record::SharedRecord;
-pub use store::{
-    Answer, CommitFuture, CommitRecord, Commits, CompactReport, Damage, Entries, Entry, EntryInfo, Estimate,
-    Order, Page, PageToken, Progress, Range, RepairReport, Rows, ScrubStats, Skipped, Snapshot, Stats, Store,
-    TornTail, Transaction, VerifyReport, Watch, WatchEvent, WatchFilter, WatchStream, WatchedChange,
-    WatchedCommit, repair, verify,
-};
-pub use stream::{StagedStream, StreamWriter};
-#[cfg(feature = "tables")]
-pub use table::{BatchTable, SnapshotTable, Table, TableDefinition, TableKey, TransactionTable};
-pub use value::{Value, ValueReader};
+pub use repair::{RepairReport, repair};
+pub use value::Value;
+pub use write::batch::{Batch, Expect, Expiry, Outcome, Payload};
+pub use write::future::CommitFuture;
+pub use write::stream::{StagedStream, StreamWriter};

@@ -1,24 +1,11 @@
 //! The settings of a store, and the ways to open one.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backup::Backups;
 use crate::compression::Compression;
+use crate::env::Environment;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::directory;
-use crate::seams::{Environment, MEMORY_DIRECTORY, MemoryDisk};
-use crate::store::Store;
-
-/// Longest key in bytes.
-pub const KEY_BYTES_MAX: usize = 65_535;
-/// Longest value outside a stream, in bytes.
-pub const VALUE_BYTES_MAX: u64 = 1 << 30;
-/// Most operations in one batch.
-pub const BATCH_OPERATIONS_MAX: usize = 1_048_576;
-/// Most bytes (keys and values) in one batch.
-pub const BATCH_BYTES_MAX: u64 = 1 << 30;
+use crate::format::limits::{Alignment, BATCH_OPERATIONS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// How safe a commit is before it is acknowledged and visible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,27 +15,6 @@ pub enum Durability {
     /// On the medium (`fdatasync` has returned): survives a power cut.
     #[default]
     Disk,
-}
-
-/// The alignment of values in the log. Fixed when the store is created.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Alignment {
-    /// Multiples of 8 bytes.
-    #[default]
-    Compact,
-    /// Multiples of 64 bytes, so that a value can be read as a typed slice. Costs up to 56 bytes more per
-    /// entry.
-    CacheLine,
-}
-
-impl Alignment {
-    /// The alignment in bytes.
-    pub fn bytes(self) -> u64 {
-        match self {
-            Self::Compact => 8,
-            Self::CacheLine => 64,
-        }
-    }
 }
 
 /// How many commits the batch log retains.
@@ -332,91 +298,7 @@ impl Options {
         self
     }
 
-    /// Opens the store in the directory `path` for reading and writing. Creates the store if the directory is
-    /// missing or empty, unless [`Options::create`] forbids it. Entries such as `lost+found` and `.gitkeep` do
-    /// not count.
-    ///
-    /// The store stays with the directory if that is moved, and refuses commits if it is removed. A forked
-    /// child has no lock, so it cannot write through the handle of its parent.
-    ///
-    /// # Errors
-    ///
-    /// - [`ErrorKind::NotAStore`]: the directory holds something else.
-    /// - [`ErrorKind::Locked`]: the store is open elsewhere.
-    /// - [`ErrorKind::Damaged`]: acknowledged bytes are missing or fail their checksum.
-    ///
-    /// None of these changes anything on disk.
-    pub fn open(&self, path: impl AsRef<Path>) -> Result<Store> {
-        self.check()?;
-        self.while_locked(|| Store::open_with(path.as_ref(), self, false))
-    }
-
-    /// Creates a store in memory, for tests and caches. Its contents are gone when it is closed. It can do
-    /// everything that a store in a directory can; its backups go to real directories. Nothing is synced,
-    /// whatever the durability, and no file remains, however the process ends.
-    ///
-    /// The store takes memory for its whole log, as a directory takes disk space. It needs a file descriptor
-    /// for each of its files: about five, one more per 64 MiB of log, and one for each value that was put as
-    /// a stream. On systems without files in memory, such as macOS, it uses unnamed files in the directory
-    /// for temporary files.
-    ///
-    /// # Errors
-    ///
-    /// [`ErrorKind::Io`] when the process has no file descriptors or threads left.
-    pub fn open_in_memory(&self) -> Result<Store> {
-        self.check()?;
-        let mut options = self.clone();
-        options.create = true;
-        options.environment.disk = Arc::new(MemoryDisk::default());
-        Store::open_with(Path::new(MEMORY_DIRECTORY), &options, false)
-    }
-
-    /// Opens an existing store for reading. Any number of processes can do so at the same time, but none of
-    /// them together with a writer. Creates and changes nothing.
-    ///
-    /// # Errors
-    ///
-    /// As [`Options::open`], and [`ErrorKind::StoreNotFound`].
-    pub fn open_read_only(&self, path: impl AsRef<Path>) -> Result<Store> {
-        self.check()?;
-        self.while_locked(|| Store::open_with(path.as_ref(), self, true))
-    }
-
-    /// Opens a store that may be damaged, for reading, under the same lock as [`Options::open_read_only`].
-    /// Entries that verify are served; damaged parts are skipped and listed by [`Store::skipped`]. Creates
-    /// and changes nothing. An undamaged store opens as well.
-    ///
-    /// A skipped commit may have overwritten or deleted any key. So if [`Store::is_damaged`] returns true,
-    /// values may be older than the acknowledged ones, and deleted keys may be back. There is no batch log.
-    /// If both copies of the catalog are lost, segments are found by their headers; if the identity is lost,
-    /// its copy in the catalog is used.
-    ///
-    /// # Errors
-    ///
-    /// [`ErrorKind::StoreNotFound`] and [`ErrorKind::Locked`]. [`ErrorKind::NotAStore`] and
-    /// [`ErrorKind::Damaged`] when no copy of the identity is left: without it, the bytes of this store
-    /// cannot be distinguished from foreign ones.
-    pub fn open_damaged(&self, path: impl AsRef<Path>) -> Result<Store> {
-        self.check()?;
-        self.while_locked(|| Store::open_damaged_with(path.as_ref(), self))
-    }
-
-    /// The backups in the directory `dir`. Only the environment of these options applies to backups.
-    ///
-    /// # Errors
-    ///
-    /// As [`Backups::open`].
-    pub fn open_backups(&self, dir: impl AsRef<Path>) -> Result<Backups> {
-        Backups::open_with(dir.as_ref(), self)
-    }
-
-    /// Opens the directory at `path`. Returns its canonical path, and options whose disk stays with it.
-    pub(crate) fn hold(&self, path: &Path, marker: &str) -> Result<(PathBuf, Self)> {
-        let (dir, environment) = directory::hold(&self.environment, path, marker)?;
-        Ok((dir, Self { environment, ..self.clone() }))
-    }
-
-    fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         if !(4 << 10..=1 << 30).contains(&self.segment_bytes) {
             return Err(Error::new(
                 ErrorKind::InvalidInput,
@@ -426,3 +308,37 @@ impl Options {
         Ok(())
     }
 }
+
+impl Options {
+    /// Repeats `attempt` while it fails because of a lock, for as long as these options permit.
+    pub(crate) fn while_locked<T>(&self, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+        let clock = &*self.environment.clock;
+        let begun = clock.monotonic_ns();
+        let mut pause = PAUSE_MIN;
+        loop {
+            let refused = match attempt() {
+                Err(error) if error.kind() == ErrorKind::Locked => error,
+                result => return result,
+            };
+            let waited = Duration::from_nanos(clock.monotonic_ns().saturating_sub(begun));
+            let Some(left) = self.lock_timeout.checked_sub(waited).filter(|left| !left.is_zero()) else {
+                return Err(self.with_time(refused));
+            };
+            clock.sleep(pause.min(left));
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    fn with_time(&self, refused: Error) -> Error {
+        if self.lock_timeout.is_zero() {
+            return refused;
+        }
+        Error::new(ErrorKind::Locked, format!("{refused} (waited {:?} for it)", self.lock_timeout))
+    }
+}
+
+/// The first pause. Each further one is twice as long, up to the greatest.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// The greatest pause, which is about as long as a store is open for a single commit.
+const PAUSE_MAX: Duration = Duration::from_millis(16);

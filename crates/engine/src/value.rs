@@ -1,13 +1,11 @@
 //! Values in place: they borrow from the memory map of their segment and are never copied.
 
 use std::fmt;
-use std::io;
 use std::ops::Deref;
 
 use bytes::Bytes;
 
-use crate::payload::PayloadRef;
-use crate::seams::StoreMap;
+use crate::env::StoreMap;
 
 /// A value in place, borrowed from the memory map of the store without a copy.
 ///
@@ -87,35 +85,3 @@ impl<T: AsRef<[u8]> + ?Sized> PartialEq<T> for Value {
 }
 
 impl Eq for Value {}
-
-/// Reads a value from its start and verifies each piece at its first read. Memory use is bounded, whatever
-/// the length.
-#[derive(Debug)]
-pub struct ValueReader {
-    payload: PayloadRef,
-    position: u64,
-}
-
-impl ValueReader {
-    pub(crate) fn new(payload: PayloadRef) -> Self {
-        Self { payload, position: 0 }
-    }
-
-    /// Length of the whole value in bytes.
-    pub fn length(&self) -> u64 {
-        self.payload.length()
-    }
-}
-
-impl io::Read for ValueReader {
-    /// # Errors
-    ///
-    /// `InvalidData` when a piece fails its checksum. No byte of that piece is returned.
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let piece = self.payload.piece(self.position)?;
-        let length = piece.len().min(buffer.len());
-        buffer[..length].copy_from_slice(&piece[..length]);
-        self.position += length as u64;
-        Ok(length)
-    }
-}

@@ -11,11 +11,11 @@ use super::report::BackupReport;
 use super::repository::{Backups, info};
 use super::take::write_record;
 use super::transfer::{COMPARED_BYTES, Transfer, length_at, unfinished};
+use crate::env::{Access, File, Lock, LockMode};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupFault, BackupRecord, Owner, length_of};
 use crate::format::names;
 use crate::options::Options;
-use crate::seams::{Access, File, Lock, LockMode};
 
 /// A part of a segment that the backup still needs.
 #[derive(Clone, Debug, PartialEq, Eq)]

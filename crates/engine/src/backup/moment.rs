@@ -9,7 +9,7 @@ use crate::format::segment_header::{self, SegmentKind};
 use crate::log::scan::Frames;
 use crate::log::segment::Segment;
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
-use crate::store::core::Core;
+use crate::state::store_state::Core;
 
 /// The state of a store at one moment.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Reports of backups and restores.
 
+use crate::check::report::Damage;
 use crate::numbers::{Sequence, Timestamp};
-use crate::store::Damage;
 
 /// A backup in a repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::report::BackupInfo;
+use crate::env::{Disk, Lock, LockMode, PathKind, is_incidental, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{
     BackupFault, BackupRecord, Owner, REPOSITORY_LENGTH, decode_repository, encode_repository, length_of,
@@ -21,7 +22,6 @@ use crate::log::catalog_file::{read_file, write_file};
 use crate::log::directory::{Directory, inspect};
 use crate::numbers::Timestamp;
 use crate::options::Options;
-use crate::seams::{Disk, Lock, LockMode, PathKind, is_incidental, uninterrupted};
 
 /// The backups of one store, or of one cluster, in a directory of their own.
 ///
@@ -368,4 +368,15 @@ fn newer(path: &Path, version: u32) -> Error {
         crate::format::VERSION
     );
     Error::new(ErrorKind::NotAStore, text)
+}
+
+impl Options {
+    /// The backups in the directory `dir`. Only the environment of these options applies to backups.
+    ///
+    /// # Errors
+    ///
+    /// As [`Backups::open`].
+    pub fn open_backups(&self, dir: impl AsRef<Path>) -> Result<Backups> {
+        Backups::open_with(dir.as_ref(), self)
+    }
 }

@@ -10,6 +10,9 @@ use std::path::Path;
 use super::report::RestoreReport;
 use super::repository::{Backups, info};
 use super::transfer::Transfer;
+use crate::check::report::{Damage, VerifyReport};
+use crate::check::verify::verify;
+use crate::env::{LockMode, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Owner, length_of};
 use crate::format::identity::{Identity, IdentityFault, LogKind};
@@ -17,9 +20,8 @@ use crate::format::names;
 use crate::log::catalog_file::{self, write_file};
 use crate::log::create::{make_lock, remove_known};
 use crate::log::directory::free_parent;
-use crate::log::failure::Failure;
-use crate::seams::{LockMode, uninterrupted};
-use crate::store::{Answer, Damage, Progress, VerifyReport, verify};
+use crate::log::writer::Failure;
+use crate::progress::{Answer, Progress};
 
 impl Backups {
     /// Makes a store at `to`, where nothing may exist yet, from backup `number`, or from the newest one. If a

@@ -10,6 +10,8 @@ use super::moment::Moment;
 use super::report::BackupReport;
 use super::repository::{Backups, info};
 use super::transfer::{Linkable, Sharing, Transfer};
+use crate::api::store::Store;
+use crate::env::LockMode;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Owner, length_of};
 use crate::format::catalog::SegmentRecord;
@@ -18,9 +20,8 @@ use crate::format::segment_header::SegmentKind;
 use crate::log::catalog_file::write_file;
 use crate::log::writer::Purpose;
 use crate::planted::{Bug, planted};
-use crate::seams::LockMode;
-use crate::store::core::Core;
-use crate::store::{Answer, Progress, Store};
+use crate::progress::{Answer, Progress};
+use crate::state::store_state::Core;
 
 /// [`Store::seal_segment`] ends only a longer segment.
 const SEALED_ABOVE_BYTES: u64 = 64 << 10;

@@ -7,10 +7,10 @@ use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use crate::env::{Access, Disk, File};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
-use crate::seams::{Access, Disk, File};
-use crate::store::Progress;
+use crate::progress::Progress;
 
 /// How many bytes to copy at a time.
 const PIECE: usize = 1 << 20;

@@ -370,7 +370,7 @@ impl Table {
             [segment.id.0, segment.end, segment.live_bytes, segment.hiding_bytes, segment.last_sequence]
                 .iter()
                 .all(|n| *n < NUMBERS_END)
-                && u64::from(segment.slot) < u64::from(crate::address::SLOTS)
+                && u64::from(segment.slot) < u64::from(crate::format::address::SLOTS)
         };
         let mut slots: Vec<u32> = self.segments.iter().map(|segment| segment.slot).collect();
         slots.sort_unstable();
@@ -380,5 +380,4 @@ impl Table {
 }
 
 #[cfg(test)]
-#[path = "checkpoint_tests.rs"]
 mod tests;

@@ -5,9 +5,9 @@ mod plain;
 
 pub(crate) use self::plain::Plain;
 use super::bytes::{array_at, put_at, u16_at, u32_at, u64_at};
+use super::keyspace::Keyspace;
 use super::packed::Packed;
 use super::{CHUNK_BYTES, NUMBERS_END, UNIT, align_up};
-use crate::keyspace::Keyspace;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 
 const FIXED: usize = 12;
@@ -527,5 +527,4 @@ impl<'a> EntryHead<'a> {
 }
 
 #[cfg(all(test, not(loom)))]
-#[path = "entry_tests.rs"]
 mod tests;

@@ -1,8 +1,8 @@
 //! The identity file: the ids of a store and its fixed properties (`docs/format.md` §2).
 
 use super::bytes::{array_at, is_zero, put_at, u32_at, u64_at};
+use super::limits::Alignment;
 use super::{checksum, magic};
-use crate::options::Alignment;
 
 /// Length of the file in bytes.
 pub(crate) const LENGTH: usize = 128;
@@ -224,7 +224,7 @@ impl Identity {
 #[cfg(test)]
 mod tests {
     use super::{Features, FormatVersion, Identity, IdentityFault, LENGTH};
-    use crate::options::Alignment;
+    use crate::format::limits::Alignment;
 
     fn sample() -> Identity {
         Identity {

@@ -3,13 +3,14 @@
 //! Invariant: the key of a range tombstone contains the deleted range. So every reader of the entry knows the
 //! range, and the checksum of the frame covers it. Only readers of the commit use the list of deleted keys.
 
-use std::ops::ControlFlow;
+use std::ops::{Bound, ControlFlow};
 
 use super::bytes::{length_u64, put_at, put_varint, take_varint, u32_at, u64_at};
-use crate::index::{KeySpan, RangeId, Space};
-use crate::keyspace::Keyspace;
+use super::keyspace::Keyspace;
+use super::limits::KEY_BYTES_MAX;
+use super::space::Space;
+use crate::format::keyspace::Bounds;
 use crate::numbers::Sequence;
-use crate::options::KEY_BYTES_MAX;
 
 /// The prefix of the keys of range tombstones.
 pub(crate) const RANGES: &[u8] = b"pentad/range/";
@@ -163,15 +164,64 @@ fn take_length(bytes: &mut &[u8]) -> Option<usize> {
     usize::try_from(take_varint(bytes, 3)?).ok()
 }
 
+/// The commit that wrote a range tombstone, and the number of the tombstone in it.
+pub(crate) type RangeId = (Sequence, u32);
+
+/// The keys of one space from a first one to the one behind the last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct KeySpan {
+    pub(crate) space: Space,
+    /// The first key, as the index names it.
+    pub(crate) lower: Vec<u8>,
+    /// The first key behind it; `None` where it has no end.
+    pub(crate) upper: Option<Vec<u8>>,
+}
+
+impl KeySpan {
+    /// The keys between some bounds.
+    pub(crate) fn new(space: Space, (lower, upper): Bounds) -> Self {
+        let next = |mut key: Vec<u8>| {
+            key.push(0);
+            key
+        };
+        let lower = match lower {
+            Bound::Unbounded => Vec::new(),
+            Bound::Included(key) => key,
+            Bound::Excluded(key) => next(key),
+        };
+        let upper = match upper {
+            Bound::Unbounded => None,
+            Bound::Included(key) => Some(next(key)),
+            Bound::Excluded(key) => Some(key),
+        };
+        Self { space, lower, upper }
+    }
+
+    /// Whether a key is one of them.
+    #[inline]
+    pub(crate) fn holds(&self, space: Space, key: &[u8]) -> bool {
+        self.space == space
+            && self.lower.as_slice() <= key
+            && self.upper.as_ref().is_none_or(|upper| key < upper.as_slice())
+    }
+
+    /// The same as bounds.
+    pub(crate) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
+        let upper = self.upper.as_ref().map_or(Bound::Unbounded, |upper| Bound::Excluded(upper.as_slice()));
+        (Bound::Included(&self.lower), upper)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::ops::ControlFlow;
 
+    use super::KeySpan;
     use super::{DeletedKeys, KeyList, RangeKey};
-    use crate::index::{KeySpan, Space};
-    use crate::keyspace::Keyspace;
+    use crate::format::keyspace::Keyspace;
+    use crate::format::limits::KEY_BYTES_MAX;
+    use crate::format::space::Space;
     use crate::numbers::Sequence;
-    use crate::options::KEY_BYTES_MAX;
 
     fn read(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
         let mut keys = Vec::new();

@@ -11,10 +11,10 @@ use crate::format::checksum::Salt;
 use crate::format::entry::{EntryHead, Place};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::identity::Identity;
+use crate::format::limits::Alignment;
 use crate::format::segment_header::SegmentHeader;
 use crate::format::{CHUNK_BYTES, CHUNKED_ABOVE, UNIT, align_up, identity, names, segment_header};
 use crate::numbers::FrameNumber;
-use crate::options::Alignment;
 
 /// The greatest offset of an entry in these tests.
 const OFFSET_MAX: u64 = 1 << 40;

@@ -3,7 +3,7 @@
 //! Invariant: the inputs follow from the seed and the corpus alone, so a failure is reproducible. The mutator
 //! does not measure coverage; finding new inputs is left to libFuzzer.
 
-use crate::seams::sim::Rng;
+use crate::env::sim::Rng;
 
 /// The greatest length of an input.
 const BYTES_MAX: usize = 4096;

@@ -7,12 +7,12 @@ use std::io::Read as _;
 use std::path::Path;
 
 use super::seeds::{Image, STORE};
+use crate::api::store::Store;
+use crate::env::sim::SimDisk;
 use crate::error::{Error, ErrorKind, Result};
+use crate::format::keyspace::key_hash;
 use crate::format::names;
-use crate::hash::key_hash;
 use crate::numbers::Sequence;
-use crate::seams::sim::SimDisk;
-use crate::store::Store;
 use crate::value::Value;
 
 /// The most batches to read one by one, because sequences in a forged file may be far apart.

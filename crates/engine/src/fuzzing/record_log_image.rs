@@ -12,10 +12,10 @@ use super::reading::check_unchanged;
 use super::seeds::{self, Image, STORE};
 use super::source::Source;
 use super::{edits, sums::Sums};
+use crate::env::Environment;
+use crate::env::sim::{SimClock, SimDisk, SimRandom};
 use crate::error::{Error, ErrorKind, Result};
 use crate::record_log::{RecordLog, RecordLogOptions};
-use crate::seams::Environment;
-use crate::seams::sim::{SimClock, SimDisk, SimRandom};
 
 /// More than any record log in these tests needs.
 const DISK_BYTES: u64 = 64 << 20;

@@ -11,12 +11,14 @@ use super::reading::{check_error, check_unchanged, look, read_all};
 use super::seeds::{self, Image, STORE};
 use super::source::Source;
 use super::{edits, sums::Sums};
+use crate::api::store::Store;
+use crate::check::verify::verify;
+use crate::env::Environment;
+use crate::env::sim::{SimClock, SimDisk, SimRandom};
 use crate::error::ErrorKind;
 use crate::numbers::Sequence;
 use crate::options::{Options, Retention, VerifyReads};
-use crate::seams::Environment;
-use crate::seams::sim::{SimClock, SimDisk, SimRandom};
-use crate::store::{Store, repair, verify};
+use crate::repair;
 
 const NEW: &str = "/new";
 /// Shortly after the seeds were written, in nanoseconds since 1970. Some of their deadlines have passed.

@@ -11,12 +11,12 @@
 use bytes::Bytes;
 
 use super::expiry_log::ExpiryLog;
-use super::key::Space;
 use super::memory::bytes_of;
 use super::multiset::{Multiset, Snapshot, ascending};
 use super::version::{Version, VersionKind};
+use crate::env::{Scratch, Slab};
+use crate::format::space::Space;
 use crate::numbers::{Sequence, Timestamp};
-use crate::seams::{Scratch, Slab};
 
 /// When a key ends, and its hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

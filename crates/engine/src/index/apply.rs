@@ -6,11 +6,12 @@
 use super::crowds::Crowd;
 use super::entries::Entries;
 use super::facade::Index;
-use super::key::{Change, Space};
+use super::key::Change;
 use super::ordered::mark;
 use super::scatter;
 use super::slots::Set;
 use super::version::{Extent, Version, View};
+use crate::format::space::Space;
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
 

@@ -1,6 +1,6 @@
 //! The keys of hashes that very many keys share.
 //!
-//! Someone can make keys that collide on all 64 bits of their hash. Beyond [`CROWD`](super::slots::CROWD) of them the slot table would compare
+//! Someone can make keys that collide on all 64 bits of their hash. Beyond [`CROWD`](crate::index::slots::table::CROWD) of them the slot table would compare
 //! them one by one, so all keys of such a hash live here instead, in trees: a lookup stays logarithmic, and the highest
 //! rank is found without a look at the rest.
 //!
@@ -15,9 +15,9 @@ use dashmap::DashMap;
 
 use super::entries::Rank;
 use super::image::Crowded;
-use super::key::Space;
 use super::memory::{bytes_of, shared_key_bytes, tree_bytes};
-use crate::address::Address;
+use crate::format::address::Address;
+use crate::format::space::Space;
 
 type Name = (Space, Arc<[u8]>);
 

@@ -6,11 +6,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::entries::{Entries, Entry};
-use super::key::Space;
 use super::range_tombstones::Hidden;
 use super::runs::{Keep, Sight};
 use super::version::{Born, VersionKind, View};
-use crate::address::Address;
+use crate::format::address::Address;
+use crate::format::space::Space;
 use crate::planted::{Bug, planted};
 
 /// See the module.

@@ -7,14 +7,14 @@
 
 use std::fmt::Debug;
 
-use super::key::Space;
 use super::runs::{Keys, Missing};
 use super::version::{Born, VersionKind};
-use crate::address::Address;
+use crate::env::Scratch;
+use crate::format::address::Address;
 use crate::format::entry::Lineage;
+use crate::format::space::Space;
+use crate::log::payload::InPlace;
 use crate::numbers::{Sequence, Timestamp};
-use crate::payload::InPlace;
-use crate::seams::Scratch;
 
 /// An entry of the log, as far as the index is concerned.
 #[derive(Clone, Copy, Debug)]

@@ -10,13 +10,13 @@ use super::accounts::{Accounts, Deadline};
 use super::entries::{Entries, Look};
 use super::expiry_log::{Expiry, Forgotten};
 use super::facade::{Index, SLICE, WHOLE};
-use super::key::Space;
 use super::multiset::Multiset;
 use super::version::Version;
-use crate::address::Address;
+use crate::env::lock::Mutex;
+use crate::format::address::Address;
 use crate::format::bytes::length_u64;
+use crate::format::space::Space;
 use crate::numbers::Timestamp;
-use crate::seams::lock::Mutex;
 
 impl<E: Entries> Index<E> {
     /// How many keys of the store's own keyspace are live at `now`, hash-only ones included. Exact: every commit applied so far counts as a

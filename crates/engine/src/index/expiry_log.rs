@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::key::Space;
+use crate::format::space::Space;
 use crate::numbers::{Sequence, Timestamp};
 
 /// Most expiries that are remembered, and most bytes of their keys.

@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use super::entries::Entries;
 use super::facade::Index;
-use super::key::Space;
+use crate::format::space::Space;
 
 impl<E: Entries> Index<E> {
     /// About how many keys there are between the bounds: older versions and what was deleted lately count as well. Costs a few

@@ -14,9 +14,9 @@ use std::ops::Range;
 
 use super::key_order::{KeyPiece, sort};
 use super::runs::{Keys, Missing, shared};
-use crate::address::Address;
+use crate::env::{Growing, Scratch, will_read_now};
+use crate::format::address::Address;
 use crate::format::bytes::{length_u64, put_varint, take_varint};
-use crate::seams::{Growing, Scratch, will_read_now};
 
 /// See the module.
 const KEY_BYTES: usize = 256;

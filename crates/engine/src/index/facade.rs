@@ -13,16 +13,16 @@ use super::crowds::Crowds;
 use super::drops::Drops;
 use super::entries::{Entries, SpaceKeys};
 use super::garbage::{Garbage, Waste};
-use super::key::Space;
 use super::ordered::{Ordered, Toll};
 use super::range_tombstones::{Hidden, RangeTombstones};
 use super::slots::SlotTable;
 use super::version::{Extent, Version, VersionKind, View, Watermark};
-use crate::address::Address;
+use crate::env::Slab;
+use crate::env::lock::{Mutex, MutexGuard, OnceLock};
+use crate::format::address::Address;
 use crate::format::bytes::length_u64;
+use crate::format::space::Space;
 use crate::numbers::Sequence;
-use crate::seams::Slab;
-use crate::seams::lock::{Mutex, MutexGuard, OnceLock};
 
 /// Waste that is worked off under one hold of the lock.
 pub(super) const SLICE: usize = 1024;

@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::version::View;
+use crate::env::sync::atomic::{AtomicBool, Ordering};
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::planted::{NewerBug, planted};
-use crate::seams::sync::atomic::{AtomicBool, Ordering};
-use crate::seams::sync::{Mutex, MutexGuard};
 
 /// Gaps that are known at a time, at most: where there are more, the short ones are forgotten.
 const GAPS_MAX: usize = 1024;
@@ -150,7 +150,6 @@ impl Held {
 }
 
 #[cfg(all(test, loom))]
-#[path = "gaps_tests.rs"]
 mod loom_tests;
 
 #[cfg(all(test, not(loom)))]

@@ -13,9 +13,9 @@ use super::accounts::Deadline;
 use super::line::Line;
 use super::memory::{bytes_of, shrink_heap, table_bytes};
 use super::version::{Born, Extent, View};
-use crate::address::Address;
+use crate::env::{Growing, Scratch};
+use crate::format::address::Address;
 use crate::numbers::{LogOffset, Sequence};
-use crate::seams::{Growing, Scratch};
 
 /// The words of a waiting version: the commit that it waits for, its address, its size, and for a tombstone
 /// the hash of its key.

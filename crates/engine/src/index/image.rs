@@ -12,15 +12,15 @@ use super::accounts::{Accounts, AccountsImage};
 use super::crowds::Crowd;
 use super::entries::{Entries, Rank};
 use super::facade::Index;
-use super::key::Space;
 use super::ordered::Ordered;
-use super::range_tombstones::RangeId;
 use super::runs::{List, Run};
 use super::slots::{Groups, SlotImage, SlotTable};
 use super::version::Extent;
-use crate::address::Address;
+use crate::env::{Helpers, Slab};
+use crate::format::address::Address;
+use crate::format::range::RangeId;
+use crate::format::space::Space;
 use crate::numbers::Sequence;
-use crate::seams::{Helpers, Slab};
 
 /// Lookups read a smaller slot table within some milliseconds themselves.
 const PRELOADED_BYTES_MIN: u64 = 4 << 20;

@@ -5,8 +5,8 @@
 //! Bentley and R. Sedgewick, "Fast algorithms for sorting and searching strings", 1997.)
 
 use super::runs::Keys;
-use crate::address::Address;
-use crate::seams::BURST;
+use crate::env::BURST;
+use crate::format::address::Address;
 
 const WORD: usize = 8;
 

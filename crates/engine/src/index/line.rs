@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 
 use super::memory::bytes_of;
-use crate::seams::{Growing, Scratch};
+use crate::env::{Growing, Scratch};
 
 /// Tests choose a small number, so that a few items make several chunks.
 const CHUNK_ITEMS: usize = if cfg!(test) { 8 } else { 1 << 16 };

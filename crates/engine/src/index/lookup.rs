@@ -12,13 +12,13 @@ use std::sync::Arc;
 use super::crowds::Crowd;
 use super::entries::{Entries, Entry, Rank};
 use super::facade::Index;
-use super::key::Space;
 use super::ordered::Direction;
 use super::quick_look::Newest;
 use super::range_tombstones::Hidden;
 use super::version::{Version, View};
-use crate::address::Address;
-use crate::keyspace::Keyspace;
+use crate::format::address::Address;
+use crate::format::keyspace::Keyspace;
+use crate::format::space::Space;
 use crate::planted::{Bug, planted};
 
 /// A key with all its versions, newest first.

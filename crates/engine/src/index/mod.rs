@@ -3,7 +3,7 @@
 //! [`Index`] is the face that the store uses. Behind it are two parts. The [slot table](slots) answers "where is the
 //! newest version of this key" and "which keys have this hash", in one or two cache misses and without a lock. The
 //! [ordered index](ordered) holds every version that some view can still see, in key order. Neither holds keys: they
-//! hold [addresses](crate::address), and read keys in the log through [`Entries`]. A version is found again by its place among
+//! hold [addresses](crate::format::address), and read keys in the log through [`Entries`]. A version is found again by its place among
 //! the versions of its key, never by a link between entries, because compaction moves entries.
 //!
 //! **Views.** A reader reads at a [`View`]: the published end of the log and a store time. The store applies
@@ -65,12 +65,12 @@ pub(crate) use entries::{Entries, Entry, Look, Rank};
 pub(crate) use external_sort::{Item, Sorter};
 pub(crate) use facade::Index;
 pub(crate) use image::{Crowded, IndexImage, IndexParts, SlotGroups, groups_of};
-pub(crate) use key::{Change, Name, Space, Spelled};
+pub(crate) use key::{Change, Name, Spelled};
 pub(crate) use key_order::KeyPiece;
 pub(crate) use newest_versions::NewestVersions;
 pub(crate) use ordered::Direction;
 pub(crate) use quick_look::{Begun, Newest};
-pub(crate) use range_tombstones::{Hidden, KeySpan, Losses, RangeId, RangeTombstone};
+pub(crate) use range_tombstones::{Hidden, Losses, RangeTombstone};
 pub(crate) use rebuild::{Met, MetEntries};
 pub(crate) use resolve::Before;
 pub(crate) use runs::{Run, RunShape};

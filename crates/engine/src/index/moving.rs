@@ -5,9 +5,9 @@
 
 use super::entries::{Entries, Entry, Look};
 use super::facade::Index;
-use super::key::Space;
 use super::key_order::{KeyPiece, sort};
-use crate::address::Address;
+use crate::format::address::Address;
+use crate::format::space::Space;
 
 impl<E: Entries> Index<E> {
     /// Whether the entry at `address` is the newest version of its key. A "no" counts only while nobody changes the index.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
 use super::memory::{bytes_of, tree_bytes};
-use crate::seams::{Growing, Scratch, Slab, will_read_now};
+use crate::env::{Growing, Scratch, Slab, will_read_now};
 
 /// The tree holds this many different items. Tests choose a small one, so that a few items make several runs.
 const TREE_ITEMS: usize = if cfg!(test) { 4 } else { 1 << 14 };

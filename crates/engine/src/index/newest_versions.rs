@@ -7,12 +7,12 @@ use std::ops::Bound;
 
 use super::entries::Entries;
 use super::facade::Index;
-use super::key::Space;
 use super::ordered::Direction;
 use super::runs::{Cursor, Filled};
 use super::version::View;
-use crate::address::Address;
-use crate::seams::BURST;
+use crate::env::BURST;
+use crate::format::address::Address;
+use crate::format::space::Space;
 
 /// Addresses that are taken from the runs at a time. Most ranges are short, so it begins with few.
 const FILL_FIRST: usize = 8;

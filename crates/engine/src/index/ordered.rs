@@ -22,7 +22,7 @@ use super::gaps::Gaps;
 pub(crate) use super::runs::Direction;
 use super::runs::{Cursor, Effort, Filled, Keep, Keys, List, Mark, Present, Run, Runs};
 use super::version::{VersionKind, View};
-use crate::address::Address;
+use crate::format::address::Address;
 use crate::planted::{Bug, planted};
 
 /// A range that has read so many versions from several runs asks for a merge.

@@ -6,8 +6,8 @@
 use super::entries::{Entries, Entry, Look};
 use super::facade::Index;
 use super::slots::{First, Started};
-use crate::address::Address;
-use crate::hash::key_hash;
+use crate::format::address::Address;
+use crate::format::keyspace::key_hash;
 
 /// The newest entry of a key, as far as a quick look tells.
 #[derive(Debug)]

@@ -9,10 +9,11 @@ use std::ops::{Bound, ControlFlow};
 use super::accounts::Ledgers;
 use super::entries::Entries;
 use super::facade::Index;
-use super::key::Space;
 use super::ordered::Direction;
-use super::range_tombstones::{Hidden, Losses, RangeId, RangeTombstone};
+use super::range_tombstones::{Hidden, Losses, RangeTombstone};
 use super::version::{Extent, Version, View};
+use crate::format::range::RangeId;
+use crate::format::space::Space;
 use crate::numbers::Sequence;
 use crate::planted::{NewerBug, planted};
 

@@ -5,66 +5,16 @@
 //! that it hides. So a reader takes the list first, and looks up versions afterwards. The accounts count no
 //! key whose newest version is hidden.
 
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 
 use super::accounts::Ledgers;
-use super::key::Space;
 use super::version::{Born, Version, View};
-use crate::batch::Bounds;
-use crate::numbers::Sequence;
-use crate::seams::lock::{Mutex, MutexGuard};
-
-/// The commit that wrote a range tombstone, and the number of the tombstone in it.
-pub(crate) type RangeId = (Sequence, u32);
-
-/// The keys of one space from a first one to the one behind the last.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct KeySpan {
-    pub(crate) space: Space,
-    /// The first key, as the index names it.
-    pub(crate) lower: Vec<u8>,
-    /// The first key behind it; `None` where it has no end.
-    pub(crate) upper: Option<Vec<u8>>,
-}
-
-impl KeySpan {
-    /// The keys between some bounds.
-    pub(crate) fn new(space: Space, (lower, upper): Bounds) -> Self {
-        let next = |mut key: Vec<u8>| {
-            key.push(0);
-            key
-        };
-        let lower = match lower {
-            Bound::Unbounded => Vec::new(),
-            Bound::Included(key) => key,
-            Bound::Excluded(key) => next(key),
-        };
-        let upper = match upper {
-            Bound::Unbounded => None,
-            Bound::Included(key) => Some(next(key)),
-            Bound::Excluded(key) => Some(key),
-        };
-        Self { space, lower, upper }
-    }
-
-    /// Whether a key is one of them.
-    #[inline]
-    pub(crate) fn holds(&self, space: Space, key: &[u8]) -> bool {
-        self.space == space
-            && self.lower.as_slice() <= key
-            && self.upper.as_ref().is_none_or(|upper| key < upper.as_slice())
-    }
-
-    /// The same as bounds.
-    pub(crate) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
-        let upper = self.upper.as_ref().map_or(Bound::Unbounded, |upper| Bound::Excluded(upper.as_slice()));
-        (Bound::Included(&self.lower), upper)
-    }
-}
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::format::range::{KeySpan, RangeId};
+use crate::format::space::Space;
 
 /// See the module.
 #[derive(Clone, Debug)]

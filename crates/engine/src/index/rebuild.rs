@@ -15,15 +15,16 @@ use super::accounts::Ledgers;
 use super::entries::{Entries, Rank};
 use super::external_sort::{Item, Sorter};
 use super::facade::Index;
-use super::key::{Change, Space};
+use super::key::Change;
 use super::ordered::{Ordered, mark};
 use super::runs::{Keys, RunBuilder};
 use super::slots::Set;
 use super::version::{Born, Extent, Version, VersionKind};
-use crate::address::Address;
+use crate::env::Scratch;
+use crate::format::address::Address;
 use crate::format::bytes::{put_varint, take_varint};
+use crate::format::space::Space;
 use crate::numbers::{Sequence, Timestamp};
-use crate::seams::Scratch;
 
 /// This many keys enter the slot table together, so that their cache misses overlap.
 const TOGETHER: usize = 32;

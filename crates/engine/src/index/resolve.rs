@@ -12,12 +12,13 @@
 
 use super::entries::{Entries, Entry, Look};
 use super::facade::Index;
-use super::key::{Name, Space};
+use super::key::Name;
 use super::lookup::Dead;
 use super::quick_look::Newest;
 use super::version::Version;
-use crate::address::Address;
+use crate::format::address::Address;
 use crate::format::entry::Lineage;
+use crate::format::space::Space;
 
 /// The newest version of a key.
 #[derive(Clone, Copy, Debug)]

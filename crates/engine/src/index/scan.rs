@@ -7,13 +7,13 @@ use std::ops::{Bound, ControlFlow};
 
 use super::entries::{Entries, Entry, Look};
 use super::facade::Index;
-use super::key::Space;
 use super::ordered::{Direction, Seen, Visitor};
 use super::range_tombstones::Hidden;
 use super::runs::Mark;
 use super::version::{Version, View};
-use crate::address::Address;
-use crate::keyspace::Keyspace;
+use crate::format::address::Address;
+use crate::format::keyspace::Keyspace;
+use crate::format::space::Space;
 
 /// A callback that receives a key and the addresses of its versions, newest first. The key is `""` if no
 /// version is readable.

@@ -10,7 +10,7 @@ use super::accounts::Ledgers;
 use super::entries::Entries;
 use super::facade::Index;
 use super::version::{Extent, View};
-use crate::keyspace::Keyspace;
+use crate::format::keyspace::Keyspace;
 use crate::numbers::Sequence;
 
 /// Keys that are let go of under one hold of the lock.

@@ -7,11 +7,11 @@ use std::ops::{Bound, ControlFlow};
 
 use super::entries::Entries;
 use super::facade::Index;
-use super::key::Space;
 use super::ordered::Direction;
 use super::version::Version;
-use crate::address::Address;
-use crate::keyspace::Keyspace;
+use crate::format::address::Address;
+use crate::format::keyspace::Keyspace;
+use crate::format::space::Space;
 
 impl<E: Entries> Index<E> {
     /// The newest version of a system entry, unless that is a tombstone.

@@ -6,13 +6,13 @@ use std::ops::Bound;
 
 use super::entries::Entries;
 use super::facade::Index;
-use super::key::Space;
 use super::ordered::{Direction, Seen, Visitor};
 use super::range_tombstones::Hidden;
 use super::runs::Mark;
 use super::scan::keep;
 use super::version::View;
-use crate::address::Address;
+use crate::format::address::Address;
+use crate::format::space::Space;
 
 impl<E: Entries> Index<E> {
     /// Whether nothing was written to any key between the bounds above `view`, which is in use. Looks at every key there, but for

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::entries::Entry;
-use crate::address::Address;
+use crate::format::address::Address;
 use crate::format::entry::EntryHead;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 
@@ -160,7 +160,7 @@ impl Version {
 #[cfg(test)]
 mod tests {
     use super::{Born, Version, VersionKind, View};
-    use crate::address::Address;
+    use crate::format::address::Address;
     use crate::numbers::{LogOffset, Sequence, Timestamp};
 
     fn version(kind: VersionKind) -> Version {

@@ -8,12 +8,12 @@ use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::catalog_file::{CatalogFile, write_file};
-use super::failure::Failure;
+use super::writer::Failure;
+use crate::env::lock::Mutex;
+use crate::env::{Disk, uninterrupted};
 use crate::error::Error;
 use crate::format::identity::{Features, FormatVersion, Identity};
 use crate::format::names;
-use crate::seams::lock::Mutex;
-use crate::seams::{Disk, uninterrupted};
 
 /// A feature that older versions of the program do not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

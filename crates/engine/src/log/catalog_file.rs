@@ -6,13 +6,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
-use super::failure::Failure;
+use super::writer::Failure;
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, Result};
 use crate::format::catalog::Catalog;
 use crate::format::names;
 use crate::planted::{Bug, planted};
-use crate::seams::lock::{Mutex, MutexGuard};
-use crate::seams::{Access, Disk, uninterrupted};
 
 /// The catalog of an open store.
 #[derive(Debug)]

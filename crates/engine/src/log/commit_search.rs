@@ -144,5 +144,4 @@ fn count_before(count: usize, is_before: impl Fn(usize) -> Option<bool>) -> usiz
 }
 
 #[cfg(test)]
-#[path = "commit_search_tests.rs"]
 mod tests;

@@ -10,16 +10,16 @@ use super::catalog_file::{self, write_file};
 use super::directory::{Directory, hold, inspect_for};
 use super::reserve::half;
 use super::writer::PAGE_BYTES;
+use crate::env::{Access, Disk, Environment, File, LockMode, StoreMap, uninterrupted};
 use crate::error::{Error, ErrorKind, Result, is_full};
 use crate::format::catalog::{Catalog, SegmentRecord};
 use crate::format::checksum::Nonce;
 use crate::format::identity::{Features, FormatVersion, Identity, LogKind, MAGIC};
+use crate::format::limits::Alignment;
 use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
 use crate::format::{align_up, names};
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
-use crate::options::Alignment;
 use crate::planted::{Bug, planted};
-use crate::seams::{Access, Disk, Environment, File, LockMode, StoreMap, uninterrupted};
 
 /// The properties of a new store.
 #[derive(Clone, Copy, Debug)]
@@ -218,7 +218,7 @@ fn fill(environment: &Environment, dir: &Path, plan: Plan) -> Result<()> {
         history: Sequence(1),
         segments: Vec::new(),
     };
-    catalog_file::replace(disk, dir, &catalog).map_err(super::failure::Failure::into_error)?;
+    catalog_file::replace(disk, dir, &catalog).map_err(crate::log::writer::Failure::into_error)?;
     let temporary = dir.join(names::IDENTITY_NEW);
     write_file(disk, &temporary, &identity.encode(), !planted(Bug::NoSyncBeforeRename))?;
     let path = dir.join(names::IDENTITY);

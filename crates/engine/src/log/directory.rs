@@ -3,14 +3,16 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::catalog_file::{self, read_file};
+use super::catalog_file;
+use super::catalog_file::read_file;
 use super::create::make_lock;
-use super::policy::{Policy, Skipped};
+use super::recovery::policy::{Policy, Skipped};
+use crate::env::{Disk, Environment, Lock, LockMode, PathKind, is_incidental};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::bytes::is_zero;
-use crate::format::identity::{self, FormatVersion, Identity, IdentityFault, LogKind, MAGIC};
-use crate::format::names;
-use crate::seams::{Disk, Environment, Lock, LockMode, PathKind, is_incidental};
+use crate::format::identity::{FormatVersion, Identity, IdentityFault, LogKind, MAGIC};
+use crate::format::{identity, names};
+use crate::options::Options;
 
 /// The contents of a path.
 #[derive(Debug)]
@@ -184,4 +186,12 @@ pub(crate) fn free_parent(
     }
     let parent = disk.canonicalize(parent).map_err(|e| Error::io("resolve", parent, &e))?;
     if parent.starts_with(source.0) { refused(source.1) } else { Ok(parent) }
+}
+
+impl Options {
+    /// Opens the directory at `path`. Returns its canonical path, and options whose disk stays with it.
+    pub(crate) fn hold(&self, path: &Path, marker: &str) -> Result<(PathBuf, Self)> {
+        let (dir, environment) = hold(&self.environment, path, marker)?;
+        Ok((dir, Self { environment, ..self.clone() }))
+    }
 }

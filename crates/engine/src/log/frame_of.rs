@@ -7,8 +7,8 @@
 use std::io;
 
 use super::scan::Frames;
+use super::scan::MapSource;
 use super::segment::Segment;
-use super::source::MapSource;
 use crate::format::UNIT;
 use crate::format::entry::Lineage;
 use crate::format::frame::{self, FrameHeader};
@@ -123,5 +123,4 @@ pub(crate) fn sequence_at(segment: &Segment, alignment: u64, offset: u64) -> Opt
 }
 
 #[cfg(test)]
-#[path = "frame_of_tests.rs"]
 mod tests;

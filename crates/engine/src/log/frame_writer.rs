@@ -4,14 +4,14 @@ use std::ops::{Deref, Range};
 
 use bytes::Bytes;
 
-use super::page_sums::PageSums;
+use super::checkpoint::page_sums::PageSums;
+use crate::env::File;
 use crate::format::checksum::{self, Nonce, finish_salted};
 use crate::format::entry::{EntryHead, Layout, Lineage, LinkedPlace, Moved, Place, Plain, Subject};
 use crate::format::frame::{self, FrameHeader};
+use crate::format::keyspace::Keyspace;
 use crate::format::{CHUNK_BYTES, CHUNK_SIZE, UNIT, align_up};
-use crate::keyspace::Keyspace;
 use crate::numbers::{SegmentId, Timestamp};
-use crate::seams::File;
 use crate::value::Value;
 
 /// Values up to this length are copied into the buffer; longer ones are written from their own memory.

@@ -5,12 +5,13 @@
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
+use self::policy::{Policy, Skipped};
 use super::catalog_file;
-use super::covered::Covered;
-use super::policy::{Policy, Skipped};
+use super::checkpoint::covered::Covered;
+use super::scan::MapSource;
 use super::scan::{Depth, Frames, Verdict};
 use super::segment::Segment;
-use super::source::MapSource;
+use crate::env::{Access, Disk, StoreMap};
 use crate::error::{Error, Result};
 use crate::format::UNIT;
 use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
@@ -20,10 +21,12 @@ use crate::format::identity::Identity;
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
 use crate::numbers::{FrameNumber, Sequence, Timestamp};
-use crate::seams::{Access, Disk, StoreMap};
 
 mod active;
+pub(crate) mod end_numbers;
 mod headless;
+pub(crate) mod policy;
+pub(crate) mod resume;
 
 pub(crate) use self::active::ActiveTail;
 use self::active::{Reading, read_active};

@@ -17,13 +17,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
 use super::create::Lengths;
-use super::failure::Failure;
 use super::segment_table::SegmentTable;
+use super::writer::Failure;
 use super::writer::PAGE_BYTES;
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, ErrorKind, is_full};
 use crate::format::names;
-use crate::seams::lock::{Mutex, MutexGuard};
-use crate::seams::{Access, Disk, uninterrupted};
 
 /// The reserve is given out in this many parts, so that the first user does not take everything.
 const PARTS: u64 = 4;

@@ -1,19 +1,26 @@
 //! A segment in memory: the map of its file, and its counters.
 
+pub(crate) mod frame_starts;
+pub(crate) mod preload;
+pub(crate) mod proof;
+pub(crate) mod touched;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, Weak};
 
-use super::covered::CoveredParts;
-use super::frame_starts::FrameStarts;
-use super::page_sums::PageSums;
-use super::preload::Preload;
-use super::proof::Proof;
-use super::touched::{SHORT_BYTES, Touched};
-use crate::address::Address;
+use self::frame_starts::FrameStarts;
+use self::preload::Preload;
+use self::proof::Proof;
+use self::touched::{SHORT_BYTES, Touched};
+use super::checkpoint::covered::CoveredParts;
+use super::checkpoint::page_sums::PageSums;
+use crate::env::lock::{Mutex, MutexGuard, OnceLock};
+use crate::env::{Access, Disk, StoreMap, WeakStoreMap};
 use crate::error::{Error, ErrorKind, Result};
+use crate::format::address::Address;
 use crate::format::catalog::SegmentRecord;
 use crate::format::checkpoint::CoveredSegment;
 use crate::format::checksum::Nonce;
@@ -22,8 +29,6 @@ use crate::format::names;
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{CHUNK_BYTES, UNIT, align_up};
 use crate::numbers::{LogOffset, SegmentId};
-use crate::seams::lock::{Mutex, MutexGuard, OnceLock};
-use crate::seams::{Access, Disk, StoreMap, WeakStoreMap};
 
 /// A segment of an open store.
 #[derive(Debug)]

@@ -10,11 +10,11 @@ use std::sync::{Arc, PoisonError};
 use arc_swap::{ArcSwap, Guard};
 
 use super::segment::Segment;
-use crate::address::SLOTS;
+use crate::env::lock::Mutex;
+use crate::env::memory_limit;
+use crate::format::address::SLOTS;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::SegmentId;
-use crate::seams::lock::Mutex;
-use crate::seams::memory_limit;
 
 /// The segments at one moment.
 #[derive(Clone, Debug, Default)]
@@ -210,5 +210,4 @@ impl Held<'_> {
 }
 
 #[cfg(test)]
-#[path = "segment_table_tests.rs"]
 mod tests;

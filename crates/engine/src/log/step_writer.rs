@@ -5,7 +5,7 @@
 
 use std::io;
 
-use crate::seams::File;
+use crate::env::File;
 
 const STEP_BYTES: u64 = 2 << 20;
 /// Bytes before this offset are written at once, so that a short file needs no buffer.

@@ -13,21 +13,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::catalog_file::CatalogFile;
 use super::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
-use super::failure::Failure;
 use super::frame_writer::{Buffers, FrameWriter};
 use super::recovery::LogState;
 use super::reserve::{Reserve, Room};
 use super::segment::Segment;
 use super::segment_table::SegmentTable;
-use crate::error::{Error, is_full};
+use crate::env::{Environment, File};
+use crate::error::{Error, ErrorKind, is_full};
 use crate::format::catalog::{Catalog, Sealed};
 use crate::format::checksum::Nonce;
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::identity::{Identity, LogKind};
-use crate::format::segment_header::{self, SegmentKind};
+use crate::format::segment_header::SegmentKind;
+use crate::format::{frame, segment_header};
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 use crate::planted::{Bug, planted};
-use crate::seams::{Environment, File};
 
 /// The length of a segment file is a multiple of this.
 pub(crate) const PAGE_BYTES: u64 = 4096;
@@ -306,4 +306,64 @@ pub(crate) fn activate(shared: &Shared, new: NewSegment, room: Room) -> Active {
     shared.segments.change([Arc::clone(&segment)], &[]);
     let tail = segment_header::LENGTH;
     Active { segment, file: new.file, capacity, longest, tail, reserved: room.reserved }
+}
+
+/// Why something was not written.
+#[derive(Clone, Debug)]
+pub(crate) enum Failure {
+    /// Nothing that counts has changed on disk. This request fails, but the next may succeed.
+    Refused(Error),
+    /// The state of the disk is unknown, so the store must not write any more.
+    Fatal(Error),
+}
+
+impl Failure {
+    /// The error to report.
+    pub(crate) fn into_error(self) -> Error {
+        match self {
+            Self::Refused(error) => error,
+            Self::Fatal(error) => error.with_kind(ErrorKind::Poisoned),
+        }
+    }
+}
+
+impl LogWriter {
+    /// Appends a mark, which records the time and how far the log is durable.
+    pub(crate) fn append_mark(&mut self, time: Timestamp) -> Result<(), Failure> {
+        self.reserve(frame::LENGTH, Purpose::Relief)?;
+        let mut frames = self.begin();
+        let header = self.next_header(FrameKind::Mark, Sequence(0), time);
+        frames.plain_frame(header, &[]);
+        self.write(frames)
+    }
+
+    /// Syncs the log, appends a mark, cuts the unwritten end of the file, and records the end of the log in
+    /// the catalog. Nothing may be appended afterwards.
+    pub(crate) fn finish(&mut self, now: impl Fn() -> Timestamp) -> Result<(), Failure> {
+        self.sync()?;
+        if !planted(Bug::LostMark) {
+            match self.append_mark(now()) {
+                Ok(()) => self.sync()?,
+                // A full disk must not prevent a proper close. The catalog records the same facts as the
+                // mark.
+                Err(Failure::Refused(_)) => {}
+                Err(fatal) => return Err(fatal),
+            }
+        }
+        let end = self.active.tail;
+        let path = &self.active.segment.path;
+        let cut = |e| Failure::Fatal(Error::io("cut the unwritten end of", path, &e));
+        self.active.file.set_length(end).map_err(cut)?;
+        self.active.file.sync_whole().map_err(cut)?;
+        let closed = |catalog: &mut Catalog| {
+            self.stamp(catalog);
+            catalog.time = catalog.time.max(now());
+            if planted(Bug::LostMark) {
+                catalog.mark = FrameNumber(0);
+            }
+            catalog.closed = true;
+            catalog.active_end = end;
+        };
+        self.shared.reserve.relieve(|_| self.shared.catalog.update(closed))
+    }
 }

@@ -17,12 +17,12 @@ use super::op::{Op, SMALL_COUNT_MAX, What, check_purge, check_records, check_sma
 use super::queue::Queue;
 use super::scribe::{News, Scribe};
 use super::share::Sharing;
+use crate::env::lock::{Mutex, OnceLock};
+use crate::env::{Environment, Lock};
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::failure::Failure;
 use crate::log::segment_table::SegmentTable;
+use crate::log::writer::Failure;
 use crate::numbers::Timestamp;
-use crate::seams::lock::{Mutex, OnceLock};
-use crate::seams::{Environment, Lock};
 
 /// An open record log.
 #[derive(Debug)]

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 
 use super::scribe::{Piece, Scribe};
-use crate::log::failure::Failure;
+use crate::log::writer::Failure;
 use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
 

@@ -11,10 +11,10 @@ use bytes::Bytes;
 use super::core::Core;
 use super::done::Done;
 use super::options::RecordLogOptions;
+use super::shared_record::SharedRecord;
 use super::stats::RecordLogStats;
+use crate::env::lock::Mutex;
 use crate::error::{Error, Result};
-use crate::seams::lock::Mutex;
-use crate::shared_record::SharedRecord;
 
 /// An open record log: numbered records, and a few small records with keys.
 ///

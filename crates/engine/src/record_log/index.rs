@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use crate::address::Address;
 use crate::error::{Error, ErrorKind, Result};
+use crate::format::address::Address;
 
 /// The records as readers see them.
 #[derive(Debug, Default)]

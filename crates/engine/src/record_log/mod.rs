@@ -25,6 +25,7 @@ mod read;
 mod replay;
 mod scribe;
 mod share;
+pub(crate) mod shared_record;
 mod stats;
 
 pub use handle::{Group, RecordLog};

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::done::Done;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::end_numbers::LAST_TO_GO_ON_FROM;
+use crate::log::recovery::end_numbers::LAST_TO_GO_ON_FROM;
 
 /// The longest record, in bytes.
 pub const RECORD_BYTES_MAX: u64 = 1 << 30;

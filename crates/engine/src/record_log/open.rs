@@ -15,23 +15,23 @@ use super::queue::Queue;
 use super::replay::Image;
 use super::scribe::Scribe;
 use super::share::Sharing;
+use crate::env::lock::{Mutex, OnceLock};
+use crate::env::{LockMode, RememberingDisk};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::{Identity, LogKind};
+use crate::format::limits::Alignment;
 use crate::format::{align_up, names};
 use crate::log::announce::Announced;
 use crate::log::catalog_file::CatalogFile;
 use crate::log::create::{Plan, find_or_create, sync_name};
 use crate::log::directory::{hold, take_lock};
-use crate::log::end_numbers::check_numbers;
-use crate::log::policy::Policy;
+use crate::log::recovery::end_numbers::check_numbers;
+use crate::log::recovery::policy::Policy;
+use crate::log::recovery::resume::resume;
 use crate::log::recovery::{Checkpointed, recover, replay_undecided};
 use crate::log::reserve::Reserve;
-use crate::log::resume::resume;
 use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{PAGE_BYTES, Shared};
-use crate::options::Alignment;
-use crate::seams::lock::{Mutex, OnceLock};
-use crate::seams::{LockMode, RememberingDisk};
 
 impl RecordLog {
     pub(super) fn open_with(path: &Path, options: &RecordLogOptions) -> Result<Self> {

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::handle::RecordLog;
+use crate::env::Environment;
 use crate::error::{Error, ErrorKind, Result};
-use crate::seams::Environment;
 
 /// Settings of a [`RecordLog`]. The defaults work.
 #[derive(Clone, Debug)]

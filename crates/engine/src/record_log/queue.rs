@@ -7,7 +7,7 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use crate::seams::sync::{Condvar, Mutex, MutexGuard};
+use crate::env::sync::{Condvar, Mutex, MutexGuard};
 
 /// The delay for work that is not urgent.
 pub(super) const TICK: Duration = Duration::from_millis(100);
@@ -169,5 +169,4 @@ fn take<S, T>(inner: &mut Inner<S, T>) -> Vec<T> {
 }
 
 #[cfg(all(test, loom))]
-#[path = "queue_models.rs"]
 mod models;

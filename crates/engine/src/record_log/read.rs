@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::core::Core;
 use super::index::Index;
-use crate::address::Address;
 use crate::error::{Error, Result};
+use crate::format::address::Address;
 use crate::format::checksum;
 use crate::format::entry::{EntryHead, Place, Subject};
 use crate::log::segment_table::Table;

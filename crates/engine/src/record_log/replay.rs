@@ -15,14 +15,14 @@ use bytes::Bytes;
 
 use super::index::Index;
 use super::scribe::Written;
-use crate::address::Address;
 use crate::error::{Error, Result};
+use crate::format::address::Address;
 use crate::format::bytes::u64_at;
 use crate::format::checksum;
 use crate::format::entry::{EntryHead, Layout, Place, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
-use crate::log::end_numbers::LAST_TO_GO_ON_FROM;
 use crate::log::recovery::Replay;
+use crate::log::recovery::end_numbers::LAST_TO_GO_ON_FROM;
 use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
 

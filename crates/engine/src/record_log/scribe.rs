@@ -11,17 +11,17 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::op::{Op, What};
-use crate::address::Address;
+use crate::env::Clock;
 use crate::error::ErrorKind;
+use crate::format::address::Address;
 use crate::format::entry::Subject;
 use crate::format::frame::{self, FrameKind};
-use crate::log::failure::Failure;
 use crate::log::frame_writer::{Buffers, FrameEntry, FrameValue};
 use crate::log::scan::NUMBER_BODY;
+use crate::log::writer::Failure;
 use crate::log::writer::{LogWriter, Purpose};
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 use crate::planted::{Bug, planted};
-use crate::seams::Clock;
 
 /// How many bytes to reserve at a time, rounded to whole frames.
 const CHUNK_BYTES_MAX: u64 = 4 << 20;

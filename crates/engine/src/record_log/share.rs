@@ -11,15 +11,15 @@ use std::sync::PoisonError;
 
 use super::core::Core;
 use super::read::HEAD_BYTES;
+use super::shared_record::SharedRecord;
+use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::Result;
 use crate::format::align_up;
 use crate::log::announce::{Announced, News};
-use crate::log::failure::Failure;
 use crate::log::segment::Segment;
+use crate::log::writer::Failure;
 use crate::log::writer::{LogWriter, Purpose};
 use crate::numbers::{LogOffset, SegmentId};
-use crate::seams::lock::{Mutex, MutexGuard};
-use crate::shared_record::SharedRecord;
 
 /// The part of a shared segment that may be garbage is one in this many bytes.
 const GARBAGE_PART: u64 = 8;

@@ -3,7 +3,7 @@
 use std::sync::PoisonError;
 
 use super::core::Core;
-use crate::address::Address;
+use crate::format::address::Address;
 
 /// The size of a [`RecordLog`](super::RecordLog) at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,11 +5,11 @@ use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
 use super::{Bounds, Ordered, SCATTERED, SEEK_RECORDS};
-use crate::address::Address;
+use crate::env::BURST;
 use crate::format::UNIT;
+use crate::format::address::Address;
 use crate::index::runs::{Again, Cursor, Direction, Keys, Mark, Stale};
 use crate::index::version::View;
-use crate::seams::BURST;
 
 /// So many dead keys side by side are noted, so that the next range jumps over them.
 const NOTED: usize = 4;
@@ -169,7 +169,7 @@ impl Ordered {
         }
         while let Some(mut row) = cursor.next(&self.runs, keys)? {
             #[cfg(any(test, feature = "sim"))]
-            crate::seams::sim::steps::count();
+            crate::env::sim::steps::count();
             if merged_runs > 0 {
                 scattered += 1;
                 if scattered.is_multiple_of(COUNTED_ROWS) {

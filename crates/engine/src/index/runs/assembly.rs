@@ -7,7 +7,7 @@ use super::cell::Cell;
 use super::run::{BLOCK, Block, Run};
 use super::stem::STEM_MAX;
 use super::window::Window;
-use crate::seams::{Growing, Scratch};
+use crate::env::{Growing, Scratch};
 
 /// Offsets in the arena are 32 bits wide. Blocks past 4 GiB do without fences of their own, and are told apart by
 /// reading the log.
@@ -141,7 +141,7 @@ impl Assembly {
 #[cfg(test)]
 mod tests {
     use super::{Assembly, Cell, Separator, Window};
-    use crate::address::Address;
+    use crate::format::address::Address;
     use crate::index::runs::cell::Mark;
     use crate::index::runs::keys::{Keys, Missing};
     use crate::index::runs::run::BLOCK;

@@ -7,8 +7,8 @@ use super::cell::{Cell, Mark};
 use super::run::{BLOCK, Block, Run};
 use super::stem::shared;
 use super::window::Window;
-use crate::address::Address;
-use crate::seams::Scratch;
+use crate::env::Scratch;
+use crate::format::address::Address;
 
 /// Builds a run of these records.
 pub(super) fn build<K: AsRef<[u8]>>(records: &[(K, Address, Mark)], scratch: &Scratch) -> Run {

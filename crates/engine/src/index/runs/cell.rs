@@ -12,7 +12,7 @@
 //! | 55-63 | zero |
 
 use super::window::Window;
-use crate::address::Address;
+use crate::format::address::Address;
 
 const ADDRESS_MASK: u64 = (1 << Address::BITS) - 1;
 const TAIL_MASK: u64 = 15 << Address::BITS;

@@ -16,7 +16,7 @@ use super::keys::{Keys, Missing};
 use super::run::{BLOCK, Run};
 use super::seek::partition;
 use super::window::{Lens, Window};
-use crate::seams::BURST;
+use crate::env::BURST;
 
 /// From which end keys are taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

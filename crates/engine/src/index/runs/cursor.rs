@@ -16,9 +16,9 @@ use super::contest::{Contest, Direction, Lost, Taken};
 use super::keys::{Keys, Missing};
 use super::list::{List, Runs, contains};
 use super::seek::{Certainty, Reading};
-use crate::address::Address;
+use crate::env::prefetch_all;
+use crate::format::address::Address;
 use crate::index::version::View;
-use crate::seams::prefetch_all;
 
 /// The cells that are prefetched for the next call of [`Cursor::fill`].
 const CELLS_AHEAD: usize = 40;
@@ -192,7 +192,7 @@ impl Streak {
             );
         }
         #[cfg(any(test, feature = "sim"))]
-        (before..out.len()).for_each(|_| crate::seams::sim::steps::count());
+        (before..out.len()).for_each(|_| crate::env::sim::steps::count());
         self.is_first &= out.len() == before;
     }
 
@@ -239,7 +239,7 @@ impl Cursor {
                 return Filled::More;
             }
             #[cfg(any(test, feature = "sim"))]
-            crate::seams::sim::steps::count();
+            crate::env::sim::steps::count();
             match self.next(runs, keys) {
                 Ok(None) => return Filled::End,
                 Ok(Some(row)) if !row.is_guess => {

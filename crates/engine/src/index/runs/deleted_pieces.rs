@@ -55,7 +55,7 @@ fn place(bound: &[u8], prefix: &[u8]) -> Ordering {
 #[cfg(test)]
 mod tests {
     use super::DeletedPieces;
-    use crate::address::Address;
+    use crate::format::address::Address;
     use crate::index::runs::keys::{Keep, KeepAll, Sight};
     use crate::index::runs::window::Window;
 

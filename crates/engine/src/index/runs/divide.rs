@@ -11,7 +11,7 @@ use super::keys::Keys;
 use super::list::{List, Runs};
 use super::run::Run;
 use super::seek::Reading;
-use crate::address::Address;
+use crate::format::address::Address;
 
 impl Runs {
     /// Shows the addresses of `length` neighbouring records out of every `step` in the runs of the present.

@@ -20,7 +20,7 @@ use super::parting::{Goes, Merged, Parting, Scope};
 use super::run::{BLOCK, Run};
 use super::stem::shared;
 use super::window::{Lens, Window};
-use crate::seams::{BURST, Scratch};
+use crate::env::{BURST, Scratch};
 
 /// A slice has more records only if most of their windows are equal. It would take memory without a bound.
 /// In multiples of the tuned length.

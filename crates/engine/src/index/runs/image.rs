@@ -10,9 +10,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::run::{BLOCK, Block, Run};
+use crate::env::{PrivateMap, Scratch, Slab};
 use crate::format::align_up;
 use crate::format::bytes::length_u64;
-use crate::seams::{PrivateMap, Scratch, Slab};
 
 /// Where arrays begin: on a line of the processor's cache.
 const ALIGN: u64 = ALIGN_BYTES as u64;

@@ -3,9 +3,9 @@
 //! The runs hold neither keys nor sequences. Both questions go to the owner of the log, and both are expensive
 //! beside the work done here (a key read is a cache miss), so they are asked on ties alone.
 
-use crate::address::Address;
+use crate::env::Scratch;
+use crate::format::address::Address;
 use crate::index::version::View;
-use crate::seams::Scratch;
 
 /// Why there is no key behind an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

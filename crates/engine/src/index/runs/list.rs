@@ -26,9 +26,9 @@ use super::merge::{Halt, merge};
 use super::parting::{Merged, Scope};
 use super::run::Run;
 use super::shape;
-use crate::address::Address;
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::format::address::Address;
 use crate::index::version::View;
-use crate::seams::lock::{Mutex, MutexGuard};
 
 const WHOLE: &str = "the list is whole: no thread panicked while changing it";
 

@@ -15,7 +15,7 @@ use super::keys::{Keep, Keys, Missing, Sight};
 use super::parting::{Goes, Merged, Parting, Scope};
 use super::run::Run;
 use super::{flat, weave};
-use crate::address::Address;
+use crate::format::address::Address;
 use crate::format::bytes::{length_u64, put_varint, take_varint};
 use crate::index::external_sort::{Item, Sorted, Sorter};
 

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use super::run::{BLOCK, Run};
 use super::window::Window;
-use crate::address::Address;
+use crate::format::address::Address;
 
 impl Run {
     /// Moves the record of `key` that stands at `from`. False when none does.

@@ -16,10 +16,10 @@ use super::cell::{Cell, Mark};
 use super::keys::{Keys, Missing};
 use super::stem::Stem;
 use super::window::Window;
-use crate::address::Address;
+use crate::env::Slab;
+use crate::format::address::Address;
 use crate::index::version::View;
 use crate::planted::{NewerBug, planted};
-use crate::seams::Slab;
 
 /// Records in a block; the last block of a run may have fewer.
 pub(super) const BLOCK: usize = 64;

@@ -12,7 +12,7 @@ use std::ops::{Bound, Range};
 use super::keys::{Keys, Missing};
 use super::run::{BLOCK, Run};
 use super::window::Window;
-use crate::seams::{prefetch_all, will_read};
+use crate::env::{prefetch_all, will_read};
 
 /// The log as one reader reads it.
 pub(super) struct Reading<'k, K> {

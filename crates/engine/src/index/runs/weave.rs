@@ -17,7 +17,7 @@ use super::parting::{Fate, Goes, Merged, Parting, Scope};
 use super::run::{BLOCK, Run};
 use super::stem::shared;
 use super::window::{Lens, Window};
-use crate::seams::Scratch;
+use crate::env::Scratch;
 
 /// Neighbours in a block that only the log tells apart; from here on its windows are read anew from the log, if they
 /// can be moved back.

@@ -7,7 +7,7 @@
 use super::directory::BLOCK_PAGES;
 use super::filter::Filter;
 use super::page::Page;
-use crate::seams::Slab;
+use crate::env::Slab;
 
 /// Pages with their filters. Of zeros it is empty.
 #[derive(Debug)]
@@ -33,8 +33,8 @@ fn on_heap() -> (Slab<Block>, usize) {
 mod beside_the_heap {
     use super::super::directory::{BLOCK_PAGES, LEAF_BLOCKS};
     use super::{Block, on_heap};
-    use crate::seams::lock::OnceLock;
-    use crate::seams::{Slab, Zeros};
+    use crate::env::lock::OnceLock;
+    use crate::env::{Slab, Zeros};
 
     /// 2 MiB, a huge page of the common processors.
     const CHUNK_BYTES: usize = 2 << 20;

@@ -10,10 +10,10 @@ use super::chunks::{Block, Chunks};
 use super::filter::Filter;
 use super::image::{Origin, pages_of};
 use super::page::Page;
+use crate::env::lock::OnceLock;
+use crate::env::sync::atomic::{AtomicU64, Ordering};
+use crate::env::{Slab, will_read_now};
 use crate::format::bytes::length_u64;
-use crate::seams::lock::OnceLock;
-use crate::seams::sync::atomic::{AtomicU64, Ordering};
-use crate::seams::{Slab, will_read_now};
 
 #[cfg(not(loom))]
 mod size {

@@ -9,8 +9,8 @@
 
 use super::page::{LINES, Page, Words, before};
 use super::slot::{FAR, Field};
-use crate::seams::prefetch;
-use crate::seams::sync::atomic::{AtomicU64, Ordering};
+use crate::env::prefetch;
+use crate::env::sync::atomic::{AtomicU64, Ordering};
 
 /// See the module.
 #[derive(Debug)]

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use super::image::{SlotImage, Words};
 use super::page::{LINE_SLOTS, Page, Spot};
 use super::slot::Slot;
-use crate::seams::sync::Mutex;
-use crate::seams::sync::atomic::{AtomicBool, Ordering};
-use crate::seams::{Growing, Scratch, will_read};
+use crate::env::sync::Mutex;
+use crate::env::sync::atomic::{AtomicBool, Ordering};
+use crate::env::{Growing, Scratch, will_read};
 
 /// A page is copied when this many of its slots are noted, which take a quarter of its size.
 const SLOTS_MAX: usize = 64;
@@ -145,7 +145,7 @@ impl Freeze {
         self.frozen().as_ref().is_some_and(|frozen| frozen.kept.range(pages).next().is_some())
     }
 
-    fn frozen(&self) -> crate::seams::sync::MutexGuard<'_, Option<Frozen>> {
+    fn frozen(&self) -> crate::env::sync::MutexGuard<'_, Option<Frozen>> {
         self.frozen.lock().expect("no thread panics while it keeps a page")
     }
 }

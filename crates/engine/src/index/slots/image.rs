@@ -14,8 +14,8 @@ use super::directory::BLOCK_PAGES;
 use super::page::{LAST, LINE_SLOTS, LINES, Words as Line};
 use super::slot::Slot;
 use super::state::State;
-use crate::seams::lock::Mutex;
-use crate::seams::{Helpers, will_read_now};
+use crate::env::lock::Mutex;
+use crate::env::{Helpers, will_read_now};
 
 /// A helper takes this many groups at a time, about 2 MiB.
 const GROUPS_AT_ONCE: usize = 32;

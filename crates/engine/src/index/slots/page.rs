@@ -11,9 +11,9 @@
 
 use super::secret::Mixed;
 use super::slot::{FAR, Field, Numbers, Slot};
-use crate::address::Address;
-use crate::seams::prefetch;
-use crate::seams::sync::atomic::{AtomicU64, Ordering};
+use crate::env::prefetch;
+use crate::env::sync::atomic::{AtomicU64, Ordering};
+use crate::format::address::Address;
 
 #[cfg(not(loom))]
 mod size {

@@ -12,9 +12,9 @@
 
 use super::page::LINE_SLOTS;
 use super::secret::Mixed;
-use crate::address::Address;
 #[cfg(not(loom))]
-use crate::seams::agreeing;
+use crate::env::agreeing;
+use crate::format::address::Address;
 
 const FIELD_SHIFT: u32 = 51;
 const FIELD_BITS: u32 = 64 - FIELD_SHIFT;
@@ -183,7 +183,7 @@ mod tests {
     use super::super::secret::Mixed;
     use super::super::tests::dice::{Dice, spread};
     use super::{Field, KNOWN_MAX, Slot};
-    use crate::address::Address;
+    use crate::format::address::Address;
 
     #[test]
     fn a_slot_has_the_filter_bits_of_exactly_the_fields_that_match_it() {

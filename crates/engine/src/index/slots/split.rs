@@ -11,7 +11,7 @@ use super::filter::Filter;
 use super::page::{LAST, LINE_SLOTS, LINES, Page, Words, before, behind, first_free, home, is_closed};
 use super::secret::Mixed;
 use super::slot::{FAR, Field, KNOWN_MIN, Slot};
-use crate::address::Address;
+use crate::format::address::Address;
 
 type Plan = [Words; LINES];
 

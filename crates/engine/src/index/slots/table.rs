@@ -13,8 +13,8 @@ use super::secret::{Mixed, Secret};
 use super::slot::{Field, Slot};
 use super::split::Split;
 use super::state::{Place, State};
-use crate::address::Address;
-use crate::seams::sync::atomic::{AtomicU64, Ordering};
+use crate::env::sync::atomic::{AtomicU64, Ordering};
+use crate::format::address::Address;
 
 /// The table holds no more keys of one hash.
 pub(in super::super) const CROWD: usize = 16;

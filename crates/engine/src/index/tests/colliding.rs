@@ -1,6 +1,6 @@
 //! Keys that share the hash by which the index finds them.
 
-use crate::hash::key_hash;
+use crate::format::keyspace::key_hash;
 
 /// Bytes of a colliding key.
 const LENGTH: usize = 256;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use super::fake_log::FakeLog;
 use super::store::hash_of;
-use crate::index::{Extent, Index, Space, Version};
+use crate::format::space::Space;
+use crate::index::{Extent, Index, Version};
 
 /// A version that was copied.
 #[derive(Debug)]

@@ -1,7 +1,8 @@
 //! Keys that share a hash: few, and so many that somebody must have made them.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, crowded_hash, crowded_keys, hash_of, keyed, until};
-use crate::index::{Direction, Space};
+use crate::format::space::Space;
+use crate::index::Direction;
 use crate::numbers::Timestamp;
 
 #[test]

@@ -1,7 +1,7 @@
 //! The trees in which the keys of a crowded hash live.
 
-use crate::address::Address;
-use crate::index::Space;
+use crate::format::address::Address;
+use crate::format::space::Space;
 use crate::index::crowds::{Crowd, Crowds};
 use crate::numbers::Sequence;
 

@@ -1,7 +1,8 @@
 //! Entries that end by themselves: when they are not seen any more, counted any more, and dropped.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, hash_of, key, keyed, until};
-use crate::index::{Direction, Space};
+use crate::format::space::Space;
+use crate::index::Direction;
 use crate::numbers::Timestamp;
 
 #[test]

@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 
-use crate::address::Address;
+use crate::format::address::Address;
 use crate::format::entry::Lineage;
-use crate::index::{Born, Entries, Entry, Look, Met, Rank, Space, Version, VersionKind};
+use crate::format::space::Space;
+use crate::index::{Born, Entries, Entry, Look, Met, Rank, Version, VersionKind};
 use crate::numbers::{LogOffset, Sequence};
 
 /// The log space of every entry, regardless of its declared size.

@@ -1,11 +1,11 @@
 //! The queue of what waits to be dropped.
 
-use crate::address::Address;
+use crate::env::Scratch;
+use crate::format::address::Address;
 use crate::index::accounts::Deadline;
 use crate::index::garbage::{Garbage, Waste};
 use crate::index::{Born, Extent, View};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
-use crate::seams::Scratch;
 
 fn extent(address: u64, bytes: u64) -> Extent {
     Extent { address: Address::new(address), bytes }

@@ -5,13 +5,13 @@ use std::cmp::Reverse;
 
 use proptest::prelude::*;
 
-use crate::address::Address;
+use crate::env::Scratch;
+use crate::format::address::Address;
 use crate::index::external_sort::Sorter;
 use crate::index::key_order::sort;
 use crate::index::runs::{Keys, Missing};
 use crate::index::{KeyPiece, Met, VersionKind};
 use crate::numbers::{Sequence, Timestamp};
-use crate::seams::Scratch;
 
 /// Keys by their place in a list, and the number of reads.
 #[derive(Debug)]

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::index::{Direction, Rank, Space, Version, View};
+use crate::format::space::Space;
+use crate::index::{Direction, Rank, Version, View};
 use crate::numbers::Sequence;
 
 pub(super) type Name = (Space, Vec<u8>);

@@ -2,9 +2,10 @@
 
 use super::compaction;
 use super::store::{DELETE, PLAIN, Store, hash_of, key, keyed};
-use crate::address::Address;
+use crate::format::address::Address;
 use crate::format::entry::Lineage;
-use crate::index::{Name, Space, Version};
+use crate::format::space::Space;
+use crate::index::{Name, Version};
 use crate::numbers::Sequence;
 
 fn move_it(store: &Store, space: Space, key: &[u8], version: Version) -> Option<Version> {

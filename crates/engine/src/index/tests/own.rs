@@ -3,8 +3,9 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::index::{Direction, Entries, Index, Space, Version, View};
-use crate::keyspace::Keyspace;
+use crate::format::keyspace::Keyspace;
+use crate::format::space::Space;
+use crate::index::{Direction, Entries, Index, Version, View};
 
 impl<E: Entries> Index<E> {
     pub(super) fn get(&self, key: &[u8], hash: u64, view: View) -> Option<Version> {

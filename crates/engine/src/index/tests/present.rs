@@ -7,9 +7,10 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use super::store::{DELETE, PLAIN, Store, key, keyed, until};
-use crate::hash::key_hash;
-use crate::index::{Direction, Space, VersionKind};
-use crate::seams::sim::steps;
+use crate::env::sim::steps;
+use crate::format::keyspace::key_hash;
+use crate::format::space::Space;
+use crate::index::{Direction, VersionKind};
 
 /// Rows of a page, as the first one of a range has them.
 const PAGE: usize = 16;

@@ -2,7 +2,8 @@
 
 use super::fake_log::FakeLog;
 use super::store::{DELETE, NOTHING, PLAIN, Store, crowded_keys, keyed, names, until};
-use crate::index::{Index, MetEntries, Space};
+use crate::format::space::Space;
+use crate::index::{Index, MetEntries};
 use crate::numbers::{Sequence, Timestamp};
 
 /// The entries of the log, starting at entry `first`.

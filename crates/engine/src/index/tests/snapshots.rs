@@ -1,7 +1,7 @@
 //! The visibility of overwritten keys, and the time at which invisible versions are dropped.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, hash_of, key, keyed, until};
-use crate::index::Space;
+use crate::format::space::Space;
 use crate::numbers::Timestamp;
 
 #[test]

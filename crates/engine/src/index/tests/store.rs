@@ -4,8 +4,9 @@ use std::ops::Bound;
 
 use super::colliding::{colliding_hash, colliding_key};
 use super::fake_log::FakeLog;
-use crate::hash::key_hash;
-use crate::index::{Change, Direction, Extent, Index, Name, Space, Version, VersionKind, View};
+use crate::format::keyspace::key_hash;
+use crate::format::space::Space;
+use crate::index::{Change, Direction, Extent, Index, Name, Version, VersionKind, View};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 
 pub(super) const PLAIN: VersionKind = VersionKind::Value { deadline: None };

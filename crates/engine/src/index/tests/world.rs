@@ -9,8 +9,10 @@ use super::compaction::{self, Moved};
 use super::fake_log::FakeLog;
 use super::model::{Model, Name};
 use super::store::{DELETE, PLAIN, hash_of, until};
-use crate::address::Address;
-use crate::index::{self, Change, Direction, Index, Rank, Space, Version, View};
+use crate::format::address::Address;
+use crate::format::space::Space;
+use crate::index;
+use crate::index::{Change, Direction, Index, Rank, Version, View};
 use crate::numbers::Timestamp;
 
 pub(super) const KEYS: u8 = 30;

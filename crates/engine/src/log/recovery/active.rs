@@ -5,16 +5,16 @@
 
 use std::sync::Arc;
 
+use super::policy::Policy;
 use super::{FrameHeader, FrameKind, LogState, Replay, advance, frames_of, show};
 use super::{bad_body, bad_header, mended_header};
 use crate::error::{Error, Result};
 use crate::format::bytes::trailing_zeros;
 use crate::format::identity::Identity;
 use crate::format::{CHUNK_BYTES, UNIT, frame};
-use crate::log::policy::Policy;
 use crate::log::scan::{Depth, Frames, Verdict};
+use crate::log::scan::{MapSource, Source as _};
 use crate::log::segment::Segment;
-use crate::log::source::{MapSource, Source as _};
 use crate::numbers::{FrameNumber, Sequence};
 use crate::planted::{Bug, planted};
 

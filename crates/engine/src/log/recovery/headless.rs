@@ -8,10 +8,12 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use super::active::{Reading, read_active};
+use super::policy::{Policy, Skipped};
 use super::{
     LogState, Recovered, Replay, at_start_of, frames_of, hole_before, open_segment, replay_sealed,
     replay_undecided,
 };
+use crate::env::{Access, Disk};
 use crate::error::{Error, Result};
 use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
 use crate::format::entry::{EntryHead, Layout, Place};
@@ -19,10 +21,8 @@ use crate::format::frame::FrameHeader;
 use crate::format::identity::Identity;
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentHeader, SegmentKind, stream_file_length};
-use crate::log::policy::{Policy, Skipped};
 use crate::log::segment::Segment;
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
-use crate::seams::{Access, Disk};
 
 /// Reads the store in `dir`, including undecided frames, so [`Recovered::active`] is `None`.
 pub(super) fn recover(

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::log::{Dice, Log, SHAPES, Shape};
-use crate::address::Address;
+use crate::format::address::Address;
 use crate::index::runs::{Direction, Effort, KeepAll, Mark, Runs};
 
 /// Runs with a model of them: of each key its versions, newest first.

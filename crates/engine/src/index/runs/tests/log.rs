@@ -6,7 +6,7 @@ use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::super::keys::Tuning;
-use crate::address::Address;
+use crate::format::address::Address;
 use crate::index::runs::{Keys, Missing};
 
 /// See the module.

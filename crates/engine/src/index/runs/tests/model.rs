@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Bound;
 
 use super::log::{Dice, Log, Shape};
-use crate::address::Address;
+use crate::format::address::Address;
 use crate::index::runs::{Direction, Effort, Keep, Mark, Runs, Sight};
 
 type Versions = Vec<(Address, Mark)>;

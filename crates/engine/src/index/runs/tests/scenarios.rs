@@ -7,12 +7,12 @@ use std::ops::Bound;
 
 use super::log::{Dice, Log, SHAPES, Shape};
 use super::model::{MayGo, Pair};
-use crate::address::Address;
+use crate::env::Scratch;
+use crate::format::address::Address;
 use crate::index::runs::shape::TINY_FAN_IN;
 use crate::index::runs::{
     Again, Cursor, Direction, Effort, Keep, KeepAll, Mark, Row, RunBuilder, Runs, Sight, Size, Stale, shared,
 };
-use crate::seams::Scratch;
 
 fn settle(pair: &Pair) {
     while pair.maintain(Effort::Settle) {}

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use super::log::{Dice, Log, Shape};
-use crate::address::Address;
+use crate::format::address::Address;
 use crate::index::runs::{Again, Direction, Effort, Keep, KeepAll, Mark, Runs, Sight};
 
 const KEYS: usize = 1500;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::{Len, SlotTable};
+use crate::env::sync::atomic::AtomicU64;
+use crate::env::{Helpers, Scratch};
 use crate::index::slots::directory::{BLOCK_PAGES, Directory};
 use crate::index::slots::freeze::Freeze;
 use crate::index::slots::image::{self, Groups, Origin, SlotImage};
 use crate::index::slots::secret::Secret;
-use crate::seams::sync::atomic::AtomicU64;
-use crate::seams::{Helpers, Scratch};
 
 impl SlotTable {
     /// The table of a checkpoint; `None` when there can be no such table.

@@ -6,7 +6,7 @@ use super::super::table::CROWD;
 use super::super::{First, Set, SlotTable};
 use super::checks::check;
 use super::dice::{Dice, spread};
-use crate::address::Address;
+use crate::format::address::Address;
 
 /// A table, what must be in it, and a log in which an address is the number of the key that was written there.
 struct Pair {

@@ -8,7 +8,7 @@ use super::super::{Set, SlotTable};
 use super::checks::check;
 use super::dice::spread;
 use super::hashes::that_fall;
-use crate::address::Address;
+use crate::format::address::Address;
 
 /// Puts hashes in, each at the address that is its number, counted from 1.
 fn insert(table: &SlotTable, hashes: &[u64]) -> Vec<Set> {

@@ -2,8 +2,8 @@
 
 use super::super::SlotTable;
 use super::dice::{Dice, spread};
-use crate::address::Address;
-use crate::seams::Scratch;
+use crate::env::Scratch;
+use crate::format::address::Address;
 
 /// A key moves between its number and its number plus this.
 const MOVED: u64 = 1 << 30;

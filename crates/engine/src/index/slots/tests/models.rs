@@ -10,7 +10,7 @@ use loom::thread;
 
 use super::super::{First, Set, SlotTable};
 use super::hashes::that_fall;
-use crate::address::Address;
+use crate::format::address::Address;
 
 const SECRET: u64 = 1;
 

@@ -2,7 +2,7 @@
 
 use super::super::{First, Set, SlotTable};
 use super::dice::spread;
-use crate::address::Address;
+use crate::format::address::Address;
 
 #[test]
 fn memory_and_looks_at_the_log_stay_small_while_a_million_keys_come() {

@@ -8,7 +8,7 @@ use std::thread;
 
 use super::super::{First, Set, SlotTable};
 use super::dice::{Dice, spread};
-use crate::address::Address;
+use crate::format::address::Address;
 
 const KEYS: u64 = 60_000;
 

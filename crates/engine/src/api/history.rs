@@ -1,0 +1,202 @@
+//! The past of a store: reads at older commits, watches, the batch log and its retention.
+
+use std::sync::{Arc, PoisonError};
+
+use bytes::Bytes;
+
+use super::store::Store;
+use crate::error::Result;
+use crate::numbers::Sequence;
+use crate::options::Retention;
+use crate::read::commits::{CommitRecord, Commits};
+use crate::read::snapshot::{PinnedView, Snapshot};
+use crate::read::watch::{Watch, WatchFilter};
+use crate::state::store_state::Core;
+use crate::value::Value;
+use crate::write::future::CommitFuture;
+use crate::write::job::Job;
+
+impl Store {
+    /// The store as it was after the commit `sequence`: a view like that of [`Store::snapshot`], which judges
+    /// deadlines at the time of that commit.
+    ///
+    /// A sequence is readable while the batch log retains its commit and the entries that were replaced since
+    /// take no more than [`Options::history_bytes`](crate::Options::history_bytes);
+    /// [`Store::oldest_view`] returns the first readable one. An open view stays readable, like any snapshot.
+    ///
+    /// The newest commit is always readable, even if the store has no history: when it is empty, after an open
+    /// from a checkpoint, or after a prune of everything. That commit stays readable while later ones arrive,
+    /// within the same limits. Its view judges deadlines at the time of the next commit, or now if there is none.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = pentad_engine::Store::open(dir.path())?;
+    /// let first = store.put("light", "on")?.sequence.expect("a put takes a sequence");
+    /// store.put("light", "off")?;
+    /// assert_eq!(store.at(first)?.get("light")?.as_deref(), Some(&b"on"[..]));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::NotRetained`] when the commit is too old or does not exist yet; the message names the
+    /// oldest or the newest readable sequence. [`ErrorKind::LimitExceeded`] as [`Store::snapshot`].
+    /// [`ErrorKind::Closed`].
+    pub fn at(&self, sequence: Sequence) -> Result<Snapshot> {
+        let core = self.core();
+        core.check_open()?;
+        core.check_snapshots()?;
+        Ok(Snapshot { pinned: PinnedView::at(core, self.keyspace(), sequence)? })
+    }
+
+    /// The first commit of the history; `None` if the history is empty. From this commit on, [`Store::at`] reads
+    /// every commit at its own time, and a watch can report previous values.
+    pub fn oldest_readable(&self) -> Option<Sequence> {
+        self.core().oldest_readable()
+    }
+
+    /// The oldest sequence that [`Store::at`] accepts: [`Store::oldest_readable`], or the commit that was the
+    /// newest one before the history began. Sequence 0 is the empty store.
+    pub fn oldest_view(&self) -> Sequence {
+        self.core().oldest_view()
+    }
+
+    /// Gives up the older sequences, so that compaction can free the entries that only they see. The newest commit
+    /// and later ones are readable as usual. The batch log and open snapshots stay.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = pentad_engine::Store::open(dir.path())?;
+    /// let first = store.put("light", "on")?.sequence.expect("a put takes a sequence");
+    /// store.put("light", "off")?;
+    /// store.forget_history();
+    /// assert!(store.at(first).is_err());
+    /// assert_eq!(store.oldest_batch(), Some(first));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn forget_history(&self) {
+        self.core().end_history();
+    }
+
+    /// A stream of the changes to the keys that match `filter`, beginning with the commit `from`: first the
+    /// commits that exist, then new ones as they are made. Each commit comes once, in order and whole. `None`
+    /// begins with the next commit. A commit of more than 1,048,576 changes, which only a deleted range can
+    /// cause, comes as several events with the same sequence; [`Watch::resume_at`] returns that sequence
+    /// until the last of them.
+    ///
+    /// A watch has no queue: it reads the log. A slow watch delays nobody. If the log no longer reaches back
+    /// to its position, it reports an error, and [`Watch::skip_lost`] continues after the gap. While there
+    /// is a watch, at least the last 16 MiB of the log are retained. In a store that is open for reading
+    /// only, a watch ends with the last commit.
+    ///
+    /// ```
+    /// use pentad_engine::{WatchEvent, WatchFilter};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = pentad_engine::Store::open(dir.path())?;
+    ///
+    /// store.put("user:1", "Ada")?;
+    /// let mut watch = store.watch(WatchFilter::prefix("user:"), store.oldest_batch())?;
+    /// store.put("user:2", "Grace")?;
+    /// for name in ["Ada", "Grace"] {
+    ///     let Some(WatchEvent::Commit(commit)) = watch.next().transpose()? else { panic!("a put is a commit") };
+    ///     assert_eq!(commit.changes[0].value.as_deref(), Some(name.as_bytes()));
+    /// }
+    /// assert!(watch.try_next()?.is_none(), "nothing has happened since");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::NotRetained`], with the oldest retained commit, when `from` is no longer retained.
+    /// [`ErrorKind::InvalidInput`] when `from` is beyond the next commit. [`ErrorKind::Closed`].
+    pub fn watch(&self, filter: WatchFilter, from: impl Into<Option<Sequence>>) -> Result<Watch> {
+        let core = self.core();
+        core.check_open()?;
+        self.serve_watches()?;
+        Watch::start(core, self.keyspace(), filter, from.into())
+    }
+
+    /// The key-value pairs that the commit `sequence` put into the keyspace of this handle, in the caller's
+    /// order. `None` if the commit is not retained or does not exist yet.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::get`].
+    pub fn batch(&self, sequence: Sequence) -> Result<Option<Vec<(Bytes, Value)>>> {
+        let record = self.core().commit_record(self.keyspace, sequence)?;
+        Ok(record.map(|CommitRecord { changes, .. }| {
+            changes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+        }))
+    }
+
+    /// The retained commits from `from` to the newest one at the time of the call, in order, deletes
+    /// included. If `from` is no longer retained, they begin with the oldest retained commit.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    pub fn commits(&self, from: Sequence) -> Result<Commits> {
+        self.core().check_open()?;
+        let last = self.sequence();
+        let next = from.max(self.core().batches.oldest_or_next());
+        Ok(Commits::new(Arc::clone(self.core()), self.keyspace, next, last))
+    }
+
+    /// The oldest commit in the batch log; `None` if it is empty.
+    pub fn oldest_batch(&self) -> Option<Sequence> {
+        self.core().batches.oldest(self.sequence())
+    }
+
+    /// Drops the commits before `before` from the batch log, durably, and returns how many they were. The
+    /// data stays. Compaction frees the disk space.
+    ///
+    /// # Errors
+    ///
+    /// See [`Store::commit`].
+    pub fn prune(&self, before: Sequence) -> Result<u64> {
+        Ok(self.writable()?.run(Job::Prune(before))?.deleted)
+    }
+
+    /// [`Store::prune`] without blocking. [`Outcome::deleted`] is the number of dropped commits.
+    pub fn submit_prune(&self, before: Sequence) -> CommitFuture {
+        let job = self.writable().and_then(Core::check_writable).map(|()| Job::Prune(before));
+        CommitFuture::new(Arc::clone(self.core()), job)
+    }
+
+    /// The retention of the batch log: that of [`Store::set_retention`], of the options, or of an earlier open.
+    pub fn retention(&self) -> Retention {
+        *self.core().retention.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the retention of the batch log until the store is closed, and returns how many commits this
+    /// has dropped. Commits outside the window are dropped permanently, as by [`Store::prune`]: they do not
+    /// return when the window is widened or the store is opened again. The store does not record this
+    /// setting; [`Options::retention`](crate::Options::retention) sets a lasting one.
+    ///
+    /// ```
+    /// # use pentad_engine::{Retention, Sequence, Store};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = Store::open(dir.path())?;
+    /// for n in 0..10 {
+    ///     store.put("key", format!("{n}"))?;
+    /// }
+    /// assert_eq!(store.set_retention(Retention::Commits(3))?, 7);
+    /// assert_eq!(store.oldest_batch(), Some(Sequence(8)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Store::commit`]. After an error the new setting still applies, but dropped commits may return at
+    /// the next open.
+    pub fn set_retention(&self, retention: Retention) -> Result<u64> {
+        let core = self.writable()?;
+        core.check_writable()?;
+        let before = core.batches.oldest_or_next();
+        *core.retention.lock().unwrap_or_else(PoisonError::into_inner) = retention;
+        core.retain(core.published.tail());
+        let floor = core.batches.oldest_or_next();
+        self.prune(floor)?;
+        Ok(floor.0.saturating_sub(before.0))
+    }
+}

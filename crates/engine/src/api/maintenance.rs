@@ -1,0 +1,68 @@
+//! Runs maintenance on request: compaction, checkpoints and verification.
+
+use super::store::Store;
+use crate::check::report::VerifyReport;
+use crate::error::Result;
+use crate::maintenance::compaction::rewrite::CompactReport;
+use crate::maintenance::rate_limiter::Pace;
+use crate::progress::{Answer, Progress};
+
+impl Store {
+    /// Writes what is still wanted of old segments again, in key order, and removes them. Segments with commits that the batch
+    /// log retains stay; [`Store::prune`] lets go of them. Reads and writes go on meanwhile. It needs room for all that lives
+    /// beside what is there; where the disk has less, what is all but dead goes first.
+    ///
+    /// # Errors
+    ///
+    /// When the disk is full or fails; the store is then as it was.
+    pub fn compact(&self) -> Result<CompactReport> {
+        self.compact_with(&mut |_| ())
+    }
+
+    /// [`Store::compact`], telling `progress` how far it is: the bytes written, of those that it expects to write.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::compact`]; [`ErrorKind::Cancelled`] when `progress` answered
+    /// [`ControlFlow::Break`](std::ops::ControlFlow::Break), and then nothing has changed.
+    pub fn compact_with<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<CompactReport> {
+        let core = self.core();
+        let mut tell = |done| progress(done).flow();
+        let pace = Pace::told(core, &mut tell);
+        core.poison_on_panic("compacting", || core.compact(&pace))
+    }
+
+    /// Writes a checkpoint of the indexes now, so that the next open reads only later frames. The store also
+    /// does this by itself, as [`Options::checkpoint_bytes`](crate::Options::checkpoint_bytes) says. Reads
+    /// and writes continue meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// When the disk is full or fails. The store and the previous checkpoint are then unchanged.
+    pub fn checkpoint(&self) -> Result<()> {
+        let core = self.core();
+        core.poison_on_panic("writing a checkpoint", || core.checkpoint())
+    }
+
+    /// Reads the whole store and verifies its checksums. Reads and writes continue meanwhile; compaction
+    /// waits. `progress` can stop the work with [`ControlFlow::Break`](std::ops::ControlFlow::Break).
+    ///
+    /// # Errors
+    ///
+    /// When a file cannot be read at all; damage that is found is in the report. [`ErrorKind::Cancelled`]
+    /// when `progress` stopped the work.
+    pub fn verify<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<VerifyReport> {
+        self.core().verify(&mut |done| progress(done).flow())
+    }
+
+    /// Does the work of the background threads on the calling thread, for stores that run without threads:
+    /// records how far the log is durable and what has expired, compacts if most of the sealed log is dead,
+    /// sorts cold segments, writes a checkpoint, and scrubs a segment if one is due.
+    ///
+    /// # Errors
+    ///
+    /// See [`Store::commit`].
+    pub fn maintain(&self) -> Result<()> {
+        self.core().maintain()
+    }
+}

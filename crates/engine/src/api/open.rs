@@ -1,0 +1,146 @@
+//! Opens and closes a store.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::store::Store;
+use crate::env::{MEMORY_DIRECTORY, MemoryDisk};
+use crate::error::Result;
+use crate::log::recovery::policy::Skipped;
+use crate::options::Options;
+use crate::state::store_state::Core;
+
+impl Options {
+    /// Opens the store in the directory `path` for reading and writing. Creates the store if the directory is
+    /// missing or empty, unless [`Options::create`] forbids it. Entries such as `lost+found` and `.gitkeep` do
+    /// not count.
+    ///
+    /// The store stays with the directory if that is moved, and refuses commits if it is removed. A forked
+    /// child has no lock, so it cannot write through the handle of its parent.
+    ///
+    /// # Errors
+    ///
+    /// - [`ErrorKind::NotAStore`]: the directory holds something else.
+    /// - [`ErrorKind::Locked`]: the store is open elsewhere.
+    /// - [`ErrorKind::Damaged`]: acknowledged bytes are missing or fail their checksum.
+    ///
+    /// None of these changes anything on disk.
+    pub fn open(&self, path: impl AsRef<Path>) -> Result<Store> {
+        self.check()?;
+        self.while_locked(|| Store::new(Core::open(path.as_ref(), self, false)?))
+    }
+
+    /// Creates a store in memory, for tests and caches. Its contents are gone when it is closed. It can do
+    /// everything that a store in a directory can; its backups go to real directories. Nothing is synced,
+    /// whatever the durability, and no file remains, however the process ends.
+    ///
+    /// The store takes memory for its whole log, as a directory takes disk space. It needs a file descriptor
+    /// for each of its files: about five, one more per 64 MiB of log, and one for each value that was put as
+    /// a stream. On systems without files in memory, such as macOS, it uses unnamed files in the directory
+    /// for temporary files.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Io`] when the process has no file descriptors or threads left.
+    pub fn open_in_memory(&self) -> Result<Store> {
+        self.check()?;
+        let mut options = self.clone();
+        options.create = true;
+        options.environment.disk = Arc::new(MemoryDisk::default());
+        Store::new(Core::open(Path::new(MEMORY_DIRECTORY), &options, false)?)
+    }
+
+    /// Opens an existing store for reading. Any number of processes can do so at the same time, but none of
+    /// them together with a writer. Creates and changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// As [`Options::open`], and [`ErrorKind::StoreNotFound`].
+    pub fn open_read_only(&self, path: impl AsRef<Path>) -> Result<Store> {
+        self.check()?;
+        self.while_locked(|| Store::new(Core::open(path.as_ref(), self, true)?))
+    }
+
+    /// Opens a store that may be damaged, for reading, under the same lock as [`Options::open_read_only`].
+    /// Entries that verify are served; damaged parts are skipped and listed by [`Store::skipped`]. Creates
+    /// and changes nothing. An undamaged store opens as well.
+    ///
+    /// A skipped commit may have overwritten or deleted any key. So if [`Store::is_damaged`] returns true,
+    /// values may be older than the acknowledged ones, and deleted keys may be back. There is no batch log.
+    /// If both copies of the catalog are lost, segments are found by their headers; if the identity is lost,
+    /// its copy in the catalog is used.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::StoreNotFound`] and [`ErrorKind::Locked`]. [`ErrorKind::NotAStore`] and
+    /// [`ErrorKind::Damaged`] when no copy of the identity is left: without it, the bytes of this store
+    /// cannot be distinguished from foreign ones.
+    pub fn open_damaged(&self, path: impl AsRef<Path>) -> Result<Store> {
+        self.check()?;
+        self.while_locked(|| Store::new(Core::open_damaged(path.as_ref(), self)?))
+    }
+}
+
+impl Store {
+    /// Opens the store at `path` with the default options. Creates it if nothing is there.
+    ///
+    /// # Errors
+    ///
+    /// See [`Options::open`].
+    pub fn open(path: impl AsRef<Path>) -> Result<Self> {
+        Options::new().open(path)
+    }
+
+    /// Creates a store in memory, for tests and caches. Its contents are gone when it is closed. See
+    /// [`Options::open_in_memory`].
+    ///
+    /// ```
+    /// let store = pentad_engine::Store::in_memory()?;
+    /// store.put("key", "value")?;
+    /// assert_eq!(store.get("key")?.as_deref(), Some(&b"value"[..]));
+    /// # Ok::<(), pentad_engine::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Options::open_in_memory`].
+    pub fn in_memory() -> Result<Self> {
+        Options::new().open_in_memory()
+    }
+
+    /// Opens an existing store for reading.
+    ///
+    /// # Errors
+    ///
+    /// See [`Options::open_read_only`].
+    pub fn open_read_only(path: impl AsRef<Path>) -> Result<Self> {
+        Options::new().open_read_only(path)
+    }
+
+    /// Waits for running commits, syncs the log, records its end, and releases the lock. Every later call on
+    /// any clone fails with [`ErrorKind::Closed`](crate::ErrorKind::Closed), except another `close`, which
+    /// returns `Ok`. The files are unmapped, except for values, ranges and snapshots that still exist.
+    ///
+    /// # Errors
+    ///
+    /// When the end of the log could not be made durable. Commits at level `Os` may then be lost; those at
+    /// `Disk` are not.
+    pub fn close(&self) -> Result<()> {
+        self.writable()?;
+        self.handle.close()
+    }
+}
+
+impl Store {
+    /// Whether [`Options::open_damaged`] has skipped acknowledged data. Values may then be older than the
+    /// acknowledged ones, and deleted keys may be back. Damaged values do not count, because they are
+    /// reported when they are read.
+    pub fn is_damaged(&self) -> bool {
+        self.skipped().iter().any(|skipped| !skipped.made_up_for)
+    }
+
+    /// The parts that [`Options::open_damaged`] has skipped. Empty after any other open.
+    pub fn skipped(&self) -> &[Skipped] {
+        &self.core().skipped
+    }
+}

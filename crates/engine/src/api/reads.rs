@@ -1,0 +1,257 @@
+//! The reads of a store: single keys, many keys, ranges, pages and snapshots.
+//!
+//! Invariant: each call reads one consistent view.
+
+use std::ops::{Bound, RangeBounds};
+
+use super::store::Store;
+use crate::error::Result;
+use crate::format::keyspace::{bounds_of, prefix_bounds};
+use crate::read::entry::EntryInfo;
+use crate::read::lookup::Target;
+use crate::read::range::Range;
+use crate::read::range::page::{Order, Page, PageToken};
+use crate::read::snapshot::Snapshot;
+use crate::read::value_reader::ValueReader;
+use crate::value::Value;
+
+impl Store {
+    /// The value of `key`, in place; `None` if the key is absent or expired.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when the value fails its checksum. An altered value
+    /// is never returned.
+    #[inline]
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
+        self.core().get(self.keyspace, key.as_ref())
+    }
+
+    /// Calls `read` with the value of `key`, in place, and returns its result; `None` if the key is absent or
+    /// expired.
+    ///
+    /// This is the fastest read: it copies, allocates and counts nothing. Keep `read` short, because the
+    /// files that compaction removes are not freed while it runs.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = pentad_engine::Store::open(dir.path())?;
+    /// store.put("greeting", "hello")?;
+    /// assert_eq!(store.with_value("greeting", |value| value.len())?, Some(5));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::get`].
+    #[inline]
+    pub fn with_value<R>(&self, key: impl AsRef<[u8]>, read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
+        self.core().with_value(self.keyspace, key.as_ref(), read)
+    }
+
+    /// The values of `keys`, in their order, all from one consistent view.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::get`], for the first value that fails.
+    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Value>>> {
+        self.core().get_many(keys, &self.pinned())
+    }
+
+    /// Calls `read` with the value of each key, in place and in their order, all from one consistent view;
+    /// with `None` for an absent key. This is the fastest way to read many keys. Keep `read` short, because
+    /// the files that compaction removes are not freed while it runs.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::get`], for the first value that fails. `read` has then been called for the values before
+    /// it.
+    pub fn with_values<K: AsRef<[u8]>>(&self, keys: &[K], read: impl FnMut(Option<&[u8]>)) -> Result<()> {
+        self.core().with_values(keys, &self.pinned(), read)
+    }
+
+    /// Whether `key` exists.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        self.core().contains(self.keyspace, key.as_ref())
+    }
+
+    /// A reader of the value of `key` that verifies piece by piece, for values of any length.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when the entry cannot be read. Damage in the value
+    /// is reported when the reader comes to it.
+    pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
+        self.core().read_now(self.keyspace, Target::Key(key.as_ref()), |hit| {
+            Ok(ValueReader::new(self.core().payload_of(hit)?))
+        })
+    }
+
+    /// The metadata of the entry of `key`. Its value is not read.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::reader`].
+    pub fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
+        self.core().read_now(self.keyspace, Target::Key(key.as_ref()), |hit| self.core().info_of(hit))
+    }
+
+    /// The value of the newest entry with this XXH3-64 key hash, whether it was stored with its key or under
+    /// the hash alone.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::get`].
+    pub fn get_hashed(&self, hash: u64) -> Result<Option<Value>> {
+        self.core().read_now(self.keyspace, Target::Hash(hash), |hit| self.core().value_of(hit))
+    }
+
+    /// Whether there is an entry whose key has this hash.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    pub fn contains_hash(&self, hash: u64) -> Result<bool> {
+        Ok(self.core().read_now(self.keyspace, Target::Hash(hash), |_| Ok(()))?.is_some())
+    }
+
+    /// The value of `key`; if the key has no entry, the value stored under its hash alone.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::get`].
+    #[inline]
+    pub fn get_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
+        let key = key.as_ref();
+        // Nearly every key has an entry of its own, and the lookup by key alone is faster.
+        match self.get(key)? {
+            Some(value) => Ok(Some(value)),
+            None => {
+                self.core().read_now(self.keyspace, Target::KeyOrHash(key), |hit| self.core().value_of(hit))
+            }
+        }
+    }
+
+    /// The metadata of the entry that [`Store::get_with_hashed`] reads.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::reader`].
+    pub fn entry_info_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
+        self.core().read_now(self.keyspace, Target::KeyOrHash(key.as_ref()), |hit| self.core().info_of(hit))
+    }
+
+    /// The value of the live entry with the highest sequence. If its commit wrote several, the last of them.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::get`].
+    pub fn last_entry(&self) -> Result<Option<Value>> {
+        let core = self.core();
+        core.check_open()?;
+        let pinned = self.pinned();
+        core.read_again(|| core.newest_hit(pinned.keyspace, pinned.view), |hit| core.value_of(hit))
+    }
+
+    /// The exact number of live entries, hash-only ones included. Expired entries do not count.
+    pub fn len(&self) -> u64 {
+        if self.keyspace.is_own() {
+            return self.core().len_at(self.now());
+        }
+        let pinned = self.pinned();
+        self.core().count_live(pinned.keyspace, pinned.view)
+    }
+
+    /// Whether there is no live entry.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The rows with keys in `bounds`, in key order, from either end, all from one consistent view. A range
+    /// whose start is greater than its end is empty.
+    ///
+    /// ```no_run
+    /// # let store = pentad_engine::Store::open("data")?;
+    /// for row in store.range("a".."b").rev().take(10) {
+    ///     let (key, value) = row?;
+    /// }
+    /// # Ok::<(), pentad_engine::Error>(())
+    /// ```
+    pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range {
+        Range::new(self.pinned(), bounds_of(&bounds))
+    }
+
+    /// The rows whose keys start with `prefix`. An empty prefix gives all rows.
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range {
+        Range::new(self.pinned(), prefix_bounds(prefix.as_ref()))
+    }
+
+    /// All rows in key order, from either end, in one consistent view; see [`Store::range`].
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = pentad_engine::Store::open(dir.path())?;
+    /// store.put("a", "1")?;
+    /// store.put("b", "2")?;
+    /// let (last, _) = store.iter().next_back().transpose()?.expect("there are two");
+    /// assert_eq!(last, "b");
+    /// for row in &store {
+    ///     let (key, value) = row?;
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn iter(&self) -> Range {
+        Range::new(self.pinned(), (Bound::Unbounded, Bound::Unbounded))
+    }
+
+    /// At most `limit` rows with keys in `bounds`, and the token for the next page. Without a token the
+    /// listing begins at the end that `order` names. With the token of the previous page it continues after
+    /// that page, whatever was written since.
+    ///
+    /// Each page is a consistent view at the moment of its call. For one view across all pages use a
+    /// [`Snapshot`](crate::Snapshot), or its sequence.
+    ///
+    /// ```
+    /// use pentad_engine::{Order, Store};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = Store::open(dir.path())?;
+    /// for key in ["a", "b", "c"] {
+    ///     store.put(key, "")?;
+    /// }
+    /// let first = store.page::<&str>(.., Order::Forward, 2, None)?;
+    /// let second = store.page::<&str>(.., Order::Forward, 2, first.next.as_ref())?;
+    /// assert_eq!((first.rows.len(), second.rows.len(), second.next), (2, 1, None));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::get`], and [`ErrorKind::InvalidInput`] when another store made the token, or this one made
+    /// it for other bounds or the other direction.
+    pub fn page<K: AsRef<[u8]>>(
+        &self,
+        bounds: impl RangeBounds<K>,
+        order: Order,
+        limit: usize,
+        token: Option<&PageToken>,
+    ) -> Result<Page> {
+        Page::read(self.core(), self.keyspace(), &bounds_of(&bounds), order, limit, token)
+    }
+
+    /// A consistent view of the current state. Taking it costs the same for a store of any size. It keeps the
+    /// versions that it sees until it is dropped; [`Stats::snapshot_bytes`](crate::Stats::snapshot_bytes)
+    /// says how much that is.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::LimitExceeded`](crate::ErrorKind::LimitExceeded) when
+    /// [`Options::snapshots_max`](crate::Options::snapshots_max) snapshots are open, and
+    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    pub fn snapshot(&self) -> Result<Snapshot> {
+        Snapshot::now(self.core(), self.keyspace)
+    }
+}

@@ -1,0 +1,70 @@
+//! The methods for programs that replicate a store.
+
+use bytes::Bytes;
+
+use super::store::Store;
+use crate::error::Result;
+use crate::numbers::LogOffset;
+use crate::value::Value;
+
+impl Store {
+    /// A handle of the same store and keyspace that refuses every change, and closing, with
+    /// [`ErrorKind::ReadOnly`]. It can read, watch, verify and take backups. Handles of namespaces that are
+    /// opened through it are read-only as well.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = pentad_engine::Store::open(dir.path())?;
+    /// let reader = store.read_only_handle();
+    /// store.put("key", "value")?;
+    /// assert!(reader.contains_key("key")? && reader.is_read_only());
+    /// assert_eq!(reader.delete("key").unwrap_err().kind(), pentad_engine::ErrorKind::ReadOnly);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn read_only_handle(&self) -> Self {
+        Self { reads_only: true, ..self.clone() }
+    }
+
+    /// The value of a system entry, in place; see [`Batch::put_system`](crate::Batch::put_system).
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = pentad_engine::Store::open(dir.path())?;
+    /// let mut batch = pentad_engine::Batch::new();
+    /// batch.put("stock", "7").put_system("feed/position", "1024");
+    /// store.commit(batch)?;
+    /// assert_eq!(store.get_system("feed/position")?.as_deref(), Some(&b"1024"[..]));
+    /// assert_eq!((store.len(), store.get("feed/position")?.is_none()), (1, true));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::get`].
+    pub fn get_system(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
+        self.core().system_value(key.as_ref())
+    }
+
+    /// The system entries whose keys start with `prefix`, sorted by key; all of them for an empty prefix.
+    /// Each entry is the newest one. While others write, the entries need not belong to one moment.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::get`], and [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when a damaged entry could be
+    /// one of them.
+    pub fn system_entries(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<(Bytes, Bytes)>> {
+        self.core().system_pairs(prefix.as_ref())
+    }
+
+    /// Sixteen random bytes that distinguish this store from every other one, including a restored copy of
+    /// it.
+    pub fn incarnation(&self) -> [u8; 16] {
+        self.core().identity.incarnation
+    }
+
+    /// The end of the log as of the last visible commit.
+    pub fn tail(&self) -> LogOffset {
+        self.core().published.tail()
+    }
+}

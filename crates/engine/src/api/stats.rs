@@ -1,0 +1,196 @@
+//! Statistics of an open store, for operators.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::store::Store;
+use crate::check::scrub::ScrubStats;
+use crate::format::segment_header::SegmentKind;
+use crate::format::{identity, names};
+use crate::numbers::{LogOffset, Sequence};
+use crate::progress::Progress;
+
+/// Sizes and counts of an open store. Sizes are in bytes. Counters of work start at 0 when the store is
+/// opened.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stats {
+    /// Live entries.
+    pub keys: u64,
+    /// The last visible commit.
+    pub sequence: Sequence,
+    /// The oldest commit in the batch log.
+    pub oldest_batch: Option<Sequence>,
+    /// The first commit of the history of this handle; see [`Store::oldest_readable`].
+    pub oldest_readable: Option<Sequence>,
+    /// The oldest commit that [`Store::at`] can read after an open with
+    /// [`Options::whole_history`](crate::Options::whole_history) and no limit on
+    /// [`Options::history_bytes`](crate::Options::history_bytes); `None` if the store has no commit.
+    pub oldest_on_disk: Option<Sequence>,
+    /// The end of the log.
+    pub tail: LogOffset,
+    /// Bytes on disk: everything written to the store's files that still exists, and the reserve.
+    pub disk_bytes: u64,
+    /// The part of `disk_bytes` that is the reserve: blocks kept free so that a full disk can be emptied. At
+    /// most 1 MiB.
+    pub reserve_bytes: u64,
+    /// The part of `disk_bytes` that is the checkpoint for the next open; 0 if there is none.
+    pub checkpoint_bytes: u64,
+    /// Bytes of the log that the next open must read, because they are newer than the checkpoint.
+    pub checkpoint_age_bytes: u64,
+    /// Why the last checkpoint could not be written, or, before the first one is written, why the open could
+    /// not read an existing one. `None` if neither failed. No data is missing: the log has everything.
+    pub checkpoint_failure: Option<String>,
+    /// The part of `disk_bytes` that readers can still reach, through older sequences too.
+    pub live_bytes: u64,
+    /// The part of `live_bytes` that belongs to replaced, deleted or expired entries.
+    pub held_bytes: u64,
+    /// The part of `held_bytes` that only open snapshots and ranges keep: the history does not need it.
+    pub snapshot_bytes: u64,
+    /// Bytes in log and compacted segments that no reader can reach. Compaction frees them when retention
+    /// permits.
+    pub dead_bytes: u64,
+    /// The part of `dead_bytes` that belongs to tombstones in compacted segments. They still hide older
+    /// entries in other segments.
+    pub hiding_bytes: u64,
+    /// Bytes in log segments.
+    pub log_bytes: u64,
+    /// Bytes in compacted segments.
+    pub compacted_bytes: u64,
+    /// Bytes in stream segments.
+    pub stream_bytes: u64,
+    /// Bytes of the files that the store has in common with a record log; see
+    /// [`RecordLog::share`](crate::RecordLog::share).
+    pub linked_bytes: u64,
+    /// Number of log and compacted segments.
+    pub segments: u64,
+    /// Number of stream segments.
+    pub stream_segments: u64,
+    /// Commits since the store was opened.
+    pub commits: u64,
+    /// Groups in which these commits were written.
+    pub groups: u64,
+    /// Syncs of the log since the store was opened.
+    pub syncs: u64,
+    /// Bytes appended to the log since the store was opened, up to the last visible commit.
+    pub written_bytes: u64,
+    /// Memory of the indexes, in bytes.
+    pub index_bytes: u64,
+    /// Bytes of the unnamed files that hold the index beyond
+    /// [`Options::index_memory_bytes`](crate::Options::index_memory_bytes). They are not part of
+    /// `disk_bytes`, and end with the last handle.
+    pub index_file_bytes: u64,
+    /// Number of snapshots and ranges in use.
+    pub snapshots: u64,
+    /// The oldest commit that a snapshot or range in use sees.
+    pub oldest_snapshot: Option<Sequence>,
+    /// How long the oldest of these views has been in use.
+    pub oldest_snapshot_age: Option<Duration>,
+    /// Finished compactions since the store was opened. A long compaction counts as several.
+    pub compactions: u64,
+    /// Bytes of the segments that compactions read.
+    pub compaction_read_bytes: u64,
+    /// Bytes that compactions wrote.
+    pub compaction_written_bytes: u64,
+    /// Bytes by which compactions made the store smaller.
+    pub compaction_reclaimed_bytes: u64,
+    /// Progress of the running compaction; `None` if none is running.
+    pub compaction_progress: Option<Progress>,
+    /// Bytes of an unfinished write that recovery dropped from the end of the log at open.
+    pub recovered_tail_bytes: u64,
+    /// Background work that failed at its last attempt, such as a compaction on a full disk. It is retried.
+    pub upkeep_failures: Vec<String>,
+    /// Progress and findings of the scrub; `None` unless [`Options::scrub`](crate::Options::scrub) is set.
+    pub scrub: Option<ScrubStats>,
+    /// Why unknown namespaces cannot be looked up and new ones cannot be created; `None` if all registrations
+    /// are readable.
+    pub namespaces_fault: Option<String>,
+    /// Whether a failed write or sync has closed the store for writing.
+    pub poisoned: bool,
+}
+
+impl Store {
+    /// Sizes and counts of the store. Does not touch the disk.
+    pub fn stats(&self) -> Stats {
+        let core = self.core();
+        let (mut segments, mut streams, mut touched_bytes, mut hiding_bytes) = (0, 0, 0, 0);
+        let (mut log_bytes, mut compacted_bytes, mut stream_bytes, mut linked_bytes) = (0, 0, 0, 0);
+        for segment in core.segments.all() {
+            touched_bytes += segment.touched().memory_bytes()
+                + segment.frame_starts().memory_bytes()
+                + segment.page_sums().memory_bytes();
+            hiding_bytes += segment.hiding_bytes();
+            let (count, bytes) = match segment.kind {
+                SegmentKind::Stream => (&mut streams, &mut stream_bytes),
+                SegmentKind::Log => (&mut segments, &mut log_bytes),
+                SegmentKind::Compacted => (&mut segments, &mut compacted_bytes),
+                SegmentKind::Linked => (&mut segments, &mut linked_bytes),
+            };
+            *count += 1;
+            *bytes += segment.end();
+        }
+        let live_bytes = core.live_bytes();
+        let oldest = core.pins.oldest();
+        let [commits, groups, syncs, compactions] = core.counters.read();
+        let [compaction_read_bytes, compaction_written_bytes, compaction_reclaimed_bytes] =
+            core.counters.compacted();
+        let mut upkeep_failures = core.upkeep.failures();
+        upkeep_failures
+            .extend(core.scratch.failure().map(|error| format!("moving the index into files: {error}")));
+        let running = core.counters.compaction_progress();
+        Stats {
+            keys: self.len(),
+            sequence: self.sequence(),
+            oldest_batch: self.oldest_batch(),
+            oldest_readable: self.oldest_readable(),
+            oldest_on_disk: core.oldest_on_disk(),
+            tail: self.tail(),
+            disk_bytes: self.disk_bytes(),
+            reserve_bytes: core.reserve.bytes(),
+            checkpoint_bytes: core.checkpoints.current().map_or(0, |(bytes, _)| bytes),
+            checkpoint_age_bytes: core.uncovered_bytes(self.tail()),
+            checkpoint_failure: core.checkpoints.failure(),
+            live_bytes,
+            held_bytes: core.index.held_bytes(),
+            snapshot_bytes: core.snapshot_bytes(),
+            dead_bytes: (log_bytes + compacted_bytes + linked_bytes).saturating_sub(live_bytes),
+            hiding_bytes,
+            log_bytes,
+            compacted_bytes,
+            stream_bytes,
+            linked_bytes,
+            segments,
+            stream_segments: streams,
+            commits,
+            groups,
+            syncs,
+            written_bytes: core.counters.appended(self.tail()),
+            index_bytes: core.index.memory_bytes() + touched_bytes,
+            index_file_bytes: core.scratch.file_bytes(),
+            snapshots: core.pins.count(),
+            oldest_snapshot: oldest.map(|(sequence, _)| sequence),
+            oldest_snapshot_age: oldest
+                .map(|(_, since)| Duration::from_nanos(core.time.now().0.saturating_sub(since.0))),
+            compactions,
+            compaction_read_bytes,
+            compaction_written_bytes,
+            compaction_reclaimed_bytes,
+            compaction_progress: (running.total_bytes > 0).then_some(running),
+            recovered_tail_bytes: core.counters.torn_bytes.load(Ordering::Relaxed),
+            upkeep_failures,
+            scrub: core.scrub_stats(),
+            namespaces_fault: core.namespaces.fault().map(|fault| fault.to_string()),
+            poisoned: core.poisoned.get().is_some(),
+        }
+    }
+
+    /// Bytes on disk: everything written to the store's files, dead entries included, and the reserve. The
+    /// allocated but unwritten end of the last segment does not count.
+    pub fn disk_bytes(&self) -> u64 {
+        let core = self.core();
+        let segments: u64 = core.segments.all().iter().map(|segment| segment.end()).sum();
+        let catalogs = names::CATALOGS.len() as u64 * core.catalog.current().encoded_length();
+        let checkpoint = core.checkpoints.current().map_or(0, |(bytes, _)| bytes);
+        segments + catalogs + checkpoint + identity::LENGTH as u64 + core.reserve.bytes()
+    }
+}

@@ -1,0 +1,173 @@
+//! Table definitions: the name of a table, and the types and bytes of its rows.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::{Bound, RangeBounds};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::key::TableKey;
+use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::format::keyspace::prefix_bounds;
+
+/// The name of a table and the types of its keys and values; usually a constant.
+///
+/// Rows are sorted by key: numbers by value, texts by their bytes, tuples by their first part, then by the
+/// next. Values are stored as JSON through serde, so fields can be added and removed later, and `pentad get`
+/// prints them readably. To read values without decoding them, use the store itself.
+///
+/// Rows are ordinary keys of the store: the name of the table, a NUL, and the bytes of the key
+/// ([`TableKey`]). So one transaction, batch or snapshot can span several tables and other keys.
+///
+/// ```
+/// use pentad_engine::{Error, Store, TableDefinition};
+///
+/// const STOCK: TableDefinition<&str, u64> = TableDefinition::new("stock");
+/// const ORDERS: TableDefinition<(&str, u32), Vec<String>> = TableDefinition::new("orders"); // by customer and number
+///
+/// fn main() -> Result<(), Error> {
+///     let store = Store::in_memory()?;
+///     store.table(STOCK).put("tea", 3)?;
+///
+///     store.transact(|transaction| {
+///         let mut stock = transaction.table(STOCK);
+///         let left = stock.get("tea")?.unwrap_or(0) - 1;
+///         stock.put("tea", left)?;
+///         transaction.table(ORDERS).put(("ada", 1), vec!["tea".to_owned()])?;
+///         Ok(())
+///     })?;
+///
+///     assert_eq!(store.table(STOCK).get("tea")?, Some(2));
+///     for row in store.table(ORDERS).prefix("ada") {
+///         let ((customer, number), items) = row?;
+///         assert_eq!((customer.as_str(), number, items.len()), ("ada", 1, 1));
+///     }
+///     Ok(())
+/// }
+/// ```
+pub struct TableDefinition<K, V> {
+    name: &'static str,
+    types: PhantomData<fn(K) -> V>,
+}
+
+impl<K, V> TableDefinition<K, V> {
+    /// The table `name`. It needs no creation: it exists as soon as it has a row.
+    ///
+    /// # Panics
+    ///
+    /// When the name is empty or contains a NUL. In a constant, this is a compile-time error.
+    pub const fn new(name: &'static str) -> Self {
+        assert!(!name.is_empty(), "a table has a name");
+        let mut at = 0;
+        while at < name.len() {
+            assert!(name.as_bytes()[at] != 0, "the name of a table has no NUL in it");
+            at += 1;
+        }
+        Self { name, types: PhantomData }
+    }
+
+    /// The name of the table.
+    pub const fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// The common prefix of all keys of the table.
+    fn start(self) -> Vec<u8> {
+        let mut start = Vec::with_capacity(self.name.len() + 16);
+        start.extend_from_slice(self.name.as_bytes());
+        start.push(0);
+        start
+    }
+
+    /// The bounds of all rows.
+    pub fn all(self) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
+        prefix_bounds(&self.start())
+    }
+}
+
+impl<K: TableKey, V> TableDefinition<K, V> {
+    /// The key of a row in the store.
+    pub fn key(self, key: &K::Given<'_>) -> Vec<u8> {
+        let mut bytes = self.start();
+        K::write(key, true, &mut bytes);
+        bytes
+    }
+
+    /// The bounds of the rows with keys in `bounds`.
+    pub fn range<'k>(self, bounds: &impl RangeBounds<K::Given<'k>>) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
+        let (first, last) = self.all();
+        let bound = |bound: Bound<&K::Given<'k>>, open| match bound {
+            Bound::Unbounded => open,
+            bound => bound.map(|key| self.key(key)),
+        };
+        (bound(bounds.start_bound(), first), bound(bounds.end_bound(), last))
+    }
+
+    /// The bounds of the rows whose keys begin with `head`.
+    pub fn prefix(self, head: &K::Head<'_>) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
+        let mut start = self.start();
+        K::write_head(head, &mut start);
+        prefix_bounds(&start)
+    }
+}
+
+impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
+    /// The key and the value of a row as bytes.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`] if the value has no form in JSON.
+    pub fn row(self, key: &K::Given<'_>, value: &V) -> Result<(Vec<u8>, Vec<u8>)> {
+        let key = self.key(key);
+        let value = serde_json::to_vec(value).map_err(|error| {
+            let text = format!("the value for {} cannot be written as JSON: {error}", escape_key(&key));
+            Error::new(ErrorKind::InvalidInput, text)
+        })?;
+        Ok((key, value))
+    }
+}
+
+impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
+    /// Decodes the value of the stored key `key`.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::WrongType`] if it is not of the table's type.
+    pub fn read_value(self, key: &[u8], value: &[u8]) -> Result<V> {
+        serde_json::from_slice(value).map_err(|error| {
+            let type_name = std::any::type_name::<V>();
+            let text = format!("the value of {} is not a {type_name}: {error}", escape_key(key));
+            Error::new(ErrorKind::WrongType, text)
+        })
+    }
+
+    /// Decodes a stored key and its value.
+    ///
+    /// # Errors
+    ///
+    /// As [`TableDefinition::read_value`].
+    pub fn read_row(self, key: &[u8], value: &[u8]) -> Result<(K::Read, V)> {
+        let mut rest = key.get(self.name.len() + 1..).unwrap_or_default();
+        let Some(read) = K::read(&mut rest, true).filter(|_| rest.is_empty()) else {
+            let text = format!("{} is not a key of the table {:?}", escape_key(key), self.name);
+            return Err(Error::new(ErrorKind::WrongType, text));
+        };
+        Ok((read, self.read_value(key, value)?))
+    }
+}
+
+// A derived `Clone` would require the types of keys and values to be `Clone` as well.
+impl<K, V> Clone for TableDefinition<K, V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<K, V> Copy for TableDefinition<K, V> {}
+
+impl<K, V> fmt::Debug for TableDefinition<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TableDefinition").field("name", &self.name).finish()
+    }
+}

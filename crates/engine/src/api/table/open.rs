@@ -1,0 +1,240 @@
+//! Tables opened in a store, a snapshot, a transaction or a batch.
+
+use std::borrow::Borrow;
+use std::ops::RangeBounds;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::definition::TableDefinition;
+use super::key::TableKey;
+use crate::api::store::Store;
+use crate::api::transaction::Rows;
+use crate::api::transaction::Transaction;
+use crate::error::Result;
+use crate::read::range::Range;
+use crate::read::snapshot::Snapshot;
+use crate::write::batch::{Batch, Expiry, Outcome};
+
+/// A table in a store; see [`TableDefinition`]. Each write is a commit of its own.
+#[derive(Clone, Debug)]
+pub struct Table<'a, K, V> {
+    place: &'a Store,
+    definition: TableDefinition<K, V>,
+}
+
+/// A table in a snapshot; see [`TableDefinition`].
+#[derive(Clone, Debug)]
+pub struct SnapshotTable<'a, K, V> {
+    place: &'a Snapshot,
+    definition: TableDefinition<K, V>,
+}
+
+/// A table in a transaction; see [`TableDefinition`]. Its writes are committed with the transaction.
+#[derive(Debug)]
+pub struct TransactionTable<'a, K, V> {
+    place: &'a mut Transaction,
+    definition: TableDefinition<K, V>,
+}
+
+/// A table in a batch, for writing; see [`TableDefinition`].
+#[derive(Debug)]
+pub struct BatchTable<'a, K, V> {
+    place: &'a mut Batch,
+    definition: TableDefinition<K, V>,
+}
+
+impl Store {
+    /// Opens a table.
+    pub fn table<K: TableKey, V>(&self, definition: TableDefinition<K, V>) -> Table<'_, K, V> {
+        Table { place: self, definition }
+    }
+}
+
+impl Snapshot {
+    /// Opens a table.
+    pub fn table<K: TableKey, V>(&self, definition: TableDefinition<K, V>) -> SnapshotTable<'_, K, V> {
+        SnapshotTable { place: self, definition }
+    }
+}
+
+impl Transaction {
+    /// Opens a table.
+    pub fn table<K: TableKey, V>(&mut self, definition: TableDefinition<K, V>) -> TransactionTable<'_, K, V> {
+        TransactionTable { place: self, definition }
+    }
+}
+
+impl Batch {
+    /// Opens a table for writing.
+    pub fn table<K: TableKey, V>(&mut self, definition: TableDefinition<K, V>) -> BatchTable<'_, K, V> {
+        BatchTable { place: self, definition }
+    }
+}
+
+/// The read methods that stores and snapshots have in common.
+macro_rules! reading {
+    ($table:ident) => {
+        impl<K: TableKey, V: DeserializeOwned> $table<'_, K, V> {
+            /// The value of `key`; `None` if the key is absent or expired.
+            ///
+            /// # Errors
+            ///
+            /// As [`Store::get`], and [`ErrorKind::WrongType`](crate::ErrorKind::WrongType) when the value
+            /// cannot be decoded as this type.
+            pub fn get(&self, key: K::Given<'_>) -> Result<Option<V>> {
+                let key = self.definition.key(&key);
+                let value = self.place.get(&key)?;
+                value.map(|value| self.definition.read_value(&key, &value)).transpose()
+            }
+
+            /// All rows in key order, from either end.
+            pub fn iter(&self) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
+                self.rows(self.place.range(self.definition.all()))
+            }
+
+            /// The rows with keys in `bounds`, in key order, from either end.
+            pub fn range<'k>(
+                &self,
+                bounds: impl RangeBounds<K::Given<'k>>,
+            ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
+                self.rows(self.place.range(self.definition.range(&bounds)))
+            }
+
+            /// The rows whose keys begin with `head`: the first part of a tuple, or the beginning of a text.
+            pub fn prefix(&self, head: K::Head<'_>) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
+                self.rows(self.place.range(self.definition.prefix(&head)))
+            }
+
+            fn rows(&self, rows: Range) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
+                let definition = self.definition;
+                rows.map(move |row| row.and_then(|(key, value)| definition.read_row(&key, &value)))
+            }
+        }
+    };
+}
+
+reading!(Table);
+reading!(SnapshotTable);
+
+impl<K: TableKey, V: Serialize> Table<'_, K, V> {
+    /// Stores `value` under `key`; see [`Store::put`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::commit`], and [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) when the value
+    /// cannot be encoded as JSON.
+    pub fn put(&self, key: K::Given<'_>, value: impl Borrow<V>) -> Result<Outcome> {
+        self.put_expiring(key, value, Expiry::Never)
+    }
+
+    /// Stores `value` under `key` until `expiry`; see [`Store::put_expiring`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Table::put`].
+    pub fn put_expiring(
+        &self,
+        key: K::Given<'_>,
+        value: impl Borrow<V>,
+        expiry: impl Into<Expiry>,
+    ) -> Result<Outcome> {
+        let (key, value) = self.definition.row(&key, value.borrow())?;
+        self.place.put_expiring(key, value, expiry)
+    }
+}
+
+impl<K: TableKey, V> Table<'_, K, V> {
+    /// Deletes the row of `key`, if it exists; see [`Store::delete`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::commit`].
+    pub fn delete(&self, key: K::Given<'_>) -> Result<Outcome> {
+        self.place.delete(self.definition.key(&key))
+    }
+}
+
+impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
+    /// The value of `key`; see [`Transaction::get`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Table::get`].
+    pub fn get(&mut self, key: K::Given<'_>) -> Result<Option<V>> {
+        let key = self.definition.key(&key);
+        let value = self.place.get(&key)?;
+        value.map(|value| self.definition.read_value(&key, &value)).transpose()
+    }
+
+    /// All rows in key order; see [`Transaction::range`].
+    pub fn iter(&mut self) -> impl Iterator<Item = Result<(K::Read, V)>> + use<K, V> {
+        let rows = self.place.range(self.definition.all());
+        self.rows(rows)
+    }
+
+    /// The rows with keys in `bounds`, in key order; see [`Transaction::range`].
+    pub fn range<'k>(
+        &mut self,
+        bounds: impl RangeBounds<K::Given<'k>>,
+    ) -> impl Iterator<Item = Result<(K::Read, V)>> {
+        let rows = self.place.range(self.definition.range(&bounds));
+        self.rows(rows)
+    }
+
+    /// The rows whose keys begin with `head`; see [`Table::prefix`].
+    pub fn prefix(&mut self, head: K::Head<'_>) -> impl Iterator<Item = Result<(K::Read, V)>> {
+        let rows = self.place.range(self.definition.prefix(&head));
+        self.rows(rows)
+    }
+
+    fn rows(&self, rows: Rows) -> impl Iterator<Item = Result<(K::Read, V)>> + use<K, V> {
+        let definition = self.definition;
+        rows.map(move |row| row.and_then(|(key, value)| definition.read_row(&key, &value)))
+    }
+}
+
+/// The write methods that transactions and batches have in common.
+macro_rules! writing {
+    ($table:ident) => {
+        impl<K: TableKey, V: Serialize> $table<'_, K, V> {
+            /// Stores `value` under `key` with the commit.
+            ///
+            /// # Errors
+            ///
+            /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) when the value cannot be encoded
+            /// as JSON.
+            pub fn put(&mut self, key: K::Given<'_>, value: impl Borrow<V>) -> Result<&mut Self> {
+                self.put_expiring(key, value, Expiry::Never)
+            }
+
+            /// Stores `value` under `key` with the commit, until `expiry`.
+            ///
+            /// # Errors
+            ///
+            /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) when the value cannot be encoded
+            /// as JSON.
+            pub fn put_expiring(
+                &mut self,
+                key: K::Given<'_>,
+                value: impl Borrow<V>,
+                expiry: impl Into<Expiry>,
+            ) -> Result<&mut Self> {
+                let (key, value) = self.definition.row(&key, value.borrow())?;
+                self.place.put_expiring(key, value, expiry);
+                Ok(self)
+            }
+        }
+
+        impl<K: TableKey, V> $table<'_, K, V> {
+            /// Deletes the row of `key`, if it exists, with the commit.
+            pub fn delete(&mut self, key: K::Given<'_>) -> &mut Self {
+                self.place.delete(self.definition.key(&key));
+                self
+            }
+        }
+    };
+}
+
+writing!(TransactionTable);
+writing!(BatchTable);

@@ -1,0 +1,212 @@
+//! The writes of a store: commits of batches, and shorthands for a batch of one operation.
+//!
+//! Invariant: each shorthand is one commit.
+
+use std::ops::RangeBounds;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::store::Store;
+use crate::error::{Error, Result};
+use crate::state::store_state::Core;
+use crate::write::batch::{Batch, Expiry, Outcome, Payload};
+use crate::write::future::CommitFuture;
+use crate::write::job::{Job, check_limits};
+use crate::write::stream::StreamWriter;
+
+impl Store {
+    /// Stores `value` under `key` in a commit of its own and waits until it is as durable as the store's
+    /// default demands. Clears a deadline that the key had.
+    ///
+    /// # Errors
+    ///
+    /// See [`Store::commit`].
+    pub fn put<'v>(&self, key: impl AsRef<[u8]>, value: impl Into<Payload<'v>>) -> Result<Outcome> {
+        let mut batch = Batch::new();
+        batch.put(key, value);
+        self.commit(batch)
+    }
+
+    /// Deletes `key`, if it exists, in a commit of its own.
+    ///
+    /// # Errors
+    ///
+    /// See [`Store::commit`].
+    pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<Outcome> {
+        let mut batch = Batch::new();
+        batch.delete(key);
+        self.commit(batch)
+    }
+
+    /// Commits a batch and waits until it is durable at the level of the batch, or else of the store. Commits
+    /// that arrive together share one write and one sync.
+    ///
+    /// If a condition of [`Batch::ensure`] does not hold, the commit fails. If a condition of [`Batch::when`]
+    /// does not hold, it returns `Ok`, changes nothing, and sets [`Outcome::applied`] to false.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Poisoned`](crate::ErrorKind::Poisoned) means that the outcome is unknown until the store
+    /// is opened again. With every other kind nothing was written;
+    /// [`ErrorKind::ConditionFailed`](crate::ErrorKind::ConditionFailed) is the kind for a condition of
+    /// [`Batch::ensure`].
+    pub fn commit(&self, mut batch: Batch) -> Result<Outcome> {
+        let core = self.writable()?;
+        batch.keyspace = self.keyspace;
+        check_limits(&batch, &core.options)?;
+        core.run(Job::Commit(Box::new(batch)))
+    }
+
+    /// Commits batches in order, as one call of [`Store::commit`] for each would, but with one write and one
+    /// sync per 8 MiB of batches. Each batch has its own result, and a refused batch does not stop the later
+    /// ones.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::commit`], for all batches together, when the store accepts no writes.
+    pub fn commit_all(&self, batches: Vec<Batch>) -> Result<Vec<Result<Outcome>>> {
+        let core = self.writable()?;
+        let (mut refused, mut jobs) = (Vec::with_capacity(batches.len()), Vec::with_capacity(batches.len()));
+        for mut batch in batches {
+            batch.keyspace = self.keyspace;
+            let checked = check_limits(&batch, &core.options);
+            if checked.is_ok() {
+                jobs.push(Job::Commit(Box::new(batch)));
+            }
+            refused.push(checked.err());
+        }
+        let mut done = core.run_all(jobs)?.into_iter();
+        let result = |refused: Option<Error>| match refused {
+            Some(error) => Err(error),
+            None => done.next().unwrap_or_else(|| Err(core.closed_error())),
+        };
+        Ok(refused.into_iter().map(result).collect())
+    }
+
+    /// Makes every commit so far durable at level `Disk`.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Poisoned`](crate::ErrorKind::Poisoned) when the sync fails.
+    pub fn sync(&self) -> Result<()> {
+        self.core().run(Job::Sync).map(drop)
+    }
+
+    /// Commits a batch without blocking. The work begins at the first poll, on the store's commit thread.
+    pub fn submit(&self, mut batch: Batch) -> CommitFuture {
+        batch.keyspace = self.keyspace;
+        let core = self.core();
+        let job = self
+            .writable()
+            .and_then(Core::check_writable)
+            .and_then(|()| check_limits(&batch, &core.options))
+            .map(|()| Job::Commit(Box::new(batch)));
+        CommitFuture::new(Arc::clone(core), job)
+    }
+
+    /// A writer for a value of any length. A batch of this store then puts the finished value.
+    ///
+    /// # Errors
+    ///
+    /// When the file cannot be created.
+    pub fn stream(&self) -> Result<StreamWriter> {
+        self.writable()?.check_writable()?;
+        let shared = self.core().shared.as_ref().ok_or_else(|| self.core().closed_error())?;
+        StreamWriter::create(shared)
+    }
+
+    /// Stores `value` under `key` until `expiry`, in a commit of its own. `expiry` is a time to live or a
+    /// point in store time; from then on the key is absent.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # let dir = tempfile::tempdir()?;
+    /// # let store = pentad_engine::Store::open(dir.path())?;
+    /// store.put_expiring("session", "ada", Duration::from_secs(3600))?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::commit`].
+    pub fn put_expiring<'v>(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl Into<Payload<'v>>,
+        expiry: impl Into<Expiry>,
+    ) -> Result<Outcome> {
+        let mut batch = Batch::new();
+        batch.put_expiring(key, value, expiry);
+        self.commit(batch)
+    }
+
+    /// Stores `value` under `key` and returns the previous value, in one commit.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::commit`].
+    pub fn replace<'v>(&self, key: impl AsRef<[u8]>, value: impl Into<Payload<'v>>) -> Result<Option<Bytes>> {
+        let mut batch = Batch::new();
+        batch.put(key, value).with_previous();
+        Ok(self.commit(batch)?.previous.pop().flatten())
+    }
+
+    /// Deletes `key` and returns its value, in one commit.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::commit`].
+    pub fn take(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        let mut batch = Batch::new();
+        batch.delete(key).with_previous();
+        Ok(self.commit(batch)?.previous.pop().flatten())
+    }
+
+    /// Adds `delta` to the decimal number at `key` and returns the sum; see [`Batch::increment`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::commit`], and [`ErrorKind::WrongType`](crate::ErrorKind::WrongType) when the value is not
+    /// a number.
+    pub fn increment(&self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
+        let mut batch = Batch::new();
+        batch.increment(key, delta);
+        Ok(self.commit(batch)?.counter.unwrap_or(delta))
+    }
+
+    /// Changes the expiry of `key`, keeps its value, and returns whether the key exists. See
+    /// [`Batch::set_expiry`]; [`EntryInfo::deadline`](crate::EntryInfo::deadline) has the resulting deadline.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::commit`].
+    pub fn set_expiry(&self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> Result<bool> {
+        let mut batch = Batch::new();
+        batch.set_expiry(key, expiry);
+        Ok(self.commit(batch)?.renewed > 0)
+    }
+
+    /// Deletes every key in `bounds` in one commit and returns how many they were; see
+    /// [`Batch::delete_range`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::commit`].
+    pub fn delete_range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
+        let mut batch = Batch::new();
+        batch.delete_range(bounds);
+        Ok(self.commit(batch)?.deleted)
+    }
+
+    /// Deletes every key that starts with `prefix` in one commit and returns how many they were.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::commit`].
+    pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64> {
+        let mut batch = Batch::new();
+        batch.delete_prefix(prefix);
+        Ok(self.commit(batch)?.deleted)
+    }
+}

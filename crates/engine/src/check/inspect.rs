@@ -1,0 +1,43 @@
+//! Holds and locks a store that may be damaged, for a verification or a repair.
+//!
+//! Invariant: nothing in the directory is created or changed.
+
+use std::path::{Path, PathBuf};
+
+use crate::env::{Lock, LockMode};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::identity::Identity;
+use crate::format::names;
+use crate::log::directory::{Directory, inspect_damaged, take_lock};
+use crate::log::recovery::policy::Policy;
+use crate::options::Options;
+
+/// A store that may be damaged, held and locked for reading.
+#[derive(Debug)]
+pub(crate) struct Inspected {
+    pub(crate) dir: PathBuf,
+    pub(crate) options: Options,
+    pub(crate) identity: Identity,
+    /// Has the damage that the identity showed.
+    pub(crate) policy: Policy,
+    pub(crate) lock: Box<dyn Lock>,
+}
+
+impl Inspected {
+    pub(crate) fn at(path: &Path, options: &Options) -> Result<Self> {
+        let identify = |options: &Options, dir: &Path| {
+            let mut policy = Policy::Skip(Vec::new());
+            let Directory::Store(identity) = inspect_damaged(&*options.environment.disk, dir, &mut policy)?
+            else {
+                let text = format!("there is no store at {}", path.display());
+                return Err(Error::new(ErrorKind::StoreNotFound, text));
+            };
+            Ok((*identity, policy))
+        };
+        identify(options, path)?;
+        let (dir, options) = options.hold(path, names::IDENTITY)?;
+        let lock = take_lock(&*options.environment.disk, &dir, LockMode::Shared)?;
+        let (identity, policy) = identify(&options, &dir)?;
+        Ok(Self { dir, options, identity, policy, lock })
+    }
+}

@@ -1,0 +1,201 @@
+//! The file system of the operating system, with directories that are held open.
+//!
+//! Invariant: a path below a held directory leads into that directory, even after the directory was moved or
+//! another one took its path. All other paths are resolved as usual.
+
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags};
+use rustix::io::Errno;
+
+use super::file_lock::FileLock;
+use super::owner::Owner;
+use super::real_file::RealFile;
+use super::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap, uninterrupted};
+
+/// Implements [`RealDisk`](crate::env::RealDisk), which is this disk without a held directory.
+#[derive(Debug, Default)]
+pub(super) struct HeldDisk {
+    /// The directory that was held last comes last, and takes precedence.
+    held: Vec<Arc<HeldDirectory>>,
+}
+
+#[derive(Debug)]
+struct HeldDirectory {
+    /// The path at the time when the directory was opened.
+    path: PathBuf,
+    descriptor: OwnedFd,
+    /// The user who gets new files, if this process runs as another one.
+    owner: Option<Owner>,
+}
+
+/// A path as the `*at` system calls take it.
+#[derive(Clone, Copy)]
+struct At<'a> {
+    dir: BorrowedFd<'a>,
+    path: &'a Path,
+    owner: Option<&'a Owner>,
+}
+
+impl At<'_> {
+    fn open(self, flags: OFlags) -> io::Result<OwnedFd> {
+        let (flags, mode) = (flags | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
+        uninterrupted(|| Ok(rustix::fs::openat(self.dir, self.path, flags, mode)?))
+    }
+
+    fn open_directory(self) -> io::Result<OwnedFd> {
+        self.open(OFlags::RDONLY | OFlags::DIRECTORY)
+    }
+
+    fn remove(self, flags: AtFlags) -> io::Result<()> {
+        Ok(rustix::fs::unlinkat(self.dir, self.path, flags)?)
+    }
+
+    /// Removes a new file or directory after `error`. The caller gets that error, even if the removal fails.
+    fn undo(self, flags: AtFlags, error: io::Error) -> io::Error {
+        drop(self.remove(flags));
+        error
+    }
+}
+
+impl HeldDisk {
+    fn at<'a>(&'a self, path: &'a Path) -> At<'a> {
+        let below = |held: &'a Arc<HeldDirectory>| {
+            let rest = path.strip_prefix(&held.path).ok()?;
+            let stays_below = rest.components().all(|part| matches!(part, Component::Normal(_)));
+            let path = if rest.as_os_str().is_empty() { Path::new(".") } else { rest };
+            stays_below.then(|| At { dir: held.descriptor.as_fd(), path, owner: held.owner.as_ref() })
+        };
+        self.held.iter().rev().find_map(below).unwrap_or(At { dir: CWD, path, owner: None })
+    }
+}
+
+impl Disk for HeldDisk {
+    fn hold(&self, dir: &Path, marker: &str) -> io::Result<Option<Arc<dyn Disk>>> {
+        let descriptor = self.at(dir).open_directory()?;
+        let owner = Owner::of(descriptor.as_fd(), marker)?;
+        let mut held = self.held.clone();
+        held.push(Arc::new(HeldDirectory { path: dir.to_owned(), descriptor, owner }));
+        Ok(Some(Arc::new(Self { held })))
+    }
+
+    fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
+        let at = self.at(path);
+        match rustix::fs::statat(at.dir, at.path, AtFlags::empty()) {
+            Ok(found) => Ok(Some(match FileType::from_raw_mode(found.st_mode) {
+                FileType::RegularFile => PathKind::File,
+                FileType::Directory => PathKind::Directory,
+                _ => PathKind::Other,
+            })),
+            Err(Errno::NOENT) => Ok(None),
+            Err(e) => Err(e.into()),
+        }
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        let mut names = Vec::new();
+        for entry in Dir::new(self.at(dir).open_directory()?)? {
+            let entry = entry?;
+            let name = OsStr::from_bytes(entry.file_name().to_bytes());
+            if name != "." && name != ".." {
+                names.push(name.to_owned());
+            }
+        }
+        Ok(names)
+    }
+
+    fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
+        let at = self.at(path);
+        if at.path == path {
+            return fs::canonicalize(path);
+        }
+        // After a move the system resolves the path to something else, or to nothing. It then stays as it is.
+        let meant = fs::File::from(at.open(OFlags::RDONLY | OFlags::NONBLOCK)?).metadata()?;
+        let is_meant = |found: fs::Metadata| (found.dev(), found.ino()) == (meant.dev(), meant.ino());
+        match fs::canonicalize(path) {
+            Ok(resolved) if fs::metadata(&resolved).is_ok_and(is_meant) => Ok(resolved),
+            _ => Ok(path.to_owned()),
+        }
+    }
+
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        let at = self.at(dir);
+        rustix::fs::mkdirat(at.dir, at.path, Mode::RWXU)?;
+        let Some(owner) = at.owner else { return Ok(()) };
+        let opened = at.open(OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW);
+        opened.and_then(|new| owner.give(new.as_fd())).map_err(|e| at.undo(AtFlags::REMOVEDIR, e))
+    }
+
+    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
+        let at = self.at(path);
+        let file = at.open(match access {
+            Access::Read => OFlags::RDONLY,
+            Access::Write => OFlags::RDWR,
+            Access::CreateNew => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
+        })?;
+        if let Some(owner) = at.owner.filter(|_| access == Access::CreateNew) {
+            owner.give(file.as_fd()).map_err(|e| at.undo(AtFlags::empty(), e))?;
+        }
+        Ok(Box::new(RealFile::new(file.into())))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let (from, to) = (self.at(from), self.at(to));
+        Ok(rustix::fs::renameat(from.dir, from.path, to.dir, to.path)?)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let (from, to) = (self.at(from), self.at(to));
+        Ok(rustix::fs::linkat(from.dir, from.path, to.dir, to.path, AtFlags::empty())?)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.at(path).remove(AtFlags::empty())
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.at(dir).remove(AtFlags::REMOVEDIR)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        fs::File::from(self.at(dir).open_directory()?).sync_all()
+    }
+
+    fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
+        let at = self.at(dir);
+        // A held directory answers without a further descriptor, which the process may lack.
+        let found = if at.path == dir {
+            rustix::fs::statvfs(dir)?
+        } else if at.path == Path::new(".") {
+            rustix::fs::fstatvfs(at.dir)?
+        } else {
+            rustix::fs::fstatvfs(at.open_directory()?)?
+        };
+        Ok(Some(found.f_bavail.saturating_mul(found.f_frsize)))
+    }
+
+    fn scratch(&self, dir: &Path, length: u64) -> io::Result<ScratchMap> {
+        ScratchMap::in_directory(self.at(dir).open_directory()?.as_fd(), length)
+    }
+
+    fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
+        let lock = FileLock::take(|| self.at(path).open(OFlags::RDONLY), mode)?;
+        Ok(lock.map(|lock| Box::new(lock) as Box<dyn Lock>))
+    }
+
+    fn lock_dir(&self, dir: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
+        self.lock(dir, mode).map_err(|e| match Errno::from_io_error(&e) {
+            Some(Errno::BADF | Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) => {
+                io::Error::new(io::ErrorKind::Unsupported, e)
+            }
+            _ => e,
+        })
+    }
+}

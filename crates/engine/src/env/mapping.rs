@@ -1,0 +1,460 @@
+//! Read-only maps of files.
+//!
+//! A `&[u8]` promises the compiler that its bytes do not change while it lives, but any process can change a
+//! file. Therefore the public [`Map`] returns copies, and only the store's own [`StoreMap`] lends bytes in
+//! place.
+//!
+//! Invariant: bytes are lent in place only after two promises, each given in an unsafe block that explains
+//! why it holds. The creator of the map promises that nobody but the store changes the file
+//! ([`Map::of_store_file`]). The reader promises that the store requests no bytes that it will still write
+//! ([`StoreMap::new`]).
+#![expect(
+    unsafe_code,
+    reason = "mapping memory cannot be expressed in safe Rust; the module is the safe interface"
+)]
+
+use std::fs;
+use std::io;
+use std::ops::Range;
+use std::ptr::NonNull;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+
+use memmap2::{Advice, MmapOptions, MmapRaw};
+
+use super::Region;
+use super::copies::Copies;
+use super::page_cache::Pages;
+
+/// A read-only map of the beginning of a file. Clones share it, and the memory is released with the last one.
+#[derive(Clone, Debug)]
+pub struct Map {
+    mapped: Arc<Mapped>,
+    /// The bytes that can be lent in place. Stored beside `mapped` for speed, because reads are far more
+    /// frequent than clones.
+    start: NonNull<u8>,
+    /// How many bytes can be lent in place: all, or none.
+    lent: usize,
+}
+
+// SAFETY: `Send` requires that a value may move to another thread. `start` owns nothing: it points into
+// memory that `mapped` keeps mapped, or is never used because `lent` is 0. `mapped` itself is `Send`, and the
+// memory is only read through `start`.
+unsafe impl Send for Map {}
+// SAFETY: `Sync` requires that several threads may use a shared reference. For the same reasons, they only
+// read.
+unsafe impl Sync for Map {}
+
+#[derive(Debug)]
+struct Mapped {
+    source: Source,
+    /// The copies that readers have requested.
+    copies: Copies,
+}
+
+#[derive(Debug)]
+enum Source {
+    /// A file of a store: see [`Map::of_store_file`].
+    StoreFile(MmapRaw),
+    /// Any other file.
+    File(MmapRaw),
+    Region(Region),
+    /// Bytes that never change.
+    Heap(Vec<u8>),
+}
+
+impl Map {
+    /// Maps the first `length` bytes of `file` for a store, which may then borrow them in place.
+    ///
+    /// # Safety
+    ///
+    /// While a store borrows bytes of the map or of a clone, nobody may change these bytes or truncate the
+    /// file before their end. The store itself does neither, so it suffices that nobody but the store writes
+    /// to the file. Values borrow bytes too, even after the store was closed.
+    pub unsafe fn of_store_file(file: &fs::File, length: u64) -> io::Result<Self> {
+        Ok(Self::new(Source::StoreFile(raw_map(file, length)?)))
+    }
+
+    /// Maps the first `length` bytes of `file`. A store that reads through this map copies the bytes, because
+    /// the file might change, and keeps the copies as long as the map.
+    #[deprecated(note = "`Map::of_store_file` makes a map that a store reads without copying")]
+    pub fn of_file(file: &fs::File, length: u64) -> io::Result<Self> {
+        Ok(Self::new(Source::File(raw_map(file, length)?)))
+    }
+
+    /// A view of memory that simulates a file. Reads are copied, as for any file that may change.
+    pub fn of_region(region: Region) -> Self {
+        Self::new(Source::Region(region))
+    }
+
+    fn new(source: Source) -> Self {
+        Self::of_mapped(Arc::new(Mapped { source, copies: Copies::default() }))
+    }
+
+    fn of_mapped(mapped: Arc<Mapped>) -> Self {
+        let lent = match &mapped.source {
+            Source::StoreFile(map) => NonNull::new(map.as_mut_ptr()).map(|start| (start, map.len())),
+            Source::Heap(bytes) => NonNull::new(bytes.as_ptr().cast_mut()).map(|start| (start, bytes.len())),
+            Source::File(_) | Source::Region(_) => None,
+        };
+        let (start, lent) = lent.unwrap_or((NonNull::dangling(), 0));
+        Self { mapped, start, lent }
+    }
+
+    /// Prefetches `LINES` cache lines from `offset` on, as far as they are mapped. Does not wait.
+    #[inline]
+    pub fn prefetch<const LINES: usize>(&self, offset: u64) {
+        let Ok(offset) = usize::try_from(offset) else { return };
+        let start = self.start.as_ptr().cast_const().wrapping_add(offset);
+        (0..LINES).for_each(|line| prefetch_at(start.wrapping_add(line * LINE_BYTES)));
+    }
+
+    /// Tells the system that reads will be random, so that it loads missing pages one by one. Otherwise it
+    /// also loads up to megabytes around each page, which can displace other pages.
+    pub fn read_here_and_there(&self) {
+        if let Source::StoreFile(map) | Source::File(map) = &self.mapped.source {
+            // The advice only affects speed, so errors are ignored.
+            drop(map.advise(Advice::Random));
+        }
+    }
+
+    /// Asks the system to load a part that will be read soon, as far as it is mapped.
+    pub fn fetch(&self, start: u64, length: u64) {
+        let length = length.min(self.length().saturating_sub(start));
+        if let (Source::StoreFile(map) | Source::File(map), Ok(start), Ok(length)) =
+            (&self.mapped.source, usize::try_from(start), usize::try_from(length))
+            && length > 0
+        {
+            let start = map.as_ptr().addr() + start;
+            crate::env::page_cache::request(start..start + length);
+        }
+    }
+
+    /// A handle that can be upgraded while the map exists.
+    pub fn downgrade(&self) -> WeakMap {
+        WeakMap {
+            source: match &self.mapped.source {
+                Source::StoreFile(_) | Source::File(_) | Source::Heap(_) => {
+                    WeakSource::File(Arc::downgrade(&self.mapped))
+                }
+                Source::Region(region) => WeakSource::Region(region.clone()),
+            },
+        }
+    }
+
+    /// The length of the map in bytes.
+    #[inline]
+    pub fn length(&self) -> u64 {
+        match &self.mapped.source {
+            Source::StoreFile(map) | Source::File(map) => map.len() as u64,
+            Source::Region(region) => region.length(),
+            Source::Heap(bytes) => bytes.len() as u64,
+        }
+    }
+
+    /// A copy of the current bytes `[start, start + length)`; `None` if they are not all mapped. The copy
+    /// lives as long as the map, and equal bytes share a copy.
+    #[cold]
+    pub fn slice(&self, start: u64, length: u64) -> Option<&[u8]> {
+        if start.checked_add(length)? > self.length() {
+            return None;
+        }
+        let wanted = usize::try_from(length).ok()?;
+        match &self.mapped.source {
+            Source::StoreFile(map) | Source::File(map) => {
+                let start_in_memory = usize::try_from(start).ok()?;
+                let byte = |at: usize| {
+                    // SAFETY: `read_volatile` requires a pointer that is valid for reads. The byte is inside
+                    // the map, which `mapped` keeps. The memory belongs to no Rust object, and the volatile
+                    // read takes the current byte, so the compiler assumes nothing that another process could
+                    // violate.
+                    unsafe { map.as_ptr().add(start_in_memory + at).read_volatile() }
+                };
+                let bytes: Vec<u8> = (0..wanted).map(byte).collect();
+                Some(self.mapped.copies.of(start, &bytes))
+            }
+            Source::Region(region) => region.show(start, wanted, |bytes| self.mapped.copies.of(start, bytes)),
+            Source::Heap(bytes) => bytes.get(usize::try_from(start).ok()?..)?.get(..wanted),
+        }
+    }
+}
+
+fn raw_map(file: &fs::File, length: u64) -> io::Result<MmapRaw> {
+    let length = usize::try_from(length).map_err(io::Error::other)?;
+    MmapOptions::new().len(length).map_raw_read_only(file)
+}
+
+/// A map of a file of the store that holds it. Reads are lent in place.
+#[derive(Clone, Debug)]
+pub(crate) struct StoreMap {
+    map: Map,
+}
+
+impl StoreMap {
+    /// # Safety
+    ///
+    /// While a slice from [`StoreMap::slice`] lives, neither the creator of this map nor any holder of a
+    /// clone may write to the bytes of the slice in the file.
+    pub(crate) unsafe fn new(map: Map) -> Self {
+        Self { map }
+    }
+
+    /// Lends these bytes. Nobody can write to them any more.
+    pub(crate) fn of_heap(bytes: Vec<u8>) -> Self {
+        Self { map: Map::new(Source::Heap(bytes)) }
+    }
+
+    /// See [`Map::prefetch`].
+    #[inline]
+    pub(crate) fn prefetch<const LINES: usize>(&self, offset: u64) {
+        self.map.prefetch::<LINES>(offset);
+    }
+
+    /// Announces a read at `offset`, in case it needs the disk. Maps that are read by turns need different lanes.
+    #[inline]
+    pub(crate) fn read_ahead(&self, offset: u64, lane: usize) {
+        if let Ok(offset) = usize::try_from(offset)
+            && offset < self.map.lent
+        {
+            let start = self.map.start.addr().get();
+            crate::env::read_ahead::entry(start..start + self.map.lent, offset, lane);
+        }
+    }
+
+    /// See [`Map::read_here_and_there`].
+    pub(crate) fn read_here_and_there(&self) {
+        self.map.read_here_and_there();
+    }
+
+    /// See [`Map::fetch`].
+    pub(crate) fn fetch(&self, start: u64, length: u64) {
+        self.map.fetch(start, length);
+    }
+
+    /// Tells the system that these pages are the first to evict when it needs memory.
+    pub(crate) fn evict_first(&self) {
+        if let Source::StoreFile(map) | Source::File(map) = &self.map.mapped.source {
+            crate::env::page_cache::deactivate(map.as_ptr().addr()..map.as_ptr().addr() + map.len());
+        }
+    }
+
+    /// Maps an extent, or its beginning, if it is cached. Otherwise reads it, into a huge page if possible.
+    pub(crate) fn load(&self, extent: Range<u64>) {
+        self.addresses(extent).into_iter().for_each(crate::env::page_cache::load);
+    }
+
+    /// Maps an extent if it is cached, and returns whether it did.
+    pub(crate) fn map_cached(&self, extent: Range<u64>, pages: Pages) -> bool {
+        self.addresses(extent).is_some_and(|addresses| crate::env::page_cache::map_cached(addresses, pages))
+    }
+
+    /// The addresses of these bytes, if they are in the map of a store's file.
+    fn addresses(&self, bytes: Range<u64>) -> Option<Range<usize>> {
+        let Source::StoreFile(map) = &self.map.mapped.source else { return None };
+        let (start, end) = (usize::try_from(bytes.start).ok()?, usize::try_from(bytes.end).ok()?);
+        (start < end && end <= map.len()).then(|| map.as_ptr().addr() + start..map.as_ptr().addr() + end)
+    }
+
+    /// See [`Map::length`].
+    pub(crate) fn length(&self) -> u64 {
+        self.map.length()
+    }
+
+    /// The bytes `[start, start + length)`, in place if the map permits it; `None` if they are not all
+    /// mapped.
+    #[inline(always)]
+    pub(crate) fn slice(&self, start: u64, length: u64) -> Option<&[u8]> {
+        let end = start.checked_add(length)?;
+        if end > self.map.lent as u64 {
+            return self.map.slice(start, length);
+        }
+        let (start, length) = (usize::try_from(start).ok()?, usize::try_from(length).ok()?);
+        // SAFETY: `from_raw_parts` requires initialised bytes in one allocation that do not change while the
+        // slice lives. The range was checked to be inside the map, which `mapped` keeps as long as `self`,
+        // and mapped bytes are always initialised. The caller of `Map::of_store_file` has promised that
+        // nobody else changes them (otherwise `lent` is 0), and the caller of `StoreMap::new` that the store
+        // does not. Bytes on the heap belong to `mapped`, which never changes them.
+        Some(unsafe { std::slice::from_raw_parts(self.map.start.as_ptr().add(start), length) })
+    }
+
+    /// See [`Map::downgrade`].
+    pub(crate) fn downgrade(&self) -> WeakStoreMap {
+        WeakStoreMap { map: self.map.downgrade() }
+    }
+}
+
+/// Items that are prefetched together. A prefetch waits for its page table entry, and only neighbouring
+/// instructions wait at the same time. In much longer bursts the processor drops prefetches.
+pub(crate) const BURST: usize = 4;
+
+/// The size of a cache line in bytes.
+const LINE_BYTES: usize = 64;
+
+/// Prefetches the cache line at the beginning of an item, if the processor supports it. Does not wait.
+#[inline]
+pub(crate) fn prefetch<T>(item: &T) {
+    prefetch_at(std::ptr::from_ref(item).cast());
+}
+
+/// Prefetches a few words.
+#[inline]
+pub(crate) fn prefetch_all<T>(words: &[T]) {
+    words.iter().step_by(LINE_BYTES / size_of::<T>()).for_each(prefetch);
+}
+
+/// Prefetches at most `LINES` cache lines at the beginning of `bytes`.
+#[inline]
+pub(crate) fn prefetch_bytes<const LINES: usize>(bytes: &[u8]) {
+    bytes.chunks(LINE_BYTES).take(LINES).for_each(|line| prefetch_at(line.as_ptr()));
+}
+
+#[inline]
+fn prefetch_at(place: *const u8) {
+    #[cfg(all(target_arch = "x86_64", target_feature = "sse"))]
+    {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        // SAFETY: an intrinsic may be called only if the target supports it, which the `cfg` above ensures.
+        // The instruction accepts any address, because it is only a hint and never faults.
+        unsafe { _mm_prefetch::<_MM_HINT_T0>(place.cast()) };
+    }
+    #[cfg(not(all(target_arch = "x86_64", target_feature = "sse")))]
+    let _ = place;
+}
+
+/// An array of `count` zero words. A page takes memory only after the first store to it.
+pub(crate) fn zeroed_words(count: usize) -> Box<[AtomicU64]> {
+    // SAFETY: `assume_init` requires a valid value. An `AtomicU64` has the representation of a `u64`, for
+    // which all bytes are valid, and these are zero.
+    unsafe { Box::new_zeroed_slice(count).assume_init() }
+}
+
+/// A map that may no longer exist.
+#[derive(Clone, Debug, Default)]
+pub struct WeakMap {
+    source: WeakSource,
+}
+
+#[derive(Clone, Debug, Default)]
+enum WeakSource {
+    #[default]
+    Gone,
+    File(Weak<Mapped>),
+    Region(Region),
+}
+
+impl WeakMap {
+    /// The map, if somebody still holds it.
+    pub fn upgrade(&self) -> Option<Map> {
+        match &self.source {
+            WeakSource::Gone => None,
+            WeakSource::File(mapped) => mapped.upgrade().map(Map::of_mapped),
+            WeakSource::Region(region) => Some(Map::of_region(region.clone())),
+        }
+    }
+}
+
+/// A [`StoreMap`] that may no longer exist.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct WeakStoreMap {
+    map: WeakMap,
+}
+
+impl WeakStoreMap {
+    /// The map, if somebody still holds it.
+    pub(crate) fn upgrade(&self) -> Option<StoreMap> {
+        // SAFETY: `StoreMap::new` requires a promise about writes. This map comes from a `StoreMap`, whose
+        // creator gave the promise for clones too.
+        self.map.upgrade().map(|map| unsafe { StoreMap::new(map) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt as _;
+
+    use super::{Map, Region, StoreMap};
+
+    /// Safe code could once change the bytes after a slice that it held, by writing to the mapped region or
+    /// file.
+    #[test]
+    fn bytes_behind_a_slice_stay_when_what_was_mapped_changes() {
+        let region = Region::new(4096).unwrap();
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(4096).unwrap();
+        let write = |bytes: &[u8]| {
+            region.write(bytes, 100);
+            file.write_all_at(bytes, 100).unwrap();
+        };
+        #[expect(deprecated, reason = "it has to be sound as long as it is there")]
+        let of_file = Map::of_file(&file, 4096).unwrap();
+        for map in [Map::of_region(region.clone()), of_file] {
+            write(b"before");
+            // SAFETY: `StoreMap::new` requires that borrowed bytes are not written. This map lends only
+            // copies, because it is not one of a store's file.
+            let in_store = unsafe { StoreMap::new(map.clone()) };
+            let (held, held_in_store) = (map.slice(100, 6).unwrap(), in_store.slice(100, 6).unwrap());
+            write(b"behind");
+            assert_eq!((held, held_in_store), (&b"before"[..], &b"before"[..]));
+            assert_eq!(map.slice(100, 6), Some(&b"behind"[..]), "changes show to those who ask again");
+            assert_eq!(in_store.slice(100, 6), Some(&b"behind"[..]));
+            assert_eq!((map.slice(4096, 0), map.slice(4095, 2)), (Some(&b""[..]), None));
+            assert_eq!((in_store.slice(0, 0), in_store.slice(u64::MAX, 1)), (Some(&b""[..]), None));
+        }
+    }
+
+    /// The store reads in place, but everybody else gets copies.
+    #[test]
+    fn a_map_of_a_store_file_lends_in_place_to_the_store_alone() {
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(b"some bytes", 0).unwrap();
+        // SAFETY: `of_store_file` requires that borrowed bytes do not change. The file has no name, and it is
+        // written only in the last lines, where no slice of the store exists.
+        let map = unsafe { Map::of_store_file(&file, 10) }.unwrap();
+        // SAFETY: `StoreMap::new` requires the same.
+        let in_store = unsafe { StoreMap::new(map.clone()) };
+        assert_eq!(in_store.slice(5, 5), Some(&b"bytes"[..]));
+        assert_eq!(in_store.slice(5, 5).unwrap().as_ptr(), map.start.as_ptr().wrapping_add(5).cast_const());
+        assert_eq!((in_store.slice(5, 6), map.slice(5, 6)), (None, None));
+        let held = map.slice(5, 5).unwrap();
+        file.write_all_at(b"other", 5).unwrap();
+        assert_eq!(held, b"bytes");
+    }
+}
+
+/// Planted defects that the sanitizers must report. Otherwise their silence about the rest would prove
+/// nothing.
+#[cfg(all(test, watched))]
+mod planted {
+    use std::sync::atomic::{AtomicPtr, Ordering};
+
+    /// Two threads write to the same byte without synchronisation.
+    #[test]
+    fn planted_race_between_two_writers() {
+        let mut memory = vec![0_u8; 4096];
+        let place = &AtomicPtr::new(memory.as_mut_ptr());
+        std::thread::scope(|scope| {
+            for byte in [1, 2] {
+                // SAFETY: none. This defect is deliberate, and the only build with this test must end with a
+                // report here.
+                let write = move || {
+                    (0..1000)
+                        .for_each(|_| unsafe { place.load(Ordering::Relaxed).add(64).write_volatile(byte) });
+                };
+                std::thread::Builder::new().spawn_scoped(scope, write).unwrap();
+            }
+        });
+        std::hint::black_box(&memory);
+    }
+
+    /// Copies more bytes than the buffer can hold.
+    #[test]
+    fn planted_overflow_of_a_buffer() {
+        let source = vec![1_u8; 4096];
+        let mut buffer = vec![0_u8; 64];
+        let length = std::hint::black_box(buffer.len() + 8);
+        // SAFETY: none. This defect is deliberate, and the only build with this test must end with a report
+        // here.
+        unsafe { std::ptr::copy(source.as_ptr(), buffer.as_mut_ptr(), length) }
+        std::hint::black_box(&buffer);
+    }
+}

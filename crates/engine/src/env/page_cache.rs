@@ -1,0 +1,197 @@
+//! The system calls that steer the page cache. None of them changes the contents of a file or of memory.
+#![expect(unsafe_code, reason = "these are C functions; the module is the safe interface")]
+
+use std::ops::Range;
+use std::{fs, io};
+
+/// Linux cuts a longer request to a limit of the device, which is seldom below this.
+const REQUEST_BYTES: usize = 256 << 10;
+
+/// An aligned part of a file that fills a huge page of the common processors.
+pub(crate) const EXTENT_BYTES: u64 = 2 << 20;
+
+/// The pages in which an extent is mapped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pages {
+    AsCached,
+    /// The system copies the extent into a huge page if it can.
+    Huge,
+}
+
+/// The extents of the first `length` bytes of a file. The last one may be short.
+pub(crate) fn extents(length: u64) -> impl Iterator<Item = Range<u64>> {
+    let starts = (0..length.div_ceil(EXTENT_BYTES)).map(|number| number * EXTENT_BYTES);
+    starts.map(move |start| start..length.min(start + EXTENT_BYTES))
+}
+
+fn page_bytes() -> usize {
+    // SAFETY: a C function must be called within its contract. `sysconf` takes no pointer.
+    usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(1)
+}
+
+/// Starts to read the mapped pages at these addresses. Does not wait.
+pub(super) fn request(addresses: Range<usize>) {
+    let page = page_bytes();
+    for start in (addresses.start / page * page..addresses.end).step_by(REQUEST_BYTES) {
+        let length = REQUEST_BYTES.min(addresses.end - start);
+        // The advice only affects speed, so errors are ignored.
+        // SAFETY: `MADV_WILLNEED` changes no contents and no mapping, so it is sound for any addresses.
+        unsafe { libc::madvise(std::ptr::without_provenance_mut(start), length, libc::MADV_WILLNEED) };
+    }
+}
+
+#[cfg(target_os = "linux")]
+pub(super) use linux::{load, map_cached};
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn load(extent: Range<usize>) {
+    request(extent);
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn map_cached(_extent: Range<usize>, _pages: Pages) -> bool {
+    false
+}
+
+/// Calls for the addresses of one extent in a shared, read-only map of a file. Older kernels refuse some of
+/// them, which only costs speed.
+#[cfg(target_os = "linux")]
+mod linux {
+    use std::ops::Range;
+    use std::ptr::without_provenance_mut;
+
+    use super::{EXTENT_BYTES, Pages, page_bytes, request};
+    use crate::env::memory_limit::allows_huge_pages;
+
+    /// `libc` has the name only for the GNU C library.
+    const MADV_COLLAPSE: libc::c_int = 25;
+    /// An extent is read again as a whole if at most one in this many of its pages is cached.
+    const FEW: usize = 8;
+
+    #[derive(Clone, Copy)]
+    #[repr(i32)]
+    enum Advice {
+        Evict = libc::MADV_PAGEOUT,
+        HugePages = libc::MADV_HUGEPAGE,
+        /// Unlike an access, it reports a page that cannot be read.
+        Map = libc::MADV_POPULATE_READ,
+        Collapse = MADV_COLLAPSE,
+    }
+
+    fn advise(addresses: &Range<usize>, advice: Advice) -> bool {
+        // SAFETY: none of these advices changes contents or removes a mapping, so they are sound for any
+        // addresses.
+        unsafe { libc::madvise(without_provenance_mut(addresses.start), addresses.len(), advice as i32) == 0 }
+    }
+
+    fn may_be_huge(extent: &Range<usize>) -> bool {
+        extent.len() as u64 == EXTENT_BYTES && allows_huge_pages()
+    }
+
+    /// How many pages are cached, and how many there are.
+    fn cached(addresses: &Range<usize>) -> (usize, usize) {
+        let mut pages = vec![0; addresses.len().div_ceil(page_bytes())];
+        // SAFETY: `mincore` writes one byte for each page, and the vector has that length. If it fails, the
+        // zeros stay.
+        unsafe {
+            libc::mincore(without_provenance_mut(addresses.start), addresses.len(), pages.as_mut_ptr())
+        };
+        (pages.iter().filter(|page| **page & 1 == 1).count(), pages.len())
+    }
+
+    /// Maps an extent if it is cached. Otherwise reads it, and waits only if it gets a huge page.
+    pub(in crate::env) fn load(extent: Range<usize>) {
+        let (mut count, all) = cached(&extent);
+        if count <= all / FEW && may_be_huge(&extent) {
+            // Single pages are in the way of a huge one.
+            if count > 0 {
+                advise(&extent, Advice::Evict);
+            }
+            read_into_huge_page(extent.start);
+            (count, _) = cached(&extent);
+        }
+        // In any case, because `mincore` reports all pages to a user who may not write to the file.
+        request(extent.clone());
+        if count == all {
+            advise(&extent, Advice::Map);
+        }
+    }
+
+    /// Uses a second map, because the advice would make every later page fault of the readers read an extent.
+    fn read_into_huge_page(start: usize) {
+        let page = page_bytes();
+        // SAFETY: with an old length of 0, `mremap` leaves the old mapping alone, and without `MREMAP_FIXED`
+        // it replaces no other one.
+        let second = unsafe { libc::mremap(without_provenance_mut(start), 0, page, libc::MREMAP_MAYMOVE) };
+        if second != libc::MAP_FAILED {
+            let addresses = second.addr()..second.addr() + page;
+            let _ = advise(&addresses, Advice::HugePages) && advise(&addresses, Advice::Map);
+            // SAFETY: `munmap` requires that nobody uses the memory. Only this function knows its address.
+            unsafe { libc::munmap(second, page) };
+        }
+    }
+
+    /// Maps an extent if it is cached, and returns whether it did.
+    pub(in crate::env) fn map_cached(extent: Range<usize>, pages: Pages) -> bool {
+        let (count, all) = cached(&extent);
+        if count == all && pages == Pages::Huge && may_be_huge(&extent) {
+            advise(&extent, Advice::Collapse);
+        }
+        count == all && advise(&extent, Advice::Map)
+    }
+}
+
+/// Makes the mapped pages at these addresses, which begin on a page, the first to evict.
+pub(super) fn deactivate(addresses: Range<usize>) {
+    // The advice only affects speed, so errors are ignored.
+    #[cfg(target_os = "linux")]
+    // SAFETY: `MADV_COLD` changes no contents and no mapping, so it is sound for any addresses.
+    unsafe {
+        libc::madvise(std::ptr::without_provenance_mut(addresses.start), addresses.len(), libc::MADV_COLD)
+    };
+    #[cfg(not(target_os = "linux"))]
+    let _ = addresses;
+}
+
+/// The memory of the machine; 0 if the system does not tell.
+pub(super) fn physical_bytes() -> u64 {
+    // SAFETY: a C function must be called within its contract. `sysconf` takes no pointer.
+    let setting = |name| u64::try_from(unsafe { libc::sysconf(name) }).unwrap_or(0);
+    setting(libc::_SC_PHYS_PAGES).saturating_mul(setting(libc::_SC_PAGESIZE))
+}
+
+/// The blocks of 512 bytes that this thread has read from disks; outside Linux, an estimate for the whole process.
+pub(crate) fn blocks_read() -> u64 {
+    #[cfg(target_os = "linux")]
+    const WHO: libc::c_int = libc::RUSAGE_THREAD;
+    #[cfg(not(target_os = "linux"))]
+    const WHO: libc::c_int = libc::RUSAGE_SELF;
+
+    // SAFETY: `zeroed` requires that zeros are a valid value. `rusage` consists of integers.
+    let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
+    // SAFETY: `getrusage` requires a pointer that is valid for a write. If it fails, the zeros stay.
+    unsafe { libc::getrusage(WHO, &raw mut usage) };
+    // Some file systems count no blocks, but every system counts page faults that had to wait.
+    u64::try_from(usage.ru_inblock + 8 * usage.ru_majflt).unwrap_or(0)
+}
+
+/// Starts to write these bytes of a file to the disk. Does not wait.
+#[cfg(target_os = "linux")]
+pub(super) fn start_writeback(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
+    use std::os::fd::AsRawFd;
+
+    let (offset, length) = (bytes.start.cast_signed(), (bytes.end - bytes.start).cast_signed());
+    // SAFETY: a C function must be called within its contract. This one takes no pointer, and `file` keeps
+    // the descriptor open.
+    if unsafe { libc::sync_file_range(file.as_raw_fd(), offset, length, libc::SYNC_FILE_RANGE_WRITE) } == 0 {
+        return Ok(());
+    }
+    let error = io::Error::last_os_error();
+    // With any other error, a sandbox or a file system has refused the call, and the sync does the work.
+    if matches!(error.raw_os_error(), Some(libc::EIO | libc::ENOSPC)) { Err(error) } else { Ok(()) }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn start_writeback(_file: &fs::File, _bytes: Range<u64>) -> io::Result<()> {
+    Ok(())
+}

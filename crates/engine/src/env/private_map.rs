@@ -1,0 +1,379 @@
+//! Copy-on-write maps of files, large zeroed memory outside the heap, and slices in either of them or on the
+//! heap.
+//!
+//! Invariant: a slice never moves while its [`Slab`] lives. Memory outside the heap is accessed only through
+//! slabs. Two overlapping slabs either both only read, or both consist of atomics: [`Memory`] tracks what it
+//! has lent, and [`Zeros`] lends each part only once.
+#![expect(
+    unsafe_code,
+    reason = "mapping memory cannot be expressed in safe Rust; the module is the safe interface"
+)]
+
+use std::fmt;
+use std::fs;
+use std::io;
+use std::ops::{Deref, Range};
+use std::os::unix::fs::FileExt;
+use std::ptr;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, PoisonError};
+
+use memmap2::{MmapMut, MmapOptions, MmapRaw};
+
+use super::lock::Mutex;
+use super::scratch::Share;
+
+/// A private, writable map of the beginning of a file that is no longer written. Clones share it.
+#[derive(Clone, Debug)]
+pub struct PrivateMap {
+    memory: Arc<Memory>,
+}
+
+/// Memory to which nobody else has a pointer.
+#[derive(Debug)]
+struct Memory {
+    map: MmapRaw,
+    /// The lent ranges, with their kind of access.
+    lent: Mutex<Vec<(Range<usize>, Access)>>,
+}
+
+/// The permitted accesses to the words of a slab.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Access {
+    /// Only reads. While such a slab exists, nobody may write.
+    Read,
+    /// Atomic loads and stores, by any number of threads.
+    Atomic,
+}
+
+/// A word that can be stored in a map.
+///
+/// # Safety
+///
+/// The type must have 8 bytes and an alignment of at most 8, and every bit pattern must be valid. It may be
+/// changed through a shared reference only by atomic stores, and only if [`Word::ACCESS`] says so.
+unsafe trait Word {
+    const ACCESS: Access;
+}
+
+// SAFETY: `Word` requires that every bit pattern is valid and that `Read` words have no interior mutability.
+// Both are true for `u64`.
+unsafe impl Word for u64 {
+    const ACCESS: Access = Access::Read;
+}
+
+// SAFETY: `Word` requires the same size and validity. An `AtomicU64` has the representation of a `u64`, and
+// it changes only by atomic stores.
+unsafe impl Word for AtomicU64 {
+    const ACCESS: Access = Access::Atomic;
+}
+
+impl PrivateMap {
+    /// Maps the first `length` bytes of `file`, copy on write.
+    ///
+    /// # Safety
+    ///
+    /// While the map, a clone, or a store that uses it exists, nobody may change these bytes of the file or
+    /// truncate it. It is unspecified whether such changes would be visible in the map.
+    pub unsafe fn of_store_file(file: &fs::File, length: u64) -> io::Result<Self> {
+        let length = usize::try_from(length).map_err(io::Error::other)?;
+        // Only changed pages take memory, so none is reserved. Otherwise a file longer than the memory could
+        // not be mapped.
+        // SAFETY: `map_copy` requires a file that does not change while it is mapped, which the caller has
+        // promised.
+        let map = unsafe { MmapOptions::new().len(length).no_reserve_swap().map_copy(file)? };
+        Ok(map.into())
+    }
+
+    /// Reads the first `length` bytes of `file` into memory, because the file might change.
+    #[deprecated(
+        note = "`PrivateMap::of_store_file` maps the file, and takes memory only for what is changed"
+    )]
+    pub fn of_file(file: &fs::File, length: u64) -> io::Result<Self> {
+        Self::read(length, |buffer, offset| crate::env::uninterrupted(|| file.read_at(buffer, offset)))
+    }
+
+    /// Reads `length` bytes with `read`, which gets a buffer and an offset, and returns the number of bytes.
+    pub(crate) fn read(
+        length: u64,
+        mut read: impl FnMut(&mut [u8], u64) -> io::Result<usize>,
+    ) -> io::Result<Self> {
+        let wanted = usize::try_from(length.max(1)).map_err(io::Error::other)?;
+        let mut memory = MmapMut::map_anon(wanted)?;
+        let (mut done, end) = (0, usize::try_from(length).map_err(io::Error::other)?);
+        while done < end {
+            match read(&mut memory[done..end], done as u64)? {
+                0 => {
+                    return Err(io::Error::new(
+                        io::ErrorKind::UnexpectedEof,
+                        "the file is shorter than its map",
+                    ));
+                }
+                count => done += count,
+            }
+        }
+        Ok(memory.into())
+    }
+
+    /// The length of the map in bytes.
+    pub fn length(&self) -> u64 {
+        self.memory.map.len() as u64
+    }
+
+    /// Lends `count` words from `offset` on. Returns `None` if they are not all mapped, are not aligned, or
+    /// overlap a range that is lent for the other kind of access.
+    fn lend<T: Word>(&self, offset: u64, count: usize) -> Option<*const T> {
+        let start = usize::try_from(offset).ok()?;
+        let end = count.checked_mul(8)?.checked_add(start)?;
+        let fits = end <= self.memory.map.len() && start.is_multiple_of(8);
+        if !fits {
+            return None;
+        }
+        let mut lent = self.memory.lent.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_in_the_way = |(other, access): &(Range<usize>, Access)| {
+            *access != T::ACCESS && other.start < end && start < other.end
+        };
+        if lent.iter().any(is_in_the_way) {
+            return None;
+        }
+        lent.push((start..end, T::ACCESS));
+        // SAFETY: `add` requires a result in the same allocation or at its end. The range was checked to
+        // be inside the map.
+        Some(unsafe { self.memory.map.as_ptr().add(start) }.cast())
+    }
+}
+
+impl From<MmapMut> for PrivateMap {
+    fn from(memory: MmapMut) -> Self {
+        Self { memory: Arc::new(Memory { map: MmapRaw::from(memory), lent: Mutex::default() }) }
+    }
+}
+
+/// Zeroed memory outside the heap, in huge pages if the system provides them. Huge pages make random accesses
+/// cheaper, and freed memory does not fragment the heap. The system allocates pages at the first write, up to
+/// 2 MiB at a time.
+pub(super) fn large_memory(length: usize) -> io::Result<MmapMut> {
+    let memory = MmapMut::map_anon(length)?;
+    #[cfg(target_os = "linux")]
+    // The advice only affects speed, so errors are ignored.
+    drop(memory.advise(memmap2::Advice::HugePage));
+    Ok(memory)
+}
+
+/// Zeroed memory outside the heap that is given away part by part, each part once; see [`large_memory`].
+#[cfg(not(loom))]
+#[derive(Debug)]
+pub(crate) struct Zeros {
+    memory: Arc<Memory>,
+    /// How many bytes were given away, from the beginning.
+    taken: std::sync::atomic::AtomicUsize,
+}
+
+#[cfg(not(loom))]
+impl Zeros {
+    pub(crate) fn new(length: usize) -> io::Result<Self> {
+        let PrivateMap { memory } = large_memory(length)?.into();
+        Ok(Self { memory, taken: std::sync::atomic::AtomicUsize::new(0) })
+    }
+
+    /// The next `count` zeroed items; `None` if there are not enough left.
+    pub(crate) fn take<T: bytemuck::Zeroable>(&self, count: usize) -> Option<Slab<T>> {
+        use std::sync::atomic::Ordering;
+
+        // The memory begins on a page, so the alignment of an offset is the alignment of its address.
+        debug_assert!(align_of::<T>() <= 4096, "more than a page");
+        let bytes = count.checked_mul(size_of::<T>())?;
+        let place = |taken: usize| taken.checked_next_multiple_of(align_of::<T>());
+        let end = |taken| place(taken)?.checked_add(bytes).filter(|end| *end <= self.memory.map.len());
+        // Relaxed: the modification order of `taken` alone ensures that each byte is given away once, and no
+        // data is published with it.
+        let taken = self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, end).ok()?;
+        // SAFETY: `add` requires a result in the same allocation or at its end. The end of the range was
+        // checked to be inside the map, and so is its start.
+        let start = unsafe { self.memory.map.as_ptr().add(place(taken)?) }.cast();
+        Some(Slab { start, length: count, home: Home::Beside(Arc::clone(&self.memory)), share: None })
+    }
+}
+
+/// A slice that never moves, on the heap or in a private map.
+pub(crate) struct Slab<T> {
+    start: *const T,
+    length: usize,
+    home: Home,
+    /// Its share in the memory or the files of its store. Boxed, because few slabs have one.
+    share: Option<Box<Share>>,
+}
+
+/// The memory of a slab.
+enum Home {
+    /// On the heap, which gets it back when the slab is dropped.
+    Heap,
+    /// In the map of a file, or in memory with the contents of a file.
+    File(#[expect(dead_code, reason = "it keeps the map")] Arc<Memory>),
+    /// In memory of its own, outside the heap.
+    Beside(#[expect(dead_code, reason = "it keeps the map")] Arc<Memory>),
+}
+
+// SAFETY: `Send` requires that the items may move to another thread. A slab owns its items like a box, so `T:
+// Send` suffices. Only words of a map can belong to two slabs, and these are `u64` or `AtomicU64`, which are
+// `Sync`.
+unsafe impl<T: Send> Send for Slab<T> {}
+// SAFETY: `Sync` requires that several threads may use a shared slab. It only returns shared references to
+// its items, so `T: Sync` suffices.
+unsafe impl<T: Sync> Sync for Slab<T> {}
+
+#[expect(private_bounds, reason = "what can lie in a map is decided here")]
+impl<T: Word> Slab<T> {
+    /// The `count` little-endian words at `offset` of a map. Returns `None` if they are not all mapped, are
+    /// not aligned, or overlap another slab with a different kind of access.
+    pub(crate) fn in_map(map: &PrivateMap, offset: u64, count: usize) -> Option<Self> {
+        let start = map.lend(offset, count).filter(|_| cfg!(target_endian = "little"))?;
+        Some(Self { start, length: count, home: Home::File(Arc::clone(&map.memory)), share: None })
+    }
+
+    /// The first words of `memory`, which the slab takes over.
+    pub(super) fn beside(memory: MmapMut, count: usize) -> Self {
+        let map = PrivateMap::from(memory);
+        let start = map.lend(0, count).expect("the words were written into this memory");
+        Self { start, length: count, home: Home::Beside(map.memory), share: None }
+    }
+}
+
+impl<T> Slab<T> {
+    /// The memory of the slab in bytes; 0 if it is in a file.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let is_file = self.is_copy_on_write() || self.share.as_ref().is_some_and(|share| share.is_file);
+        if is_file { 0 } else { self.length * size_of::<T>() }
+    }
+
+    /// Whether it is in a private map, where every changed page takes memory.
+    pub(crate) fn is_copy_on_write(&self) -> bool {
+        matches!(self.home, Home::File(_))
+    }
+
+    /// The same slab, which holds `share` as long as it lives.
+    pub(super) fn counted(mut self, share: Option<Share>) -> Self {
+        self.share = share.map(Box::new);
+        self
+    }
+}
+
+impl<T> From<Vec<T>> for Slab<T> {
+    fn from(items: Vec<T>) -> Self {
+        let boxed = items.into_boxed_slice();
+        let length = boxed.len();
+        Self { start: Box::into_raw(boxed).cast_const().cast(), length, home: Home::Heap, share: None }
+    }
+}
+
+impl<T> Default for Slab<T> {
+    fn default() -> Self {
+        Vec::new().into()
+    }
+}
+
+impl<T> Deref for Slab<T> {
+    type Target = [T];
+
+    #[inline]
+    fn deref(&self) -> &[T] {
+        // SAFETY: `from_raw_parts` requires valid, aligned items in one allocation that change only by
+        // interior mutability while the slice lives. There are three cases. The items come from a boxed slice
+        // of this length that only `drop` frees. Or they are words in a map that `self.home` keeps, for which
+        // every bit pattern is valid and which nobody changes in another way (`PrivateMap::lend`). Or they
+        // are zeros of a `Zeroable` type that no other slab has.
+        unsafe { std::slice::from_raw_parts(self.start, self.length) }
+    }
+}
+
+impl<T> Drop for Slab<T> {
+    fn drop(&mut self) {
+        if matches!(self.home, Home::Heap) {
+            // SAFETY: `from_raw` requires a pointer from `into_raw`, and only once. The slab was made from a
+            // boxed slice of this length, and is being dropped.
+            drop(unsafe { Box::from_raw(ptr::slice_from_raw_parts_mut(self.start.cast_mut(), self.length)) });
+        }
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Slab<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use super::{PrivateMap, Slab};
+
+    #[test]
+    fn words_of_a_map_are_those_of_the_file_and_changes_stay_in_memory() {
+        let bytes: Vec<u8> = (1u64..=4).flat_map(u64::to_le_bytes).collect();
+        let map = PrivateMap::read(32, |buffer, offset| {
+            let from = usize::try_from(offset).unwrap();
+            let count = buffer.len().min(5);
+            buffer[..count].copy_from_slice(&bytes[from..from + count]);
+            Ok(count)
+        })
+        .unwrap();
+        let words = Slab::<u64>::in_map(&map, 8, 2).unwrap();
+        let cells = Slab::<AtomicU64>::in_map(&map, 24, 1).unwrap();
+        drop(map);
+        assert_eq!((&*words, words.heap_bytes()), (&[2, 3][..], 0));
+        cells[0].store(9, Ordering::Relaxed);
+        assert_eq!(cells[0].load(Ordering::Relaxed), 9);
+    }
+
+    /// A checkpoint larger than the memory of the machine could once not be opened, although hardly any of it
+    /// is ever changed.
+    #[test]
+    fn a_file_longer_than_the_memory_is_mapped() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(8 << 40).unwrap();
+        // SAFETY: `of_store_file` requires that the file does not change. It has no name, and nobody writes
+        // to it.
+        assert_eq!(unsafe { PrivateMap::of_store_file(&file, 8 << 40) }.unwrap().length(), 8 << 40);
+    }
+
+    /// Words that one slab reads could once be changed through another one.
+    #[test]
+    fn words_are_read_or_changed_and_not_both() {
+        let map = PrivateMap::read(64, |buffer, _| Ok(buffer.len())).unwrap();
+        let words = Slab::<u64>::in_map(&map, 0, 4).unwrap();
+        assert!(Slab::<AtomicU64>::in_map(&map, 24, 2).is_none(), "the first is read already");
+        assert_eq!(*words, *Slab::<u64>::in_map(&map, 0, 4).unwrap(), "reading may be shared");
+        let cells = Slab::<AtomicU64>::in_map(&map, 32, 4).unwrap();
+        assert_eq!(cells.len(), Slab::<AtomicU64>::in_map(&map, 32, 4).unwrap().len(), "so may changing");
+        assert!(Slab::<u64>::in_map(&map, 56, 1).is_none(), "it can be changed");
+    }
+
+    #[cfg(not(loom))]
+    #[test]
+    fn zeros_are_given_away_once_and_aligned() {
+        let zeros = crate::env::private_map::Zeros::new(4096).unwrap();
+        let bytes = zeros.take::<u8>(3).unwrap();
+        let words = zeros.take::<u64>(510).unwrap();
+        assert_eq!((bytes.len(), words.len()), (3, 510));
+        assert!(bytes.as_ptr_range().end.addr() <= words.as_ptr().addr(), "they do not overlap");
+        assert!(words.iter().all(|word| *word == 0));
+        assert!(zeros.take::<u64>(2).is_none(), "there is one word left");
+        assert_eq!(zeros.take::<u64>(1).unwrap().len(), 1);
+    }
+    #[test]
+    fn words_outside_a_map_are_none() {
+        let map = PrivateMap::read(32, |buffer, _| Ok(buffer.len())).unwrap();
+        assert!(Slab::<u64>::in_map(&map, 0, 4).is_some());
+        for (offset, count) in [(0, 5), (8, 4), (4, 1), (u64::MAX, 1), (8, usize::MAX)] {
+            assert!(Slab::<u64>::in_map(&map, offset, count).is_none(), "{offset} {count}");
+        }
+    }
+
+    #[test]
+    fn a_slab_on_the_heap_is_its_items() {
+        let slab: Slab<u64> = vec![1, 2, 3].into();
+        assert_eq!((&*slab, slab.heap_bytes()), (&[1, 2, 3][..], 24));
+        assert!(Slab::<u64>::default().is_empty());
+    }
+}

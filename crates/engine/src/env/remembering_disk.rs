@@ -1,0 +1,165 @@
+//! A disk that remembers failed syncs of directories.
+//!
+//! Invariant: after a failed sync of a directory, every later sync of it fails too while the store is open,
+//! and the store is poisoned. The operating system may have dropped the names that the failed sync should
+//! have made durable, and report success afterwards, which proves nothing about them. The caller of the sync
+//! gets its error. This module ensures that nothing is written afterwards, so that no caller can forget it.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError};
+
+use rustix::io::Errno;
+
+use super::lock::{Mutex, OnceLock};
+use super::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap};
+use crate::error::Error;
+
+/// Wraps another disk and remembers failed syncs of directories.
+#[derive(Debug)]
+pub(crate) struct RememberingDisk {
+    disk: Arc<dyn Disk>,
+    /// The kind and the message of each failure.
+    failed: Mutex<BTreeMap<PathBuf, (io::ErrorKind, String)>>,
+    /// Why the store accepts no more writes.
+    poisoned: Arc<OnceLock<Error>>,
+}
+
+impl RememberingDisk {
+    /// The first failure sets `poisoned`, unless it is set already.
+    pub(crate) fn new(disk: Arc<dyn Disk>, poisoned: Arc<OnceLock<Error>>) -> Self {
+        Self { disk, failed: Mutex::default(), poisoned }
+    }
+}
+
+/// Whether a sync has begun, so that it may have dropped something. It has not if it was interrupted, or if
+/// no descriptor was left to open the directory.
+fn was_tried(error: &io::Error) -> bool {
+    let never_begun = [Errno::INTR, Errno::MFILE, Errno::NFILE];
+    error.kind() != io::ErrorKind::Interrupted
+        && Errno::from_io_error(error).is_none_or(|e| !never_begun.contains(&e))
+}
+
+impl Disk for RememberingDisk {
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((kind, cause)) = failed.get(dir) {
+            let text = format!("an earlier sync of this directory failed ({cause}); open the store again");
+            return Err(io::Error::new(*kind, text));
+        }
+        let result = self.disk.sync_dir(dir);
+        if let Err(error) = &result
+            && was_tried(error)
+        {
+            failed.insert(dir.to_path_buf(), (error.kind(), error.to_string()));
+            self.poisoned.get_or_init(|| Error::io("sync the directory", dir, error));
+        }
+        result
+    }
+
+    fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
+        self.disk.kind(path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        self.disk.list(dir)
+    }
+
+    fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
+        self.disk.canonicalize(path)
+    }
+
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        self.disk.create_dir(dir)
+    }
+
+    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
+        self.disk.open(path, access)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk.rename(from, to)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk.link(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_file(path)
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.disk.remove_dir(dir)
+    }
+
+    fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
+        self.disk.free_bytes(dir)
+    }
+
+    fn scratch(&self, dir: &Path, length: u64) -> io::Result<ScratchMap> {
+        self.disk.scratch(dir, length)
+    }
+
+    fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
+        self.disk.lock(path, mode)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use rustix::io::Errno;
+
+    use super::{RememberingDisk, was_tried};
+    use crate::env::Disk;
+    use crate::env::lock::OnceLock;
+    use crate::env::sim::{Fault, Op, SimDisk};
+
+    #[test]
+    fn f07_a_failed_sync_of_a_directory_stays_failed() {
+        let sim = SimDisk::new(1);
+        sim.create_dir(Path::new("/store")).unwrap();
+        sim.create_dir(Path::new("/other")).unwrap();
+        let poisoned = Arc::new(OnceLock::new());
+        let disk = RememberingDisk::new(Arc::new(sim.clone()), Arc::clone(&poisoned));
+        disk.sync_dir(Path::new("/store")).unwrap();
+        assert!(poisoned.get().is_none());
+        sim.inject(Fault::error(Op::SyncDir, 1, io::ErrorKind::Other));
+        assert!(disk.sync_dir(Path::new("/store")).is_err());
+        assert!(poisoned.get().is_some_and(|error| error.to_string().contains("/store")), "{poisoned:?}");
+        let again = disk.sync_dir(Path::new("/store")).unwrap_err();
+        assert!(again.to_string().contains("an earlier sync"), "{again}");
+        disk.sync_dir(Path::new("/other")).unwrap();
+        sim.sync_dir(Path::new("/store")).expect("the disk below has forgotten: that is the point");
+    }
+
+    /// The later error once named only the kind of the first one, which is `uncategorized` for an error of
+    /// the device.
+    #[test]
+    fn f07_a_later_refusal_says_what_the_first_failure_was() {
+        let sim = SimDisk::new(1);
+        sim.create_dir(Path::new("/store")).unwrap();
+        let disk = RememberingDisk::new(Arc::new(sim.clone()), Arc::new(OnceLock::new()));
+        sim.inject(Fault::error(Op::SyncDir, 1, io::ErrorKind::StorageFull));
+        let first = disk.sync_dir(Path::new("/store")).unwrap_err().to_string();
+        let again = disk.sync_dir(Path::new("/store")).unwrap_err().to_string();
+        assert!(again.contains(&first), "{again}, after {first}");
+    }
+
+    /// A process that had briefly run out of descriptors could once no longer write to its store.
+    #[test]
+    fn f25_a_sync_that_could_not_begin_for_want_of_descriptors_has_not_failed() {
+        for begun in [Errno::IO, Errno::NOSPC] {
+            assert!(was_tried(&begun.into()), "{begun}");
+        }
+        for never_begun in [Errno::MFILE, Errno::NFILE, Errno::INTR] {
+            assert!(!was_tried(&never_begun.into()), "{never_begun}");
+        }
+    }
+}

@@ -1,0 +1,339 @@
+//! The simulated disk: the operations of the [`Disk`] trait, and the controls for tests.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError};
+
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap};
+
+use super::content::{Content, size};
+use super::crash::{PendingPart, survive};
+use super::directory::DirNode;
+use super::fate::{Asked, Random};
+use super::fault::{Fault, Op};
+use super::file::FileNode;
+use super::handle::{SimFile, SimLock};
+use super::state::{Entered, Node, State, absolute};
+use super::trace::Traced;
+
+/// A disk in memory that can lose power. Clones share it.
+///
+/// Paths begin at `/`, which always exists. There are no links.
+#[derive(Clone, Debug)]
+pub struct SimDisk {
+    state: Arc<Mutex<State>>,
+}
+
+impl SimDisk {
+    /// An empty disk without a capacity limit. `seed` determines the result of failed syncs.
+    pub fn new(seed: u64) -> Self {
+        Self::holding(State::new(seed))
+    }
+
+    /// A disk with these files, all durable.
+    ///
+    /// # Panics
+    ///
+    /// When a path is the root or leads through a file.
+    pub fn from_image(seed: u64, image: &BTreeMap<PathBuf, Vec<u8>>) -> Self {
+        let mut state = State::new(seed);
+        for (path, bytes) in image {
+            state.settle(path, Content::of(bytes)).expect("an image is a tree of files");
+        }
+        Self::holding(state)
+    }
+
+    fn holding(state: State) -> Self {
+        Self { state: Arc::new(Mutex::new(state)) }
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        // A panic under this lock comes from a failed assertion in the test itself. Later drops may still use
+        // the state.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The live contents of all files by absolute path.
+    pub fn image(&self) -> BTreeMap<PathBuf, Vec<u8>> {
+        let state = self.state();
+        let files = state.paths().into_iter().filter_map(|(path, node)| match &state.nodes[&node] {
+            Node::File(file) => Some((path, file.live.to_vec())),
+            Node::Dir(_) => None,
+        });
+        files.collect()
+    }
+
+    /// The disk after a power cut at this moment. A random subset of the unsynced changes survives: data per
+    /// sector (512 bytes or 4 KiB), lengths and names. Blocks that were never written have zeros or the
+    /// contents of deleted files. `seed` determines the choices. This disk continues independently.
+    pub fn crash(&self, seed: u64) -> Self {
+        let state = self.state();
+        Self::holding(survive(&state, &mut Random::new(seed, &state.recycled, state.operations), seed))
+    }
+
+    /// The disk after a power cut. Exactly those pending parts survive for which `keep` returns true. Data is
+    /// split at multiples of `sector_bytes`, and blocks that were never written are zero.
+    pub fn crash_exact(&self, sector_bytes: u64, keep: &mut dyn FnMut(&PendingPart) -> bool) -> Self {
+        Self::holding(survive(&self.state(), &mut Asked::new(sector_bytes, keep), 0))
+    }
+
+    /// Everything that a power cut could lose now, in the order in which [`SimDisk::crash_exact`] asks.
+    pub fn pending(&self, sector_bytes: u64) -> Vec<PendingPart> {
+        let mut parts = Vec::new();
+        self.crash_exact(sector_bytes, &mut |part| {
+            parts.push(part.clone());
+            false
+        });
+        parts
+    }
+
+    /// The disk after the process was killed, without a power cut. Everything written exists, and pending
+    /// changes stay pending. Locks are released, and old handles work on the old disk.
+    pub fn kill(&self) -> Self {
+        let state = self.state();
+        let nodes = state.nodes.iter().map(|(&id, node)| {
+            let node = match node {
+                Node::File(file) => Node::File(file.inherited()),
+                Node::Dir(dir) => Node::Dir(dir.clone()),
+            };
+            (id, node)
+        });
+        let mut after = State {
+            nodes: nodes.collect(),
+            next: state.next,
+            rng: state.rng.clone(),
+            capacity_bytes: state.capacity_bytes,
+            reserves: state.reserves,
+            links: state.links,
+            recycled: state.recycled.clone(),
+            ..State::new(0)
+        };
+        after.collect();
+        Self::holding(after)
+    }
+
+    /// The number of mutating operations so far (see [`Op::is_mutating`]), which is the number of crash
+    /// points.
+    pub fn operations(&self) -> u64 {
+        self.state().operations
+    }
+
+    /// Turns the machine off after `operations` mutating operations, counted like [`SimDisk::operations`].
+    /// From then on everything fails, including reads.
+    pub fn fail_after(&self, operations: u64) {
+        self.state().off_at = Some(operations);
+    }
+
+    /// Injects a fault.
+    pub fn inject(&self, fault: Fault) {
+        self.state().faults.add(fault);
+    }
+
+    /// Removes all waiting faults and returns them with their remaining counts.
+    pub fn take_faults(&self) -> Vec<Fault> {
+        self.state().faults.take()
+    }
+
+    /// How many faults have not struck yet or strike for ever.
+    pub fn faults_waiting(&self) -> usize {
+        self.state().faults.waiting()
+    }
+
+    /// Limits the used blocks to `bytes`, in steps of 4 KiB; `None` removes the limit. Existing files stay.
+    pub fn set_capacity(&self, bytes: Option<u64>) {
+        self.state().capacity_bytes = bytes;
+    }
+
+    /// Sets whether the file system can reserve blocks, like ext4 and unlike ext2. Default yes.
+    pub fn set_reserving(&self, reserves: bool) {
+        self.state().reserves = reserves;
+    }
+
+    /// Sets whether the file system has hard links. A new disk has none. A link counts as [`Op::Create`].
+    pub fn set_linking(&self, links: bool) {
+        self.state().links = links;
+    }
+
+    /// The size of the used blocks in bytes, including reserved ones.
+    pub fn used_bytes(&self) -> u64 {
+        self.state().used_bytes()
+    }
+
+    /// Changes a file on the medium and in every view without the store's knowledge, like rot. Existing
+    /// slices of maps keep their bytes.
+    ///
+    /// # Panics
+    ///
+    /// When the file does not exist.
+    pub fn edit(&self, path: impl AsRef<Path>, change: impl FnOnce(&mut Vec<u8>)) {
+        let path = path.as_ref();
+        let mut state = self.state();
+        let node = state.resolve(path).expect("the file to edit is there");
+        let file = state.file(node, path).expect("the path to edit is a file");
+        let mut bytes = file.live.to_vec();
+        change(&mut bytes);
+        file.replace(&bytes);
+    }
+
+    /// Truncates a file to `length` bytes without the store's knowledge.
+    ///
+    /// # Panics
+    ///
+    /// When the file does not exist.
+    pub fn truncate(&self, path: impl AsRef<Path>, length: u64) {
+        self.edit(path, |bytes| bytes.truncate(size(length)));
+    }
+
+    /// All operations so far, except reads and lookups.
+    pub fn trace(&self) -> Vec<Traced> {
+        self.state().trace.clone()
+    }
+
+    /// Performs an operation under the lock and adds it to the trace.
+    pub(super) fn perform<T>(
+        &self,
+        traced: Traced,
+        act: impl FnOnce(&mut State, bool) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let mut state = self.state();
+        let result = state.begin(traced.op).and_then(|short| act(&mut state, short));
+        record(&mut state, traced, &result);
+        result
+    }
+
+    fn on_path<T>(
+        &self,
+        op: Op,
+        path: &Path,
+        act: impl FnOnce(&mut State) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let path = path.to_owned();
+        self.perform(Traced { op, path, offset: 0, length: 0, check: 0, error: None }, |state, _| act(state))
+    }
+}
+
+pub(super) fn record<T>(state: &mut State, mut traced: Traced, result: &io::Result<T>) {
+    if !matches!(traced.op, Op::Read | Op::Look) {
+        traced.error = result.as_ref().err().map(io::Error::kind);
+        state.trace.push(traced);
+    }
+}
+
+impl Disk for SimDisk {
+    fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
+        self.on_path(Op::Look, path, |state| match state.resolve(path) {
+            Ok(node) => Ok(Some(match state.nodes[&node] {
+                Node::File(_) => PathKind::File,
+                Node::Dir(_) => PathKind::Directory,
+            })),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        })
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        self.on_path(Op::Look, dir, |state| {
+            let node = state.resolve(dir)?;
+            let mut names: Vec<OsString> = state.dir(node, dir)?.live.keys().cloned().collect();
+            // The order is unspecified, so the store must not rely on one.
+            state.rng.shuffle(&mut names);
+            Ok(names)
+        })
+    }
+
+    fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
+        self.on_path(Op::Look, path, |state| {
+            state.resolve(path)?;
+            absolute(path)
+        })
+    }
+
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        self.on_path(Op::CreateDir, dir, |state| {
+            state.create(dir, Node::Dir(DirNode::default()))?;
+            Ok(())
+        })
+    }
+
+    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
+        let op = if access == Access::CreateNew { Op::Create } else { Op::Open };
+        let node = self.on_path(op, path, |state| {
+            let node = match access {
+                Access::CreateNew => state.create(path, Node::File(FileNode::default()))?,
+                Access::Read | Access::Write => state.resolve(path)?,
+            };
+            state.file(node, path)?.handles += 1;
+            Ok(node)
+        })?;
+        Ok(Box::new(SimFile::new(self.clone(), node, path, access != Access::Read)))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        // The trace records only the new name, which distinguishes two renames of the same temporary file.
+        self.on_path(Op::Rename, to, |state| state.rename(from, to))
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        if !self.state().links {
+            return Err(io::Error::new(io::ErrorKind::Unsupported, "the simulated disk has no hard links"));
+        }
+        self.on_path(Op::Create, to, |state| state.link(from, to))
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.on_path(Op::Remove, path, |state| state.remove(path, false))
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.on_path(Op::Remove, dir, |state| state.remove(dir, true))
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        let mut state = self.state();
+        let result = sync_dir(&mut state, dir);
+        let traced =
+            Traced { op: Op::SyncDir, path: dir.to_owned(), offset: 0, length: 0, check: 0, error: None };
+        record(&mut state, traced, &result);
+        result
+    }
+
+    fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
+        self.on_path(Op::Look, dir, |state| Ok(state.capacity_bytes.map(|_| state.free_bytes())))
+    }
+
+    fn scratch(&self, dir: &Path, length: u64) -> io::Result<ScratchMap> {
+        self.on_path(Op::Map, dir, |_| ScratchMap::in_memory(length))
+    }
+
+    fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
+        let taken = self.on_path(Op::Lock, path, |state| {
+            let node = state.resolve(path)?;
+            let file = state.file(node, path)?;
+            let taken = file.take_lock(mode);
+            // The lock keeps the file open.
+            file.handles += u32::from(taken);
+            Ok(taken.then_some(node))
+        })?;
+        Ok(taken.map(|node| Box::new(SimLock::new(self.clone(), node)) as Box<dyn Lock>))
+    }
+}
+
+fn sync_dir(state: &mut State, dir: &Path) -> io::Result<()> {
+    let entered = state.enter(Op::SyncDir)?;
+    let node = state.resolve(dir)?;
+    let mut rng = state.rng.clone();
+    let names = state.dir(node, dir)?;
+    match entered {
+        Entered::Whole | Entered::Short => names.sync(),
+        Entered::Failed(error) => {
+            names.fail_sync(&mut rng);
+            state.rng = rng;
+            return Err(error);
+        }
+    }
+    state.collect();
+    Ok(())
+}

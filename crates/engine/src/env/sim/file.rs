@@ -1,0 +1,201 @@
+//! A simulated file: its live contents, its durable contents, and the changes in between.
+//!
+//! Invariant: `live` is `durable` plus all pending changes, plus those that a failed sync has dropped.
+//! Dropped changes exist only in `live`, and no later sync writes them, as in a kernel that marks a page as
+//! clean after a failed write.
+
+use crate::env::{LockMode, Region};
+
+use super::content::{Content, PAGE, pieces, size};
+use super::random::Rng;
+
+/// A change that may not be durable.
+#[derive(Clone, Debug)]
+pub(super) enum Change {
+    Write {
+        offset: u64,
+        bytes: Vec<u8>,
+    },
+    /// Extended the file to at least this length.
+    Grow {
+        to: u64,
+    },
+    /// Set this length, shorter or longer.
+    SetLength {
+        to: u64,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Pending {
+    /// The number of the disk operation that made the change.
+    pub(super) operation: u64,
+    pub(super) change: Change,
+}
+
+/// The holders of locks on the file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Holders {
+    #[default]
+    None,
+    Shared(u32),
+    Exclusive,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct FileNode {
+    pub(super) live: Content,
+    pub(super) durable: Content,
+    pub(super) pending: Vec<Pending>,
+    /// For how many bytes blocks are reserved.
+    pub(super) allocated: u64,
+    /// The memory of all maps, one region per requested length. Every write changes it too.
+    maps: Vec<Region>,
+    pub(super) handles: u32,
+    pub(super) holders: Holders,
+}
+
+impl FileNode {
+    /// A durable file.
+    pub(super) fn settled(content: Content) -> Self {
+        let allocated = content.length();
+        Self { live: content.clone(), durable: content, allocated, ..Self::default() }
+    }
+
+    /// The file as another process finds it: without maps, handles and locks, but with all pending changes.
+    pub(super) fn inherited(&self) -> Self {
+        Self {
+            live: self.live.clone(),
+            durable: self.durable.clone(),
+            pending: self.pending.clone(),
+            allocated: self.allocated,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn write(&mut self, operation: u64, bytes: &[u8], offset: u64) {
+        let end = offset + bytes.len() as u64;
+        if end > self.live.length() {
+            self.pending.push(Pending { operation, change: Change::Grow { to: end } });
+        }
+        self.live.write(bytes, offset);
+        self.live.grow(end);
+        self.pending.push(Pending { operation, change: Change::Write { offset, bytes: bytes.to_vec() } });
+        self.show(bytes, offset);
+    }
+
+    pub(super) fn allocate(&mut self, operation: u64, length: u64) {
+        if length > self.live.length() {
+            self.pending.push(Pending { operation, change: Change::Grow { to: length } });
+            self.live.grow(length);
+        }
+        self.allocated = self.allocated.max(length);
+    }
+
+    pub(super) fn set_length(&mut self, operation: u64, length: u64) {
+        let before = self.live.length();
+        self.live.set_length(length);
+        self.allocated = self.allocated.min(length);
+        self.pending.push(Pending { operation, change: Change::SetLength { to: length } });
+        if length < before {
+            self.clear_maps(length);
+        }
+    }
+
+    /// Makes all pending changes durable, in their order.
+    pub(super) fn sync(&mut self) {
+        for pending in self.pending.drain(..) {
+            match pending.change {
+                Change::Write { offset, bytes } => self.durable.write(&bytes, offset),
+                Change::Grow { to } => self.durable.grow(to),
+                Change::SetLength { to } => self.durable.set_length(to),
+            }
+        }
+        // Every sync writes the whole length, even after a failed one.
+        self.durable.set_length(self.live.length());
+    }
+
+    /// A failed sync: some of the pending changes are durable, and the others are lost.
+    pub(super) fn fail_sync(&mut self, rng: &mut Rng) {
+        let kept_per_mille = [0, 500, 1000][rng.index(3)];
+        for pending in self.pending.drain(..) {
+            match pending.change {
+                Change::Write { offset, bytes } => {
+                    for (start, length) in pieces(offset, bytes.len() as u64, 512) {
+                        if rng.chance(kept_per_mille) {
+                            let from = size(start - offset);
+                            let to = from + size(length);
+                            self.durable.write(&bytes[from..to], start);
+                        }
+                    }
+                }
+                Change::Grow { to } if rng.chance(kept_per_mille) => self.durable.grow(to),
+                Change::SetLength { to } if rng.chance(kept_per_mille) => self.durable.set_length(to),
+                Change::Grow { .. } | Change::SetLength { .. } => {}
+            }
+        }
+        self.durable.cut();
+    }
+
+    /// Memory that shows the first `length` bytes from now on.
+    pub(super) fn map(&mut self, length: u64) -> std::io::Result<Region> {
+        if let Some(region) = self.maps.iter().find(|region| region.length() == length) {
+            return Ok(region.clone());
+        }
+        let region = Region::new(length)?;
+        for (offset, bytes) in self.live.pages() {
+            show(&region, bytes, offset);
+        }
+        self.maps.push(region.clone());
+        Ok(region)
+    }
+
+    /// Replaces the contents on the medium and in every view, like rot or another program.
+    pub(super) fn replace(&mut self, bytes: &[u8]) {
+        self.live = Content::of(bytes);
+        self.durable = self.live.clone();
+        self.pending.clear();
+        self.clear_maps(0);
+        self.show(bytes, 0);
+    }
+
+    pub(super) fn take_lock(&mut self, mode: LockMode) -> bool {
+        self.holders = match (self.holders, mode) {
+            (Holders::None, LockMode::Exclusive) => Holders::Exclusive,
+            (Holders::None, LockMode::Shared) => Holders::Shared(1),
+            (Holders::Shared(n), LockMode::Shared) => Holders::Shared(n + 1),
+            _ => return false,
+        };
+        true
+    }
+
+    pub(super) fn release_lock(&mut self) {
+        self.holders = match self.holders {
+            Holders::Shared(n) if n > 1 => Holders::Shared(n - 1),
+            _ => Holders::None,
+        };
+    }
+
+    fn show(&self, bytes: &[u8], offset: u64) {
+        for region in &self.maps {
+            show(region, bytes, offset);
+        }
+    }
+
+    /// Clears every map from `from` on.
+    fn clear_maps(&self, from: u64) {
+        for region in &self.maps {
+            for (offset, length) in pieces(from, region.length().saturating_sub(from), PAGE) {
+                region.write(&vec![0; size(length)], offset);
+            }
+        }
+    }
+}
+
+/// Writes the part of `bytes` that is inside the region.
+fn show(region: &Region, bytes: &[u8], offset: u64) {
+    let there = region.length().saturating_sub(offset).min(bytes.len() as u64);
+    if there > 0 {
+        region.write(&bytes[..size(there)], offset);
+    }
+}

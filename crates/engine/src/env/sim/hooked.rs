@@ -1,0 +1,131 @@
+//! A disk that calls a hook before each operation, so that a test can hold up a thread or act in its place.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fmt, io};
+
+use super::Op;
+use crate::env::{Access, Disk, File, Lock, LockMode, Map, PathKind};
+
+type Callback = dyn Fn(Op, &Path) + Send + Sync;
+
+#[derive(Clone)]
+struct Hook(Arc<Callback>);
+
+impl fmt::Debug for Hook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Hook")
+    }
+}
+
+/// Another disk, real or simulated, with a hook. It has only the required methods of [`Disk`].
+#[derive(Debug)]
+pub struct HookedDisk {
+    disk: Box<dyn Disk>,
+    hook: Hook,
+}
+
+impl HookedDisk {
+    /// `hook` runs on the calling thread, before the operation reaches `disk`.
+    pub fn new(disk: impl Disk, hook: impl Fn(Op, &Path) + Send + Sync + 'static) -> Self {
+        Self { disk: Box::new(disk), hook: Hook(Arc::new(hook)) }
+    }
+
+    fn after_hook(&self, op: Op, path: &Path) -> &dyn Disk {
+        (self.hook.0)(op, path);
+        &*self.disk
+    }
+}
+
+impl Disk for HookedDisk {
+    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
+        let op = if access == Access::CreateNew { Op::Create } else { Op::Open };
+        let file = self.after_hook(op, path).open(path, access)?;
+        Ok(Box::new(HookedFile { file, path: path.to_owned(), hook: self.hook.clone() }))
+    }
+
+    fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
+        self.after_hook(Op::Look, path).kind(path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        self.after_hook(Op::Look, dir).list(dir)
+    }
+
+    fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
+        self.after_hook(Op::Look, path).canonicalize(path)
+    }
+
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        self.after_hook(Op::CreateDir, dir).create_dir(dir)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.after_hook(Op::Rename, from).rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.after_hook(Op::Remove, path).remove_file(path)
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.after_hook(Op::Remove, dir).remove_dir(dir)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.after_hook(Op::SyncDir, dir).sync_dir(dir)
+    }
+
+    fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
+        self.after_hook(Op::Lock, path).lock(path, mode)
+    }
+}
+
+#[derive(Debug)]
+struct HookedFile {
+    file: Box<dyn File>,
+    path: PathBuf,
+    hook: Hook,
+}
+
+impl HookedFile {
+    fn after_hook(&self, op: Op) -> &dyn File {
+        (self.hook.0)(op, &self.path);
+        &*self.file
+    }
+}
+
+impl File for HookedFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.after_hook(Op::Read).read_at(buffer, offset)
+    }
+
+    fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
+        self.after_hook(Op::Write).write_at(buffer, offset)
+    }
+
+    fn allocate(&self, length: u64) -> io::Result<()> {
+        self.after_hook(Op::Allocate).allocate(length)
+    }
+
+    fn set_length(&self, length: u64) -> io::Result<()> {
+        self.after_hook(Op::SetLength).set_length(length)
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        self.after_hook(Op::Look).length()
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.after_hook(Op::Sync).sync()
+    }
+
+    fn map_ahead(&self, length: u64) -> io::Result<Map> {
+        self.after_hook(Op::Map).map_ahead(length)
+    }
+
+    fn map(&self, length: u64) -> io::Result<Map> {
+        self.after_hook(Op::Map).map(length)
+    }
+}

@@ -1,0 +1,56 @@
+//! Creates maps of a store's files, and gives the two promises that `mapping.rs` and `private_map.rs`
+//! require.
+//!
+//! **Nobody but the store changes its files.** Neither the language nor the system can enforce this, so
+//! `docs/reference/guarantees.md` demands it from the other programs on the machine. The store's lock excludes every
+//! program that respects it. A program that writes anyway, with `std::fs` or its own
+//! [`RealDisk`](crate::env::RealDisk), changes bytes that the compiler considers constant. Opening a store is
+//! still a safe function: if it were unsafe, every caller would have to promise what no caller can ensure.
+//!
+//! **The store borrows no bytes that it will still write.** In the active segment, readers use only the part
+//! before its published end, and the writer appends after it. All other segments and all checkpoints are
+//! complete before they are mapped. An open reads the end of the last segment before there is a writer. Files
+//! are truncated only beyond the published end. Mapped files may be removed, which does not affect a map.
+#![expect(unsafe_code, reason = "the promises of `mapping.rs` and `private_map.rs` are given here")]
+
+use std::fs;
+use std::io;
+
+use super::{File, Map, PrivateMap, StoreMap};
+
+/// Maps the first `length` bytes of a store's file.
+pub(super) fn map(file: &fs::File, length: u64) -> io::Result<Map> {
+    // SAFETY: `of_store_file` requires that borrowed bytes do not change. Both promises in the module
+    // documentation ensure that.
+    unsafe { Map::of_store_file(file, length) }
+}
+
+/// Maps the first `length` bytes of a store's file that is no longer written, copy on write.
+pub(super) fn map_private(file: &fs::File, length: u64) -> io::Result<PrivateMap> {
+    // SAFETY: `of_store_file` requires that the file does not change. It was complete before it got its name,
+    // and nobody else changes it (first promise in the module documentation).
+    unsafe { PrivateMap::of_store_file(file, length) }
+}
+
+/// Maps a whole file that never had a name, for reading and writing.
+#[cfg(target_os = "linux")]
+pub(super) fn map_unnamed(file: fs::File) -> io::Result<memmap2::MmapMut> {
+    // SAFETY: `map_mut` requires that the file changes only through the map. Nobody can open the file, and
+    // its only descriptor is closed here.
+    unsafe { memmap2::MmapMut::map_mut(&file) }
+}
+
+impl dyn File + '_ {
+    /// [`File::map`] for the store to which the file belongs.
+    pub(crate) fn map_for_store(&self, length: u64) -> io::Result<StoreMap> {
+        // SAFETY: `StoreMap::new` requires that the store does not write the bytes that it borrows (second
+        // promise in the module documentation).
+        self.map(length).map(|map| unsafe { StoreMap::new(map) })
+    }
+
+    /// [`File::map_ahead`] for the store to which the file belongs.
+    pub(crate) fn map_ahead_for_store(&self, length: u64) -> io::Result<StoreMap> {
+        // SAFETY: as in `map_for_store`.
+        self.map_ahead(length).map(|map| unsafe { StoreMap::new(map) })
+    }
+}

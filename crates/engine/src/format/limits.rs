@@ -1,0 +1,34 @@
+//! The limits on keys, values and batches, and the alignment of values.
+
+/// Longest key in bytes.
+pub const KEY_BYTES_MAX: usize = 65_535;
+
+/// Longest value outside a stream, in bytes.
+pub const VALUE_BYTES_MAX: u64 = 1 << 30;
+
+/// Most operations in one batch.
+pub const BATCH_OPERATIONS_MAX: usize = 1_048_576;
+
+/// Most bytes (keys and values) in one batch.
+pub const BATCH_BYTES_MAX: u64 = 1 << 30;
+
+/// The alignment of values in the log. Fixed when the store is created.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Alignment {
+    /// Multiples of 8 bytes.
+    #[default]
+    Compact,
+    /// Multiples of 64 bytes, so that a value can be read as a typed slice. Costs up to 56 bytes more per
+    /// entry.
+    CacheLine,
+}
+
+impl Alignment {
+    /// The alignment in bytes.
+    pub fn bytes(self) -> u64 {
+        match self {
+            Self::Compact => 8,
+            Self::CacheLine => 64,
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The state of the log at a checkpoint, so that an open reads only newer frames.
+//!
+//! Invariant: a checkpoint is used only if it matches the catalog. Every covered segment must still exist,
+//! with the same nonce and end, and every compacted segment and every older log segment must be covered.
+
+use std::collections::BTreeMap;
+
+use super::page_sums::PageSums;
+use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::checkpoint::CoveredSegment;
+use crate::format::segment_header::{self, SegmentKind};
+use crate::log::recovery::LogState;
+use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
+use crate::planted::{Bug, planted};
+
+/// The part of the log that a checkpoint covers.
+#[derive(Debug)]
+pub(crate) struct Covered {
+    /// The last covered frame; and the last commit, the greatest time, the floor and the epoch as of that
+    /// frame.
+    pub(crate) frame: FrameNumber,
+    pub(crate) sequence: Sequence,
+    pub(crate) time: Timestamp,
+    pub(crate) floor: Sequence,
+    pub(crate) epoch: u32,
+    /// The segment and offset at which that frame ends.
+    pub(crate) end: (SegmentId, u64),
+    /// The covered segments.
+    pub(crate) segments: BTreeMap<SegmentId, (CoveredSegment, CoveredParts)>,
+}
+
+/// The parts of the sections that belong to one segment.
+#[derive(Clone, Debug)]
+pub(crate) struct CoveredParts {
+    pub(crate) starts: Vec<u32>,
+    pub(crate) page_sums: PageSums,
+}
+
+impl Covered {
+    /// Whether the checkpoint matches the segments of a catalog.
+    pub(crate) fn fits(&self, catalog: &Catalog) -> bool {
+        if planted(Bug::StaleCheckpointBelieved) {
+            return true;
+        }
+        let framed = || catalog.segments.iter().filter(|record| record.kind.has_frames());
+        let known = framed().filter(|record| self.segments.contains_key(&record.id)).count();
+        known == self.segments.len() && framed().all(|record| self.fits_segment(record))
+    }
+
+    /// The state of the log after the covered part, if it was `before` without it.
+    pub(in crate::log) fn state(&self, before: LogState) -> LogState {
+        LogState {
+            last_frame: self.frame,
+            last_sequence: self.sequence,
+            time: before.time.max(self.time),
+            floor: before.floor.max(self.floor),
+            epoch: before.epoch.max(self.epoch),
+            ..before
+        }
+    }
+
+    fn fits_segment(&self, record: &SegmentRecord) -> bool {
+        let covered = self.segments.get(&record.id).map(|(covered, _)| covered);
+        let is_newer = record.kind == SegmentKind::Log && record.id > self.end.0;
+        let Some(covered) = covered.filter(|covered| covered.nonce == record.nonce) else { return is_newer };
+        let is_last = record.kind == SegmentKind::Log && record.id == self.end.0;
+        let ends_there = match record.sealed {
+            Some(sealed) if is_last => covered.end <= sealed.length,
+            Some(sealed) => covered.end == sealed.length,
+            None => is_last,
+        };
+        let is_at_end = !is_last || covered.end == self.end.1;
+        !is_newer && ends_there && is_at_end && covered.end >= segment_header::LENGTH
+    }
+}

@@ -1,0 +1,101 @@
+//! A checksum for each page of a segment. Checkpoints store them, so that the first read of an entry after an
+//! open verifies one page and not a whole frame (`proof.rs`).
+//!
+//! Invariant: a checksum is computed from the bytes that are being written, or from frames that were just
+//! verified. A page that was not seen completely has none.
+
+use crate::format::segment_header;
+
+/// The length of a page. It belongs to the format, whatever the pages of the machine are.
+pub(crate) const PAGE: u64 = 4096;
+/// Stands for a missing checksum.
+const NONE: u32 = 0;
+
+/// The first byte that the checksum of a page covers.
+pub(in crate::log) fn page_start(page: u64) -> u64 {
+    (page * PAGE).max(segment_header::LENGTH)
+}
+
+/// The checksums of one segment.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PageSums {
+    sums: Vec<u32>,
+    /// The page in progress: the offset of its next byte, and the checksum so far.
+    open: Option<(u64, crc32fast::Hasher)>,
+}
+
+impl PageSums {
+    /// The checksums from a checkpoint.
+    pub(crate) fn of(sums: Vec<u32>) -> Self {
+        Self { sums, open: None }
+    }
+
+    /// Takes the bytes at `offset`. Offsets must ascend.
+    pub(crate) fn append(&mut self, mut offset: u64, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let page = offset / PAGE;
+            let (piece, rest) = bytes.split_at(bytes.len().min(index(PAGE - offset % PAGE)));
+            let continued = self.open.take().filter(|(next, _)| *next == offset).map(|(_, hasher)| hasher);
+            let hasher = continued.or_else(|| (offset == page_start(page)).then(crc32fast::Hasher::new));
+            (offset, bytes) = (offset + piece.len() as u64, rest);
+            let Some(mut hasher) = hasher else { continue };
+            hasher.update(piece);
+            if offset.is_multiple_of(PAGE) {
+                self.sums.resize(index(page), NONE);
+                self.sums.push(hasher.finalize());
+            } else {
+                self.open = Some((offset, hasher));
+            }
+        }
+    }
+
+    /// Takes a long value. Its inner pages hold no key, so they need no checksum.
+    pub(crate) fn append_ends(&mut self, offset: u64, value: &[u8]) {
+        let first = value.len().min(index(PAGE));
+        let last = value.len().saturating_sub(index(PAGE)).max(first);
+        self.append(offset, &value[..first]);
+        self.append(offset + last as u64, &value[last..]);
+    }
+
+    pub(in crate::log) fn get(&self, page: u64) -> Option<u32> {
+        self.sums.get(index(page)).copied().filter(|sum| *sum != NONE)
+    }
+
+    /// Whether a quarter of the pages before `end` have a checksum, which the inner pages of long values lack.
+    pub(in crate::log) fn are_dense(&self, end: u64) -> bool {
+        self.sums.iter().filter(|sum| **sum != NONE).count() as u64 * 4 * PAGE >= end
+    }
+
+    /// The stored form for the whole pages before `end`.
+    pub(crate) fn encode(&self, end: u64) -> Vec<u8> {
+        (0..end / PAGE).flat_map(|page| self.get(page).unwrap_or(NONE).to_le_bytes()).collect()
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        (self.sums.capacity() * size_of::<u32>()) as u64
+    }
+}
+
+fn index(number: u64) -> usize {
+    usize::try_from(number).expect("a segment is mapped as a whole")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PageSums;
+
+    #[test]
+    fn only_pages_that_were_seen_completely_get_a_checksum() {
+        let file: Vec<u8> = (0..=250).cycle().take(40_000).collect();
+        let mut sums = PageSums::default();
+        for (start, end) in [(128, 129), (129, 4096), (4096, 9000), (9008, 13_000)] {
+            sums.append(start as u64, &file[start..end]);
+        }
+        sums.append_ends(13_000, &file[13_000..30_000]);
+        sums.append(30_000, &file[30_000..]);
+        for (page, bytes) in (0..).zip(file.chunks(4096)) {
+            let sum = crc32fast::hash(&bytes[if page == 0 { 128 } else { 0 }..]);
+            assert_eq!(sums.get(page), [0, 1, 3, 7, 8].contains(&page).then_some(sum), "page {page}");
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Tracks which parts of a segment have been verified since the store was opened from a checkpoint.
+//!
+//! An open does not read the frames that a checkpoint covers. The first read of an entry compares its pages with
+//! the checksums in the checkpoint. If a page has none or differs, the frames that reach into it decide.
+//!
+//! Invariant: the head and the key of an entry are used only after their pages or their frame were verified. A
+//! damaged frame is verified again at every read, and fails every time. Frames that were read at open or written
+//! since count as verified.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::Segment;
+use crate::format::entry::{EntryHead, Plain};
+use crate::format::{UNIT, checksum};
+use crate::log::checkpoint::page_sums::{PAGE, page_start};
+use crate::log::scan::{Depth, Frames, Verdict};
+use crate::planted::{Bug, planted};
+
+/// The verified pages of a segment.
+#[derive(Clone, Debug)]
+pub(crate) struct Proof {
+    /// The end of the part that the checkpoint covers. Everything after it was read at open.
+    end: u64,
+    /// The pages whose heads and keys are valid.
+    heads: Pages,
+    /// The pages into which only valid frames reach.
+    frames: Pages,
+}
+
+/// A set of pages. Its accesses are relaxed: a bit protects no other memory, because verified bytes never change.
+#[derive(Clone, Debug)]
+struct Pages(Arc<[AtomicU64]>);
+
+impl Pages {
+    #[inline]
+    fn word(&self, page: u64) -> Option<&AtomicU64> {
+        self.0.get(usize::try_from(page / 64).ok()?)
+    }
+
+    #[inline]
+    fn has(&self, page: u64) -> bool {
+        self.word(page).is_some_and(|word| word.load(Ordering::Relaxed) >> (page % 64) & 1 == 1)
+    }
+
+    fn insert(&self, page: u64) {
+        if let Some(word) = self.word(page) {
+            word.fetch_or(1 << (page % 64), Ordering::Relaxed);
+        }
+    }
+}
+
+impl Proof {
+    /// Nothing before `end` is verified yet.
+    pub(in crate::log) fn new(end: u64) -> Self {
+        let none = || Pages((0..end.div_ceil(64 * PAGE)).map(|_| AtomicU64::new(0)).collect());
+        Self { end, heads: none(), frames: none() }
+    }
+
+    /// Notes that all frames from `start` to `end` are valid.
+    fn note(&self, start: u64, end: u64) {
+        let last = if end >= self.end { self.end.div_ceil(PAGE) } else { end / PAGE };
+        for page in start.div_ceil(PAGE)..last {
+            self.heads.insert(page);
+            self.frames.insert(page);
+        }
+    }
+}
+
+impl Segment {
+    /// Whether the head and the key of the entry at `offset` are valid.
+    #[inline]
+    pub(crate) fn holds(&self, offset: u64, alignment: u64) -> bool {
+        let length = || EntryHead::head_length_of(self.kept_map()?.slice(offset, Plain::BYTES)?).ok();
+        self.proof().is_none_or(|proof| offset >= proof.end) || {
+            let proven = self.enter(offset);
+            self.head_holds(offset..offset + length().unwrap_or(Plain::BYTES), proven, alignment)
+        }
+    }
+
+    /// Must be called before the head at `offset` is read. Returns how far heads and keys are known to be valid
+    /// from there on.
+    #[inline(always)]
+    pub(crate) fn enter(&self, offset: u64) -> u64 {
+        let Some(proof) = self.proof().filter(|proof| offset < proof.end) else { return u64::MAX };
+        if proof.heads.has(offset / PAGE) {
+            return (offset / PAGE + 1) * PAGE;
+        }
+        self.before_first_read(offset);
+        offset
+    }
+
+    /// [`Self::holds`] for a caller that has read the length of the head. The first page proves that length.
+    /// `proven` is the result of [`Self::enter`].
+    #[inline(always)]
+    pub(crate) fn head_holds(&self, head: Range<u64>, proven: u64, alignment: u64) -> bool {
+        head.end <= proven || self.proof().is_none_or(|proof| self.judge_head(proof, head, alignment))
+    }
+
+    /// Whether all heads and keys in the frame around `offset` are valid.
+    pub(crate) fn frame_holds(&self, offset: u64, alignment: u64) -> bool {
+        self.proof().is_none_or(|proof| {
+            offset >= proof.end || proof.frames.has(offset / PAGE) || self.judge(proof, offset, alignment)
+        })
+    }
+
+    /// Verifies pages before their first read. That read judges a page that fails here.
+    pub(crate) fn prove_pages(&self, bytes: Range<u64>) {
+        let Some(proof) = self.proof() else { return };
+        for page in (bytes.start / PAGE..bytes.end / PAGE).filter(|page| !proof.heads.has(*page)) {
+            self.judge_page(proof, page);
+        }
+    }
+
+    #[cold]
+    fn judge_head(&self, proof: &Proof, head: Range<u64>, alignment: u64) -> bool {
+        (head.start / PAGE..head.end.div_ceil(PAGE))
+            .all(|page| proof.heads.has(page) || self.judge_page(proof, page))
+            || self.frame_holds(head.start, alignment)
+    }
+
+    fn judge_page(&self, proof: &Proof, page: u64) -> bool {
+        let (start, end) = (page_start(page), (page + 1) * PAGE);
+        let Some(sum) = self.page_sums().get(page).filter(|_| end <= proof.end) else { return false };
+        let bytes = self.kept_map().and_then(|map| map.slice(start, end - start));
+        let holds = bytes.map(checksum::plain) == Some(sum);
+        if holds {
+            proof.heads.insert(page);
+        }
+        holds
+    }
+
+    /// Verifies the frames that reach into the page of `offset`. Returns whether the frame at `offset` is
+    /// valid.
+    #[cold]
+    fn judge(&self, proof: &Proof, offset: u64, alignment: u64) -> bool {
+        if planted(Bug::CoveredKeysBelieved) {
+            return true;
+        }
+        let Some(map) = self.kept_map() else { return false };
+        let end = proof.end.min(map.length());
+        let mut frames = Frames::up_to(self, map, alignment, end);
+        let page = offset / PAGE * PAGE;
+        // Frames that end before the page are skipped.
+        let mut at = self.frame_starts().before(page);
+        let mut whole_from = None;
+        let mut holds = false;
+        while at < end && at < page + PAGE {
+            // A frame with a damaged header reaches to the next valid header. The search stops at the end of
+            // the page, because frames after it prove nothing about this one and may no longer exist.
+            let Ok(Some((header, _))) = frames.header(at) else {
+                frames.end = end.min(page + PAGE);
+                let found = frames.find_header(at + UNIT);
+                (at, whole_from) = match found {
+                    Ok(Some((next, _))) => (next, None),
+                    _ => (frames.end, None),
+                };
+                frames.end = end;
+                continue;
+            };
+            let next = at + header.frame_length();
+            if next > page {
+                if header.frame_length() > 4 * PAGE && header.body_length < u64::from(header.entries) * PAGE {
+                    // Every page has a key. One request replaces a page fault for each.
+                    map.fetch(at, header.frame_length());
+                }
+                let is_whole =
+                    matches!(frames.judge(at, Depth::Keys), Ok(Verdict::Whole(_) | Verdict::BadPayloads(..)));
+                whole_from = if is_whole { whole_from.or(Some(at)) } else { None };
+                holds |= is_whole && (at..next).contains(&offset);
+            }
+            at = next;
+        }
+        if let Some(start) = whole_from {
+            proof.note(if start <= SEGMENT_START { 0 } else { start }, at);
+        }
+        holds
+    }
+}
+
+/// The offset of the first frame in a segment. No address refers to anything before it.
+const SEGMENT_START: u64 = crate::format::segment_header::LENGTH;

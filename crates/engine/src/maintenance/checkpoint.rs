@@ -1,0 +1,391 @@
+//! Writes checkpoints of the indexes, so that an open reads only newer frames.
+//!
+//! Invariants: a checkpoint describes a moment between two groups of commits. It gets its name only when the
+//! file and all frames that it covers are durable, and only then is the previous one removed. No compaction
+//! runs meanwhile, because the checkpoint contains addresses. A failure changes nothing and is reported by
+//! [`Stats`](crate::api::stats::Stats).
+//!
+//! Lock order: `compacting` for the whole time, and the commit leadership only for the moment itself.
+
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+use super::compaction::Limit;
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::checkpoint::{CoveredSegment, Head, SectionKind};
+use crate::index::IndexImage;
+use crate::log::checkpoint;
+use crate::log::checkpoint::reader::CheckpointFile;
+use crate::log::checkpoint::writer::{CheckpointWriter, discard_unfinished};
+use crate::log::segment::Segment;
+use crate::log::segment_table::SegmentTable;
+use crate::log::writer::LogWriter;
+use crate::numbers::LogOffset;
+use crate::planted::{Bug, planted};
+use crate::state::store_state::Core;
+use crate::write::job::Job;
+
+/// At close, after a compaction and in an idle store, a checkpoint is written if an open would have to read
+/// at least this fraction of `Options::checkpoint_bytes`.
+const WORTH: u64 = 256;
+/// In an idle store and at close, a checkpoint is also written when the ordered index has shrunk to half, if
+/// the last checkpoint had at least this many versions.
+const SHRUNK_MIN: u64 = 1 << 15;
+
+/// The state of an open store's checkpoints.
+#[derive(Debug, Default)]
+pub(crate) struct Checkpoints {
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The checkpoint that the next open would use.
+    current: Option<Current>,
+    /// The checkpoint that was last written or found.
+    last: Option<Current>,
+    /// The current checkpoint, if this store wrote it and has not mapped its runs yet.
+    unmapped: Option<PathBuf>,
+    failure: Option<Error>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Current {
+    /// The length of the file in bytes.
+    bytes: u64,
+    /// The end of the covered part of the log.
+    tail: LogOffset,
+    /// The number of versions in its runs.
+    records: u64,
+}
+
+/// The state of a store at one moment.
+struct Frozen {
+    head: Head,
+    image: IndexImage,
+    /// The segments, with the number of frame starts in each.
+    segments: Vec<(CoveredSegment, Arc<Segment>)>,
+    tail: LogOffset,
+}
+
+impl Checkpoints {
+    /// Begins with the checkpoint that the open found, and the error if one was unreadable.
+    pub(crate) fn new(
+        found: Option<&CheckpointFile>,
+        unread: Option<Error>,
+        segments: &SegmentTable,
+    ) -> Self {
+        let current = found.and_then(|file| {
+            let (segment, offset) = file.head.end;
+            let records = file.table.sections.iter().map(|section| section.shape[0]).sum();
+            let tail = segments.get(segment)?.log_offset(offset);
+            Some(Current { bytes: file.length(), tail, records })
+        });
+        Self { state: Mutex::new(State { current, last: current, unmapped: None, failure: unread }) }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The length of the current checkpoint and the end of the log that it covers; `None` if the next open
+    /// would find none.
+    pub(crate) fn current(&self) -> Option<(u64, LogOffset)> {
+        self.state().current.map(|current| (current.bytes, current.tail))
+    }
+
+    /// The path of the current checkpoint, until [`Self::note_mapped`].
+    pub(crate) fn unmapped(&self) -> Option<PathBuf> {
+        let state = self.state();
+        state.current.and_then(|_| state.unmapped.clone())
+    }
+
+    pub(crate) fn note_mapped(&self) {
+        self.state().unmapped = None;
+    }
+
+    /// The last checkpoint, even if it is no longer usable.
+    fn last_written(&self) -> Current {
+        self.state().last.unwrap_or(Current { bytes: 0, tail: LogOffset(0), records: 0 })
+    }
+
+    /// The error of the last attempt, if it failed.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.state().failure.as_ref().map(ToString::to_string)
+    }
+}
+
+impl Core {
+    /// How many bytes of the log an open would have to read.
+    pub(crate) fn uncovered_bytes(&self, tail: LogOffset) -> u64 {
+        match self.checkpoints.current() {
+            Some((_, covered)) => tail.0.saturating_sub(covered.0),
+            None => {
+                let framed = |segment: &Arc<Segment>| segment.kind.has_frames();
+                self.segments
+                    .all()
+                    .iter()
+                    .filter(|segment| framed(segment))
+                    .map(|segment| segment.end())
+                    .sum()
+            }
+        }
+    }
+
+    /// Whether the log has grown since the last checkpoint by as much as the option says, and by at least the
+    /// length of that checkpoint, so that checkpoints cost no more than the log itself. In an idle store, a
+    /// checkpoint is also due when there is none, or when it would be much shorter than the last one.
+    pub(crate) fn checkpoint_is_due(&self, limit: Limit) -> bool {
+        let tail = self.published.tail();
+        let last = self.checkpoints.last_written();
+        let wanted = self.options.checkpoint_bytes;
+        let has_grown = tail.0.saturating_sub(last.tail.0) >= wanted.max(last.bytes).max(1);
+        let is_void = self.checkpoints.current().is_none();
+        let is_worth_it = (has_grown || (limit == Limit::Idle && is_void)) && self.checkpoint_is_wanted(tail);
+        wanted < u64::MAX && (is_worth_it || (limit == Limit::Idle && !is_void && self.index_has_shrunk()))
+    }
+
+    /// Whether the next open would read an index that is much larger than necessary.
+    fn index_has_shrunk(&self) -> bool {
+        let last = self.checkpoints.last_written().records;
+        last >= SHRUNK_MIN && self.index.present_records() < last / 2
+    }
+
+    /// Whether a checkpoint pays at an opportune moment.
+    fn checkpoint_is_wanted(&self, tail: LogOffset) -> bool {
+        let wanted = self.options.checkpoint_bytes;
+        wanted < u64::MAX && self.uncovered_bytes(tail) >= (wanted / WORTH).max(1)
+    }
+
+    /// Writes a checkpoint of the current state.
+    pub(crate) fn checkpoint(&self) -> Result<()> {
+        let _compacting = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
+        self.checkpoint_excluded()
+    }
+
+    /// The same for a caller that already excludes compactions.
+    pub(crate) fn checkpoint_excluded(&self) -> Result<()> {
+        self.check_writable()?;
+        self.index.set_past_apart(self.view());
+        let frozen = self.at_log_end(|writer| Ok(self.freeze(writer)))?;
+        let durable = || {
+            if !planted(Bug::CheckpointAboveMark) {
+                self.run(Job::Sync)?;
+            }
+            Ok(())
+        };
+        self.note_checkpoint(frozen, true, durable)
+    }
+
+    /// Writes a checkpoint while the store is being closed, if that pays. The whole log is durable.
+    pub(crate) fn checkpoint_at_close(&self, writer: &LogWriter) {
+        if self.options.checkpoint_bytes == u64::MAX {
+            return;
+        }
+        // Otherwise the next open would find recently dead versions among the present ones.
+        self.index.set_past_apart(self.view());
+        if self.checkpoint_is_wanted(writer.tail()) || self.index_has_shrunk() {
+            // The next open does not need the versions that only older views see.
+            self.end_history();
+            self.index.collect(self.horizon(), &mut |version| self.count_dead(version));
+            // The store can be closed properly without a checkpoint. The statistics report the failure.
+            drop(self.note_checkpoint(self.freeze(writer), false, || Ok(())));
+        }
+    }
+
+    /// Marks the current checkpoint as unusable after a compaction has removed segments.
+    pub(crate) fn void_checkpoint(&self) {
+        self.checkpoints.state().current = None;
+        // The file only takes space, and the disk may be full. If it cannot be removed now, the next
+        // checkpoint does it.
+        if let Err(error) = self.remove_checkpoints(None) {
+            self.checkpoints.state().failure = Some(error);
+        }
+    }
+
+    /// Writes a new checkpoint after a requested compaction, if that pays. The statistics report a failure.
+    pub(crate) fn checkpoint_after_compaction(&self) {
+        if self.checkpoints.current().is_none() && self.checkpoint_is_wanted(self.published.tail()) {
+            drop(self.checkpoint_excluded());
+        }
+    }
+
+    /// The state of the store between two groups.
+    fn freeze(&self, writer: &LogWriter) -> Frozen {
+        let image = self.index.freeze();
+        let mut segments = self.segments.all();
+        segments.retain(|segment| segment.kind.has_frames());
+        let covered = |segment: Arc<Segment>| {
+            let is_active = segment.id == writer.active.segment.id;
+            let slot = usize::try_from(segment.slot()).expect("20 bits");
+            let waiting = image.waiting_bytes.get(&slot).copied().unwrap_or(0);
+            let covered = CoveredSegment {
+                id: segment.id,
+                nonce: segment.nonce,
+                slot: segment.slot(),
+                end: if is_active { writer.active.tail } else { segment.end() },
+                live_bytes: segment.live_bytes().saturating_sub(waiting),
+                hiding_bytes: segment.hiding_bytes(),
+                last_sequence: segment.last_sequence(),
+                starts: u32::try_from(segment.frame_starts().all().len()).expect("one in 4 KiB"),
+                streams: segment.streams().into_iter().collect(),
+                linked_end: u32::try_from(segment.linked_end()).expect("an entry has 32 bits for it"),
+            };
+            (covered, segment)
+        };
+        let state = writer.state;
+        let head = Head {
+            generation: self.catalog.current().generation,
+            frame: state.last_frame,
+            sequence: state.last_sequence,
+            // At least the time up to which the index has counted expiries. Otherwise the next open would
+            // count them twice.
+            time: state.time.max(self.time.now()),
+            epoch: writer.epoch,
+            floor: state.floor,
+            end: (writer.active.segment.id, writer.active.tail),
+            mark: state.last_frame,
+            slots: image.slots(),
+            live: image.accounts.live,
+            next_slot: self.segments.next_slot(),
+            ..Head::new(self.identity.store_id, writer.shared.take_segment_id())
+        };
+        let segments = segments.into_iter().map(covered).collect();
+        Frozen { head, image, segments, tail: writer.tail() }
+    }
+
+    /// Writes a frozen state and records the result. With `ends_with_store`, gives up when the store is
+    /// closed.
+    fn note_checkpoint(
+        &self,
+        frozen: Frozen,
+        ends_with_store: bool,
+        durable: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        let written = self.write_checkpoint(&frozen, ends_with_store, durable);
+        self.index.thaw();
+        let mut state = self.checkpoints.state();
+        match written {
+            Ok((path, bytes)) => {
+                let current = Some(Current { bytes, tail: frozen.tail, records: frozen.image.records() });
+                *state = State { current, last: current, unmapped: Some(path), failure: None };
+                Ok(())
+            }
+            Err(error) => {
+                if error.kind() != ErrorKind::Closed {
+                    state.failure = Some(error.clone());
+                }
+                Err(error)
+            }
+        }
+    }
+
+    fn write_checkpoint(
+        &self,
+        frozen: &Frozen,
+        ends_with_store: bool,
+        durable: impl FnOnce() -> Result<()>,
+    ) -> Result<(PathBuf, u64)> {
+        let disk = &self.environment.disk;
+        let mut writer = CheckpointWriter::new(disk, &self.dir)?;
+        let written = self
+            .write_sections(frozen, ends_with_store, &mut writer)
+            .and_then(|()| durable())
+            .and_then(|()| writer.finish(frozen.head.clone()))
+            .inspect_err(|_| discard_unfinished(&**disk, &self.dir))?;
+        let path = writer.name(&frozen.head)?;
+        self.remove_checkpoints(Some(&path))?;
+        Ok((path, written))
+    }
+
+    fn write_sections(
+        &self,
+        frozen: &Frozen,
+        ends_with_store: bool,
+        writer: &mut CheckpointWriter,
+    ) -> Result<()> {
+        let go_on = || {
+            let is_over = ends_with_store && self.closing.load(Ordering::Acquire);
+            if is_over { Err(self.closed_error()) } else { Ok(()) }
+        };
+        let Frozen { image, segments, .. } = frozen;
+        writer.begin(SectionKind::Slots, [0; 3]);
+        for group in 0..image.groups() {
+            go_on()?;
+            writer.chunk(|out| self.index.take_group(group, out))?;
+        }
+        let runs = [
+            (SectionKind::KeyRun, &image.keys),
+            (SectionKind::HashRun, &image.hashes),
+            (SectionKind::SystemRun, &image.system),
+            (SectionKind::NamedRun, &image.named),
+            (SectionKind::NamedHashRun, &image.named_hashes),
+        ];
+        for (kind, runs) in runs {
+            for run in runs.iter() {
+                let shape = run.shape();
+                writer.begin(kind, [shape.records, shape.arena_bytes, shape.prefix_bytes]);
+                run.write(|bytes| go_on().and_then(|()| writer.put(bytes)))?;
+                writer.end_chunk()?;
+            }
+        }
+        let pairs = |writer: &mut CheckpointWriter, kind, pairs: &mut dyn Iterator<Item = [u64; 2]>| {
+            writer.begin(kind, [0; 3]);
+            for [one, other] in pairs {
+                writer.put(&one.to_le_bytes())?;
+                writer.put(&other.to_le_bytes())?;
+            }
+            writer.end_chunk()
+        };
+        pairs(writer, SectionKind::Deadlines, &mut image.accounts.deadlines())?;
+        let named = &image.named_accounts;
+        if named.live > 0 {
+            let mut named = std::iter::once([named.live, 0]).chain(named.deadlines());
+            pairs(writer, SectionKind::NamedDeadlines, &mut named)?;
+        }
+        let crowds = image.crowds.iter().flat_map(|crowded| {
+            let (sequence, ordinal) = crowded.rank;
+            [[crowded.hash, crowded.address.get()], [sequence.0, u64::from(ordinal)]]
+        });
+        pairs(writer, SectionKind::Crowds, &mut { crowds })?;
+        let tombstones = image.tombstones.iter().map(|(hash, address)| [*hash, address.get()]);
+        pairs(writer, SectionKind::Tombstones, &mut { tombstones })?;
+        if !image.ranges.is_empty() {
+            let ranges = image.ranges.iter().map(|(sequence, number)| [sequence.0, u64::from(*number)]);
+            pairs(writer, SectionKind::HidingRanges, &mut { ranges })?;
+        }
+        writer.begin(SectionKind::PageSums, [0; 3]);
+        for (covered, segment) in segments {
+            let sums = segment.page_sums().encode(covered.end);
+            writer.put(&sums)?;
+        }
+        writer.end_chunk()?;
+        writer.begin(SectionKind::FrameStarts, [0; 3]);
+        for (covered, segment) in segments {
+            let count = usize::try_from(covered.starts).expect("what was counted in memory");
+            for start in segment.frame_starts().all().iter().take(count) {
+                writer.put(&start.to_le_bytes())?;
+            }
+            writer.table.segments.push(covered.clone());
+        }
+        writer.end_chunk()
+    }
+
+    /// Removes all checkpoints but `kept`.
+    pub(crate) fn remove_checkpoints(&self, kept: Option<&PathBuf>) -> Result<()> {
+        let disk = &*self.environment.disk;
+        for (_, path) in checkpoint::reader::list(disk, &self.dir)? {
+            if Some(&path) != kept {
+                match disk.remove_file(&path) {
+                    Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
+                        return Err(Error::io("remove", &path, &e));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,78 @@
+//! Makes the copy of one entry for a compaction.
+//!
+//! Invariant: the value is verified at this moment, whatever earlier reads have found, because the copy gets a
+//! checksum of its own.
+
+use super::source::{Birth, Source, Sources};
+use crate::error::{Error, Result};
+use crate::format::address::Address;
+use crate::format::checksum;
+use crate::format::entry::{EntryHead, Layout, Place, Subject};
+use crate::format::segment_header::SegmentKind;
+use crate::log::frame_writer::{Draft, DraftSubject, DraftValue, PayloadBytes};
+use crate::log::payload::{Form, LONG_BYTES};
+use crate::log::recovery::resume::draft_of;
+use crate::options::VerifyReads;
+use crate::state::store_state::Core;
+
+/// Prefetches the memory in which [`Core::moved_draft`] finds the commit of an entry.
+pub(super) fn prefetch_birth(address: Address, inputs: &Sources) {
+    if let Some(source) = inputs.get(&address.slot()) {
+        source.prefetch(address.offset());
+    }
+}
+
+impl Core {
+    /// The copy of the entry at `address`; a tombstone if it only `hides` older ones. An entry whose subject is
+    /// not the `expected` one counts as damaged.
+    pub(super) fn moved_draft(
+        &self,
+        address: Address,
+        hides: bool,
+        expected: Option<Subject<'_>>,
+        inputs: &Sources,
+    ) -> Result<Draft> {
+        let source = inputs.get(&address.slot());
+        let found = source.and_then(|source| {
+            let (head, layout) = source.head_at(address)?;
+            let birth = source.birth_of(address.offset(), &head)?;
+            expected.is_none_or(|subject| subject == head.subject).then_some((source, head, layout, birth))
+        });
+        let Some((source, head, layout, Birth { moved, lineage })) = found else {
+            let path = source.map_or(&self.dir, |source| &source.segment.path);
+            return Err(Error::damaged(
+                path,
+                address.offset(),
+                "the frame of an entry cannot be read any more",
+            ));
+        };
+        if hides || head.is_tombstone() {
+            return Ok(Draft::moved_tombstone(head.subject.into(), moved));
+        }
+        let (moved, lineage) = (Some(moved), Some(lineage));
+        if let Some(draft) = short_draft(source, &head, &layout) {
+            return Ok(Draft { moved, lineage, ..draft });
+        }
+        let subject = DraftSubject::from(head.subject);
+        let mut payload = self.stored_in(&source.segment, address.offset(), &subject)?;
+        let value = if payload.segment.kind == SegmentKind::Stream {
+            let (segment, length, checksum) = (payload.segment.id, payload.length, payload.checksum);
+            DraftValue::External { segment, length, checksum }
+        } else {
+            payload.policy = VerifyReads::Always;
+            let draft =
+                if let Form::Compressed = payload.form { DraftValue::Compressed } else { DraftValue::Inline };
+            draft(PayloadBytes::Mapped(payload.value()?))
+        };
+        Ok(Draft { subject, value, deadline: head.deadline, moved, lineage })
+    }
+}
+
+/// The fast path, for a short value that matches its checksum.
+fn short_draft(source: &Source, head: &EntryHead<'_>, layout: &Layout) -> Option<Draft> {
+    let (Place::Inline { length, checksum } | Place::Compressed { length, checksum }) = head.place else {
+        return None;
+    };
+    let map = source.segment.kept_map().filter(|_| length < LONG_BYTES as u64)?;
+    (checksum::plain(map.slice(layout.payload, length)?) == checksum).then(|| draft_of(head, layout, map))
+}

@@ -1,0 +1,350 @@
+//! Where compaction writes to: segments of moved entries in key order.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::compression::Compression;
+use crate::env::Growing;
+use crate::error::{Error, ErrorKind, Result, is_full};
+use crate::format::UNIT;
+use crate::format::address::Address;
+use crate::format::catalog::{Sealed, SegmentRecord};
+use crate::format::frame::{self, FrameHeader, FrameKind};
+use crate::format::names;
+use crate::format::segment_header::{self, SegmentKind};
+use crate::log::announce::News;
+use crate::log::checkpoint::page_sums::PageSums;
+use crate::log::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
+use crate::log::frame_writer::{Buffers, Draft, DraftSubject, DraftValue, FrameWriter, PayloadBytes};
+use crate::log::reserve::Room;
+use crate::log::segment::Segment;
+use crate::log::writer::Failure;
+use crate::log::writer::Shared;
+use crate::maintenance::rate_limiter::Pace;
+use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence};
+use crate::planted::{NewerBug, planted};
+use crate::state::store_state::Core;
+use crate::write::settings::is_setting;
+
+/// Entries that go into one frame, up to so many bytes.
+const FRAME_BYTES: u64 = 48 << 10;
+/// Bytes that are written before they are synced.
+const SYNC_BYTES: u64 = 8 << 20;
+
+/// An entry that was copied, in 16 bytes: a compaction can move very many.
+#[derive(Clone, Copy, Debug, bytemuck::Pod, bytemuck::Zeroable)]
+#[repr(C)]
+pub(crate) struct MovedEntry {
+    from: u64,
+    /// The finished segment that it was copied to.
+    segment: u32,
+    /// Where it stands there, in units of [`UNIT`] bytes, and [`HIDES`].
+    start: u32,
+}
+
+/// Where an entry comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// The index holds the one that stands here.
+    Held(Address),
+    /// The index wants none of this key; the one that stands here stays as a tombstone because of what it hides.
+    Hiding(Address),
+    /// The same, and where it stood does not matter any more.
+    Nowhere,
+}
+
+/// Marks an entry that the index does not want, and that stays because of what it hides.
+const HIDES: u32 = 1 << 31;
+
+impl MovedEntry {
+    /// Where it stood.
+    pub(crate) fn from(self) -> Address {
+        Address::new(self.from)
+    }
+
+    pub(crate) fn hides(self) -> bool {
+        self.start & HIDES != 0
+    }
+
+    /// Where it stands now, once the segments of the output are in the table.
+    pub(crate) fn to<'a>(self, output: &'a Output<'_>) -> (&'a Arc<Segment>, Address) {
+        let (segment, offset) = self.place(output);
+        (segment, segment.address(offset))
+    }
+
+    /// Its segment in the output, and its offset there.
+    pub(super) fn place<'a>(self, output: &'a Output<'_>) -> (&'a Arc<Segment>, u64) {
+        let segment = &output.segments[usize::try_from(self.segment).expect("it was counted in memory")].1;
+        (segment, u64::from(self.start & !HIDES) * UNIT)
+    }
+}
+
+/// The segments that a compaction writes.
+#[derive(Debug)]
+pub(crate) struct Output<'a> {
+    core: &'a Core,
+    pub(crate) shared: &'a Shared,
+    epoch: u32,
+    base: LogOffset,
+    /// The reserve of disk suffices for all of it, so that its use is not in vain.
+    relief: bool,
+    /// Whether entries are packed.
+    packs: bool,
+    compression: Compression,
+    /// The finished segments.
+    pub(crate) segments: Vec<(SegmentRecord, Arc<Segment>)>,
+    /// The copied entries and their new addresses.
+    pub(crate) moved: Growing<MovedEntry>,
+    /// How many of them are not settings.
+    pub(super) reported_entries: u64,
+    /// Stream segments that copied entries refer to.
+    pub(crate) streams: BTreeSet<SegmentId>,
+    current: Option<Current>,
+    /// The entries of the next frame.
+    pending: Vec<(Draft, Origin)>,
+    pending_bytes: u64,
+    buffers: Buffers,
+}
+
+/// The segment being written.
+#[derive(Debug)]
+struct Current {
+    new: NewSegment,
+    end: u64,
+    frame: FrameNumber,
+    frame_starts: Vec<u64>,
+    page_sums: PageSums,
+    last_sequence: Sequence,
+    streams: BTreeSet<SegmentId>,
+    /// Bytes of what only hides something.
+    hiding_bytes: u64,
+    /// The end of what has been synced.
+    synced: u64,
+}
+
+impl<'a> Output<'a> {
+    /// An output for about so many bytes of entries.
+    pub(crate) fn new(core: &'a Core, base: LogOffset, bytes: u64) -> Result<Self> {
+        let shared = core.shared.as_ref().ok_or_else(|| core.closed_error())?;
+        let packs = core.announced.has(News::PackedEntries)
+            || (bytes > 0
+                && (planted(NewerBug::PackingNotAnnounced) || announce(core, News::PackedEntries)?));
+        let compresses =
+            core.options.compression != Compression::None && announce(core, News::CompressedValues)?;
+        Ok(Self {
+            core,
+            shared,
+            epoch: core.catalog.current().epoch,
+            base,
+            packs,
+            compression: if compresses { core.options.compression } else { Compression::None },
+            relief: bytes <= shared.reserve.room_for_relief(),
+            segments: Vec::new(),
+            moved: Growing::new(&core.scratch),
+            reported_entries: 0,
+            streams: BTreeSet::new(),
+            current: None,
+            pending: Vec::new(),
+            pending_bytes: 0,
+            buffers: Buffers::default(),
+        })
+    }
+
+    /// Makes room in the list of an empty output, so that the list is not copied as it grows.
+    pub(super) fn expect_entries(&mut self, count: usize) {
+        debug_assert!(self.moved.is_empty(), "entries were written already");
+        self.moved = Growing::with_capacity(count, &self.core.scratch);
+    }
+
+    /// Adds a copy of an entry.
+    pub(super) fn add(&mut self, mut draft: Draft, from: Origin, pace: &Pace<'_>) -> Result<()> {
+        if let Some(moved) = &mut draft.moved {
+            moved.time = if self.packs { None } else { Some(moved.time.unwrap_or_default()) };
+        }
+        if let DraftValue::Inline(value) = &draft.value
+            && draft.is_of_a_commit()
+            && let Some(stored) = self.compression.apply(value)
+        {
+            draft.value = DraftValue::Compressed(PayloadBytes::Owned(stored.into()));
+        }
+        let bytes = draft.bytes_max(self.core.identity.alignment.bytes());
+        self.pending_bytes += bytes;
+        self.pending.push((draft, from));
+        if self.pending_bytes >= FRAME_BYTES {
+            self.write_frame()?;
+        }
+        pace.step(bytes)
+    }
+
+    /// Writes and seals what is left.
+    pub(crate) fn finish(&mut self) -> Result<()> {
+        if !self.pending.is_empty() {
+            self.write_frame()?;
+        }
+        // A sort keeps many finished outputs.
+        (self.pending, self.buffers) = Default::default();
+        self.seal()
+    }
+
+    /// Removes every file that was written.
+    pub(crate) fn discard(&self) {
+        let disk = &self.core.environment.disk;
+        if let Some(current) = &self.current {
+            discard(disk, &self.path(&current.new.record));
+        }
+        for (_, segment) in &self.segments {
+            discard(disk, &segment.path);
+        }
+    }
+
+    fn path(&self, record: &SegmentRecord) -> std::path::PathBuf {
+        self.core.dir.join(names::segment(record.id, record.kind))
+    }
+
+    fn write_frame(&mut self) -> Result<()> {
+        let needed = frame::LENGTH + self.pending_bytes;
+        if !self.has_room(needed)? {
+            self.seal()?;
+        }
+        let mut current = match self.current.take() {
+            Some(current) => current,
+            None => self.begin(needed)?,
+        };
+        let alignment = self.core.identity.alignment.bytes();
+        let buffers = std::mem::take(&mut self.buffers);
+        let mut frames = FrameWriter::within(buffers, current.new.record.nonce, alignment, current.end);
+        current.frame = current.frame.next();
+        current.frame_starts.push(current.end);
+        let header = FrameHeader {
+            kind: FrameKind::Moved,
+            entries: 0,
+            number: current.frame,
+            sequence: Sequence(0),
+            time: self.core.time.now(),
+            mark: FrameNumber(0),
+            body_length: 0,
+            epoch: self.epoch,
+            keeps_lineages: false,
+        };
+        let number = u32::try_from(self.segments.len()).map_err(|_| self.core.closed_error())?;
+        self.pending_bytes = 0;
+        let mut places = Vec::with_capacity(self.pending.len());
+        let entries = self.pending.iter().map(|(draft, _)| draft.entry());
+        frames.frame(header, entries, |standing| places.push(standing));
+        frames.sum_pages(&mut current.page_sums);
+        let written = frames.write_to(&*current.new.file);
+        for ((draft, from), place) in self.pending.iter().zip(places) {
+            if let DraftValue::External { segment, .. } = draft.value {
+                current.streams.insert(segment);
+            }
+            if let Some(entry) = draft.moved.filter(|_| draft.is_of_a_commit()) {
+                current.last_sequence = current.last_sequence.max(entry.sequence);
+            }
+            let mark = if matches!(from, Origin::Held(_)) { 0 } else { HIDES };
+            if mark != 0 {
+                current.hiding_bytes += place.end - place.start;
+            }
+            if let Origin::Held(from) | Origin::Hiding(from) = *from {
+                let start = u32::try_from(place.start / UNIT).expect("an address has 28 bits for it");
+                self.moved.push(MovedEntry { from: from.get(), segment: number, start: start | mark });
+                let is_setting = matches!(&draft.subject, DraftSubject::System(key) if is_setting(key));
+                self.reported_entries += u64::from(!is_setting);
+            }
+        }
+        self.core.counters.compaction_wrote(frames.position() - current.end);
+        current.end = frames.position();
+        self.buffers = frames.into_buffers();
+        self.pending.clear();
+        let path = self.path(&current.new.record);
+        // A little at a time, so that the syncs of others do not wait for all of it at once.
+        let synced = if current.end - current.synced >= SYNC_BYTES {
+            current.synced = current.end;
+            written.and_then(|()| current.new.file.sync_whole())
+        } else {
+            written
+        };
+        self.current = Some(current);
+        synced.map_err(|e| Error::io("write to", &path, &e))
+    }
+
+    /// Whether the current segment, if there is one, takes so many bytes more; its file is made longer for them.
+    fn has_room(&mut self, bytes: u64) -> Result<bool> {
+        let Some(current) = &mut self.current else { return Ok(true) };
+        let (new, end) = (&mut current.new, current.end + bytes);
+        if end <= new.capacity || end > new.map.length() {
+            return Ok(end <= new.capacity);
+        }
+        match grow(&*new.file, new.capacity, end, new.map.length()) {
+            Ok(length) => new.capacity = length,
+            // The next one can be made of the reserve.
+            Err(e) if is_full(&e) => return Ok(false),
+            Err(e) => {
+                let path = self.core.dir.join(names::segment(new.record.id, new.record.kind));
+                return Err(Error::io("reserve space in", &path, &e));
+            }
+        }
+        Ok(true)
+    }
+
+    fn begin(&self, bytes: u64) -> Result<Current> {
+        let id = self.shared.take_segment_id();
+        let (kind, base, first_frame) = (SegmentKind::Compacted, self.base, FrameNumber(1));
+        let make = |room: Room| {
+            let plan = SegmentPlan { kind, id, base, first_frame, lengths: room.lengths(bytes) };
+            create_segment(&self.core.environment, &self.core.dir, self.core.identity.store_id, &plan)
+                .map_err(Failure::Refused)
+        };
+        let reserve = &self.shared.reserve;
+        let made = if self.relief { reserve.relieve(make) } else { make(reserve.ordinary()) };
+        let new = made.map_err(Failure::into_error)?;
+        Ok(Current {
+            new,
+            end: segment_header::LENGTH,
+            frame: FrameNumber(0),
+            frame_starts: Vec::new(),
+            page_sums: PageSums::default(),
+            last_sequence: Sequence(0),
+            streams: BTreeSet::new(),
+            hiding_bytes: 0,
+            synced: segment_header::LENGTH,
+        })
+    }
+
+    /// Makes the current segment complete and durable.
+    fn seal(&mut self) -> Result<()> {
+        let Some(current) = &self.current else { return Ok(()) };
+        let path = self.path(&current.new.record);
+        let io = |e| Error::io("sync", &path, &e);
+        current.new.file.set_length(current.end).map_err(io)?;
+        current.new.file.sync_whole().map_err(io)?;
+        let Some(current) = self.current.take() else {
+            return Err(Error::new(ErrorKind::Io, "no segment to seal"));
+        };
+        let sealed =
+            Sealed { length: current.end, last_frame: current.frame, last_sequence: current.last_sequence };
+        let record = SegmentRecord { sealed: Some(sealed), ..current.new.record };
+        let segment = Segment::mapped(&self.core.dir, &record, current.new.map);
+        current.streams.iter().for_each(|&stream| segment.refer(stream));
+        current.frame_starts.iter().for_each(|&start| segment.frame_starts().note(start));
+        *segment.page_sums() = current.page_sums;
+        segment.count_hiding(current.hiding_bytes);
+        segment.read_here_and_there();
+        self.base = segment.log_offset(current.end);
+        self.streams.extend(current.streams);
+        self.segments.push((record, Arc::new(segment)));
+        Ok(())
+    }
+}
+
+/// Announces a feature. Returns `false` if the disk has no room for that: compaction has to make room.
+fn announce(core: &Core, news: News) -> Result<bool> {
+    if core.announced.has(news) {
+        return Ok(true);
+    }
+    let say = |_| core.announced.say(news, &*core.environment.disk, &core.dir, &core.catalog);
+    core.at_log_end(|_| match core.reserve.relieve(say) {
+        Ok(()) => Ok(true),
+        Err(Failure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
+        Err(failure) => Err(failure),
+    })
+}

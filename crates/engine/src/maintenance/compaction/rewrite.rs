@@ -1,0 +1,416 @@
+//! Compaction rewrites the needed entries of old segments in key order, and removes those segments.
+//!
+//! Invariants: the inputs are all compacted segments, and log segments wholly below the floor of the batch
+//! log, oldest first without a gap. Compaction keeps every version that the index holds in them, so no view
+//! in use loses data. The swap is one catalog generation. It follows a sync of the log, because dropping a
+//! version relies on a newer one. No file is removed before both catalog copies are durable. Compaction skips
+//! a segment with a damaged value, and the log segments after it. It then also keeps the tombstones that hide
+//! the older entries there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, PoisonError};
+
+use super::choice::{Choice, Limit};
+use super::copy::prefetch_birth;
+use super::output::{Origin, Output};
+use super::scan::{Kept, Scan};
+use super::source::{Nobody, Source, Sources, frames_of, header_at, note_damage};
+use crate::env::BURST;
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::address::Address;
+use crate::format::entry::Moved;
+use crate::format::segment_header;
+use crate::format::space::Space;
+use crate::index::{Look, Name, Spelled, Version};
+use crate::log::frame_writer::Draft;
+use crate::log::segment::Segment;
+use crate::maintenance::rate_limiter::Pace;
+use crate::numbers::SegmentId;
+use crate::planted::{Bug, planted};
+use crate::progress::Wait;
+use crate::state::store_state::Core;
+
+/// Keys asked of the index at a time.
+const PAGE: usize = 256;
+
+/// The result of a compaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CompactReport {
+    /// Segments that were taken in, streams not counted.
+    pub segments_before: u64,
+    /// Segments that were written for them.
+    pub segments_after: u64,
+    /// Bytes that the replaced segments took, streams that nothing refers to any more included.
+    pub bytes_before: u64,
+    /// Bytes that the written ones take.
+    pub bytes_after: u64,
+    /// Entries that were moved.
+    pub entries: u64,
+    /// Segments that were left alone because a value in them fails its checksum.
+    pub damaged_segments: u64,
+    /// Segments that stay because they lie behind one of those in the log, which may have no hole.
+    pub held_back_segments: u64,
+}
+
+impl CompactReport {
+    fn add(&mut self, part: &Self) {
+        self.segments_before += part.segments_before;
+        self.segments_after += part.segments_after;
+        self.bytes_before += part.bytes_before;
+        self.bytes_after += part.bytes_after;
+        self.entries += part.entries;
+    }
+}
+
+/// The entries that hide older ones, by subject. Compaction keeps them only if it skips segments.
+type Tombstones = BTreeMap<(Space, Vec<u8>), (u64, Moved)>;
+
+/// The pacing cost of skipping a key that is not moved.
+const LOOK_BYTES: u64 = 16;
+
+/// Notes that the segment of an entry has to be left alone, if that is what an error says.
+fn note_damage_at(error: &Error, address: Address, inputs: &Sources, damaged: &mut BTreeSet<SegmentId>) {
+    if let Some(source) = inputs.get(&address.slot()) {
+        note_damage(error, source.segment.id, damaged);
+    }
+}
+
+impl Core {
+    /// Compacts everything that is not retained.
+    pub(crate) fn compact(&self, pace: &Pace<'_>) -> Result<CompactReport> {
+        self.compacting(None, || self.compact_whole(pace))
+    }
+
+    /// Compacts the segments that give back the most for the least, until no more garbage is left than `limit` allows.
+    pub(crate) fn compact_garbage(&self, limit: Limit, wait: Option<&Wait<'_>>) -> Result<CompactReport> {
+        self.compacting(Some(limit), || self.compact_parts(limit, &Pace::new(self, wait)))
+    }
+
+    /// Runs `work` as the one compaction that runs.
+    fn compacting(
+        &self,
+        limit: Option<Limit>,
+        work: impl FnOnce() -> Result<CompactReport>,
+    ) -> Result<CompactReport> {
+        self.check_writable()?;
+        let mut left = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
+        self.check_writable()?;
+        self.let_go();
+        self.sweep_namespaces();
+        self.sweep_ranges();
+        let result = work();
+        self.counters.compaction_ended();
+        // Both ways: it may have become room, and what was written of the reserve in vain is free again.
+        if let Some(shared) = &self.shared {
+            shared.reserve.hold();
+        }
+        if result.is_ok() {
+            left.note(self.garbage(), limit);
+            // A remaining range tombstone costs a lookup at open, and a later compaction tries again.
+            self.upkeep.note("forgetting deleted ranges", self.retire_ranges());
+        }
+        if limit.is_none() {
+            self.checkpoint_after_compaction();
+        }
+        result
+    }
+
+    fn compact_whole(&self, pace: &Pace<'_>) -> Result<CompactReport> {
+        self.roll_if_compactable()?;
+        let mut damaged = BTreeSet::new();
+        let mut report = CompactReport::default();
+        loop {
+            let inputs = self.inputs(&damaged);
+            if !self.is_worthwhile(&inputs) {
+                break;
+            }
+            let found = damaged.len();
+            match self.compact_inputs(&inputs, &mut damaged, pace) {
+                Ok(part) => {
+                    report.add(&part);
+                    break;
+                }
+                Err(_) if damaged.len() > found => {}
+                Err(error) if error.kind() == ErrorKind::DiskFull => {
+                    // There may be room for all when each has given back what it could.
+                    let part = self.compact_one_by_one(&mut damaged, pace)?;
+                    report.add(&part);
+                    match part.segments_before {
+                        0 if damaged.len() > found => {}
+                        0 if report.segments_before == 0 => return Err(error),
+                        0 => break,
+                        _ => {}
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(CompactReport {
+            damaged_segments: damaged.len() as u64,
+            held_back_segments: self.held_back(&damaged),
+            ..report
+        })
+    }
+
+    /// Compacts one segment at a time when the disk has no room for all live data. Each segment frees room
+    /// for the next.
+    fn compact_one_by_one(
+        &self,
+        damaged: &mut BTreeSet<SegmentId>,
+        pace: &Pace<'_>,
+    ) -> Result<CompactReport> {
+        let mut report = CompactReport::default();
+        while let Some(segment) = self.choose_alone(damaged) {
+            let found = damaged.len();
+            match self.compact_part(&[segment], damaged, pace) {
+                Ok(part) => report.add(&part),
+                Err(_) if damaged.len() > found => {}
+                Err(error) if error.kind() == ErrorKind::DiskFull => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(report)
+    }
+
+    fn compact_parts(&self, limit: Limit, pace: &Pace<'_>) -> Result<CompactReport> {
+        let mut damaged = BTreeSet::new();
+        let mut report = CompactReport::default();
+        let mut has_rolled = false;
+        loop {
+            let choice = self.choose(limit, &damaged);
+            pace.hurry(self.garbage().exceeds_by_far(limit));
+            let inputs = match choice {
+                Choice::Nothing => break,
+                Choice::Whole => {
+                    report.add(&self.compact_whole(pace)?);
+                    break;
+                }
+                // Somebody has written since who keeps it from being compacted.
+                Choice::Roll if has_rolled => break,
+                Choice::Roll => {
+                    self.roll_if_compactable()?;
+                    has_rolled = true;
+                    continue;
+                }
+                Choice::Part(inputs) => inputs,
+            };
+            has_rolled = false;
+            let found = damaged.len();
+            match self.compact_part(&inputs, &mut damaged, pace) {
+                Ok(part) => {
+                    report.add(&part);
+                    if part.bytes_after >= part.bytes_before {
+                        break;
+                    }
+                }
+                Err(_) if damaged.len() > found => {}
+                // The long way knows what to do about it.
+                Err(error) if error.kind() == ErrorKind::DiskFull => {
+                    report.add(&self.compact_whole(pace)?);
+                    break;
+                }
+                Err(error) => return Err(error),
+            }
+            self.let_go();
+        }
+        Ok(CompactReport { damaged_segments: damaged.len() as u64, ..report })
+    }
+
+    /// Compacts only these segments. Reads them to find the versions that the index holds there.
+    pub(super) fn compact_part(
+        &self,
+        inputs: &[Arc<Segment>],
+        damaged: &mut BTreeSet<SegmentId>,
+        pace: &Pace<'_>,
+    ) -> Result<CompactReport> {
+        let hides = self.is_outside(inputs);
+        let failed = |error: &Error, segment: &Segment| note_damage(error, segment.id, damaged);
+        self.expect_work(inputs);
+        let scan = Scan::read(self, inputs, (hides, self.index.horizon()), pace, failed)?;
+        self.write(inputs, damaged, pace, |output, damaged| self.write_kept(&scan, output, damaged, pace))
+    }
+
+    /// Copies the entries that a scan has found, in key order, into an empty output.
+    pub(super) fn write_kept(
+        &self,
+        scan: &Scan,
+        output: &mut Output<'_>,
+        damaged: &mut BTreeSet<SegmentId>,
+        pace: &Pace<'_>,
+    ) -> Result<()> {
+        output.expect_entries(scan.len());
+        let (mut ahead, look) = (scan.kept().skip(2 * BURST), self.index.look());
+        for (at, kept) in scan.kept().enumerate() {
+            if at.is_multiple_of(BURST) {
+                for Kept { address, .. } in ahead.by_ref().take(BURST) {
+                    look.reach(address);
+                    prefetch_birth(address, &scan.sources);
+                }
+            }
+            let draft = self
+                .moved_draft(kept.address, kept.hides, None, &scan.sources)
+                .inspect_err(|error| note_damage_at(error, kept.address, &scan.sources, damaged))?;
+            output.add(draft, kept.origin(), pace)?;
+        }
+        Ok(())
+    }
+
+    /// Compacts inputs that leave out no compacted segment, but for damaged ones.
+    fn compact_inputs(
+        &self,
+        inputs: &[Arc<Segment>],
+        damaged: &mut BTreeSet<SegmentId>,
+        pace: &Pace<'_>,
+    ) -> Result<CompactReport> {
+        if damaged.is_empty() && self.sort_is_faster(inputs) {
+            return self.sort(inputs, self.is_outside(inputs), damaged, pace);
+        }
+        self.expect_work(inputs);
+        let mut sources = Sources::new();
+        for segment in inputs {
+            let source = Source::read(self, segment, pace, &mut Nobody)
+                .inspect_err(|error| note_damage(error, segment.id, damaged))?;
+            sources.insert(usize::try_from(segment.slot()).expect("20 bits"), source);
+        }
+        let mut tombstones =
+            if damaged.is_empty() { Tombstones::new() } else { self.hiding(inputs, damaged)? };
+        self.write(inputs, damaged, pace, |output, damaged| {
+            self.write_wanted(&sources, &mut tombstones, output, damaged, pace)
+        })
+    }
+
+    /// Makes an output, has it filled, and puts it in place of the inputs.
+    pub(super) fn write(
+        &self,
+        inputs: &[Arc<Segment>],
+        damaged: &mut BTreeSet<SegmentId>,
+        pace: &Pace<'_>,
+        fill: impl FnOnce(&mut Output<'_>, &mut BTreeSet<SegmentId>) -> Result<()>,
+    ) -> Result<CompactReport> {
+        let base = inputs.iter().map(|segment| segment.base).min().unwrap_or_default();
+        let mut output = Output::new(self, base, self.sizes(inputs).1)?;
+        let written = fill(&mut output, damaged).and_then(|()| output.finish());
+        if let Err(error) = written {
+            output.discard();
+            return Err(error);
+        }
+        self.swap(inputs, output, damaged, pace)
+    }
+
+    /// Copies every version in the inputs that the index holds, in key order.
+    fn write_wanted(
+        &self,
+        inputs: &Sources,
+        tombstones: &mut Tombstones,
+        output: &mut Output<'_>,
+        damaged: &mut BTreeSet<SegmentId>,
+        pace: &Pace<'_>,
+    ) -> Result<()> {
+        // One for all pages: the oldest view in use when the dead were last collected.
+        let horizon = self.index.horizon();
+        for space in Space::ALL {
+            let mut after: Option<Arc<[u8]>> = None;
+            loop {
+                let page = self.index.versions_page(space, after.as_deref(), PAGE, horizon);
+                let Some((last, versions)) = page.last() else { break };
+                let is_last = !versions.iter().any(Version::is_readable);
+                after = Some(Arc::clone(last));
+                let versions = page.iter().flat_map(|(_, versions)| versions);
+                versions.for_each(|version| prefetch_birth(version.address, inputs));
+                for (key, versions) in page {
+                    self.write_tombstones_before(Some((space, &key)), tombstones, output, pace)?;
+                    if self.namespaces.is_gone(space.keyspace(&key), horizon.sequence) {
+                        continue;
+                    }
+                    let kept = if planted(Bug::CompactionDropsPinned) { 1 } else { versions.len() };
+                    for version in &versions[..kept] {
+                        if !inputs.contains_key(&version.address.slot()) {
+                            pace.step(LOOK_BYTES)?;
+                            continue;
+                        }
+                        let draft = self
+                            .moved_draft(version.address, false, Some(space.subject(&key)), inputs)
+                            .inspect_err(|error| note_damage_at(error, version.address, inputs, damaged))?;
+                        output.add(draft, Origin::Held(version.address), pace)?;
+                    }
+                }
+                if is_last {
+                    break;
+                }
+            }
+        }
+        self.write_tombstones_before(None, tombstones, output, pace)
+    }
+
+    fn write_tombstones_before(
+        &self,
+        limit: Option<(Space, &[u8])>,
+        tombstones: &mut Tombstones,
+        output: &mut Output<'_>,
+        pace: &Pace<'_>,
+    ) -> Result<()> {
+        while let Some(first) = tombstones.first_entry() {
+            let (space, key) = first.key();
+            if limit
+                .is_some_and(|(limit_space, limit_key)| (*space, key.as_slice()) > (limit_space, limit_key))
+            {
+                break;
+            }
+            let ((space, key), (_, moved)) = first.remove_entry();
+            let subject = space.draft_subject(&key);
+            let draft = Draft::moved_tombstone(subject, moved);
+            output.add(draft, Origin::Nowhere, pace)?;
+        }
+        Ok(())
+    }
+
+    /// Entries of the inputs that the index does not hold because they are deleted or expired, and that may hide older ones in
+    /// segments that are left alone: the newest of each key, to be kept as a tombstone.
+    fn hiding(&self, inputs: &[Arc<Segment>], damaged: &mut BTreeSet<SegmentId>) -> Result<Tombstones> {
+        let mut tombstones = Tombstones::new();
+        for segment in inputs {
+            self.note_newest(segment, &mut tombstones)
+                .inspect_err(|error| note_damage(error, segment.id, damaged))?;
+        }
+        // Where the oldest view in use sees something of the key, that version is kept, and hides what is older from it and
+        // from all others.
+        let view = self.index.horizon();
+        tombstones.retain(|(space, key), (hash, _)| match space {
+            Space::System => self.index.get_system(key, *hash).is_none(),
+            space if self.namespaces.is_gone(space.keyspace(key), view.sequence) => false,
+            space => self.index.find(*space, key, *hash, view).is_none(),
+        });
+        Ok(tombstones)
+    }
+
+    /// Notes the newest entry of each key in a segment, unless one that is newer is noted.
+    fn note_newest(&self, segment: &Segment, tombstones: &mut Tombstones) -> Result<()> {
+        let map = segment.map()?;
+        let mut frames = frames_of(self, segment, &map);
+        let io = |e| Error::io("read", &segment.path, &e);
+        let mut offset = segment_header::LENGTH;
+        while offset < segment.end() {
+            let header = header_at(&mut frames, segment, offset)?;
+            frames
+                .entries(offset, &header, &mut |head, _| {
+                    let mut spelled = Spelled::default();
+                    let Name { space, key, hash } = Name::of(head.subject, &mut spelled);
+                    let moved = head.moved.unwrap_or(Moved {
+                        sequence: header.rank_of(head.subject),
+                        time: Some(header.time),
+                        ordinal: 0,
+                    });
+                    let slot = tombstones.entry((space, key.to_vec())).or_insert((hash, moved));
+                    if slot.1.sequence < moved.sequence {
+                        *slot = (hash, moved);
+                    }
+                })
+                .map_err(io)?;
+            offset += header.frame_length();
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,175 @@
+//! Finds the entries that a partial compaction must keep. The scan reads only the inputs, so other segments
+//! cost nothing.
+//!
+//! Invariants: the scan finds every version that the index holds in an input. A tombstone or an expired entry
+//! may hide an older entry in a compacted segment outside the inputs. The scan also finds the newest such
+//! entry of each key. Compaction keeps it as a tombstone until that segment is removed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::output::Origin;
+use super::source::{Source, Sources, Visit};
+use crate::error::{Error, Result};
+use crate::format::address::Address;
+use crate::format::entry::{EntryHead, Layout};
+use crate::format::space::Space;
+use crate::index::{Born, KeyPiece, Name, Spelled, View};
+use crate::log::segment::Segment;
+use crate::maintenance::rate_limiter::Pace;
+use crate::numbers::Sequence;
+use crate::planted::{Bug, planted};
+use crate::state::store_state::Core;
+
+/// Entries that are looked up together, so that they share a lock and their cache misses overlap.
+const TOGETHER: usize = 32;
+
+/// An entry to be kept.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Kept {
+    piece: KeyPiece,
+    pub(super) address: Address,
+    /// The index does not hold it: it stays as a tombstone because of what it hides.
+    pub(super) hides: bool,
+}
+
+impl Kept {
+    pub(super) fn origin(self) -> Origin {
+        if self.hides { Origin::Hiding(self.address) } else { Origin::Held(self.address) }
+    }
+}
+
+/// The entries to keep from the inputs, in key order.
+#[derive(Debug)]
+pub(super) struct Scan {
+    pub(super) sources: Sources,
+    kept: BTreeMap<Space, Vec<Kept>>,
+}
+
+/// Reads the inputs.
+struct Reading<'a> {
+    core: &'a Core,
+    /// Whether older entries may stand elsewhere.
+    hides: bool,
+    horizon: View,
+    segment: Arc<Segment>,
+    /// Entries that are not known to be the newest of their keys.
+    others: Vec<(Space, Kept)>,
+    /// Where those stand, with the hashes of their keys.
+    places: Vec<(u64, Address)>,
+    kept: BTreeMap<Space, Vec<Kept>>,
+}
+
+impl Reading<'_> {
+    fn keep(&mut self, space: Space, kept: Kept) {
+        self.kept.entry(space).or_default().push(kept);
+    }
+
+    /// Keeps those of the others that some view may still see, or that hide older entries.
+    fn judge_others(&mut self) {
+        let mut others = self.others.drain(..);
+        self.core.index.tell_wanted(&self.places, |is_wanted| {
+            if let Some((space, kept)) = others.next()
+                && (is_wanted || kept.hides)
+            {
+                self.kept.entry(space).or_default().push(Kept { hides: !is_wanted, ..kept });
+            }
+        });
+        self.places.clear();
+    }
+}
+
+impl Visit for Reading<'_> {
+    fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout) {
+        let mut spelled = Spelled::default();
+        let Name { space, key, hash } = Name::of(head.subject, &mut spelled);
+        let kept =
+            Kept { piece: KeyPiece::of(key), address: self.segment.address(layout.start), hides: false };
+        let index = &self.core.index;
+        // Values without a deadline hide nothing, so they are looked up together later.
+        let may_hide = head.is_tombstone() || head.deadline.is_some();
+        if may_hide && index.is_newest(space, key, hash, kept.address) {
+            return self.keep(space, kept);
+        }
+        // The time is read now: the entry may have expired and left the index since the scan began.
+        let is_void =
+            head.is_tombstone() || head.deadline.is_some_and(|deadline| deadline <= self.core.time.now());
+        // Compaction keeps the version that the oldest view in use sees. That version hides older ones from
+        // all views.
+        let is_bare = || match space {
+            Space::System => index.get_system(key, hash).is_none(),
+            space => index.find(space, key, hash, self.horizon).is_none(),
+        };
+        // An older version may have been kept for a view that has ended since the scan began.
+        let born = head
+            .moved
+            .map_or(Born::At(self.segment.log_offset(layout.start)), |moved| Born::In(moved.sequence));
+        let is_recent = space.is_versioned() && !self.horizon.includes(born);
+        let hides = is_void && (is_recent || (self.hides && is_bare())) && !planted(Bug::PartLosesTombstones);
+        self.others.push((space, Kept { hides, ..kept }));
+        self.places.push((hash, kept.address));
+        if self.others.len() == TOGETHER {
+            self.judge_others();
+        }
+    }
+}
+
+impl Scan {
+    /// Reads inputs. `hides` says whether an older entry may stand in a segment that the compaction leaves,
+    /// and `horizon` is that of the index at its beginning. `failed` is told which input could not be read.
+    pub(super) fn read(
+        core: &Core,
+        inputs: &[Arc<Segment>],
+        (hides, horizon): (bool, View),
+        pace: &Pace<'_>,
+        mut failed: impl FnMut(&Error, &Segment),
+    ) -> Result<Self> {
+        let Some(first) = inputs.first() else { return Err(core.closed_error()) };
+        core.index.collect(horizon, &mut |version| core.count_dead(version));
+        core.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
+        let mut reading = Reading {
+            core,
+            hides,
+            horizon,
+            segment: Arc::clone(first),
+            others: Vec::new(),
+            places: Vec::new(),
+            kept: BTreeMap::new(),
+        };
+        let mut sources = Sources::new();
+        for segment in inputs {
+            reading.segment = Arc::clone(segment);
+            let source = Source::read(core, segment, pace, &mut reading)
+                .inspect_err(|error| failed(error, segment))?;
+            sources.insert(usize::try_from(segment.slot()).expect("20 bits"), source);
+        }
+        reading.judge_others();
+        let mut kept = reading.kept;
+        for (space, kept) in &mut kept {
+            core.index.sort_by_key(*space, kept, |kept| kept.address, |kept| &mut kept.piece);
+        }
+        Ok(Self { sources, kept })
+    }
+
+    /// The most entries that [`Scan::kept`] returns.
+    pub(super) fn len(&self) -> usize {
+        self.kept.values().map(Vec::len).sum()
+    }
+
+    /// The entries to keep, in key order. Among entries that only hide others, returns the newest of each
+    /// key.
+    pub(super) fn kept(&self) -> impl Iterator<Item = Kept> {
+        let versions = self.kept.values().flat_map(|kept| kept.chunk_by(|_, next| next.piece.is_same_key()));
+        versions.flat_map(|versions| {
+            let hiding = versions.iter().filter(|kept| kept.hides);
+            let newest = hiding.max_by_key(|kept| self.rank(kept.address)).map(|kept| kept.address);
+            versions.iter().filter(move |kept| !kept.hides || newest == Some(kept.address)).copied()
+        })
+    }
+
+    fn rank(&self, address: Address) -> Option<(Sequence, u32)> {
+        let source = self.sources.get(&address.slot())?;
+        let birth = source.birth_of(address.offset(), &source.head_at(address)?.0)?;
+        Some((birth.moved.sequence, birth.moved.ordinal))
+    }
+}

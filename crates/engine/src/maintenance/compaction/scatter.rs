@@ -1,0 +1,118 @@
+//! Finds the segments whose entries a range has to fetch one by one, from a sample of the ordered index.
+//!
+//! Invariant: the chosen log segments are a beginning of the log. The chosen segments hold at least twice
+//! the share of all keys below which a compacted segment counts as thin, so sorting comes to an end.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::format::segment_header::SegmentKind;
+use crate::log::segment::Segment;
+use crate::log::writer::PAGE_BYTES;
+use crate::state::store_state::Core;
+
+/// Keys in a sampled range.
+const RANGE_KEYS: usize = 256;
+/// Sampled ranges for each segment, and at least.
+const RANGES_PER_SEGMENT: usize = 4;
+const RANGES_MIN: usize = 64;
+/// A log segment is scattered if a range jumps in it for more than one in so many entries.
+const SCATTERED: u64 = 4;
+/// A compacted segment is thin if it holds fewer than one in so many of the keys between its ends.
+const THIN: u64 = 16;
+/// Longer entries take about a page each in any order.
+const ENTRY_BYTES_MAX: u64 = PAGE_BYTES / 2;
+
+/// The visits of the sampled ranges to one segment.
+#[derive(Clone, Copy, Debug, Default)]
+struct Visits {
+    ranges: u64,
+    entries: u64,
+    /// Entries that are far from the one before.
+    jumps: u64,
+}
+
+/// The visits to all segments.
+#[derive(Debug)]
+struct Sample {
+    by_slot: BTreeMap<usize, Visits>,
+    /// The number of entries that a range stands for.
+    step: u64,
+}
+
+impl Sample {
+    fn take(core: &Core) -> Self {
+        let near = PAGE_BYTES.min(core.options.segment_bytes / 16);
+        let count = RANGES_MIN.max(RANGES_PER_SEGMENT * core.segments.now().all().count());
+        let mut by_slot: BTreeMap<usize, Visits> = BTreeMap::new();
+        let step = core.index.sample_ranges(count, RANGE_KEYS, &mut |addresses| {
+            let mut last = BTreeMap::new();
+            for address in addresses {
+                let visits = by_slot.entry(address.slot()).or_default();
+                let before = last.insert(address.slot(), address.offset());
+                visits.entries += 1;
+                visits.ranges += u64::from(before.is_none());
+                visits.jumps +=
+                    u64::from(before.is_none_or(|before| before.abs_diff(address.offset()) > near));
+            }
+        });
+        Self { by_slot, step: step as u64 }
+    }
+
+    fn entries(&self) -> u64 {
+        self.by_slot.values().map(|visits| visits.entries).sum()
+    }
+
+    /// How many sampled entries of a segment would be cheaper to read if it were sorted: all or none.
+    fn misplaced(&self, segment: &Segment) -> u64 {
+        let slot = usize::try_from(segment.slot()).expect("20 bits");
+        let Visits { ranges, entries, jumps } = self.by_slot.get(&slot).copied().unwrap_or_default();
+        let is_slow = match segment.kind {
+            SegmentKind::Log => jumps * SCATTERED > entries,
+            SegmentKind::Compacted | SegmentKind::Stream | SegmentKind::Linked => {
+                entries * THIN < ranges * RANGE_KEYS as u64
+            }
+        };
+        let are_short = segment.live_bytes() / ENTRY_BYTES_MAX <= entries * self.step / RANGE_KEYS as u64;
+        if is_slow && are_short { entries } else { 0 }
+    }
+}
+
+impl Core {
+    /// Whether a walk over all keys has to fetch more than one entry in [`THIN`] alone.
+    pub(super) fn is_scattered(&self) -> bool {
+        let sample = Sample::take(self);
+        let misplaced: u64 = self.segments.all().iter().map(|segment| sample.misplaced(segment)).sum();
+        misplaced * THIN > sample.entries()
+    }
+
+    /// The segments among `cold` that are worth sorting together; often none. `fitting` tells how many of the
+    /// first ones a sort can take.
+    pub(super) fn scattered(
+        &self,
+        cold: Vec<Arc<Segment>>,
+        fitting: impl FnOnce(&[Arc<Segment>]) -> usize,
+    ) -> Vec<Arc<Segment>> {
+        let sample = Sample::take(self);
+        let (logs, mut chosen): (Vec<_>, Vec<_>) =
+            cold.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
+        chosen.retain(|segment| sample.misplaced(segment) > 0);
+        // The longest beginning of the log that is scattered for the most part.
+        let (mut live, mut scattered, mut count) = (0, 0, 0);
+        for (at, segment) in logs.iter().enumerate() {
+            live += segment.live_bytes();
+            if sample.misplaced(segment) > 0 {
+                scattered += segment.live_bytes();
+                if 2 * scattered >= live {
+                    count = at + 1;
+                }
+            }
+        }
+        chosen.extend_from_slice(&logs[..count]);
+        chosen.truncate(fitting(&chosen));
+        let misplaced: u64 = chosen.iter().map(|segment| sample.misplaced(segment)).sum();
+        let pays = misplaced * THIN >= 2 * sample.entries()
+            && self.sizes(&chosen).1 >= self.options.segment_bytes / 2;
+        if pays { chosen } else { Vec::new() }
+    }
+}

@@ -1,0 +1,170 @@
+//! Tests of sorting: when it happens, the order that it leaves, and its price.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use crate::env::Environment;
+use crate::{Alignment, Batch, Durability, Options, Retention, Store};
+
+fn options() -> Options {
+    Options::new()
+        .environment(Environment { background: false, ..Environment::real() })
+        .segment_bytes(32 << 10)
+        .retention(Retention::Commits(0))
+        .durability(Durability::Os)
+}
+
+fn mixed(number: u64) -> u64 {
+    crate::key_hash(&number.to_le_bytes())
+}
+
+fn load(store: &Store, numbers: Range<u64>, order: fn(u64) -> u64, value_bytes: usize) {
+    for first in numbers.step_by(50) {
+        let mut batch = Batch::new();
+        for number in first..first + 50 {
+            batch.put(format!("a/long/path/{:020}", order(number)), vec![1; value_bytes]);
+        }
+        store.commit(batch).unwrap();
+    }
+}
+
+/// The mean number of pages that a range of 256 keys reads.
+fn pages(store: &Store) -> usize {
+    let (mut ranges, mut pages) = (0, 0);
+    store.core().index.sample_ranges(64, 256, &mut |addresses| {
+        ranges += 1;
+        pages += addresses.iter().map(|at| (at.slot(), at.offset() / 4096)).collect::<BTreeSet<_>>().len();
+    });
+    pages / ranges
+}
+
+#[test]
+fn a_load_in_random_order_is_sorted_once() {
+    let store = options().open_in_memory().unwrap();
+    let named = store.namespace("named").unwrap();
+    load(&store, 0..5000, mixed, 64);
+    load(&named, 0..5000, mixed, 64);
+    let rows = || store.iter().chain(named.iter()).collect::<Result<Vec<_>, _>>().unwrap();
+    let (before, scattered) = (rows(), pages(&store));
+    for _ in 0..3 {
+        store.maintain().unwrap();
+    }
+    let stats = store.stats();
+    assert_eq!(stats.compactions, 1);
+    assert!(stats.compaction_written_bytes <= 2 * stats.written_bytes, "{stats:?}");
+    assert!(pages(&store) <= 14 && scattered > 20, "from {scattered} pages to {}", pages(&store));
+    assert!(before == rows());
+    let files = store.core().environment.disk.list(&store.core().dir).unwrap();
+    let segments = files.iter().filter_map(|name| crate::format::names::parse_segment(name.to_str()?));
+    assert_eq!(segments.count() as u64, stats.segments, "the runs are gone");
+}
+
+#[test]
+fn a_requested_compaction_sorts_if_memory_is_short_and_leaves_the_same_bytes() {
+    let compact = |index_memory_bytes| {
+        let dir = tempfile::tempdir().unwrap();
+        let options = options().index_memory_bytes(index_memory_bytes).checkpoint_bytes(u64::MAX);
+        let store = options.open(dir.path()).unwrap();
+        load(&store, 0..5000, mixed, 64);
+        load(&store, 0..1000, mixed, 32);
+        for number in 4000..5000 {
+            store.delete(format!("a/long/path/{:020}", mixed(number))).unwrap();
+        }
+        let (report, stats) = (store.compact().unwrap(), store.stats());
+        assert_eq!((report.entries, stats.hiding_bytes), (4000, 0));
+        store.close().unwrap();
+        let rows = options.open(dir.path()).unwrap().iter().collect::<Result<Vec<_>, _>>().unwrap();
+        (stats.compaction_written_bytes / report.bytes_after.min(stats.live_bytes), rows)
+    };
+    let ((once, expected), (twice, rows)) = (compact(u64::MAX), compact(0));
+    assert_eq!((once, twice, rows.len()), (1, 2, 4000));
+    assert!(rows == expected);
+}
+
+/// Frames of one entry, of many and of one long value lie unevenly in a segment, and a merge copies only the
+/// short frames of its runs.
+#[test]
+fn a_sort_keeps_values_and_commits_of_very_different_lengths() {
+    for alignment in [Alignment::default(), Alignment::CacheLine] {
+        let store = options().segment_bytes(256 << 10).alignment(alignment).open_in_memory().unwrap();
+        let (mut keys, mut batch) = (Vec::new(), Batch::new());
+        for number in 0..12_000_u64 {
+            let length = if number % 4000 == 1234 { 140_000 } else { mixed(!number) % 120 };
+            keys.push(mixed(number).to_be_bytes());
+            batch.put(
+                mixed(number).to_be_bytes(),
+                Vec::from_iter((0..length).map(|at| (number ^ at).to_le_bytes()[0])),
+            );
+            if number % 1000 < 50 || number % 250 == 249 {
+                store.commit(std::mem::take(&mut batch)).unwrap();
+            }
+        }
+        let facts = |key| {
+            let info = store.entry_info(key).unwrap().unwrap();
+            (store.get(key).unwrap().unwrap().to_vec(), info.sequence, info.created)
+        };
+        let before: Vec<_> = keys.iter().map(facts).collect();
+        store.maintain().unwrap();
+        let stats = store.stats();
+        assert!(stats.compaction_written_bytes > stats.written_bytes, "no runs were merged: {stats:?}");
+        assert!(keys.iter().map(facts).eq(before));
+    }
+}
+
+#[test]
+fn nothing_is_sorted_that_is_in_order_long_retained_or_not_wanted() {
+    let is_sorted = |options: Options, rows, order: fn(u64) -> u64, value_bytes| {
+        let store = options.open_in_memory().unwrap();
+        load(&store, 0..rows, order, value_bytes);
+        store.maintain().unwrap();
+        store.stats().compactions > 0
+    };
+    assert!(is_sorted(options(), 3000, mixed, 64));
+    assert!(!is_sorted(options(), 3000, |number| number, 64));
+    assert!(!is_sorted(options(), 3000, |number| !number, 64));
+    assert!(!is_sorted(options(), 600, mixed, 5000));
+    assert!(!is_sorted(options().retention(Retention::All), 3000, mixed, 64));
+    assert!(!is_sorted(options().auto_sort(false), 3000, mixed, 64));
+    assert!(!is_sorted(options().auto_compact(false), 3000, mixed, 64));
+}
+
+#[test]
+fn a_growing_store_stays_in_order_within_the_budget() {
+    let store = options().checkpoint_bytes(u64::MAX).open_in_memory().unwrap();
+    for first in (0..40_000).step_by(500) {
+        load(&store, first..first + 500, mixed, 64);
+        store.maintain().unwrap();
+        let stats = store.stats();
+        assert!(stats.compaction_written_bytes <= 4 * stats.written_bytes, "{stats:?}");
+        assert!(pages(&store) <= 64, "{} pages after {first} rows", pages(&store));
+    }
+}
+
+#[test]
+fn f09_a_sort_takes_half_of_the_free_disk_at_most_and_works_in_parts_for_that() {
+    for (tenths, parts) in [(13, 0..=0), (20, 3..=7), (30, 2..=3), (60, 1..=1)] {
+        let disk = crate::env::sim::SimDisk::new(1);
+        let environment =
+            Environment { disk: std::sync::Arc::new(disk.clone()), background: false, ..Environment::real() };
+        let store = options().environment(environment).open("/store").unwrap();
+        load(&store, 0..20_000, mixed, 64);
+        let rows = || store.iter().collect::<Result<Vec<_>, _>>().unwrap().into_iter().map(|(key, _)| key);
+        let (before, scattered) = (Vec::from_iter(rows()), pages(&store));
+        disk.set_capacity(Some(store.disk_bytes() * tenths / 10));
+        for _ in 0..10 {
+            let (free, written) =
+                (store.core().reserve.free_bytes().unwrap(), store.stats().compaction_written_bytes);
+            store.maintain().unwrap();
+            // Frame headers come on top of the entries.
+            assert!(store.stats().compaction_written_bytes - written <= free * 52 / 100, "{tenths}");
+        }
+        let (sorts, pages) = (store.stats().compactions, pages(&store));
+        assert!(parts.contains(&sorts), "{sorts} sorts in {tenths} tenths");
+        let logs = store.core().segments.now().logs().len();
+        assert!(
+            sorts == 0 || logs == 1 && pages < scattered,
+            "{tenths}: {logs} logs, {pages} of {scattered} pages"
+        );
+        assert!(rows().eq(before));
+    }
+}

@@ -1,0 +1,108 @@
+//! Reads a run of a sort back, entry by entry.
+//!
+//! A merge reads all runs by turns. So each run copies its current frame: the page cache would evict the rest of
+//! the frame before its turn comes, and read it again and again.
+//!
+//! Invariant: an entry is returned only after its frame and its value were verified, because the copy gets
+//! checksums of its own.
+
+use super::output::{MovedEntry, Origin, Output};
+use super::source::frames_of;
+use crate::env::{StoreMap, will_read_now};
+use crate::error::{Error, Result};
+use crate::format::entry::{EntryHead, HEAD_BYTES_MAX, Layout};
+use crate::format::frame;
+use crate::format::space::Space;
+use crate::index::{Name, Spelled};
+use crate::log::frame_writer::Draft;
+use crate::log::recovery::resume::draft_of;
+use crate::log::scan::{Depth, Verdict};
+use crate::log::segment::Segment;
+use crate::state::store_state::Core;
+
+/// Bytes that the system is asked for at the start of a frame: about that frame and the next one.
+const FETCH_BYTES: u64 = 64 << 10;
+/// The same for the list of moved entries, in entries.
+const FETCH_ENTRIES: usize = 512;
+/// A longer frame is not copied. It consists mostly of one value, which is read in one turn.
+const COPIED_BYTES_MAX: u64 = 128 << 10;
+
+/// A position in a finished output.
+#[derive(Debug)]
+pub(super) struct SortedRun<'a> {
+    core: &'a Core,
+    run: &'a Output<'a>,
+    /// The entries behind the current frame.
+    later: &'a [MovedEntry],
+    frame: Option<Frame>,
+    current: Option<(Draft, Origin)>,
+}
+
+/// A verified frame.
+#[derive(Debug)]
+struct Frame {
+    bytes: StoreMap,
+    /// The offsets in the segment at which `bytes` begin, and at which the frame ends.
+    base: u64,
+    end: u64,
+    left: std::vec::IntoIter<MovedEntry>,
+}
+
+fn damaged(segment: &Segment, offset: u64) -> Error {
+    Error::damaged(&segment.path, offset, "a run of a sort cannot be read back")
+}
+
+impl<'a> SortedRun<'a> {
+    /// The position before the first entry. Every entry of `run` must have an origin with an address.
+    pub(super) fn new(core: &'a Core, run: &'a Output<'a>) -> Self {
+        Self { core, run, later: &run.moved, frame: None, current: None }
+    }
+
+    /// Goes to the next entry, writes its key to `key`, and returns its space; `None` at the end.
+    pub(super) fn advance(&mut self, key: &mut Vec<u8>) -> Result<Option<Space>> {
+        if self.frame.as_ref().is_none_or(|frame| frame.left.len() == 0) {
+            self.frame = self.next_frame()?;
+        }
+        let Some(Frame { bytes, base, end, left }) = &mut self.frame else { return Ok(None) };
+        let entry = left.next().expect("a frame of a run has entries");
+        let (segment, offset) = entry.place(self.run);
+        let (head, layout) = bytes
+            .slice(offset - *base, HEAD_BYTES_MAX.min(*end - offset))
+            .and_then(|head| EntryHead::decode(head, offset, self.core.identity.alignment.bytes()).ok())
+            .ok_or_else(|| damaged(segment, offset))?;
+        let mut spelled = Spelled::default();
+        let (space, name) = Name::spell(head.subject, &mut spelled);
+        name.clone_into(key);
+        let origin = if entry.hides() { Origin::Hiding(entry.from()) } else { Origin::Held(entry.from()) };
+        let layout = Layout { payload: layout.payload - *base, ..layout };
+        self.current = Some((draft_of(&head, &layout, bytes), origin));
+        Ok(Some(space))
+    }
+
+    /// Takes the current entry, with its address in the inputs of the sort.
+    pub(super) fn take(&mut self) -> (Draft, Origin) {
+        self.current.take().expect("each entry is taken once")
+    }
+
+    fn next_frame(&mut self) -> Result<Option<Frame>> {
+        // The list may be in a file, where a page fault would read far more than one turn needs.
+        will_read_now(bytemuck::cast_slice(&self.later[..self.later.len().min(FETCH_ENTRIES)]));
+        let Some(first) = self.later.first() else { return Ok(None) };
+        let (segment, offset) = first.place(self.run);
+        let (start, damaged) = (offset - frame::LENGTH, || damaged(segment, offset));
+        let map = segment.kept_map().ok_or_else(damaged)?;
+        map.fetch(start, FETCH_BYTES);
+        let verdict = frames_of(self.core, segment, map).judge(start, Depth::Payloads);
+        let Verdict::Whole(header) = verdict.map_err(|e| Error::io("read", &segment.path, &e))? else {
+            return Err(damaged());
+        };
+        let length = header.frame_length();
+        let (bytes, base) = if length <= COPIED_BYTES_MAX {
+            (StoreMap::of_heap(map.slice(start, length).ok_or_else(damaged)?.to_vec()), start)
+        } else {
+            (map.clone(), 0)
+        };
+        let entries = self.later.split_off(..header.entries as usize).ok_or_else(damaged)?;
+        Ok(Some(Frame { bytes, base, end: start + length, left: Vec::from(entries).into_iter() }))
+    }
+}

@@ -1,0 +1,201 @@
+//! Reading the inputs of a compaction: their frames, and which commit each entry came from.
+//!
+//! Invariant: the reader reports unreadable bytes to the caller as damage of their segment, and skips
+//! nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::env::{StoreMap, prefetch};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::UNIT;
+use crate::format::address::Address;
+use crate::format::entry::{EntryHead, Layout, Lineage, Moved, Subject};
+use crate::format::frame::{FrameHeader, rank_in};
+use crate::format::segment_header;
+use crate::log::scan::MapSource;
+use crate::log::scan::{Depth, Frames, Verdict};
+use crate::log::segment::Segment;
+use crate::maintenance::rate_limiter::Pace;
+use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
+use crate::state::log_entries::any_head;
+use crate::state::store_state::Core;
+
+/// Bytes of an input that the system is asked for at a time.
+const FETCH_BYTES: u64 = 1 << 20;
+/// About so many entries share a [`Stretch`]. Their starts fill a cache line.
+const STRETCH_ENTRIES: u64 = 16;
+
+/// Notes that a segment has to be left alone, if that is what an error says.
+pub(super) fn note_damage(error: &Error, segment: SegmentId, damaged: &mut BTreeSet<SegmentId>) {
+    if error.kind() == ErrorKind::Damaged {
+        damaged.insert(segment);
+    }
+}
+
+/// The header of a frame whose entry heads and keys hold.
+pub(super) fn header_at(
+    frames: &mut Frames<MapSource<'_>>,
+    segment: &Segment,
+    offset: u64,
+) -> Result<FrameHeader> {
+    // Check the frame even if it was whole at open, because the copy gets a new checksum.
+    let what = match frames.judge(offset, Depth::Keys).map_err(|e| Error::io("read", &segment.path, &e))? {
+        Verdict::Whole(header) | Verdict::BadPayloads(header, _) => return Ok(header),
+        Verdict::NoFrame => "the header of a frame cannot be read any more",
+        Verdict::BadBody(_) => "the keys of a frame cannot be read any more",
+    };
+    Err(Error::damaged(&segment.path, offset, what))
+}
+
+pub(super) fn frames_of<'a>(core: &Core, segment: &Segment, map: &'a StoreMap) -> Frames<MapSource<'a>> {
+    Frames::up_to(segment, map, core.identity.alignment.bytes(), segment.end())
+}
+
+/// An observer that sees the entries of an input while compaction reads it.
+pub(super) trait Visit {
+    fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout);
+}
+
+/// Nobody else looks.
+pub(super) struct Nobody;
+
+impl Visit for Nobody {
+    fn entry(&mut self, _head: &EntryHead<'_>, _layout: &Layout) {}
+}
+
+/// The inputs of a compaction, by their slots in the segment table, which addresses of entries name.
+pub(super) type Sources = BTreeMap<usize, Source>;
+
+/// Where the entries of an input came from. An entry that was moved before says so itself; of the others the starts are kept,
+/// four bytes for each.
+#[derive(Debug)]
+pub(super) struct Source {
+    pub(super) segment: Arc<Segment>,
+    alignment: u64,
+    /// Starts of entries in units of [`UNIT`], ascending.
+    starts: Vec<u32>,
+    /// The frames that those lie in.
+    commits: Vec<Commit>,
+    /// The segment in equal parts, and one more behind its end. Entries are copied in key order, so a search
+    /// among all starts would miss the cache at most steps.
+    stretches: Vec<Stretch>,
+    /// The base-2 logarithm of the length of a part, in units of [`UNIT`].
+    stretch_log2: u32,
+}
+
+/// How many entries and commits begin before a part of the segment.
+#[derive(Clone, Copy, Debug)]
+struct Stretch {
+    starts: usize,
+    commits: usize,
+}
+
+#[derive(Debug)]
+struct Commit {
+    /// How many starts come before those of its entries.
+    first: u32,
+    number: FrameNumber,
+    sequence: Sequence,
+    time: Timestamp,
+    keeps_lineages: bool,
+}
+
+/// The origin of an entry, which it keeps when compaction moves it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Birth {
+    pub(super) moved: Moved,
+    pub(super) lineage: Lineage,
+}
+
+impl Source {
+    /// Reads a segment, and shows its entries to `visit`.
+    pub(super) fn read(
+        core: &Core,
+        segment: &Arc<Segment>,
+        pace: &Pace<'_>,
+        visit: &mut dyn Visit,
+    ) -> Result<Self> {
+        let map = segment.map()?;
+        let mut frames = frames_of(core, segment, &map);
+        let io = |e| Error::io("read", &segment.path, &e);
+        let too_many = |_| Error::damaged(&segment.path, 0, "it is longer than a segment can be");
+        let (mut starts, mut commits): (Vec<u32>, Vec<Commit>) = (Vec::new(), Vec::new());
+        let (mut offset, mut fetched) = (segment_header::LENGTH, 0);
+        while offset < segment.end() {
+            if offset >= fetched {
+                map.fetch(offset, FETCH_BYTES);
+                fetched = offset + FETCH_BYTES;
+            }
+            let header = header_at(&mut frames, segment, offset)?;
+            let first = u32::try_from(starts.len()).map_err(too_many)?;
+            frames
+                .entries(offset, &header, &mut |head, layout| {
+                    // Offsets in a segment have a place in 32 bits: an address has 28 for them.
+                    if let (None, Ok(start)) = (head.moved, u32::try_from(layout.start / UNIT)) {
+                        starts.push(start);
+                    }
+                    visit.entry(head, layout);
+                })
+                .map_err(io)?;
+            if starts.len() > usize::try_from(first).map_err(|_| core.closed_error())? {
+                let FrameHeader { number, sequence, time, keeps_lineages, .. } = header;
+                commits.push(Commit { first, number, sequence, time, keeps_lineages });
+            }
+            pace.step(header.frame_length())?;
+            offset += header.frame_length();
+        }
+        let alignment = core.identity.alignment.bytes();
+        let units = segment.end() / UNIT;
+        let stretch_log2 = (STRETCH_ENTRIES * units / (starts.len() as u64 + 1)).max(1).ilog2();
+        let mut before = Stretch { starts: 0, commits: 0 };
+        let stretch = |number: u64| {
+            let is_before = |start: &u32| u64::from(*start) < number << stretch_log2;
+            before.starts += starts[before.starts..].iter().take_while(|start| is_before(start)).count();
+            let has_begun = |commit: &&Commit| (commit.first as usize) < before.starts;
+            before.commits += commits[before.commits..].iter().take_while(has_begun).count();
+            before
+        };
+        let stretches = (0..(units >> stretch_log2) + 2).map(stretch).collect();
+        Ok(Self { segment: Arc::clone(segment), alignment, starts, commits, stretches, stretch_log2 })
+    }
+
+    /// The part around `offset`, and the next one.
+    fn stretch_at(&self, offset: u64) -> Option<&[Stretch; 2]> {
+        self.stretches.get(usize::try_from((offset / UNIT) >> self.stretch_log2).ok()?..)?.first_chunk()
+    }
+
+    /// Prefetches the memory that [`Self::birth_of`] searches.
+    pub(super) fn prefetch(&self, offset: u64) {
+        let Some([from, to]) = self.stretch_at(offset) else { return };
+        let starts = &self.starts[from.starts..to.starts];
+        starts.first().into_iter().chain(starts.last()).for_each(prefetch);
+    }
+
+    /// The head of the entry at `address`; `None` if it is damaged.
+    pub(super) fn head_at(&self, address: Address) -> Option<(EntryHead<'_>, Layout)> {
+        any_head(&self.segment, address, self.alignment)
+            .filter(|(_, layout)| layout.end <= self.segment.end())
+    }
+
+    /// The commit of the entry at `offset`.
+    pub(super) fn birth_of(&self, offset: u64, head: &EntryHead<'_>) -> Option<Birth> {
+        let said = |or: Lineage| head.lineage.unwrap_or(or);
+        if let Some(moved) = head.moved {
+            return Some(Birth { moved, lineage: said(Lineage::UNKNOWN) });
+        }
+        let start = u32::try_from(offset / UNIT).ok()?;
+        let [from, to] = self.stretch_at(offset)?;
+        let at = from.starts + self.starts[from.starts..to.starts].binary_search(&start).ok()?;
+        let at = u32::try_from(at).ok()?;
+        let near = &self.commits[from.commits..to.commits];
+        let behind = from.commits + near.partition_point(|commit| commit.first <= at);
+        let commit = self.commits.get(behind.checked_sub(1)?)?;
+        let sequence = rank_in(commit.number, commit.sequence, head.subject);
+        let moved = Moved { sequence, time: Some(commit.time), ordinal: at - commit.first };
+        let is_value = !head.is_tombstone() && !matches!(head.subject, Subject::System(_));
+        let is_first = commit.keeps_lineages && is_value;
+        let silent = if is_first { Lineage::first(commit.sequence) } else { Lineage::UNKNOWN };
+        Some(Birth { moved, lineage: said(silent) })
+    }
+}

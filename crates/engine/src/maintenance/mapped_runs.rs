@@ -1,0 +1,64 @@
+//! Replaces large runs of the ordered index by maps of the checkpoint that holds them too. The store then has
+//! them once, in pages that the system can take back, as it does after an open.
+//!
+//! Invariant: a copy replaces a run only if their records are equal. No compaction runs meanwhile, so they stay
+//! equal.
+
+use std::path::Path;
+use std::sync::{Arc, PoisonError};
+
+use crate::error::Result;
+use crate::format::checkpoint::SectionKind;
+use crate::format::space::Space;
+use crate::index::{Run, RunShape};
+use crate::log::checkpoint::reader::CheckpointFile;
+use crate::state::store_state::Core;
+
+/// The spaces that can be large.
+const SPACES: [(Space, SectionKind); 4] = [
+    (Space::Keys, SectionKind::KeyRun),
+    (Space::Hashes, SectionKind::HashRun),
+    (Space::Named, SectionKind::NamedRun),
+    (Space::NamedHashes, SectionKind::NamedHashRun),
+];
+
+impl Core {
+    /// Maps the runs of the last checkpoint, once. Runs that were merged since stay in memory. A failure only
+    /// costs memory: the statistics report it, and the next call tries again.
+    pub(crate) fn map_runs(&self) {
+        let _compacting = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
+        let path = self.checkpoints.unmapped().filter(|_| self.check_writable().is_ok());
+        let mapped = path.map_or(Ok(()), |path| self.map_runs_of(&path));
+        self.upkeep.note("mapping the checkpoint", mapped.map(|()| self.checkpoints.note_mapped()));
+    }
+
+    fn map_runs_of(&self, path: &Path) -> Result<()> {
+        if !SPACES.iter().any(|(space, _)| self.index.has_runs_to_map(*space)) {
+            return Ok(());
+        }
+        // A damaged checkpoint loses nothing. `verify` reports it, and the next open ignores it.
+        let Some(file) = CheckpointFile::open(&*self.environment.disk, path, self.identity.store_id)? else {
+            return Ok(());
+        };
+        let file = Arc::new(file);
+        for (space, kind) in SPACES {
+            self.index.map_runs(space, runs_of_checkpoint(&file, kind).unwrap_or_default());
+        }
+        Ok(())
+    }
+}
+
+/// The runs of a kind, newest first.
+pub(crate) fn runs_of_checkpoint(file: &Arc<CheckpointFile>, kind: SectionKind) -> Option<Vec<Run>> {
+    let run = |number: usize| {
+        let section = &file.table.sections[number];
+        let [records, arena_bytes, prefix_bytes] = section.shape;
+        let shape = RunShape { records, arena_bytes, prefix_bytes };
+        if shape.bytes() != Some(section.length) {
+            return None;
+        }
+        let rest = file.bytes(number, shape.read_from())?;
+        Run::of_image(shape, file.private(), section.offset, rest)
+    };
+    file.of_kind(kind).map(run).collect()
+}

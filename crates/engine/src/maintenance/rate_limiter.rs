@@ -1,0 +1,144 @@
+//! Limits the speed of background compactions. They work in slices of time, with pauses of the same length,
+//! so that they use at most half a processor. If garbage accumulates faster than that, the pauses are
+//! skipped.
+//!
+//! Invariant: during a pause, no lock is held except that of the compaction.
+
+use std::cell::{Cell, RefCell};
+use std::fmt;
+use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::progress::{Progress, Wait};
+use crate::state::store_state::Core;
+
+/// The length of a slice in nanoseconds.
+const SLICE_NS: u64 = 2_000_000;
+/// A pause is no longer, because a longer slice has mostly waited for the disk.
+const PAUSE_NS_MAX: u64 = 250_000_000;
+/// The clock is read after this many bytes of work, about ten times per slice.
+const LOOK_BYTES: u64 = 16 << 10;
+
+/// Receives the progress, and can stop the work with `Break`.
+type Tell<'a> = dyn FnMut(Progress) -> ControlFlow<()> + 'a;
+
+/// The pace of one compaction.
+pub(crate) struct Pace<'a> {
+    core: &'a Core,
+    /// `None`: no pauses.
+    wait: Option<&'a Wait<'a>>,
+    tell: Option<RefCell<&'a mut Tell<'a>>>,
+    /// Whether pauses are skipped.
+    hurries: Cell<bool>,
+    /// The monotonic time at which the current slice began.
+    since_ns: Cell<u64>,
+    /// Bytes of work since the clock was last read.
+    unseen_bytes: Cell<u64>,
+}
+
+impl fmt::Debug for Pace<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pace").field("waits", &self.wait.is_some()).finish_non_exhaustive()
+    }
+}
+
+impl<'a> Pace<'a> {
+    /// With pauses, if `wait` is given.
+    pub(crate) fn new(core: &'a Core, wait: Option<&'a Wait<'a>>) -> Self {
+        let since_ns = Cell::new(core.environment.clock.monotonic_ns());
+        let (hurries, unseen_bytes) = (Cell::new(false), Cell::new(0));
+        Self { core, wait, tell: None, hurries, since_ns, unseen_bytes }
+    }
+
+    /// Without pauses, for a caller that waits for the result.
+    pub(crate) fn told(core: &'a Core, tell: &'a mut Tell<'a>) -> Self {
+        Self { tell: Some(RefCell::new(tell)), ..Self::new(core, None) }
+    }
+
+    /// Skips the pauses, or stops skipping them.
+    pub(crate) fn hurry(&self, hurries: bool) {
+        self.hurries.set(hurries);
+    }
+
+    /// Must be called often, with the bytes of work since the last call and without any lock but that of the
+    /// compaction. Pauses if it is time to.
+    ///
+    /// # Errors
+    ///
+    /// When the store is being closed, or the progress callback stops the work.
+    pub(crate) fn step(&self, bytes: u64) -> Result<()> {
+        if !self.is_due(bytes) {
+            return Ok(());
+        }
+        if let Some(tell) = &self.tell
+            && (tell.borrow_mut())(self.core.counters.compaction_progress()).is_break()
+        {
+            return Err(Error::new(
+                ErrorKind::Cancelled,
+                "the compaction was cancelled; nothing has changed",
+            ));
+        }
+        if self.core.closing.load(Ordering::Acquire) || !self.pause() {
+            return Err(self.core.closed_error());
+        }
+        Ok(())
+    }
+
+    /// The same at a point where the work can no longer be stopped.
+    pub(crate) fn rest(&self, bytes: u64) {
+        if self.is_due(bytes) && !self.core.closing.load(Ordering::Acquire) {
+            self.pause();
+        }
+    }
+
+    fn is_due(&self, bytes: u64) -> bool {
+        let unseen = self.unseen_bytes.get() + bytes;
+        self.unseen_bytes.set(if unseen < LOOK_BYTES { unseen } else { 0 });
+        unseen >= LOOK_BYTES
+    }
+
+    /// Waits as long as the slice lasted, if it is over. Returns `false` when it is time to stop.
+    fn pause(&self) -> bool {
+        let Some(wait) = self.wait else { return true };
+        let clock = &self.core.environment.clock;
+        let worked = clock.monotonic_ns().saturating_sub(self.since_ns.get());
+        if worked < SLICE_NS {
+            return true;
+        }
+        let goes_on = self.hurries.get() || wait(Duration::from_nanos(worked.min(PAUSE_NS_MAX)));
+        self.since_ns.set(clock.monotonic_ns());
+        goes_on
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use super::{LOOK_BYTES, Pace};
+    use crate::Options;
+    use crate::env::Environment;
+    use crate::env::sim::SimClock;
+
+    #[test]
+    fn a_pause_is_as_long_as_its_slice_unless_that_was_very_long() {
+        let clock = Arc::new(SimClock::new(0));
+        let environment = Environment { clock: clock.clone(), background: false, ..Environment::real() };
+        let store = Options::new().environment(environment).open_in_memory().unwrap();
+        let pauses = RefCell::new(Vec::new());
+        let wait = |time: Duration| {
+            pauses.borrow_mut().push(time.as_millis());
+            true
+        };
+        let pace = Pace::new(store.core(), Some(&wait));
+        for millis in [1, 2, 12_000] {
+            clock.advance(millis * 1_000_000);
+            pace.step(LOOK_BYTES).unwrap();
+        }
+        assert_eq!(*pauses.borrow(), [3, 250]);
+    }
+}

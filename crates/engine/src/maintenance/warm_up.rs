@@ -1,0 +1,143 @@
+//! Background work that spares readers their waits for single pages and their page faults, in a store that
+//! fits into memory. Sealed segments move into huge pages, which make random reads cheaper.
+//!
+//! Invariant: only the speed depends on this module. It reads a byte only after the system has mapped its
+//! page, so a bad block that no reader needs does not end the process.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use super::rate_limiter::Pace;
+use crate::env::{EXTENT_BYTES, Pages, StoreMap, extents};
+use crate::format::segment_header::SegmentKind;
+use crate::log::segment::Segment;
+use crate::log::segment::preload::Preload;
+use crate::numbers::SegmentId;
+use crate::progress::Wait;
+use crate::state::store_state::Core;
+
+/// [`Core::map_written`] returns after this many extents, because compactions wait for it.
+const EXTENTS_MAX: usize = 256;
+
+/// The steps of a preload, the most urgent one first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Load,
+    Verify,
+    Enlarge,
+    /// The segment is not in demand yet.
+    Wait,
+}
+
+/// How far [`Core::map_written`] has come in each segment.
+#[derive(Debug, Default)]
+pub(crate) struct Mapped(BTreeMap<(SegmentId, Pages), u64>);
+
+impl Core {
+    /// The segments whose preload is worth a thread. Readers load a single extent themselves.
+    pub(crate) fn preloadable(&self) -> Vec<SegmentId> {
+        let table = self.segments.now();
+        let long = table.all().filter(|segment| segment.preload().is_some() && segment.end() > EXTENT_BYTES);
+        long.map(|segment| segment.id).collect()
+    }
+
+    /// Preloads each segment when it is in demand. Returns when none is left, or when `park` returns `false`.
+    pub(crate) fn preload(&self, park: &dyn Fn() -> bool, wait: &Wait<'_>) {
+        // Only ids are kept, so that compaction can free the segments.
+        let mut steps: Vec<_> = self.preloadable().into_iter().map(|id| (Step::Wait, id)).collect();
+        self.segments.now().all().filter_map(|segment| segment.preload()).for_each(Preload::expect_helper);
+        loop {
+            for (step, id) in steps.iter_mut().filter(|(step, _)| *step == Step::Wait) {
+                let segment = self.segments.get(*id);
+                if segment.as_deref().and_then(Segment::preload).is_none_or(Preload::is_in_demand) {
+                    *step = Step::Load;
+                }
+            }
+            let Some(next) = steps.iter_mut().min() else { return };
+            match *next {
+                (Step::Wait, _) if park() => {}
+                (Step::Wait, _) => return,
+                (Step::Load, id) => {
+                    self.each_extent(id, |segment, map, extent| {
+                        let untaken = segment.preload().and_then(|preload| preload.take(extent.start));
+                        untaken.into_iter().for_each(|extent| map.load(extent));
+                    });
+                    next.0 = Step::Verify;
+                }
+                (Step::Verify, id) => {
+                    self.each_extent(id, |segment, map, extent| {
+                        if map.map_cached(extent.clone(), Pages::AsCached) {
+                            segment.prove_pages(extent);
+                        }
+                    });
+                    next.0 = Step::Enlarge;
+                }
+                (Step::Enlarge, id) => {
+                    let pace = Pace::new(self, Some(wait));
+                    if self.is_sealed(id) {
+                        self.each_extent(id, |_, map, extent| {
+                            map.map_cached(extent, Pages::Huge);
+                            pace.rest(EXTENT_BYTES);
+                        });
+                    }
+                    steps.retain(|(_, other)| *other != id);
+                }
+            }
+        }
+    }
+
+    /// Stops when the store is closed or compaction has removed the segment.
+    fn each_extent(&self, id: SegmentId, work: impl Fn(&Segment, &StoreMap, Range<u64>)) {
+        let segment = || self.segments.get(id).filter(|_| !self.closing.load(Ordering::Acquire));
+        for extent in extents(segment().map_or(0, |segment| segment.end())) {
+            let Some(segment) = segment() else { return };
+            segment.kept_map().into_iter().for_each(|map| work(&segment, map, extent.clone()));
+        }
+    }
+
+    /// Whether nobody writes to the file of a segment any more. A record log may still write to a linked one.
+    fn is_sealed(&self, id: SegmentId) -> bool {
+        self.segments.get(id).is_some_and(|segment| match segment.kind {
+            SegmentKind::Log => self.segments.now().logs().last().is_some_and(|last| last.id != id),
+            kind => kind == SegmentKind::Compacted,
+        })
+    }
+
+    /// Maps the cached pages of a segment that compaction has just written.
+    pub(crate) fn map_output(&self, segment: &Segment) {
+        if let Some(map) = segment.kept_map().filter(|_| self.segments.now().fits_in_memory()) {
+            for extent in extents(segment.end()) {
+                map.map_cached(extent, Pages::AsCached);
+            }
+        }
+    }
+
+    /// Maps the cached pages of the segments that no checkpoint covered at the open, because a write does not
+    /// map its page. Stops when the writes are no longer few.
+    pub(crate) fn map_written(&self, mapped: &mut Mapped, wait: &Wait<'_>) {
+        let table = self.segments.held();
+        mapped.0.retain(|(id, _), _| self.segments.get(*id).is_some());
+        if !table.fits_in_memory() {
+            return;
+        }
+        let (pace, tail) = (Pace::new(self, Some(wait)), self.published.tail());
+        let mut left = 0..EXTENTS_MAX;
+        // Mapping all pages takes less time than moving a tenth of them, so it comes first.
+        for pages in [Pages::AsCached, Pages::Huge] {
+            for segment in table.all().filter(|segment| !segment.is_covered()) {
+                let is_due = pages == Pages::AsCached || self.is_sealed(segment.id);
+                let Some(map) = segment.kept_map().filter(|_| is_due) else { continue };
+                let start = mapped.0.entry((segment.id, pages)).or_default();
+                while *start + EXTENT_BYTES <= segment.end() {
+                    if left.next().is_none() || !self.is_calm_since(tail) || pace.step(EXTENT_BYTES).is_err()
+                    {
+                        return;
+                    }
+                    map.map_cached(*start..*start + EXTENT_BYTES, pages);
+                    *start += EXTENT_BYTES;
+                }
+            }
+        }
+    }
+}

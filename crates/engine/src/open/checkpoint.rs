@@ -1,0 +1,234 @@
+//! Finds the checkpoint for an open, and builds an index from it.
+//!
+//! Invariant: a checkpoint that is damaged, or does not match the existing segments, is ignored, and the
+//! indexes are built from the log. Nothing on disk is changed here.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::rebuild::IndexBuilder;
+use crate::env::{Disk, Environment, Helpers, Scratch, Slab};
+use crate::error::{Error, Result};
+use crate::format::address::Address;
+use crate::format::catalog::Catalog;
+use crate::format::checkpoint::SectionKind;
+use crate::format::identity::Identity;
+use crate::format::range::RangeId;
+use crate::index::{Crowded, Index, IndexParts, SlotGroups, groups_of};
+use crate::log::checkpoint::covered::{Covered, CoveredParts};
+use crate::log::checkpoint::page_sums::{PAGE, PageSums};
+use crate::log::checkpoint::reader::{CheckpointFile, Chunks};
+use crate::log::recovery::policy::Policy;
+use crate::log::recovery::{Checkpointed, Recovered, recover};
+use crate::log::segment_table::SegmentTable;
+use crate::log::{catalog_file, checkpoint};
+use crate::maintenance::mapped_runs::runs_of_checkpoint;
+use crate::numbers::Sequence;
+use crate::state::log_entries::LogEntries;
+
+/// The facts from the checkpoints of a store.
+#[derive(Debug, Default)]
+pub(super) struct FoundCheckpoint {
+    said: Checkpointed,
+    /// The checkpoint from which to continue.
+    file: Option<Arc<CheckpointFile>>,
+    /// The error of an unreadable checkpoint.
+    pub(super) unread: Option<Error>,
+    helpers: Helpers,
+}
+
+/// The result of reading a store.
+#[derive(Debug)]
+pub(super) struct Read {
+    pub(super) recovered: Recovered,
+    pub(super) segments: Arc<SegmentTable>,
+    pub(super) builder: IndexBuilder,
+    /// The checkpoint that was used, and its index.
+    pub(super) checkpoint: Option<Arc<CheckpointFile>>,
+    pub(super) held: Option<Index<LogEntries>>,
+    /// The range tombstones that hide entries in that index.
+    pub(super) hiding: Vec<RangeId>,
+}
+
+impl FoundCheckpoint {
+    /// Only the mark from the checkpoints, without an index to continue from.
+    pub(super) fn without_index(self) -> Self {
+        let said = Checkpointed { covered: None, ..self.said };
+        Self { said, file: None, ..self }
+    }
+}
+
+/// Finds the checkpoints of the store in `dir`. Unreadable ones are ignored.
+pub(super) fn find(environment: &Environment, dir: &Path, store_id: [u8; 16]) -> Result<FoundCheckpoint> {
+    let disk = &*environment.disk;
+    let mut found = FoundCheckpoint { helpers: environment.helpers(), ..FoundCheckpoint::default() };
+    let listed = checkpoint::reader::list(disk, dir)?;
+    if listed.is_empty() {
+        return Ok(found);
+    }
+    let Some(catalog) = catalog_file::load(disk, dir)?.catalog else { return Ok(found) };
+    for (_, path) in listed {
+        let file = match CheckpointFile::open(disk, &path, store_id) {
+            Ok(Some(file)) => file,
+            Ok(None) => continue,
+            // The log has everything. If the disk keeps failing, reading the log fails too.
+            Err(error) => {
+                found.unread = Some(error);
+                continue;
+            }
+        };
+        found.said.mark = found.said.mark.max(file.head.mark);
+        if found.file.is_none()
+            && let Some(covered) = covered_of(&file, &catalog, found.helpers)
+        {
+            found.said.covered = Some(covered);
+            found.file = Some(Arc::new(file));
+        }
+    }
+    Ok(found)
+}
+
+/// Reads everything that the checkpoint does not cover. Reads the whole log if there is no checkpoint, or no
+/// index can be built from it.
+pub(super) fn recover_from(
+    found: FoundCheckpoint,
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    identity: &Identity,
+    policy: &mut Policy,
+    secret: u64,
+    scratch: &Scratch,
+) -> Result<Read> {
+    let FoundCheckpoint { mut said, file: mut checkpoint, helpers, .. } = found;
+    loop {
+        let mut builder = IndexBuilder::new(secret, scratch);
+        if checkpoint.is_some() {
+            builder = builder.behind_checkpoint();
+        }
+        let mut recovered = recover(disk, dir, identity, policy, &said, &mut builder)?;
+        let segments = Arc::new(SegmentTable::default());
+        let Some(file) = checkpoint else {
+            segments.change(recovered.segments.iter().cloned(), &[]);
+            let hiding = Vec::new();
+            return Ok(Read { recovered, segments, builder, checkpoint: None, held: None, hiding });
+        };
+        segments.go_on_from(file.head.next_slot);
+        // First the segments whose slots are known.
+        recovered.segments.sort_by_key(|segment| segment.known_slot().is_none());
+        segments.change(recovered.segments.iter().cloned(), &[]);
+        let entries = LogEntries::new(Arc::clone(&segments), identity.alignment.bytes(), scratch.clone());
+        if let Some(hiding) = hiding_ranges(&file)
+            && let Some(index) = index_of(&file, secret, entries, helpers)
+        {
+            let held = Some(index);
+            return Ok(Read { recovered, segments, builder, checkpoint: Some(file), held, hiding });
+        }
+        (said.covered, checkpoint) = (None, None);
+    }
+}
+
+/// The covered part of the log, if the checkpoint is valid and matches the catalog.
+fn covered_of(file: &CheckpointFile, catalog: &Catalog, helpers: Helpers) -> Option<Covered> {
+    let head = &file.head;
+    let halves = |kind| file.of_kind(kind).next().map_or(Some(Vec::new()), |section| file.halves(section));
+    // Older checkpoints have no checksums of pages.
+    let (starts, mut sums) = (halves(SectionKind::FrameStarts)?, halves(SectionKind::PageSums)?.into_iter());
+    let mut rest = &starts[..];
+    let mut segments = BTreeMap::new();
+    for covered in &file.table.segments {
+        let count = usize::try_from(covered.starts).ok()?;
+        let (own, behind) = rest.split_at_checked(count)?;
+        rest = behind;
+        let ends = own.last().is_none_or(|last| u64::from(*last) * crate::format::UNIT < covered.end);
+        if !own.is_sorted() || !ends {
+            return None;
+        }
+        let page_sums = PageSums::of(sums.by_ref().take(usize::try_from(covered.end / PAGE).ok()?).collect());
+        segments.insert(covered.id, (covered.clone(), CoveredParts { starts: own.to_vec(), page_sums }));
+    }
+    let covered = Covered {
+        frame: head.frame,
+        sequence: head.sequence,
+        time: head.time,
+        floor: head.floor,
+        epoch: head.epoch,
+        end: head.end,
+        segments,
+    };
+    (rest.is_empty() && covered.fits(catalog) && file.holds(helpers)).then_some(covered)
+}
+
+#[derive(Debug)]
+struct Slots(Chunks);
+
+impl SlotGroups for Slots {
+    fn group(&self, number: u64) -> &[u8] {
+        self.0.get(number).unwrap_or_default()
+    }
+}
+
+/// The range tombstones that hide entries in the index of a checkpoint; `None` if they are unreadable.
+fn hiding_ranges(file: &CheckpointFile) -> Option<Vec<RangeId>> {
+    let Some(section) = file.of_kind(SectionKind::HidingRanges).next() else { return Some(Vec::new()) };
+    let id = |[sequence, number]: [u64; 2]| Some((Sequence(sequence), u32::try_from(number).ok()?));
+    file.pairs(section)?.into_iter().map(id).collect()
+}
+
+/// The index in a checkpoint; `None` if it cannot be built.
+pub(super) fn index_of(
+    file: &Arc<CheckpointFile>,
+    secret: u64,
+    entries: LogEntries,
+    helpers: Helpers,
+) -> Option<Index<LogEntries>> {
+    let head = &file.head;
+    let chunks = file.chunks(SectionKind::Slots)?;
+    if groups_of(head.slots) != Some(chunks.count()) {
+        return None;
+    }
+    let pairs = |kind| match file.of_kind(kind).next() {
+        Some(section) => file.pairs(section),
+        None => Some(Vec::new()),
+    };
+    let crowds = pairs(SectionKind::Crowds)?;
+    let (crowds, []) = crowds.as_chunks::<2>() else { return None };
+    let crowd = |[[hash, address], [sequence, ordinal]]: &[[u64; 2]; 2]| {
+        let rank = (Sequence(*sequence), u32::try_from(*ordinal).ok()?);
+        Some(Crowded { hash: *hash, address: Address::checked(*address)?, rank })
+    };
+    let tombstone = |[hash, address]: [u64; 2]| Some((hash, Address::checked(address)?));
+    let deadlines = match file.of_kind(SectionKind::Deadlines).next() {
+        Some(section) => {
+            let section = &file.table.sections[section];
+            let count = usize::try_from(section.length / 8).ok()?;
+            Slab::<u64>::in_map(file.private(), section.offset, count)?
+        }
+        None => Slab::default(),
+    };
+    let (named_live, named_deadlines) = match file.of_kind(SectionKind::NamedDeadlines).next() {
+        Some(section) => {
+            let [live, _] = *file.pairs(section)?.first()?;
+            let section = &file.table.sections[section];
+            let count = usize::try_from(section.length / 8).ok()?.checked_sub(2)?;
+            (live, Slab::<u64>::in_map(file.private(), section.offset + 16, count)?)
+        }
+        None => (0, Slab::default()),
+    };
+    let parts = IndexParts {
+        slots: head.slots,
+        groups: Arc::new(Slots(chunks)),
+        keys: runs_of_checkpoint(file, SectionKind::KeyRun)?,
+        hashes: runs_of_checkpoint(file, SectionKind::HashRun)?,
+        system: runs_of_checkpoint(file, SectionKind::SystemRun)?,
+        named: runs_of_checkpoint(file, SectionKind::NamedRun)?,
+        named_hashes: runs_of_checkpoint(file, SectionKind::NamedHashRun)?,
+        live: head.live,
+        deadlines,
+        named_live,
+        named_deadlines,
+        crowds: crowds.iter().map(crowd).collect::<Option<_>>()?,
+        tombstones: pairs(SectionKind::Tombstones)?.into_iter().map(tombstone).collect::<Option<_>>()?,
+    };
+    Index::of_parts(secret, entries, parts, helpers)
+}

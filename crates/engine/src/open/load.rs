@@ -1,0 +1,355 @@
+//! The steps of an open: identify the directory, take the lock, read the log, and make it writable.
+//!
+//! Invariant: nothing is created or changed, including the lock file, before the identity was checked.
+//! Nothing else is changed before the log was read and found valid.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use super::checkpoint;
+use super::checkpoint::{FoundCheckpoint, Read};
+use super::end_check::check_end;
+use super::ranges::Ranges;
+use crate::check::inspect::Inspected;
+use crate::check::scrub::Scrub;
+use crate::env::lock::{Mutex, OnceLock};
+use crate::env::{Lock, LockMode, Process, RememberingDisk, Scratch};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::identity::{Identity, LogKind};
+use crate::format::{align_up, names};
+use crate::index::View;
+use crate::log::announce::Announced;
+use crate::log::catalog_file::CatalogFile;
+use crate::log::commit_search::CommitSearch;
+use crate::log::create::{Plan, find_or_create, sync_name};
+use crate::log::directory;
+use crate::log::recovery::policy::Policy;
+use crate::log::recovery::replay_undecided;
+use crate::log::recovery::resume::resume;
+use crate::log::reserve::Reserve;
+use crate::log::segment_table::SegmentTable;
+use crate::log::writer::{PAGE_BYTES, Shared};
+use crate::maintenance::checkpoint::Checkpoints;
+use crate::numbers::{SegmentId, Sequence};
+use crate::options::{Options, Retention};
+use crate::state::background_errors::Upkeep;
+use crate::state::batch_log::BatchLog;
+use crate::state::counters::Counters;
+use crate::state::namespaces::Namespaces;
+use crate::state::pins::Pins;
+use crate::state::published::Published;
+use crate::state::store_state::Core;
+use crate::state::time::StoreTime;
+use crate::state::wakeups::Wakeups;
+use crate::write::queue::Queue;
+use crate::write::settings::RECORDING;
+
+impl Core {
+    /// Opens the store at `path`.
+    pub(crate) fn open(path: &Path, options: &Options, read_only: bool) -> Result<Self> {
+        let may_create = !read_only && options.create;
+        find(path, options, may_create).map_err(with_next_step)?;
+        let (dir, options) = options.hold(path, names::IDENTITY)?;
+        let (options, disk) = (&options, &options.environment.disk);
+        let lock = take_lock(options, &dir, read_only)?;
+        // Read the identity again under the lock, because the previous holder may have announced something.
+        let identity = find(&dir, options, false).map_err(with_next_step)?;
+        let features = identity.features;
+        if !read_only && features.read_only_compatible != 0 {
+            let text = format!(
+                "{} uses features that this program can read and not write (bits {:#x}); open it for reading only",
+                dir.display(),
+                features.read_only_compatible
+            );
+            return Err(Error::new(ErrorKind::NotAStore, text));
+        }
+        if !read_only {
+            sync_name(&**disk, &dir)?;
+        }
+        load(dir, *identity, options, read_only, Policy::Refuse, lock)
+    }
+}
+
+/// Adds advice to an error that reports damage.
+fn with_next_step(error: Error) -> Error {
+    if error.kind() != ErrorKind::Damaged {
+        return error;
+    }
+    let step = "nothing was changed; `pentad verify` lists what is bad, `pentad repair` copies the rest into a new store";
+    Error::new(ErrorKind::Damaged, format!("{error}; {step}"))
+}
+
+fn find(path: &Path, options: &Options, may_create: bool) -> Result<Box<Identity>> {
+    let plan = Plan { kind: LogKind::Commits, alignment: options.alignment };
+    find_or_create(&options.environment, path, plan, may_create)
+}
+
+fn take_lock(options: &Options, dir: &Path, read_only: bool) -> Result<Box<dyn Lock>> {
+    let mode = if read_only { LockMode::Shared } else { LockMode::Exclusive };
+    directory::take_lock(&*options.environment.disk, dir, mode)
+}
+
+fn load(
+    dir: std::path::PathBuf,
+    identity: Identity,
+    options: &Options,
+    read_only: bool,
+    mut policy: Policy,
+    lock: Box<dyn Lock>,
+) -> Result<Core> {
+    let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
+    let mut environment = options.environment.clone();
+    let poisoned = Arc::new(OnceLock::new());
+    environment.disk = Arc::new(RememberingDisk::new(environment.disk, Arc::clone(&poisoned)));
+    let secret = u64::from_le_bytes(identity.secret[..8].try_into().expect("eight of sixteen bytes"));
+    let mut found = match policy {
+        Policy::Refuse => {
+            let found = checkpoint::find(&environment, &dir, identity.store_id)?;
+            if options.whole_history { found.without_index() } else { found }
+        }
+        Policy::Skip(_) => FoundCheckpoint::default(),
+    };
+    let scratch = scratch_of(options, &dir, read_only);
+    let unread = found.unread.take();
+    let read =
+        checkpoint::recover_from(found, &environment.disk, &dir, &identity, &mut policy, secret, &scratch)
+            .map_err(with_next_step)?;
+    let Read { recovered, segments, mut builder, checkpoint, held, hiding } = read;
+    let mut ranges = Ranges::of_checkpoint(&dir, &identity, held.as_ref(), &hiding, policy.skips())
+        .map_err(with_next_step)?;
+    if !policy.skips() {
+        check_end(&dir, &identity, &recovered, read_only).map_err(with_next_step)?;
+    }
+    let catalog =
+        Arc::new(CatalogFile::new(Arc::clone(&environment.disk), dir.clone(), recovered.catalog.clone()));
+
+    let segment_bytes = align_up(options.segment_bytes, PAGE_BYTES);
+    let reserve = Arc::new(Reserve::find(&environment.disk, &dir, segment_bytes, &segments));
+    let torn_bytes = recovered.active.as_ref().map_or(0, |active| active.torn_bytes);
+    let mut state = recovered.state;
+    let history = recovered.catalog.history;
+    let (shared, writer, tail) = if read_only {
+        let tail = match &recovered.active {
+            Some(active) => {
+                replay_undecided(active, &identity, &mut state, &mut policy, &mut builder)?;
+                active.segment.log_offset(active.end)
+            }
+            None => {
+                let framed = segments.all().into_iter().filter(|segment| segment.kind.has_frames());
+                framed.map(|segment| segment.log_offset(segment.end())).max().unwrap_or_default()
+            }
+        };
+        (None, None, tail)
+    } else {
+        let shared = Shared {
+            environment: environment.clone(),
+            dir: dir.clone(),
+            identity,
+            catalog: Arc::clone(&catalog),
+            segments: Arc::clone(&segments),
+            next_segment: Arc::new(AtomicU64::new(0)),
+            reserve: Arc::clone(&reserve),
+        };
+        let writer = resume(shared.clone(), recovered, &mut builder)?;
+        state = writer.state;
+        let tail = writer.tail();
+        // The open may have survived a failed sync. It is better to report that now than at the first commit.
+        if let Some(error) = poisoned.get() {
+            return Err(error.clone());
+        }
+        (Some(shared), Some(writer), tail)
+    };
+    if policy.skips() {
+        // Moved entries can be newer than everything that is left of the log, and every view must include
+        // them.
+        let newest = segments.all().iter().map(|segment| segment.last_sequence()).max().unwrap_or(0);
+        state.last_sequence = state.last_sequence.max(Sequence(newest));
+        state.floor = state.last_sequence.next();
+    }
+    segments.now().assign_linked();
+    let time = StoreTime::new(Arc::clone(&environment.clock), state.time);
+    let batches = batches_of(&segments, state.floor.max(Sequence(1)), state.last_sequence.next());
+    if let Some(Retention::Commits(count)) = options.retention {
+        batches.keep_newest(count);
+    }
+    // The index of a checkpoint knows only the state at that moment, without the dead versions before it.
+    let is_whole = held.is_none() && history.0 > 0 && !policy.skips();
+    let keeps_history = is_whole && options.history_bytes != Some(0);
+    let begin =
+        if keeps_history { history.max(batches.oldest_or_next()) } else { state.last_sequence.next() };
+    // The versions that the first commit of the history replaced belong to the history.
+    let oldest = Sequence(begin.0 - 1);
+    // At the recorded time. Entries that have expired since are handled below.
+    let now = View { sequence: state.last_sequence, tail, time: state.time };
+    // The index reads single entries. The pages around them are worth reading only if they stay in memory.
+    let fits_in_memory = segments.now().fits_in_memory();
+    if !fits_in_memory {
+        segments.now().all().for_each(|segment| segment.read_here_and_there());
+    }
+    if let Some(index) = &held {
+        ranges.restore(index, &segments)?;
+    }
+    let index = builder.finish(held, (oldest, now), &segments, identity.alignment.bytes());
+    index.resume_after(state.last_sequence);
+    let standing_ranges = ranges.recall(&dir, &index, &segments, state.last_sequence)?;
+    let announced = Announced::by(&identity, &catalog);
+    let counters = Counters::default();
+    counters.torn_bytes.store(torn_bytes, std::sync::atomic::Ordering::Relaxed);
+    counters.opened(tail);
+    let mut core = Core {
+        environment,
+        dir,
+        identity,
+        announced,
+        namespaces: Namespaces::default(),
+        standing_ranges,
+        options: options.clone(),
+        read_only,
+        skipped: policy.into_skipped(),
+        catalog,
+        segments: Arc::clone(&segments),
+        reserve,
+        shared,
+        index,
+        scratch,
+        batches,
+        // `load_settings` decides these four.
+        retention: Mutex::new(Retention::All),
+        history_bytes: None,
+        settings: Mutex::default(),
+        clock_offset: Mutex::default(),
+        time,
+        published: Published::new(state.last_sequence, tail),
+        pins: Pins::new(begin),
+        wakeups: Wakeups::default(),
+        queue: Queue::new(options.queue_bytes_max),
+        writer: Mutex::new(writer),
+        poisoned,
+        closing: AtomicBool::new(false),
+        closed: AtomicBool::new(false),
+        release_is_due: AtomicBool::new(false),
+        lock: Mutex::new(Some(lock)),
+        process,
+        expiry_seen: AtomicBool::new(false),
+        counters,
+        upkeep: Upkeep::default(),
+        scrub: Scrub::default(),
+        compacting: Mutex::default(),
+        checkpoints: Checkpoints::new(checkpoint.as_deref(), unread, &segments),
+    };
+    if fits_in_memory {
+        for segment in core.segments.now().all() {
+            segment.read_here_and_there();
+            segment.allow_preload();
+        }
+    }
+    if !read_only {
+        core.remove_checkpoints(checkpoint.as_ref().map(|file| &file.path))?;
+    }
+    core.load_namespaces()?;
+    core.load_settings();
+    if read_only {
+        // A reader frees nothing, and a short-lived one should not wait until all expired entries have been
+        // counted.
+        core.retain(tail);
+        return Ok(core);
+    }
+    core.note_expiries();
+    core.retain(tail);
+    core.index.collect(core.horizon(), &mut |version| core.count_dead(version));
+    // A full disk must not prevent an open, so the maintenance tries again.
+    match core.record_settings() {
+        Err(error) if error.kind() != ErrorKind::DiskFull => return Err(error),
+        recorded => core.upkeep.note(RECORDING, recorded),
+    }
+    Ok(core)
+}
+
+/// The home of long arrays. A reader creates no files unless the options ask for a limit.
+fn scratch_of(options: &Options, dir: &Path, read_only: bool) -> Scratch {
+    if read_only && options.index_memory_bytes.is_none() {
+        return Scratch::default();
+    }
+    let least = (options.segment_bytes / 64).min(1 << 20);
+    Scratch::new(Arc::clone(&options.environment.disk), dir.to_owned(), options.index_memory_bytes, least)
+}
+
+/// The commits from `floor` up to `next` that the log contains.
+fn batches_of(segments: &SegmentTable, floor: Sequence, next: Sequence) -> BatchLog {
+    if floor >= next {
+        return BatchLog::new(floor, next);
+    }
+    // If that header is unreadable, the recorded floor applies, and reading the commit reports the damage.
+    let first = CommitSearch::new(segments.held()).next_from(SegmentId(0), 0);
+    let first = first.map_or(floor, |place| place.map_or(next, |place| place.header.sequence));
+    BatchLog::new(floor.max(first), next)
+}
+
+impl Core {
+    /// Opens the store at `path` for reading, whatever is missing.
+    pub(crate) fn open_damaged(path: &Path, options: &Options) -> Result<Self> {
+        let Inspected { dir, options, identity, policy, lock } = Inspected::at(path, options)?;
+        load(dir, identity, &options, true, policy, lock)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use crate::env::Environment;
+    use crate::env::sim::{SimClock, SimDisk, SimRandom};
+    use crate::error::ErrorKind;
+    use crate::log::catalog_file;
+    use crate::options::Options;
+
+    fn options(disk: &SimDisk) -> Options {
+        let environment = Environment {
+            disk: Arc::new(disk.clone()),
+            clock: Arc::new(SimClock::new(1)),
+            random: Arc::new(SimRandom::new(1)),
+            background: false,
+        };
+        Options::new().segment_bytes(4096).environment(environment)
+    }
+
+    #[test]
+    fn f14_a_store_that_was_opened_as_often_as_can_be_counted_is_refused_as_that() {
+        let disk = SimDisk::new(1);
+        let options = options(&disk);
+        options.open("/store").unwrap().close().unwrap();
+        let mut catalog = catalog_file::load(&disk, Path::new("/store")).unwrap().catalog.unwrap();
+        catalog.generation += 1;
+        catalog.epoch = u32::MAX;
+        catalog_file::replace(&disk, Path::new("/store"), &catalog).unwrap();
+        let error = options.open("/store").unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::LimitExceeded, "{error}");
+        assert!(error.to_string().contains("/store was opened for writing 2^32 times"), "{error}");
+        options.open_read_only("/store").unwrap();
+    }
+
+    #[test]
+    fn the_reserve_counts_as_disk_in_a_store_open_for_writing_and_for_reading() {
+        let disk = SimDisk::new(1);
+        let options = options(&disk);
+        let store = options.open("/store").unwrap();
+        store.put("key", "value").unwrap();
+        store.compact().unwrap();
+        let held = disk.image()[Path::new("/store/reserve")].len() as u64;
+        let counted = |store: &crate::Store| {
+            let stats = store.stats();
+            assert_eq!((stats.reserve_bytes, stats.disk_bytes), (held, store.disk_bytes()));
+            stats.disk_bytes
+        };
+        assert!(held > 0 && counted(&store) > held);
+        store.close().unwrap();
+        let files: u64 = disk.image().values().map(|bytes| bytes.len() as u64).sum();
+        assert_eq!(
+            counted(&options.open_read_only("/store").unwrap()),
+            files,
+            "all that a closed store takes"
+        );
+    }
+}

@@ -1,0 +1,133 @@
+//! Builds the indexes at open, from the whole log or from a checkpoint and the frames after it.
+
+use std::sync::Arc;
+
+use super::tail::Tail;
+use crate::env::Scratch;
+use crate::format::address::Address;
+use crate::format::entry::{EntryHead, Layout, Place};
+use crate::format::frame::{FrameHeader, rank_in};
+use crate::index::{Index, Met, MetEntries, Name, Spelled, VersionKind, View};
+use crate::log::checkpoint::page_sums::PAGE;
+use crate::log::recovery::Replay;
+use crate::log::segment::Segment;
+use crate::log::segment_table::SegmentTable;
+use crate::numbers::{FrameNumber, SegmentId, Sequence};
+use crate::state::log_entries::LogEntries;
+
+/// Collects the replayed frames and entries.
+#[derive(Debug)]
+pub(crate) struct IndexBuilder {
+    secret: u64,
+    scratch: Scratch,
+    /// The entries. The slots in their addresses are positions in `segments`.
+    met: MetEntries,
+    segments: Vec<SegmentId>,
+    /// The number and the sequence of the current frame.
+    number: FrameNumber,
+    sequence: Sequence,
+    /// How many of its entries have been replayed.
+    entries: u32,
+    /// The entries after the checkpoint on which the index will be based.
+    tail: Option<Tail>,
+}
+
+impl IndexBuilder {
+    pub(crate) fn new(secret: u64, scratch: &Scratch) -> Self {
+        Self {
+            secret,
+            scratch: scratch.clone(),
+            met: MetEntries::new(scratch),
+            segments: Vec::new(),
+            number: FrameNumber(0),
+            sequence: Sequence(0),
+            entries: 0,
+            tail: None,
+        }
+    }
+
+    /// The same for frames after a checkpoint, whose index has everything before them.
+    pub(crate) fn behind_checkpoint(self) -> Self {
+        Self { tail: Some(Tail::new(&self.scratch)), ..self }
+    }
+
+    /// Builds the indexes as of `now`. Without `held`, they serve views at the commit `oldest` and later.
+    /// With `held`, the index of a checkpoint, they continue it and serve only the view `now`. Also counts
+    /// the live bytes of each segment.
+    pub(crate) fn finish(
+        self,
+        held: Option<Index<LogEntries>>,
+        (oldest, now): (Sequence, View),
+        segments: &Arc<SegmentTable>,
+        alignment: u64,
+    ) -> Index<LogEntries> {
+        if let (Some(index), Some(tail)) = (held, &self.tail) {
+            tail.apply(&index, segments, now);
+            return index;
+        }
+        // Entries of a segment that recovery has replaced were replayed again from the new one.
+        let slots: Vec<Option<u32>> =
+            self.segments.iter().map(|id| segments.get(*id).map(|segment| segment.slot())).collect();
+        let readdress = |met: Address| Some(Address::at(slots[met.slot()]?, met.offset()));
+        let table = segments.now();
+        let entries = LogEntries::new(Arc::clone(segments), alignment, self.scratch);
+        Index::rebuild(self.secret, entries, (self.met, readdress), (oldest, now.time), &mut |version| {
+            if let Some(segment) = table.in_slot(version.address.slot()) {
+                segment.count_live(version.bytes.cast_signed());
+            }
+        })
+    }
+
+    /// The position of a segment in `segments`. The replay shows one segment after the other.
+    fn place_of(&mut self, segment: SegmentId) -> u32 {
+        if self.segments.last() != Some(&segment) {
+            self.segments.push(segment);
+        }
+        u32::try_from(self.segments.len() - 1).expect("a store has at most 2^20 segments")
+    }
+}
+
+impl Replay for IndexBuilder {
+    fn frame(&mut self, segment: &Arc<Segment>, offset: u64, header: &FrameHeader) {
+        (self.number, self.sequence) = (header.number, header.sequence);
+        self.entries = 0;
+        segment.frame_starts().note(offset);
+        // The open has not read the pages of long values.
+        if header.body_length <= u64::from(header.entries.max(1)) * PAGE
+            && let Some(frame) = segment.kept_map().and_then(|map| map.slice(offset, header.frame_length()))
+        {
+            segment.page_sums().append(offset, frame);
+        }
+    }
+
+    fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {
+        let mut spelled = Spelled::default();
+        let (space, key) = Name::spell(head.subject, &mut spelled);
+        match head.place {
+            Place::External { segment: stream, .. } => segment.refer(stream),
+            Place::Linked(place) => {
+                segment.refer(place.segment);
+                segment.raise_linked_end(place.end());
+            }
+            Place::None | Place::Inline { .. } | Place::Compressed { .. } => {}
+        }
+        let rank = rank_in(self.number, self.sequence, head.subject);
+        let (sequence, ordinal) =
+            head.moved.map_or((rank, self.entries), |moved| (moved.sequence, moved.ordinal));
+        self.entries += 1;
+        if head.moved.is_some() && head.is_tombstone() {
+            segment.count_hiding(layout.end - layout.start);
+        }
+        if space.is_versioned() {
+            segment.raise_last_sequence(sequence.0);
+        }
+        if let Some(tail) = &mut self.tail {
+            let ordinal = self.entries - 1;
+            tail.push(segment, (head, layout), (space, key, space.hash(key)), (sequence, ordinal));
+            return;
+        }
+        let address = Address::at(self.place_of(segment.id), layout.start);
+        let (bytes, kind) = (head.disk_bytes(layout), VersionKind::of(head));
+        self.met.push(space, key, Met { address, sequence, ordinal, bytes, kind });
+    }
+}

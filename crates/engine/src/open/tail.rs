@@ -1,0 +1,152 @@
+//! Collects the entries after a checkpoint at open, and applies them to the index of the checkpoint.
+//!
+//! Invariant: entries are applied in the order of the log, in few changes, so the cost is that of sorting
+//! them. Nobody has a view yet, so replaced versions are dropped at once.
+
+use std::sync::Arc;
+
+use crate::env::{Growing, Scratch};
+use crate::format::address::Address;
+use crate::format::entry::{EntryHead, Layout};
+use crate::format::space::Space;
+use crate::index::{Born, Change, Extent, Index, Name, Version, VersionKind, View};
+use crate::log::segment::Segment;
+use crate::log::segment_table::SegmentTable;
+use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
+use crate::state::log_entries::LogEntries;
+
+/// So few entries are one change, however little memory is left.
+const SLICE_MIN: usize = 8;
+/// About the memory that an entry takes while its change is applied.
+const CHANGE_BYTES: u64 = 288;
+
+/// The entries after a checkpoint.
+#[derive(Debug)]
+pub(super) struct Tail {
+    entries: Growing<TailEntry>,
+    /// The concatenated keys.
+    keys: Growing<u8>,
+    scratch: Scratch,
+}
+
+/// An entry as plain numbers, which a file can hold.
+#[derive(Clone, Copy, Debug, bytemuck::Pod, bytemuck::Zeroable)]
+#[repr(C)]
+struct TailEntry {
+    segment: u64,
+    offset: u64,
+    born: u64,
+    bytes: u64,
+    deadline: u64,
+    hash: u64,
+    sequence: u64,
+    key_length: u64,
+    ordinal: u32,
+    /// The position in [`Space::ALL`].
+    space: u16,
+    is_tombstone: u8,
+    has_deadline: u8,
+}
+
+impl TailEntry {
+    fn kind(&self) -> VersionKind {
+        let deadline = (self.has_deadline == 1).then_some(Timestamp(self.deadline));
+        if self.is_tombstone == 1 { VersionKind::Tombstone } else { VersionKind::Value { deadline } }
+    }
+}
+
+impl Tail {
+    pub(super) fn new(scratch: &Scratch) -> Self {
+        Self { entries: Growing::new(scratch), keys: Growing::new(scratch), scratch: scratch.clone() }
+    }
+
+    /// Adds an entry. Must be called in the order of the log.
+    pub(super) fn push(
+        &mut self,
+        segment: &Segment,
+        (head, layout): (&EntryHead<'_>, &Layout),
+        (space, key, hash): (Space, &[u8], u64),
+        (sequence, ordinal): (Sequence, u32),
+    ) {
+        self.keys.extend_from_slice(key);
+        self.entries.push(TailEntry {
+            segment: segment.id.0,
+            offset: layout.start,
+            born: segment.log_offset(layout.start).0,
+            bytes: head.disk_bytes(layout),
+            deadline: head.deadline.unwrap_or_default().0,
+            hash,
+            sequence: sequence.0,
+            key_length: key.len() as u64,
+            ordinal,
+            space: space as u16,
+            is_tombstone: head.is_tombstone().into(),
+            has_deadline: head.deadline.is_some().into(),
+        });
+    }
+
+    /// Applies all entries to the index, of which nobody has a view yet. Also counts the live bytes of each
+    /// segment.
+    pub(super) fn apply(&self, index: &Index<LogEntries>, segments: &SegmentTable, now: View) {
+        index.expect_changes(self.entries.len());
+        let mut slice = self.entries.len();
+        while slice > SLICE_MIN && !self.scratch.has_memory_for(slice as u64 * CHANGE_BYTES) {
+            slice = slice.div_ceil(2);
+        }
+        let (mut entries, mut keys) = (&self.entries[..], &self.keys[..]);
+        loop {
+            let (next, rest) = entries.split_at(slice.min(entries.len()));
+            Self::apply_slice(next, &mut keys, index, segments, now);
+            entries = rest;
+            if entries.is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Applies entries as one change, and takes their keys from the beginning of `keys`.
+    fn apply_slice(
+        entries: &[TailEntry],
+        keys: &mut &[u8],
+        index: &Index<LogEntries>,
+        segments: &SegmentTable,
+        now: View,
+    ) {
+        let mut changes: Vec<Change<'_>> = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let (key, rest) = keys.split_at(usize::try_from(entry.key_length).expect("it was in memory"));
+            *keys = rest;
+            // Entries of a segment that recovery has replaced were replayed again from the new one.
+            let Some(segment): Option<Arc<Segment>> = segments.get(SegmentId(entry.segment)) else {
+                continue;
+            };
+            segment.count_live(entry.bytes.cast_signed());
+            let version = Version {
+                address: Address::at(segment.slot(), entry.offset),
+                bytes: entry.bytes,
+                kind: entry.kind(),
+                born: Born::At(LogOffset(entry.born)),
+            };
+            let space = Space::ALL[usize::from(entry.space)];
+            let rank = (Sequence(entry.sequence), entry.ordinal);
+            changes.push(Change { space, key, hash: entry.hash, version, rank, before: None });
+        }
+        // These lookups overlap their reads of the replaced versions. Those of `apply` would wait for each.
+        let names: Vec<_> =
+            changes.iter().map(|&Change { space, key, hash, .. }| Name { space, key, hash }).collect();
+        let replaced = index.resolve(&names);
+        for (change, replaced) in changes.iter_mut().zip(&replaced) {
+            change.before = replaced.as_ref().map(|replaced| &replaced.version);
+        }
+        let table = segments.now();
+        let mut dropped = |version: &Extent| {
+            if let Some(segment) = table.in_slot(version.address.slot()) {
+                segment.count_live(-version.bytes.cast_signed());
+            }
+        };
+        if !changes.is_empty() {
+            index.apply(&changes, now, &mut dropped);
+        }
+        index.collect(now, &mut dropped);
+    }
+}

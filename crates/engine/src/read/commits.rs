@@ -1,0 +1,191 @@
+//! Reads retained commits: one by its sequence, or all in order.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::deleted_keys::Lists;
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::keyspace::Keyspace;
+use crate::log::commit_search::CommitPlace;
+use crate::log::scan::Frames;
+use crate::log::segment::Segment;
+use crate::numbers::{SegmentId, Sequence, Timestamp};
+use crate::state::store_state::Core;
+use crate::value::Value;
+
+/// A retained commit.
+#[derive(Clone, Debug)]
+pub struct CommitRecord {
+    /// The sequence of the commit.
+    pub sequence: Sequence,
+    /// The store time of the commit.
+    pub time: Timestamp,
+    /// Its changes to keys of the requested keyspace, in the caller's order; `None` for a delete. Without
+    /// hash-only entries.
+    pub changes: Vec<(Bytes, Option<Value>)>,
+}
+
+impl Core {
+    /// Reads a retained commit, without the keys that range tombstones deleted. `None` if it is not retained
+    /// or does not exist yet.
+    pub(crate) fn commit_record(
+        &self,
+        keyspace: Keyspace,
+        sequence: Sequence,
+    ) -> Result<Option<CommitRecord>> {
+        Ok(self.commit_record_near((keyspace, false), sequence, None)?.map(|(record, _)| record))
+    }
+
+    /// The same with a hint: `near` is the end of the previous commit. Also returns the end of this one. `of`
+    /// is a keyspace, and whether to include the keys that range tombstones deleted.
+    fn commit_record_near(
+        &self,
+        of: (Keyspace, bool),
+        sequence: Sequence,
+        near: Option<(SegmentId, u64)>,
+    ) -> Result<Option<(CommitRecord, (SegmentId, u64))>> {
+        self.check_open()?;
+        if sequence > self.published.sequence() {
+            return Ok(None);
+        }
+        let Some(place) = self.find_commit(sequence, near)? else { return Ok(None) };
+        let Some(segment) = self.segments.get(place.segment) else {
+            // The commit was dropped and compacted since it was found.
+            return Ok(None);
+        };
+        let record = self.read_retained(of, &segment, &place)?;
+        Ok(record.map(|record| (record, (place.segment, place.end()))))
+    }
+
+    /// Reads a commit from its segment; `None` if it was dropped and compacted meanwhile.
+    fn read_retained(
+        &self,
+        of: (Keyspace, bool),
+        segment: &Arc<Segment>,
+        place: &CommitPlace,
+    ) -> Result<Option<CommitRecord>> {
+        match self.read_commit(of, segment, place) {
+            // A stream segment is removed together with the last segment that refers to it.
+            Err(_) if self.segments.get(segment.id).is_none() => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    fn read_commit(
+        &self,
+        (keyspace, with_deletes): (Keyspace, bool),
+        segment: &Arc<Segment>,
+        place: &CommitPlace,
+    ) -> Result<CommitRecord> {
+        let map = segment.map()?;
+        let end = segment.end();
+        let mut frames = Frames::up_to(segment, &map, self.identity.alignment.bytes(), end);
+        place.check(segment, self.identity.alignment.bytes())?;
+        let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), Lists::default());
+        frames
+            .entries(place.offset, &place.header, &mut |head, layout| {
+                let number = lists.note(head, layout);
+                if let Some(key) = head.subject.key_in(keyspace) {
+                    let live = (!head.is_tombstone()).then_some(layout.start);
+                    found.push((Bytes::copy_from_slice(key), live));
+                    numbers.push(number);
+                }
+            })
+            .map_err(|e| Error::io("read", &segment.path, &e))?;
+        let of = (self, segment, keyspace);
+        lists.add_to(of, &mut found, &numbers, &(0..usize::MAX), |_| with_deletes, |key| (key, None))?;
+        let changes = found
+            .into_iter()
+            .map(|(key, at)| {
+                let value = at
+                    .map(|at| {
+                        let subject = keyspace.keys().draft_subject(&keyspace.full(&key));
+                        self.payload_in(segment, at, &subject)?.value()
+                    })
+                    .transpose()?;
+                Ok((key, value))
+            })
+            .collect::<Result<_>>()?;
+        Ok(CommitRecord { sequence: place.header.sequence, time: place.header.time, changes })
+    }
+}
+
+/// Retained commits in order; see [`Store::commits`](crate::Store::commits).
+#[derive(Debug)]
+pub struct Commits {
+    core: Arc<Core>,
+    keyspace: Keyspace,
+    next: Sequence,
+    last: Sequence,
+    /// The end of the last commit.
+    near: Option<(SegmentId, u64)>,
+}
+
+impl Commits {
+    pub(crate) fn new(core: Arc<Core>, keyspace: Keyspace, next: Sequence, last: Sequence) -> Self {
+        Self { core, keyspace, next, last, near: None }
+    }
+}
+
+impl Iterator for Commits {
+    type Item = Result<CommitRecord>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.next > self.last {
+            return None;
+        }
+        let sequence = self.next;
+        self.next = sequence.next();
+        Some(self.core.commit_record_near((self.keyspace, true), sequence, self.near.take()).and_then(
+            |found| {
+                let (record, near) = found.ok_or_else(|| {
+                    let oldest = self.core.batches.oldest_or_next();
+                    Error::new(
+                        ErrorKind::NotRetained,
+                        format!("commit {sequence} was pruned; the oldest is {oldest}"),
+                    )
+                })?;
+                self.near = Some(near);
+                Ok(record)
+            },
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use crate::numbers::Sequence;
+    use crate::options::{Options, Retention};
+
+    /// A reader has found the frame of a commit with a stream. Then the commit is pruned, and compaction removes
+    /// the frame and the stream. The reader once reported a damaged store instead of a missing commit.
+    #[test]
+    fn f12_a_commit_that_is_given_up_while_it_is_read_is_not_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options::new().retention(Retention::All).auto_compact(false);
+        let store = options.open(dir.path().join("store")).unwrap();
+        let mut stream = store.stream().unwrap();
+        stream.write_all(b"streamed").unwrap();
+        store.put("key", stream.finish().unwrap()).unwrap();
+        store.delete("key").unwrap();
+        let core = store.core();
+        let place = core.find_commit(Sequence(1), None).unwrap().unwrap();
+        let segment = core.segments.get(place.segment).unwrap();
+        assert!(
+            core.read_retained((crate::format::keyspace::Keyspace::OWN, true), &segment, &place)
+                .unwrap()
+                .is_some()
+        );
+        store.prune(Sequence(3)).unwrap();
+        store.compact().unwrap();
+        assert!(
+            core.read_retained((crate::format::keyspace::Keyspace::OWN, true), &segment, &place)
+                .unwrap()
+                .is_none()
+        );
+        assert!(core.find_commit(Sequence(1), None).unwrap().is_none());
+    }
+}

@@ -1,0 +1,93 @@
+//! Reads the keys that a commit deleted with range tombstones, for the batch log and for watches.
+//!
+//! Invariant: the deletes appear among the other changes of the commit in the caller's order.
+
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::error::{Error, Result};
+use crate::format::entry::{EntryHead, Layout, Subject};
+use crate::format::keyspace::Keyspace;
+use crate::format::range::{DELETED_KEYS, DeletedKeys};
+use crate::log::frame_writer::DraftSubject;
+use crate::log::payload::PayloadRef;
+use crate::log::segment::Segment;
+use crate::options::VerifyReads;
+use crate::state::store_state::Core;
+
+/// The lists of deleted keys among the entries of a frame.
+#[derive(Debug, Default)]
+pub(crate) struct Lists {
+    /// The number of entries so far.
+    entries: u32,
+    /// The offsets of the lists.
+    places: Vec<u64>,
+}
+
+impl Lists {
+    /// Processes the next entry of the frame. Returns its number in the frame.
+    pub(crate) fn note(&mut self, head: &EntryHead<'_>, layout: &Layout) -> u32 {
+        if head.subject == Subject::System(DELETED_KEYS) && !head.is_tombstone() {
+            self.places.push(layout.start);
+        }
+        self.entries += 1;
+        self.entries - 1
+    }
+
+    /// Adds deleted keys to the other changes of a frame: those of a keyspace that `is_wanted` accepts,
+    /// converted by `of`. `numbers` has the entry number of each other change. Keeps only the changes in
+    /// `window`, and returns whether there are more after it.
+    pub(crate) fn add_to<T>(
+        &self,
+        (core, segment, keyspace): (&Core, &Arc<Segment>, Keyspace),
+        changes: &mut Vec<T>,
+        numbers: &[u32],
+        window: &Range<usize>,
+        is_wanted: impl Fn(&[u8]) -> bool,
+        of: impl Fn(Bytes) -> T,
+    ) -> Result<bool> {
+        if self.places.is_empty() {
+            return Ok(false);
+        }
+        let mut others = std::mem::take(changes).into_iter().zip(numbers).peekable();
+        let mut at = 0;
+        // Changes outside the window are not converted.
+        let mut is_next = || {
+            at += 1;
+            window.contains(&(at - 1))
+        };
+        for &place in &self.places {
+            let subject = DraftSubject::System(Bytes::from_static(DELETED_KEYS));
+            let payload = core.payload_in(segment, place, &subject)?;
+            let value = PayloadRef { policy: VerifyReads::Always, ..payload }.value()?;
+            let strange = || {
+                let text = "the list of the keys that a commit deleted is not what was written";
+                Error::damaged(&segment.path, place, text)
+            };
+            let list = DeletedKeys::new(&value).ok_or_else(strange)?;
+            while let Some((change, _)) = others.next_if(|(_, number)| **number < list.position) {
+                if is_next() {
+                    changes.push(change);
+                }
+            }
+            if list.namespace != keyspace.number() {
+                continue;
+            }
+            let visit = |key: &[u8]| {
+                if is_wanted(key) && is_next() {
+                    changes.push(of(Bytes::copy_from_slice(key)));
+                }
+                ControlFlow::Continue(())
+            };
+            list.each(visit).ok_or_else(strange)?;
+        }
+        for (change, _) in others {
+            if is_next() {
+                changes.push(change);
+            }
+        }
+        Ok(at > window.end)
+    }
+}

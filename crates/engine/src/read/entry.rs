@@ -1,0 +1,261 @@
+//! Leads from a version in the index to its entry in the log.
+
+use std::sync::Arc;
+
+use crate::env::StoreMap;
+use crate::env::lock::OnceLock;
+use crate::error::{Error, Result, escape_key};
+use crate::format::entry::{EntryHead, Layout, LinkedPlace, Place, Subject};
+use crate::format::keyspace::Keyspace;
+use crate::format::segment_header::SegmentKind;
+use crate::format::{CHUNKED_ABOVE, segment_header};
+use crate::index::Version;
+use crate::log::frame_of::{sequence_around, sequence_at};
+use crate::log::frame_writer::{DraftSubject, DraftValue, PayloadBytes};
+use crate::log::payload::{Form, PayloadRef};
+use crate::log::segment::Segment;
+use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
+use crate::state::store_state::Core;
+
+/// The metadata of an entry, without its value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EntryInfo {
+    /// The commit that wrote it.
+    pub sequence: Sequence,
+    /// The commit that created the key, which was absent before: never written, deleted or expired. `None` if
+    /// this is unknown, because a version of Pentad with format 1 wrote the key since.
+    pub created: Option<Sequence>,
+    /// The number of versions of the key since then, this one included; `None` as above. Saturates at
+    /// 4,294,967,295.
+    pub versions: Option<u32>,
+    /// The XXH3-64 hash of its key.
+    pub key_hash: u64,
+    /// The position of the entry in the log. Compaction changes it.
+    pub log_offset: LogOffset,
+    /// CRC-32 of the value, little-endian.
+    pub checksum: [u8; 4],
+    /// Length of the value in bytes.
+    pub length: u64,
+    /// When the entry expires, if it has a deadline.
+    pub deadline: Option<Timestamp>,
+}
+
+fn name_of(subject: &DraftSubject) -> Vec<u8> {
+    match subject {
+        DraftSubject::Key(key) => key.to_vec(),
+        DraftSubject::Named(full) => full.get(Keyspace::BYTES..).unwrap_or_default().to_vec(),
+        DraftSubject::Hash(hash) | DraftSubject::NamedHash(_, hash) => format!("#{hash:016x}").into_bytes(),
+        DraftSubject::System(key) => [b"system entry ", &key[..]].concat(),
+    }
+}
+
+impl Core {
+    /// The commit that wrote a version; 0 if its frame is no longer readable. Costs a short walk over the
+    /// log.
+    pub(crate) fn sequence_of(&self, version: &Version) -> Sequence {
+        let (alignment, offset) = (self.identity.alignment.bytes(), version.address.offset());
+        let sequence = self.segment_of(version).and_then(|segment| sequence_at(&segment, alignment, offset));
+        sequence.unwrap_or_default()
+    }
+
+    /// The segment that contains a version; `None` if compaction has moved the entry since.
+    pub(crate) fn segment_of(&self, version: &Version) -> Option<Arc<Segment>> {
+        self.segments.now().in_slot(version.address.slot()).cloned()
+    }
+
+    fn segment_is_gone(&self, version: &Version, subject: &DraftSubject) -> Error {
+        let text = format!("the segment of {} is gone", escape_key(&name_of(subject)));
+        Error::damaged(&self.dir, version.address.offset(), text)
+    }
+
+    /// The value of a version whose segment is known to exist.
+    pub(crate) fn payload_at(&self, version: &Version, subject: &DraftSubject) -> Result<PayloadRef> {
+        let segment = self.segment_of(version).ok_or_else(|| self.segment_is_gone(version, subject))?;
+        self.payload_in(&segment, version.address.offset(), subject)
+    }
+
+    /// The value of the entry at `offset` of `segment`.
+    pub(crate) fn payload_in(
+        &self,
+        segment: &Arc<Segment>,
+        offset: u64,
+        subject: &DraftSubject,
+    ) -> Result<PayloadRef> {
+        self.stored_in(segment, offset, subject)?.expanded()
+    }
+
+    /// The same without expanding it.
+    pub(crate) fn stored_in(
+        &self,
+        segment: &Arc<Segment>,
+        offset: u64,
+        subject: &DraftSubject,
+    ) -> Result<PayloadRef> {
+        let map = segment.map().map_err(|e| e.reading(&name_of(subject)))?;
+        let (head, layout) = self.head_in(segment, &map, offset, subject)?;
+        let payload = |map, length, checksum| PayloadRef {
+            form: if matches!(head.place, Place::Compressed { .. }) { Form::Compressed } else { Form::Plain },
+            start: layout.payload,
+            length,
+            checksum,
+            table: layout.table,
+            mark: layout.start,
+            policy: self.options.verify_reads,
+            alignment: self.identity.alignment.bytes(),
+            sequence: None,
+            name: name_of(subject),
+            table_holds: OnceLock::new(),
+            segment: Arc::clone(segment),
+            linked: None,
+            map,
+        };
+        let is_gone = |kind: SegmentKind, id: SegmentId| {
+            let (kind, name) = (kind.extension(), escape_key(&name_of(subject)));
+            Error::damaged(
+                &segment.path,
+                offset,
+                format!("the {kind} segment {:016x} of {name} is gone", id.0),
+            )
+        };
+        match head.place {
+            Place::Inline { length, checksum } | Place::Compressed { length, checksum } => {
+                Ok(payload(map.clone(), length, checksum))
+            }
+            Place::Linked(LinkedPlace { segment: id, start, length, checksum }) => {
+                // A reader may still hold a segment that compaction has taken out of the table.
+                let held = segment.linked().filter(|linked| linked.id == id).cloned();
+                let linked = held.or_else(|| self.segments.get(id));
+                let linked = linked.ok_or_else(|| is_gone(SegmentKind::Linked, id))?;
+                let payload = payload(linked.map()?, length.into(), checksum);
+                Ok(PayloadRef { start: start.into(), linked: Some(linked), ..payload })
+            }
+            Place::External { segment: stream, length, checksum } => {
+                let sequence = sequence_at(segment, self.identity.alignment.bytes(), offset);
+                self.external_payload(stream, length, checksum, sequence, subject)?
+                    .ok_or_else(|| is_gone(SegmentKind::Stream, stream))
+            }
+            Place::None => {
+                let text = format!(
+                    "a tombstone stands where the value of {} belongs",
+                    escape_key(&name_of(subject))
+                );
+                Err(Error::damaged(&segment.path, offset, text))
+            }
+        }
+    }
+
+    /// A value in a stream segment; `None` if the store does not have that segment.
+    pub(crate) fn external_payload(
+        &self,
+        stream: SegmentId,
+        length: u64,
+        checksum: u32,
+        sequence: Option<Sequence>,
+        subject: &DraftSubject,
+    ) -> Result<Option<PayloadRef>> {
+        let Some(segment) = self.segments.get(stream) else { return Ok(None) };
+        if (segment.payload_length, segment.payload_checksum) != (length, checksum) {
+            let text =
+                format!("the stream is not the one that {} was written with", escape_key(&name_of(subject)));
+            return Err(Error::damaged(&segment.path, 0, text));
+        }
+        let map = segment.map().map_err(|e| e.reading(&name_of(subject)))?;
+        Ok(Some(PayloadRef {
+            form: Form::Plain,
+            start: segment_header::LENGTH,
+            length,
+            checksum,
+            table: Some(segment.stream_table()),
+            mark: segment_header::LENGTH,
+            policy: self.options.verify_reads,
+            alignment: self.identity.alignment.bytes(),
+            sequence,
+            name: name_of(subject),
+            table_holds: OnceLock::new(),
+            segment,
+            linked: None,
+            map,
+        }))
+    }
+
+    /// The key or the hash under which the entry at `offset` of `segment` is stored.
+    pub(crate) fn subject_in<'a>(
+        &self,
+        segment: &Segment,
+        map: &'a StoreMap,
+        offset: u64,
+    ) -> Result<Subject<'a>> {
+        let is_believed = segment.holds(offset, self.identity.alignment.bytes());
+        let decoded = segment.head_at(map, offset, self.identity.alignment.bytes()).filter(|_| is_believed);
+        let (head, _) = decoded
+            .ok_or_else(|| Error::damaged(&segment.path, offset, "the entry cannot be read any more"))?;
+        Ok(head.subject)
+    }
+
+    /// The head of an entry, after checking that it belongs to `subject`.
+    fn head_in<'a>(
+        &self,
+        segment: &Segment,
+        map: &'a StoreMap,
+        offset: u64,
+        subject: &DraftSubject,
+    ) -> Result<(EntryHead<'a>, Layout)> {
+        let is_believed = segment.holds(offset, self.identity.alignment.bytes());
+        let decoded = segment
+            .head_at(map, offset, self.identity.alignment.bytes())
+            .filter(|_| is_believed)
+            .filter(|(head, layout)| head.subject == subject.as_subject() && layout.end <= segment.end());
+        decoded.ok_or_else(|| {
+            let sequence = sequence_around(segment, self.identity.alignment.bytes(), offset);
+            let sequence = sequence.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());
+            let name = escape_key(&name_of(subject));
+            let text = format!("the entry of {name} (sequence {sequence}) cannot be read any more");
+            Error::damaged(&segment.path, offset, text)
+        })
+    }
+
+    /// The value of a version, ready to be written under another key. A stream is shared; any other value is
+    /// read from the map.
+    pub(crate) fn draft_value_at(&self, version: &Version, subject: &DraftSubject) -> Result<DraftValue> {
+        let payload = self.payload_at(version, subject)?;
+        if payload.segment.kind == SegmentKind::Stream {
+            return Ok(DraftValue::External {
+                segment: payload.segment.id,
+                length: payload.length,
+                checksum: payload.checksum,
+            });
+        }
+        debug_assert!(
+            payload.linked.is_some() || payload.table.is_some() == (payload.length > CHUNKED_ABOVE),
+            "chunked as the format says"
+        );
+        Ok(DraftValue::Inline(PayloadBytes::Mapped(payload.value()?)))
+    }
+
+    /// The metadata of a version.
+    pub(crate) fn info_at(
+        &self,
+        version: &Version,
+        subject: &DraftSubject,
+        key_hash: u64,
+    ) -> Result<EntryInfo> {
+        let payload = self.payload_at(version, subject)?;
+        let lineage = self.index.lineage_at(version.address);
+        let (created, versions) = lineage.known().unzip();
+        let sequence = self.sequence_of(version);
+        // Read this last: if the segment still exists now, it also existed when the fields above were read.
+        // If not, the caller looks the key up again.
+        let segment = self.segment_of(version).ok_or_else(|| self.segment_is_gone(version, subject))?;
+        let log_offset = segment.log_offset(version.address.offset());
+        Ok(EntryInfo {
+            sequence,
+            created,
+            versions,
+            key_hash,
+            log_offset,
+            checksum: payload.value_checksum().to_le_bytes(),
+            length: payload.length(),
+            deadline: version.deadline(),
+        })
+    }
+}

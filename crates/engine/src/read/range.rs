@@ -1,0 +1,346 @@
+//! Ranges: the rows of one consistent view in key order, from both ends.
+//!
+//! A range takes the fast path (`quick_scan.rs`) as far as that goes, then a page of rows the long way, and so on.
+//!
+//! Invariant: an idle range holds no memory map, so it does not keep the files that compaction removes.
+
+pub(crate) mod estimate;
+pub(crate) mod fast_path;
+pub(crate) mod page;
+mod visit;
+
+use std::collections::VecDeque;
+use std::ops::{Bound, ControlFlow};
+use std::sync::{Arc, Weak};
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use self::fast_path::{Stop, next_row};
+use super::lookup::{Hit, Target};
+use super::snapshot::{PinnedView, Snapshot};
+use super::value_reader::ValueReader;
+use crate::api::store::Store;
+use crate::error::Result;
+use crate::format::keyspace::key_hash;
+use crate::index::{Direction, NewestVersions, Version};
+use crate::log::segment_table::Table;
+use crate::value::Value;
+
+/// Rows to fetch from the index at a time: few at first, because most ranges are short, then more and more.
+const PAGE_FIRST: usize = 16;
+const PAGE_MAX: usize = 256;
+/// Neighbouring keys share an allocation of this size. A caller that keeps one key keeps no more than this.
+const SHARED_BYTES: usize = 512;
+
+/// The bounds of a range, owned.
+type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
+
+/// Rows in key order: ascending with `next`, descending with `next_back` or `rev()`.
+///
+/// All rows come from one consistent view, taken when the range was created, so later writes do not appear.
+/// The cost is in proportion to the rows taken. A row whose value fails its checksum is an error, and the
+/// rows after it still follow. A row whose key is damaged is an error too; if several rows could be the
+/// damaged one, each of them is an error.
+///
+/// Neighbouring keys share an allocation of 512 bytes. To keep a few of many keys for long, copy them.
+#[derive(Debug)]
+pub struct Range {
+    pinned: PinnedView,
+    /// The full keys that were neither returned nor fetched yet.
+    lower: Bound<Vec<u8>>,
+    upper: Bound<Vec<u8>>,
+    /// The rows that each end has fetched the long way, in that order.
+    front: VecDeque<Row>,
+    back: VecDeque<Row>,
+    quick: Option<Quick>,
+    /// Room for the next keys.
+    keys: BytesMut,
+    page: usize,
+    /// Whether the index has no rows left between those fetched from both ends.
+    exhausted: bool,
+}
+
+/// A row whose value has not been read.
+#[derive(Debug)]
+struct Row {
+    /// With the number of its namespace.
+    key: Bytes,
+    version: Version,
+}
+
+/// The fast path at one end, which has no fetched rows. It is valid until the other end moves.
+#[derive(Debug)]
+struct Quick {
+    direction: Direction,
+    versions: NewestVersions,
+    table: Weak<Table>,
+}
+
+/// Copies a key into `room`.
+#[inline(always)]
+fn shared_key(room: &mut BytesMut, key: &[u8]) -> Bytes {
+    if room.capacity() < key.len() {
+        *room = BytesMut::with_capacity(SHARED_BYTES.max(key.len()));
+    }
+    room.extend_from_slice(key);
+    room.split_to(key.len()).freeze()
+}
+
+impl Range {
+    pub(crate) fn new(pinned: PinnedView, bounds: Bounds) -> Self {
+        let (front, back, keys) = Default::default();
+        let (lower, upper) = pinned.keyspace.bounds(bounds);
+        let exhausted = !pinned.core.namespaces.shows(pinned.keyspace, pinned.view);
+        Self { pinned, lower, upper, front, back, quick: None, keys, page: PAGE_FIRST, exhausted }
+    }
+
+    /// Only the keys. Values are not read, so damaged values cause no errors; damaged keys do.
+    pub fn keys(self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
+        Rows {
+            range: self,
+            read: |range: &Range, row: Row| {
+                if row.version.is_readable() {
+                    range.checked(range.own_key(row.key))
+                } else {
+                    range.row(row).map(|(key, _)| key)
+                }
+            },
+        }
+    }
+
+    /// Keys with readers for their values. The readers verify piece by piece, for values of any length.
+    pub fn readers(self) -> impl DoubleEndedIterator<Item = Result<(Bytes, ValueReader)>> {
+        Rows {
+            range: self,
+            read: |range: &Range, row: Row| {
+                range.read(row, |hit| Ok(ValueReader::new(range.pinned.core.payload_of(hit)?)))
+            },
+        }
+    }
+
+    fn newest_versions(&self, direction: Direction) -> Option<NewestVersions> {
+        if self.exhausted {
+            return None;
+        }
+        let bounds = (self.lower.as_ref().map(Vec::as_slice), self.upper.as_ref().map(Vec::as_slice));
+        self.pinned.core.index.newest_versions(
+            self.pinned.keyspace.keys(),
+            bounds,
+            self.pinned.view,
+            direction,
+        )
+    }
+
+    /// Moves the bound of one end behind a key.
+    #[inline(always)]
+    fn pass(&mut self, key: &[u8], direction: Direction) {
+        match if direction == Direction::Forward { &mut self.lower } else { &mut self.upper } {
+            Bound::Excluded(passed) => {
+                passed.clear();
+                passed.extend_from_slice(key);
+            }
+            bound => *bound = Bound::Excluded(key.to_vec()),
+        }
+    }
+
+    #[inline(always)]
+    fn next_from(&mut self, direction: Direction) -> Option<Result<(Bytes, Value)>> {
+        if self.quick.is_none() {
+            self.begin_quickly(direction);
+        }
+        if let Some(quick) = &mut self.quick
+            && quick.direction == direction
+            && self.pinned.core.check_open().is_ok()
+            && let Some(table) = quick.table.upgrade()
+        {
+            match next_row(&mut quick.versions, &self.pinned, &table) {
+                Ok((key, place, _)) => {
+                    self.pass(key, direction);
+                    let key = shared_key(&mut self.keys, self.pinned.keyspace.strip(key));
+                    return Some(Ok((key, Value::new(place.map.clone(), place.start, place.length))));
+                }
+                Err(stop) => self.exhausted = stop == Stop::End,
+            }
+        }
+        self.take_row(direction).map(|row| self.row(row?))
+    }
+
+    /// Takes up the fast path, unless fetched rows are waiting.
+    fn begin_quickly(&mut self, direction: Direction) {
+        if self.front.is_empty()
+            && self.back.is_empty()
+            && let Some(versions) = self.newest_versions(direction)
+        {
+            let table = Arc::downgrade(&self.pinned.core.segments.now());
+            self.quick = Some(Quick { direction, versions, table });
+        }
+    }
+
+    /// The next row of one end, the long way.
+    fn take_row(&mut self, direction: Direction) -> Option<Result<Row>> {
+        self.quick = None;
+        // A closed store may have released its index, which must not look like the end of the range.
+        if !self.exhausted
+            && let Err(closed) = self.pinned.core.check_open()
+        {
+            self.exhausted = true;
+            return Some(Err(closed));
+        }
+        self.fetch(direction);
+        // If this end has no rows left, the last row that the other end fetched is next.
+        let row = match direction {
+            Direction::Forward => self.front.pop_front().or_else(|| self.back.pop_back()),
+            Direction::Backward => self.back.pop_front().or_else(|| self.front.pop_back()),
+        };
+        row.map(Ok)
+    }
+
+    /// Fetches the next page, if this end has no rows left.
+    fn fetch(&mut self, direction: Direction) {
+        let rows = if direction == Direction::Forward { &mut self.front } else { &mut self.back };
+        if self.exhausted || !rows.is_empty() {
+            return;
+        }
+        rows.reserve(self.page);
+        self.pinned.core.index.page_in(
+            self.pinned.keyspace.keys(),
+            (self.lower.as_ref().map(Vec::as_slice), self.upper.as_ref().map(Vec::as_slice)),
+            self.pinned.view,
+            self.page,
+            direction,
+            |address, entry| {
+                rows.push_back(Row {
+                    key: shared_key(&mut self.keys, entry.key),
+                    version: Version::of(address, entry),
+                })
+            },
+        );
+        self.exhausted = rows.back().is_none_or(|last| !last.version.is_readable()) || rows.len() < self.page;
+        self.page = (self.page * 2).min(PAGE_MAX);
+        if let Some(last) = rows.back().map(|last| last.key.clone()) {
+            self.pass(&last, direction);
+        }
+    }
+
+    fn checked<T>(&self, item: T) -> Result<T> {
+        self.pinned.core.check_open().map(|()| item)
+    }
+
+    fn read<T>(&self, Row { key, version }: Row, read: impl Fn(&Hit) -> Result<T>) -> Result<(Bytes, T)> {
+        let core = &self.pinned.core;
+        core.check_open()?;
+        let keyspace = self.pinned.keyspace;
+        let own = keyspace.strip(&key);
+        let hit = Hit { version, subject: keyspace.keys().draft_subject(&key), hash: key_hash(own) };
+        let item = match core.try_read(&hit, &read) {
+            ControlFlow::Break(result) => result?,
+            // Compaction has moved the entry since the page was fetched. The view still sees it.
+            ControlFlow::Continue(()) => match core.read_at(Target::Key(own), &self.pinned, &read)? {
+                Some(item) => item,
+                None => unreachable!("a pinned view keeps the rows that it sees"),
+            },
+        };
+        Ok((self.own_key(key), item))
+    }
+
+    /// The key without the number of its namespace.
+    #[inline]
+    fn own_key(&self, mut full: Bytes) -> Bytes {
+        let start = full.len() - self.pinned.keyspace.strip(&full).len();
+        full.advance(start);
+        full
+    }
+
+    fn row(&self, row: Row) -> Result<(Bytes, Value)> {
+        let core = &self.pinned.core;
+        core.check_open()?;
+        let in_place = core.index.show(row.version.address, |entry| {
+            let place = entry.value.filter(|_| *entry.key == *row.key)?;
+            place.verified(core.options.verify_reads)?;
+            Some(Value::new(place.map.clone(), place.start, place.length))
+        });
+        match in_place.flatten() {
+            Some(value) => Ok((self.own_key(row.key), value)),
+            // The value is large, damaged, or has moved.
+            None => self.read(row, |hit| core.value_of(hit)),
+        }
+    }
+}
+
+impl IntoIterator for &Store {
+    type Item = Result<(Bytes, Value)>;
+    type IntoIter = Range;
+
+    fn into_iter(self) -> Range {
+        self.iter()
+    }
+}
+
+impl Snapshot {
+    /// All rows in key order; see [`Store::iter`].
+    pub fn iter(&self) -> Range {
+        Range::new(self.pinned.clone(), (Bound::Unbounded, Bound::Unbounded))
+    }
+}
+
+impl IntoIterator for &Snapshot {
+    type Item = Result<(Bytes, Value)>;
+    type IntoIter = Range;
+
+    fn into_iter(self) -> Range {
+        self.iter()
+    }
+}
+
+impl Iterator for Range {
+    type Item = Result<(Bytes, Value)>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.next_from(Direction::Forward)
+    }
+}
+
+impl DoubleEndedIterator for Range {
+    #[inline]
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.next_from(Direction::Backward)
+    }
+}
+
+/// The rows of a range, converted by `read`.
+struct Rows<F> {
+    range: Range,
+    read: F,
+}
+
+impl<T, F: Fn(&Range, Row) -> Result<T>> Iterator for Rows<F> {
+    type Item = Result<T>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let row = self.range.take_row(Direction::Forward)?;
+        Some(row.and_then(|row| (self.read)(&self.range, row)))
+    }
+}
+
+impl<T, F: Fn(&Range, Row) -> Result<T>> DoubleEndedIterator for Rows<F> {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        let row = self.range.take_row(Direction::Backward)?;
+        Some(row.and_then(|row| (self.read)(&self.range, row)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Bound;
+
+    use crate::format::keyspace::prefix_bounds;
+
+    #[test]
+    fn f16_prefixes_of_the_greatest_bytes_have_no_upper_bound() {
+        assert_eq!(prefix_bounds(b"ab").1, Bound::Excluded(b"ac".to_vec()));
+        assert_eq!(prefix_bounds(b"a\xff\xff").1, Bound::Excluded(b"b".to_vec()));
+        assert_eq!(prefix_bounds(b"\xff\xff").1, Bound::Unbounded);
+        assert_eq!(prefix_bounds(b"").1, Bound::Unbounded);
+    }
+}

@@ -1,0 +1,63 @@
+//! The fast path of ranges: keys whose newest version the view sees, with a verified value in one piece.
+//!
+//! Invariant: it returns the same rows as `Index::scan`, and stops before the first key that it cannot judge.
+
+use crate::format::address::Address;
+use crate::format::entry::Subject;
+use crate::index::NewestVersions;
+use crate::log::payload::InPlace;
+use crate::log::segment_table::Table;
+use crate::read::snapshot::PinnedView;
+use crate::state::log_entries::{any_head, entry_of, fetch_in, plain_row};
+
+/// After this many dead keys in a row the long way continues, because it notes the gap for later ranges.
+const DEAD_MAX: usize = 4;
+
+/// Why there is no next row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stop {
+    End,
+    /// The long way has to continue behind the last row.
+    Unsure,
+}
+
+/// The next row: its full key, the position of its value, and the value.
+#[inline(always)]
+pub(crate) fn next_row<'t>(
+    versions: &mut NewestVersions,
+    pinned: &PinnedView,
+    table: &'t Table,
+) -> Result<(&'t [u8], InPlace<'t>, &'t [u8]), Stop> {
+    let core = &*pinned.core;
+    for _ in 0..DEAD_MAX {
+        let Some(address) = versions.next(&core.index, |address| fetch_in(table, address)) else {
+            return Err(if versions.is_complete() { Stop::End } else { Stop::Unsure });
+        };
+        let (key, place) = match plain_row(table, address, core.identity.alignment.bytes(), &pinned.view) {
+            Some(row) => row,
+            None => match any_row(pinned, table, address).ok_or(Stop::Unsure)? {
+                Some(row) => row,
+                None => continue,
+            },
+        };
+        return Ok((key, place, place.verified(core.options.verify_reads).ok_or(Stop::Unsure)?));
+    }
+    Err(Stop::Unsure)
+}
+
+/// Judges an entry with flags. `Some(None)` if its key is deleted or has expired.
+#[inline(never)]
+fn any_row<'t>(
+    pinned: &PinnedView,
+    table: &'t Table,
+    address: Address,
+) -> Option<Option<(&'t [u8], InPlace<'t>)>> {
+    let segment = table.in_slot(address.slot())?;
+    let (head, layout) = any_head(segment, address, pinned.core.identity.alignment.bytes())?;
+    let (Subject::Key(key) | Subject::Named(key)) = head.subject else { return None };
+    let entry = entry_of(segment, (pinned.keyspace.keys(), key), &head, &layout);
+    if !pinned.view.includes(entry.born) {
+        return None;
+    }
+    Some(if entry.kind.is_live_at(pinned.view.time) { Some((key, entry.value?)) } else { None })
+}

@@ -1,0 +1,182 @@
+//! Pages: a listing that continues where it stopped, across calls, handles and processes.
+//!
+//! Invariant: the pages of one listing together contain, in order and once, every key that existed
+//! throughout. The store accepts a token only if it made it for the same bounds and direction. A token keeps
+//! no version alive.
+
+use std::fmt;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::Range;
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::bytes::{length_u64, u64_at};
+use crate::format::keyspace::Keyspace;
+use crate::read::snapshot::Snapshot;
+use crate::state::store_state::Core;
+use crate::value::Value;
+
+/// The direction of a listing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Order {
+    /// Ascending.
+    #[default]
+    Forward,
+    /// Descending.
+    Backward,
+}
+
+/// One page of a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Page {
+    /// The rows, in the order of the listing.
+    pub rows: Vec<(Bytes, Value)>,
+    /// Where the next page begins; `None` on the last page.
+    pub next: Option<PageToken>,
+}
+
+/// The position of a listing.
+///
+/// Only the store that made a token accepts it, also after a restart. [`PageToken::to_bytes`] and
+/// [`PageToken::from_bytes`] convert it for transport.
+#[derive(Clone, PartialEq, Eq)]
+pub struct PageToken {
+    /// The last key of the page.
+    key: Vec<u8>,
+    seal: u64,
+}
+
+/// Bytes in front of the key.
+const HEAD: usize = 9;
+const TOKEN_VERSION: u8 = 1;
+
+impl PageToken {
+    /// The token as bytes: the last key of its page, and 9 bytes in front.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = vec![TOKEN_VERSION];
+        bytes.extend_from_slice(&self.seal.to_le_bytes());
+        bytes.extend_from_slice(&self.key);
+        bytes
+    }
+
+    /// Makes a token from bytes. The store checks their origin when it reads the page.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`] when the bytes do not have the form of a token.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
+        if bytes.len() < HEAD || bytes[0] != TOKEN_VERSION {
+            return Err(Error::new(ErrorKind::InvalidInput, "these bytes are no page token"));
+        }
+        Ok(Self { key: bytes[HEAD..].to_vec(), seal: u64_at(bytes, 1) })
+    }
+}
+
+// Does not print the key, which belongs to the user and can be long.
+impl fmt::Debug for PageToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PageToken").finish_non_exhaustive()
+    }
+}
+
+type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
+
+impl Page {
+    /// Reads at most `limit` rows of `bounds`, after the last key of the page that gave `token`.
+    pub(crate) fn read(
+        core: &Arc<Core>,
+        keyspace: Keyspace,
+        bounds: &Bounds,
+        order: Order,
+        limit: usize,
+        token: Option<&PageToken>,
+    ) -> Result<Self> {
+        let rest = match token {
+            None => bounds.clone(),
+            Some(token) => core.bounds_behind(keyspace, bounds, order, token)?,
+        };
+        if limit == 0 {
+            // The page has no last key, so the listing stays where it was.
+            return Ok(Self { rows: Vec::new(), next: token.cloned() });
+        }
+        let mut range = Range::new(Snapshot::now(core, keyspace)?.pinned, rest);
+        let next_row = |range: &mut Range| match order {
+            Order::Forward => range.next(),
+            Order::Backward => range.next_back(),
+        };
+        let mut rows = Vec::new();
+        while rows.len() < limit {
+            let Some(row) = next_row(&mut range) else { return Ok(Self { rows, next: None }) };
+            rows.push(row?);
+        }
+        // Looks one key further, so that the last page has no token.
+        let mut keys = range.keys();
+        let is_more = match order {
+            Order::Forward => keys.next(),
+            Order::Backward => keys.next_back(),
+        };
+        let next = match (is_more.transpose()?, rows.last()) {
+            (Some(_), Some((key, _))) => {
+                let key = key.to_vec();
+                let seal = core.seal(keyspace, bounds, order, &key);
+                Some(PageToken { key, seal })
+            }
+            _ => None,
+        };
+        Ok(Self { rows, next })
+    }
+}
+
+impl Core {
+    /// The part of the bounds that is after a token.
+    fn bounds_behind(
+        &self,
+        keyspace: Keyspace,
+        bounds: &Bounds,
+        order: Order,
+        token: &PageToken,
+    ) -> Result<Bounds> {
+        if self.seal(keyspace, bounds, order, &token.key) != token.seal {
+            let text = format!(
+                "the page token was not made by {} for these bounds and this direction; begin the listing anew",
+                self.dir.display()
+            );
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        }
+        let behind = Bound::Excluded(token.key.clone());
+        Ok(match order {
+            Order::Forward => (behind, bounds.1.clone()),
+            Order::Backward => (bounds.0.clone(), behind),
+        })
+    }
+
+    /// A hash that only the store can compute, because it includes the store's secret. It protects against
+    /// mistakes, above all against tokens of another listing. Forging one would gain nothing: it leads only
+    /// to rows within bounds that the caller may read anyway.
+    fn seal(&self, keyspace: Keyspace, (lower, upper): &Bounds, order: Order, key: &[u8]) -> u64 {
+        let mut seal = Xxh3::with_seed(u64_at(&self.identity.secret, 8));
+        seal.update(&self.identity.store_id);
+        seal.update(&[u8::from(order == Order::Backward)]);
+        let mut part = |kind: u8, bytes: &[u8]| {
+            seal.update(&[kind]);
+            seal.update(&length_u64(bytes.len()).to_le_bytes());
+            seal.update(bytes);
+        };
+        for bound in [lower, upper] {
+            match bound {
+                Bound::Unbounded => part(0, &[]),
+                Bound::Included(key) => part(1, key),
+                Bound::Excluded(key) => part(2, key),
+            }
+        }
+        part(3, key);
+        if !keyspace.is_own() {
+            part(4, &keyspace.number().to_le_bytes());
+        }
+        seal.digest()
+    }
+}

@@ -1,0 +1,232 @@
+//! Snapshots: consistent views that stay the same while writes and compaction continue.
+
+use std::ops::RangeBounds;
+use std::sync::Arc;
+
+use super::entry::EntryInfo;
+use super::lookup::Target;
+use super::range::Range;
+use super::value_reader::ValueReader;
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::keyspace::{Keyspace, bounds_of, prefix_bounds};
+use crate::index::View;
+use crate::numbers::{Sequence, Timestamp};
+use crate::state::store_state::Core;
+use crate::value::Value;
+
+/// A view in use. The versions that it sees are kept until it is dropped.
+#[derive(Debug)]
+pub(crate) struct PinnedView {
+    pub(crate) core: Arc<Core>,
+    pub(crate) view: View,
+    /// The keyspace that the view reads.
+    pub(crate) keyspace: Keyspace,
+}
+
+impl PinnedView {
+    /// Pins the current view.
+    pub(crate) fn now(core: &Arc<Core>, keyspace: Keyspace) -> Self {
+        let view = core.pins.pin(|| core.view());
+        Self { core: Arc::clone(core), view, keyspace }
+    }
+}
+
+impl Clone for PinnedView {
+    fn clone(&self) -> Self {
+        self.core.pins.repeat(self.view);
+        Self { core: Arc::clone(&self.core), view: self.view, keyspace: self.keyspace }
+    }
+}
+
+impl Drop for PinnedView {
+    fn drop(&mut self) {
+        self.core.pins.unpin(self.view);
+        self.core.release_files_if_due();
+    }
+}
+
+impl Core {
+    /// Fails if the limit on open snapshots is reached.
+    pub(crate) fn check_snapshots(&self) -> Result<()> {
+        let (held, max) = (self.pins.count(), self.options.snapshots_max);
+        if held < max {
+            return Ok(());
+        }
+        let text = format!(
+            "{held} snapshots and ranges of {} are in use, and at most {max} may be",
+            self.dir.display()
+        );
+        Err(Error::new(ErrorKind::LimitExceeded, text))
+    }
+}
+
+/// A consistent view of the store at one sequence and one store time.
+///
+/// It does not see later writes, and entries that were live at its time stay live in it. It keeps the
+/// versions that it sees from being freed, so drop it when you no longer need it.
+#[derive(Clone, Debug)]
+pub struct Snapshot {
+    pub(crate) pinned: PinnedView,
+}
+
+impl Snapshot {
+    /// A snapshot of the published state.
+    pub(crate) fn now(core: &Arc<Core>, keyspace: Keyspace) -> Result<Self> {
+        core.check_open()?;
+        core.check_snapshots()?;
+        Ok(Self { pinned: PinnedView::now(core, keyspace) })
+    }
+
+    /// The last commit that the snapshot sees.
+    pub fn sequence(&self) -> Sequence {
+        self.pinned.view.sequence
+    }
+
+    /// The store time at which the snapshot judges deadlines.
+    pub fn time(&self) -> Timestamp {
+        self.pinned.view.time
+    }
+
+    /// The same commit at the store time `time`, without the entries that have expired by then. An earlier time
+    /// than that of the snapshot changes nothing.
+    #[must_use]
+    pub fn later(&self, time: Timestamp) -> Self {
+        let PinnedView { core, view, keyspace } = &self.pinned;
+        let view = View { time: time.max(view.time), ..*view };
+        core.pins.repeat(view);
+        Self { pinned: PinnedView { core: Arc::clone(core), view, keyspace: *keyspace } }
+    }
+
+    /// The same view of the namespace `name`, or of the store's own keyspace if the name is empty. `None` if there
+    /// is no such namespace now.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::find_namespace`](crate::Store::find_namespace).
+    pub fn in_namespace(&self, name: &str) -> Result<Option<Self>> {
+        let found =
+            if name.is_empty() { Some(Keyspace::OWN) } else { self.pinned.core.namespaces.find(name)? };
+        Ok(found.map(|keyspace| {
+            let mut pinned = self.pinned.clone();
+            pinned.keyspace = keyspace;
+            Self { pinned }
+        }))
+    }
+
+    /// The value of `key`, in place.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when the value fails its checksum,
+    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed) after the store was closed.
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
+        let core = &self.pinned.core;
+        core.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| core.value_of(hit))
+    }
+
+    /// The values of `keys`, in their order.
+    ///
+    /// # Errors
+    ///
+    /// As [`Snapshot::get`], for the first value that fails.
+    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Value>>> {
+        self.pinned.core.get_many(keys, &self.pinned)
+    }
+
+    /// The value of the newest entry with this XXH3-64 key hash, whether it was stored with its key or under
+    /// the hash alone.
+    ///
+    /// # Errors
+    ///
+    /// As [`Snapshot::get`].
+    pub fn get_hashed(&self, hash: u64) -> Result<Option<Value>> {
+        let core = &self.pinned.core;
+        core.read_at(Target::Hash(hash), &self.pinned, |hit| core.value_of(hit))
+    }
+
+    /// The value of `key`; if the key has no entry, the value stored under its hash alone.
+    ///
+    /// # Errors
+    ///
+    /// As [`Snapshot::get`].
+    pub fn get_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
+        let core = &self.pinned.core;
+        core.read_at(Target::KeyOrHash(key.as_ref()), &self.pinned, |hit| core.value_of(hit))
+    }
+
+    /// A reader of the value of `key` that verifies piece by piece.
+    ///
+    /// # Errors
+    ///
+    /// As [`Snapshot::get`]. Damage in the value is reported when the reader comes to it.
+    pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
+        let core = &self.pinned.core;
+        core.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| {
+            Ok(ValueReader::new(core.payload_of(hit)?))
+        })
+    }
+
+    /// The metadata of the entry of `key`. Its value is not read.
+    ///
+    /// # Errors
+    ///
+    /// As [`Snapshot::reader`].
+    pub fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
+        let core = &self.pinned.core;
+        core.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| core.info_of(hit))
+    }
+
+    /// The metadata of the entry that [`Snapshot::get_hashed`] reads.
+    ///
+    /// # Errors
+    ///
+    /// As [`Snapshot::reader`].
+    pub fn entry_info_hashed(&self, hash: u64) -> Result<Option<EntryInfo>> {
+        let core = &self.pinned.core;
+        core.read_at(Target::Hash(hash), &self.pinned, |hit| core.info_of(hit))
+    }
+
+    /// The metadata of the entry that [`Snapshot::get_with_hashed`] reads.
+    ///
+    /// # Errors
+    ///
+    /// As [`Snapshot::reader`].
+    pub fn entry_info_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
+        let core = &self.pinned.core;
+        core.read_at(Target::KeyOrHash(key.as_ref()), &self.pinned, |hit| core.info_of(hit))
+    }
+
+    /// The rows with keys in `bounds`, in key order; see [`Store::range`](crate::Store::range).
+    pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range {
+        Range::new(self.pinned.clone(), bounds_of(&bounds))
+    }
+
+    /// The rows whose keys start with `prefix`.
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range {
+        Range::new(self.pinned.clone(), prefix_bounds(prefix.as_ref()))
+    }
+}
+
+impl PinnedView {
+    /// Pins the view at a commit, unless a version that it sees was dropped.
+    pub(crate) fn at(core: &Arc<Core>, keyspace: Keyspace, sequence: Sequence) -> Result<Self> {
+        let newest = core.published.sequence();
+        if sequence > newest {
+            let text = format!("commit {sequence} is not there yet; the newest is {newest}");
+            return Err(Error::new(ErrorKind::NotRetained, text));
+        }
+        let commit = if sequence < core.pins.history_begin() { None } else { core.view_at(sequence)? };
+        commit
+            .filter(|view| core.pins.pin_within(*view, core.time.now()))
+            .or_else(|| core.pins.pin_newest_or_base(sequence, core.batches.oldest_or_next(), || core.view()))
+            .map(|view| Self { core: Arc::clone(core), view, keyspace })
+            .ok_or_else(|| core.not_readable(sequence))
+    }
+}
+
+impl Snapshot {
+    /// As [`Store::to_wall_time`].
+    pub fn to_wall_time(&self, deadline: Timestamp) -> Timestamp {
+        self.pinned.core.to_wall_time(deadline)
+    }
+}

@@ -1,0 +1,85 @@
+//! Reads system entries: data that programs built on a store keep about it, outside every keyspace.
+//!
+//! Invariant: a read returns a value whose commit is as durable as it asked to be. There are no views of
+//! system entries, only the newest version of each, which can become visible a moment before the rest of its
+//! commit.
+
+use bytes::Bytes;
+
+use super::lookup::Hit;
+use crate::error::{Error, Result};
+use crate::format::address::Address;
+use crate::format::keyspace::prefix_bounds;
+use crate::format::space::Space;
+use crate::log::frame_of::sequence_around;
+use crate::log::frame_writer::DraftSubject;
+use crate::log::payload::PayloadRef;
+use crate::options::VerifyReads;
+use crate::state::store_state::Core;
+use crate::value::Value;
+use crate::write::settings::is_setting;
+
+/// The system entries with a prefix.
+#[derive(Debug, Default)]
+pub(crate) struct SystemKeys {
+    /// The readable keys, sorted.
+    pub(crate) known: Vec<Bytes>,
+    /// The error of a damaged entry that could be one of them.
+    pub(crate) lost: Option<Error>,
+}
+
+impl Core {
+    pub(crate) fn system_pairs(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>> {
+        let keys = self.system_keys(prefix);
+        // Checked last, because a close may have released the index meanwhile.
+        self.check_open()?;
+        if let Some(lost) = keys.lost {
+            return Err(lost);
+        }
+        let pair = |key: Bytes| {
+            let value = self.system_value(&key).transpose()?;
+            Some(value.map(|value| (key, Bytes::copy_from_slice(&value))))
+        };
+        keys.known.into_iter().filter(|key| !is_setting(key)).filter_map(pair).collect()
+    }
+
+    pub(crate) fn system_keys(&self, prefix: &[u8]) -> SystemKeys {
+        let (lower, upper) = prefix_bounds(prefix);
+        let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
+        let mut keys = SystemKeys::default();
+        self.index.each_system(bounds, |entry| match entry {
+            Ok(key) => keys.known.push(Bytes::copy_from_slice(key)),
+            Err(address) => {
+                keys.lost.get_or_insert_with(|| self.lost_system_entry(address));
+            }
+        });
+        keys
+    }
+
+    fn lost_system_entry(&self, address: Address) -> Error {
+        let segment = self.segments.now().in_slot(address.slot()).cloned();
+        let place = segment.as_ref().map_or(&self.dir, |segment| &segment.path);
+        let sequence = segment
+            .as_ref()
+            .and_then(|segment| sequence_around(segment, self.identity.alignment.bytes(), address.offset()));
+        let sequence = sequence.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());
+        let text = format!("a system entry (sequence {sequence}) cannot be read any more");
+        Error::damaged(place, address.offset(), text)
+    }
+
+    pub(crate) fn system_value(&self, key: &[u8]) -> Result<Option<Value>> {
+        self.read_again(|| Ok(self.look_up_system(key)), |hit| self.value_of(hit))
+    }
+
+    /// The same for entries that the store itself relies on: always verified, whatever the options say.
+    pub(crate) fn verified_system_value(&self, key: &[u8]) -> Result<Option<Value>> {
+        let read = |hit: &Hit| PayloadRef { policy: VerifyReads::Always, ..self.payload_of(hit)? }.value();
+        self.read_again(|| Ok(self.look_up_system(key)), read)
+    }
+
+    fn look_up_system(&self, key: &[u8]) -> Option<Hit> {
+        let hash = Space::System.hash(key);
+        let version = self.index.get_system(key, hash)?;
+        Some(Hit { version, subject: DraftSubject::System(Bytes::copy_from_slice(key)), hash })
+    }
+}

@@ -1,0 +1,138 @@
+//! Reads the changes of a commit from the log for a watch.
+//!
+//! Invariant: an event contains exactly what the frame of the commit contains. Nothing is cached between
+//! watches.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
+use super::event::{WatchedChange, WatchedCommit};
+use super::filter::WatchFilter;
+use crate::error::{Error, Result};
+use crate::format::keyspace::Keyspace;
+use crate::format::limits::BATCH_OPERATIONS_MAX;
+use crate::index::View;
+use crate::log::commit_search::CommitPlace;
+use crate::log::scan::Frames;
+use crate::log::segment::Segment;
+use crate::numbers::{SegmentId, Sequence};
+use crate::read::deleted_keys::Lists;
+use crate::read::lookup::Target;
+use crate::state::store_state::Core;
+
+/// The most changes in one event: as many as a batch has operations. Only deleted ranges can make more.
+const CHANGES_MAX: usize = BATCH_OPERATIONS_MAX;
+
+/// The position of the frame after a commit.
+pub(super) type Near = (SegmentId, u64);
+
+/// The result of looking for a commit.
+#[derive(Debug)]
+pub(super) enum CommitLookup {
+    /// The commit, and the position at which to look for the next one first; no position if changes of this
+    /// one are left.
+    Commit(WatchedCommit, Option<Near>),
+    /// The commit is no longer retained.
+    Pruned,
+    /// The commit is retained, but the previous values are not.
+    PreviousGivenUp,
+}
+
+impl Core {
+    /// Reads a published commit for a watch, beginning after the first `told` changes.
+    pub(super) fn watched_commit(
+        &self,
+        (keyspace, filter): (Keyspace, &WatchFilter),
+        (sequence, told): (Sequence, usize),
+        near: Option<Near>,
+        with_previous: bool,
+    ) -> Result<CommitLookup> {
+        let Some(place) = self.find_commit(sequence, near)? else { return Ok(CommitLookup::Pruned) };
+        let Some(segment) = self.segments.get(place.segment) else { return Ok(CommitLookup::Pruned) };
+        let (mut commit, goes_on) = match self.changes_of(&segment, &place, (keyspace, filter), told) {
+            Ok(commit) => commit,
+            // A stream segment is removed together with the last segment that refers to it.
+            Err(_) if self.segments.get(place.segment).is_none() => return Ok(CommitLookup::Pruned),
+            Err(error) => return Err(error),
+        };
+        if with_previous && !commit.changes.is_empty() && !self.add_previous(keyspace, &mut commit, &place)? {
+            return Ok(CommitLookup::PreviousGivenUp);
+        }
+        let near = (!goes_on).then(|| (place.segment, place.end()));
+        Ok(CommitLookup::Commit(commit, near))
+    }
+
+    fn changes_of(
+        &self,
+        segment: &std::sync::Arc<Segment>,
+        place: &CommitPlace,
+        (keyspace, filter): (Keyspace, &WatchFilter),
+        told: usize,
+    ) -> Result<(WatchedCommit, bool)> {
+        let map = segment.map()?;
+        let end = segment.end();
+        let mut frames = Frames::up_to(segment, &map, self.identity.alignment.bytes(), end);
+        let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), Lists::default());
+        frames
+            .entries(place.offset, &place.header, &mut |head, layout| {
+                let number = lists.note(head, layout);
+                if let Some(key) = head.subject.key_in(keyspace)
+                    && filter.matches(key)
+                {
+                    let at = (!head.is_tombstone()).then_some(layout.start);
+                    found.push((Bytes::copy_from_slice(key), at, head.deadline));
+                    numbers.push(number);
+                }
+            })
+            .map_err(|e| Error::io("read", &segment.path, &e))?;
+        let (of, window) = ((self, segment, keyspace), told..told + CHANGES_MAX);
+        let is_wanted = |key: &[u8]| filter.matches(key);
+        let goes_on = lists.add_to(of, &mut found, &numbers, &window, is_wanted, |key| (key, None, None))?;
+        let changes = found.into_iter().map(|(key, at, deadline)| {
+            let subject = keyspace.keys().draft_subject(&keyspace.full(&key));
+            let value = at.map(|at| self.payload_in(segment, at, &subject)?.value()).transpose()?;
+            Ok(WatchedChange { key, value, deadline, previous: None })
+        });
+        let changes = changes.collect::<Result<_>>()?;
+        let commit = WatchedCommit { sequence: place.header.sequence, time: place.header.time, changes };
+        Ok((commit, goes_on))
+    }
+
+    /// Adds the previous values; `false` if they are no longer kept.
+    fn add_previous(
+        &self,
+        keyspace: Keyspace,
+        commit: &mut WatchedCommit,
+        place: &CommitPlace,
+    ) -> Result<bool> {
+        let view =
+            View { sequence: Sequence(commit.sequence.0 - 1), tail: place.log_offset, time: commit.time };
+        if !self.pins.pin_within(view, self.time.now()) {
+            return Ok(false);
+        }
+        let added = self.add_previous_at(keyspace, commit, view);
+        self.pins.unpin(view);
+        added.map(|()| true)
+    }
+
+    fn add_previous_at(&self, keyspace: Keyspace, commit: &mut WatchedCommit, view: View) -> Result<()> {
+        // If a commit changes a key twice, the first change made the previous value of the second.
+        let mut within: HashMap<Bytes, usize> = HashMap::new();
+        for at in 0..commit.changes.len() {
+            let key = commit.changes[at].key.clone();
+            let previous = match within.insert(key.clone(), at) {
+                Some(earlier) => {
+                    let earlier = &commit.changes[earlier];
+                    earlier.value.clone().filter(|_| earlier.deadline.is_none_or(|at| at > commit.time))
+                }
+                None => {
+                    let look_up = || Ok(self.look_up(keyspace, Target::Key(&key), view));
+                    self.read_again(look_up, |hit| self.value_of(hit))?
+                }
+            };
+            commit.changes[at].previous = previous;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,269 @@
+//! A watch: its position in the log, and three ways to take the next event.
+//!
+//! Invariant: `next` is the first commit that has not been reported yet. It moves past a commit only when the
+//! commit is reported, or was read and changes no watched key. An expiry is reported before the first commit
+//! that could have written its key again.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::event::WatchEvent;
+use super::filter::WatchFilter;
+use super::record::{CommitLookup, Near};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::keyspace::Keyspace;
+use crate::numbers::Sequence;
+use crate::planted::{Bug, planted};
+use crate::state::store_state::Core;
+
+/// A stream of changes; see [`Store::watch`].
+///
+/// As an iterator it waits for the next event and ends after an error; in a closed store the last item is
+/// [`ErrorKind::Closed`]. [`Watch::try_next`] does not wait, [`Watch::next_timeout`] waits for a limited
+/// time, and [`Watch::poll_next`] serves asynchronous tasks.
+#[derive(Debug)]
+pub struct Watch {
+    core: Arc<Core>,
+    keyspace: Keyspace,
+    filter: WatchFilter,
+    /// The first commit that has not been reported yet, and the position at which to look for it first.
+    next: Sequence,
+    near: Option<Near>,
+    /// How many changes of `next` have been reported, if they do not fit into one event.
+    told: usize,
+    /// How many expiries this watch has passed, counted from the first one that the index ever reported.
+    expiries: u64,
+    with_previous: bool,
+    /// The watch has returned an error or its last event.
+    is_over: bool,
+    number: u64,
+}
+
+impl Watch {
+    /// Starts a watch at the commit `from`, which must be retained or the next one.
+    pub(crate) fn start(
+        core: &Arc<Core>,
+        keyspace: Keyspace,
+        filter: WatchFilter,
+        from: Option<Sequence>,
+    ) -> Result<Self> {
+        let watch = Self::new(Arc::clone(core), (keyspace, filter), from);
+        core.check_open()?;
+        let coming = core.published.sequence().next();
+        if watch.next > coming {
+            let text = format!("commit {} is not there yet; the next one will be {coming}", watch.next);
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        }
+        if watch.next < core.batches.oldest_or_next() {
+            return Err(watch.lost());
+        }
+        Ok(watch)
+    }
+
+    fn new(core: Arc<Core>, (keyspace, filter): (Keyspace, WatchFilter), from: Option<Sequence>) -> Self {
+        let number = core.wakeups.join(|| core.index.tell_expiries(true));
+        let expiries = core.index.expiries_told();
+        let next = from.unwrap_or_else(|| core.published.sequence().next());
+        Self {
+            core,
+            keyspace,
+            filter,
+            next,
+            near: None,
+            told: 0,
+            expiries,
+            with_previous: false,
+            is_over: false,
+            number,
+        }
+    }
+
+    /// Adds to every change the value that the key had before it, as far back as older sequences can be read
+    /// ([`Store::oldest_readable`]). While there is a watch, at least 16 MiB of replaced entries are kept for
+    /// this, whatever the options say.
+    #[must_use]
+    pub fn with_previous(mut self) -> Self {
+        self.with_previous = true;
+        self
+    }
+
+    /// The commit at which another watch can resume, in this process or a later one: every earlier commit was
+    /// reported.
+    pub fn resume_at(&self) -> Sequence {
+        self.next
+    }
+
+    /// Continues after [`ErrorKind::NotRetained`] at the oldest commit that can still be reported, and
+    /// returns its sequence. This watch never reports the commits between [`Watch::resume_at`] and that
+    /// sequence.
+    pub fn skip_lost(&mut self) -> Sequence {
+        let begin = if self.with_previous { self.core.pins.history_begin() } else { Sequence(0) };
+        self.next = self.next.max(self.core.batches.oldest_or_next()).max(begin);
+        self.told = 0;
+        self.expiries = self.core.index.expiries_told();
+        self.is_over = false;
+        self.next
+    }
+
+    /// The next event if there is one; `None` if there is none yet. Never waits.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::NotRetained`], with the commit at which to resume, when the log no longer reaches back to
+    /// the position of the watch. [`ErrorKind::Closed`]. [`ErrorKind::Damaged`] when the commit cannot be
+    /// read. The watch is then over.
+    pub fn try_next(&mut self) -> Result<Option<WatchEvent>> {
+        if self.is_over {
+            return Ok(None);
+        }
+        let taken = self.take();
+        self.is_over |= taken.is_err();
+        taken
+    }
+
+    /// Waits for the next event, but no longer than `time`. `None` if there was none, or if the watch is
+    /// over.
+    ///
+    /// # Errors
+    ///
+    /// As [`Watch::try_next`].
+    pub fn next_timeout(&mut self, time: Duration) -> Result<Option<WatchEvent>> {
+        let clock = Arc::clone(&self.core.environment.clock);
+        let began = clock.monotonic_ns();
+        loop {
+            if let Some(event) = self.try_next()? {
+                return Ok(Some(event));
+            }
+            let gone = Duration::from_nanos(clock.monotonic_ns().saturating_sub(began));
+            let left = time.saturating_sub(gone);
+            if self.is_over || left.is_zero() || !self.core.wakeups.wait(|| self.is_due(), Some(left)) {
+                return self.try_next();
+            }
+        }
+    }
+
+    /// The next event, for an asynchronous task. Never blocks; the waker is called when there may be an
+    /// event. Works with any runtime or none: `std::future::poll_fn(|context|
+    /// watch.poll_next(context)).await`. `None` when the watch is over.
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<WatchEvent>>> {
+        loop {
+            if let Some(event) = self.try_next().transpose() {
+                return Poll::Ready(Some(event));
+            }
+            if self.is_over {
+                return Poll::Ready(None);
+            }
+            self.core.wakeups.register(self.number, context.waker());
+            if !self.is_due() {
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// Whether there may be an event.
+    fn is_due(&self) -> bool {
+        self.core.published.sequence() >= self.next
+            || self.core.index.expiries_told() != self.expiries
+            || self.core.check_open().is_err()
+    }
+
+    fn take(&mut self) -> Result<Option<WatchEvent>> {
+        loop {
+            self.core.check_open()?;
+            if let Some(expired) = self.take_expired()? {
+                return Ok(Some(expired));
+            }
+            let newest = self.core.published.sequence();
+            if self.next > newest {
+                self.is_over = self.core.read_only;
+                return Ok(None);
+            }
+            if planted(Bug::WatchGap) && self.near.is_none() && self.next < newest {
+                self.next = newest;
+            }
+            match self.core.watched_commit(
+                (self.keyspace, &self.filter),
+                (self.next, self.told),
+                self.near,
+                self.with_previous,
+            )? {
+                CommitLookup::Pruned => return Err(self.lost()),
+                CommitLookup::PreviousGivenUp => return Err(self.previous_lost()),
+                CommitLookup::Commit(commit, None) => {
+                    self.told += commit.changes.len();
+                    return Ok(Some(WatchEvent::Commit(commit)));
+                }
+                CommitLookup::Commit(commit, Some(near)) => {
+                    self.told = 0;
+                    let repeats = planted(Bug::WatchRepeat) && self.next == newest && self.near.is_some();
+                    self.near = (!repeats).then_some(near);
+                    if !repeats {
+                        self.next = self.next.next();
+                    }
+                    if !commit.changes.is_empty() {
+                        return Ok(Some(WatchEvent::Commit(commit)));
+                    }
+                }
+            }
+        }
+    }
+
+    /// The next expiry of a watched key after the reported commits.
+    fn take_expired(&mut self) -> Result<Option<WatchEvent>> {
+        while self.core.index.expiries_told() != self.expiries {
+            let Ok(expiry) = self.core.index.told_expiry(self.expiries) else {
+                let text =
+                    format!("this watch was too slow for the keys that expire; resume at {}", self.next);
+                return Err(Error::new(ErrorKind::NotRetained, text));
+            };
+            let Some(expiry) = expiry.filter(|expiry| expiry.after < self.next) else { break };
+            self.expiries += 1;
+            let subject = expiry.space.subject(&expiry.key);
+            let key = subject.key_in(self.keyspace).filter(|key| self.filter.matches(key));
+            if let Some(key) = key {
+                let key = Bytes::copy_from_slice(key);
+                let (deadline, sequence) = (expiry.deadline, expiry.after);
+                return Ok(Some(WatchEvent::Expired { key, deadline, sequence }));
+            }
+        }
+        Ok(None)
+    }
+
+    fn lost(&self) -> Error {
+        let oldest = self.core.batches.oldest_or_next();
+        let text = format!("commit {} was pruned, the oldest is {oldest}; resume at {oldest}", self.next);
+        Error::new(ErrorKind::NotRetained, text)
+    }
+
+    fn previous_lost(&self) -> Error {
+        let oldest = self.core.batches.oldest_or_next().max(self.core.pins.history_begin());
+        let text = format!("what commit {} replaced was given up; resume at {oldest}", self.next);
+        Error::new(ErrorKind::NotRetained, text)
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.core.wakeups.leave(self.number, || self.core.index.tell_expiries(false));
+    }
+}
+
+impl Iterator for Watch {
+    type Item = Result<WatchEvent>;
+
+    /// Waits for the next event; `None` when the watch is over.
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            if let Some(event) = self.try_next().transpose() {
+                return Some(event);
+            }
+            if self.is_over {
+                return None;
+            }
+            self.core.wakeups.wait(|| self.is_due(), None);
+        }
+    }
+}

@@ -1,0 +1,449 @@
+//! Repair: copies all provably good entries of a damaged store into a new one.
+//!
+//! Invariants: the damaged store is only read. The new store gets its name once it is complete and durable,
+//! so an interrupted copy cannot be mistaken for a finished one. Everything that is missing from the new
+//! store is in the report.
+
+use std::io::Write as _;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use crate::api::store::Store;
+use crate::check::report::Damage;
+use crate::check::verification::OnProgress;
+use crate::env::uninterrupted;
+use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::format::address::Address;
+use crate::format::bytes::{put_varint, take_varint};
+use crate::format::keyspace::Keyspace;
+use crate::format::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::format::segment_header::SegmentKind;
+use crate::format::space::Space;
+use crate::index;
+use crate::index::{Born, Item, Look, Rank, Sorter, Version};
+use crate::log::create::remove_known;
+use crate::log::directory::free_parent;
+use crate::log::payload::PayloadRef;
+use crate::log::recovery::policy::Skipped;
+use crate::options::{Durability, Options, VerifyReads};
+use crate::progress::Answer;
+use crate::progress::Progress;
+use crate::state::store_state::Core;
+use crate::write::batch::{Batch, Expiry, Payload, StoreKeyspace};
+use crate::write::settings::is_setting;
+
+/// The name of the directory in which the new store is built, before a random suffix.
+const REPAIRING_SIBLING: &str = ".pentad-repairing-";
+/// Limits on one commit of the copy. An entry with more bytes gets a commit of its own.
+const BATCH_ENTRIES: usize = 4_096;
+const BATCH_BYTES: u64 = 4 << 20;
+/// The name for a namespace whose name is lost, before its number.
+const RECOVERED: &str = "recovered-";
+
+/// The result of a repair.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RepairReport {
+    /// Entries in the new store, including hash-only ones and system entries.
+    pub entries: u64,
+    /// Bytes of their keys and values.
+    pub bytes: u64,
+    /// How many of these entries are streams.
+    pub streams: u64,
+    /// The parts of the damaged store that could not be read; see [`Store::skipped`].
+    pub skipped: Vec<Skipped>,
+    /// Entries that are missing from the new store because their values are damaged or gone. For each
+    /// namespace whose name is lost, the list also has its first entry, with the new name of the namespace.
+    pub left_out: Vec<Damage>,
+}
+
+impl RepairReport {
+    /// Whether the new store has everything that the damaged one acknowledged.
+    pub fn is_complete(&self) -> bool {
+        self.left_out.is_empty() && self.skipped.iter().all(|skipped| skipped.made_up_for)
+    }
+}
+
+/// Copies all provably good entries of the store at `from` into a new store at `to`, where nothing may exist
+/// yet.
+///
+/// The copy has the system entries and the live entries that [`Options::open_damaged`] finds, with their
+/// deadlines, in the order in which they were written. Entries with damaged values are left out and listed. A
+/// namespace whose name is lost is called `recovered-` and its number, and is listed too.
+///
+/// The new store has a new id and incarnation. It takes its alignment from the old store, and its retention and
+/// history too unless `options` set them. **Its sequences and its batch log begin anew**, with one commit per few thousand
+/// entries. `from` is only read. The new store is durable when this function returns. Until then nothing is
+/// at `to`; a repair that was killed leaves a directory beside it whose name begins with `.pentad-repairing-`
+/// and which can be removed.
+///
+/// # Errors
+///
+/// - [`ErrorKind::Cancelled`] when `progress` returned [`ControlFlow::Break`].
+/// - As [`Options::open_damaged`], for `from`.
+/// - [`ErrorKind::InvalidInput`] when `to` exists, or is inside `from`.
+/// - Any error that keeps the new store from being written.
+///
+/// After an error nothing is left of the new store, unless only the last sync failed, that of the directory
+/// around `to`.
+pub fn repair<A: Answer>(
+    from: &Path,
+    to: &Path,
+    options: &Options,
+    progress: &mut dyn FnMut(Progress) -> A,
+) -> Result<RepairReport> {
+    let environment = &options.environment;
+    let disk = &environment.disk;
+    // The checksum of every value is verified, once.
+    let source = options.clone().verify_reads(VerifyReads::Always).open_damaged(from)?;
+    let inside = (source.path(), "it is inside the damaged store, which is not written to");
+    let parent = free_parent(&*options.environment.disk, to, "make a store at", inside)?;
+    let mut suffix = [0; 8];
+    environment.random.fill(&mut suffix).map_err(|e| Error::io("draw a name for", to, &e))?;
+    let sibling = parent.join(format!("{REPAIRING_SIBLING}{:016x}", u64::from_le_bytes(suffix)));
+    let mut flow = |done| progress(done).flow();
+    let made = fill(&source, &sibling, options, &mut flow).and_then(|report| {
+        disk.rename(&sibling, to).map_err(|e| Error::io("move the new store to", to, &e))?;
+        uninterrupted(|| disk.sync_dir(&parent)).map_err(|e| Error::io("sync the directory", &parent, &e))?;
+        Ok(report)
+    });
+    if made.is_err() {
+        remove_known(&**disk, &sibling);
+    }
+    let closed = source.close();
+    let report = made?;
+    closed?;
+    Ok(report)
+}
+
+fn fill(
+    source: &Store,
+    path: &Path,
+    options: &Options,
+    progress: &mut OnProgress<'_>,
+) -> Result<RepairReport> {
+    let (mut options, recorded) = (options.clone(), source.core().settings());
+    options.retention = options.retention.or(recorded.retention());
+    options.history_bytes = options.history_bytes.or(recorded.history_bytes());
+    let options = options
+        .create(true)
+        .alignment(source.core().identity.alignment)
+        .key_bytes_max(KEY_BYTES_MAX)
+        .value_bytes_max(VALUE_BYTES_MAX)
+        // Closing the store syncs everything, and nobody uses it before.
+        .durability(Durability::Os);
+    let target = options.open(path)?;
+    if !source.clock_offset().is_zero() {
+        // The deadlines are in the time of the source.
+        target.core().time.raise(source.now());
+    }
+    let mut copy = Copy::new(source, &target, progress);
+    let copied = copy.run();
+    let report = copy.report;
+    let closed = target.close();
+    copied?;
+    closed?;
+    Ok(report)
+}
+
+/// A running copy.
+struct Copy<'a> {
+    source: &'a Store,
+    target: &'a Store,
+    progress: &'a mut OnProgress<'a>,
+    total_bytes: u64,
+    /// Bytes of the keys and values processed so far.
+    done_bytes: u64,
+    batch: Batch,
+    batch_bytes: u64,
+    report: RepairReport,
+}
+
+/// An entry of the damaged store.
+struct Entry {
+    space: Space,
+    key: Box<[u8]>,
+    version: Version,
+}
+
+/// The place of an entry of the damaged store.
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    space: Space,
+    address: Address,
+}
+
+impl Item for Place {
+    fn rank(&self) -> impl Ord + use<> {
+        self.address
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(self.space as u8);
+        put_varint(out, self.address.get());
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let space = *Space::ALL.get(usize::from(*bytes.split_off_first()?))?;
+        Some(Self { space, address: Address::checked(take_varint(bytes, 10)?)? })
+    }
+}
+
+/// Shows the entries at sorted places, with their reads of the disk overlapped.
+fn each_entry(core: &Core, places: Sorter<Place>, mut show: impl FnMut(Entry) -> Result<()>) -> Result<()> {
+    let mut look = core.index.look();
+    let read = |Place { space, address }| {
+        let entry = |entry: &index::Entry<'_>| Entry {
+            space,
+            key: entry.key.into(),
+            version: Version::of(address, entry),
+        };
+        core.index.show(address, entry).map_or(Ok(()), &mut show)
+    };
+    places.finish().merge_ahead(
+        |_, place| {
+            look.fetch(place.address);
+            place
+        },
+        read,
+    )
+}
+
+impl<'a> Copy<'a> {
+    fn new(source: &'a Store, target: &'a Store, progress: &'a mut OnProgress<'a>) -> Self {
+        let segments = source.core().segments.all();
+        let streams = segments.iter().filter(|segment| segment.kind == SegmentKind::Stream);
+        let total_bytes = source.core().live_bytes() + streams.map(|segment| segment.end()).sum::<u64>();
+        let report = RepairReport { skipped: source.skipped().to_vec(), ..RepairReport::default() };
+        let (batch, batch_bytes, done_bytes) = (Batch::new(), 0, 0);
+        Self { source, target, progress, total_bytes, done_bytes, batch, batch_bytes, report }
+    }
+
+    fn run(&mut self) -> Result<()> {
+        let (core, mut has_namespaces) = (self.source.core(), false);
+        each_entry(core, self.live_places()?, |entry| {
+            if entry.space != Space::System && !std::mem::replace(&mut has_namespaces, true) {
+                self.commit()?;
+                self.target.core().load_namespaces()?;
+            }
+            self.entry(&entry)
+        })?;
+        self.commit()
+    }
+
+    /// The places of all versions: first those that say which commit wrote them, then the log in its order.
+    /// The lists may be larger than memory, and so may the log, which is therefore never read in key order.
+    fn all_places(&self) -> Sorter<Place> {
+        let core = self.source.core();
+        let (table, mut places) = (core.segments.now(), Sorter::new(0, &core.scratch));
+        for space in Space::ALL {
+            core.index.each_address(space, |address| {
+                let log = table.in_slot(address.slot()).filter(|segment| segment.kind == SegmentKind::Log);
+                let in_log = log.map(|segment| 1 << 63 | segment.log_offset(address.offset()).0);
+                places.push(&in_log.unwrap_or(address.get()).to_be_bytes(), Place { space, address });
+            });
+        }
+        places
+    }
+
+    /// The places of the live entries. System entries come first, because they register the namespaces. Then
+    /// the oldest comes first, so that the copy preserves which of two entries is newer. Reads by hash depend
+    /// on it.
+    fn live_places(&self) -> Result<Sorter<Place>> {
+        let core = self.source.core();
+        let (view, hidden, mut ranker) = (core.view(), core.index.hidden(), core.index.entries.ranker());
+        let (mut live, mut count, mut before) = (Sorter::new(0, &core.scratch), 0, Rank::default());
+        each_entry(core, self.all_places(), |Entry { space, key, version }| {
+            let is_live = || {
+                core.index.is_newest(space, &key, space.hash(&key), version.address)
+                    && core.namespaces.wants(space, &key, view)
+                    && version.is_live_at(view.time)
+                    && !hidden.hides_version(space, &key, &version, view)
+            };
+            // The copy reports an entry that has become unreadable since the open.
+            if version.is_readable() && !is_live() {
+                return Ok(());
+            }
+            let mut rank = ranker(version.address).unwrap_or_default();
+            // If the frame of an entry is unreadable, its position in the log says which entries are older.
+            if space != Space::System && matches!(version.born, Born::At(_)) {
+                before = before.max(rank);
+                rank = before;
+            }
+            count += 1;
+            let key =
+                [u64::from(space != Space::System), rank.0.0, rank.1.into(), count].map(u64::to_be_bytes);
+            live.push(key.as_flattened(), Place { space, address: version.address });
+            Ok(())
+        })?;
+        Ok(live)
+    }
+
+    fn entry(&mut self, entry: &Entry) -> Result<()> {
+        if entry.space == Space::System && is_setting(&entry.key) {
+            // The new store records its settings itself.
+            return Ok(());
+        }
+        let core = self.source.core();
+        let subject = entry.space.draft_subject(&entry.key);
+        let payload = match core.payload_at(&entry.version, &subject) {
+            Ok(payload) => payload,
+            Err(error) => {
+                let file = self.file_of(entry);
+                return self.leave_out(entry, file, entry.version.address.offset(), error);
+            }
+        };
+        let bytes = entry.key.len() as u64 + payload.length();
+        let is_stream = payload.segment.kind == SegmentKind::Stream;
+        let (file, start) = (payload.path().to_owned(), payload.start);
+        let value = if is_stream { self.stream(payload) } else { self.inline(payload, bytes) };
+        self.done_bytes += bytes;
+        let value = value?;
+        self.tell(self.done_bytes)?;
+        let value = match value {
+            Copied::Good(value) => value,
+            Copied::Bad { at, error } => return self.leave_out(entry, file, start + at, error),
+        };
+        let keyspace = entry.space.keyspace(&entry.key);
+        if entry.space != Space::System {
+            if !self.target.core().namespaces.is_there(keyspace) {
+                self.name_anew(keyspace, entry)?;
+            }
+            let incarnation = self.target.core().identity.incarnation;
+            self.batch.contents.enter(StoreKeyspace { incarnation, keyspace });
+        }
+        match entry.space {
+            Space::Keys | Space::Named => {
+                let expiry = entry.version.deadline().map_or(Expiry::Never, Expiry::At);
+                self.batch.put_expiring(keyspace.strip(&entry.key), value, expiry);
+            }
+            Space::Hashes | Space::NamedHashes => {
+                self.batch.put_hashed(keyspace.mixed(entry.space.hash(&entry.key)), value);
+            }
+            Space::System => {
+                self.batch.contents.put_system(&entry.key, value);
+            }
+        }
+        self.report.entries += 1;
+        self.report.bytes += bytes;
+        self.report.streams += u64::from(is_stream);
+        self.batch_bytes += if is_stream { entry.key.len() as u64 } else { bytes };
+        if self.batch.contents.entries() >= BATCH_ENTRIES { self.commit() } else { Ok(()) }
+    }
+
+    /// Registers a namespace whose name is lost under a new name, so that its keys are not lost too.
+    fn name_anew(&mut self, keyspace: Keyspace, entry: &Entry) -> Result<()> {
+        let number = keyspace.number();
+        let namespaces = &self.target.core().namespaces;
+        let mut name = format!("{RECOVERED}{number}");
+        while namespaces.find(&name)?.is_some() {
+            name.push('\'');
+        }
+        self.target.register_namespace(&name, keyspace)?;
+        let what = format!(
+            "namespace {number} has an entry here and no name any more; in the new store all that is in it is in the namespace {}",
+            escape_key(name.as_bytes())
+        );
+        let (file, offset) = (self.file_of(entry), entry.version.address.offset());
+        self.report.left_out.push(Damage { file, offset, sequence: None, key: None, what });
+        Ok(())
+    }
+
+    /// A value that is part of its frame.
+    fn inline(&mut self, payload: PayloadRef, bytes: u64) -> Result<Copied> {
+        if self.batch_bytes + bytes > BATCH_BYTES {
+            self.commit()?;
+        }
+        let mut at = 0;
+        while at < payload.length() {
+            match payload.piece(at) {
+                Ok(piece) => at += piece.len() as u64,
+                Err(error) => return Copied::bad(at, error),
+            }
+        }
+        match payload.value() {
+            Ok(value) => Ok(Copied::Good(value.into())),
+            Err(error) => Copied::bad(0, error),
+        }
+    }
+
+    /// A value in a stream segment, copied piece by piece.
+    fn stream(&mut self, payload: PayloadRef) -> Result<Copied> {
+        let mut writer = self.target.stream()?;
+        let mut at = 0;
+        while at < payload.length() {
+            let piece = match payload.piece(at) {
+                Ok(piece) => piece,
+                Err(error) => return Copied::bad(at, error),
+            };
+            writer.write_all(piece).map_err(|e| Error::io("write to", self.target.path(), &e))?;
+            at += piece.len() as u64;
+            self.tell(self.done_bytes + at)?;
+        }
+        Ok(Copied::Good(writer.finish()?.into()))
+    }
+
+    /// Reports the progress. Fails if the callback stops the copy.
+    fn tell(&mut self, done_bytes: u64) -> Result<()> {
+        let done_bytes = done_bytes.min(self.total_bytes);
+        match (self.progress)(Progress { done_bytes, total_bytes: self.total_bytes }) {
+            ControlFlow::Continue(()) => Ok(()),
+            ControlFlow::Break(()) => {
+                let text =
+                    format!("the repair of {} was stopped; nothing was made", self.source.path().display());
+                Err(Error::new(ErrorKind::Cancelled, text))
+            }
+        }
+    }
+
+    /// The file that contains an entry.
+    fn file_of(&self, entry: &Entry) -> PathBuf {
+        let core = self.source.core();
+        core.segment_of(&entry.version).map_or_else(|| core.dir.clone(), |segment| segment.path.clone())
+    }
+
+    fn leave_out(&mut self, entry: &Entry, file: PathBuf, offset: u64, error: Error) -> Result<()> {
+        if error.kind() != ErrorKind::Damaged {
+            return Err(error);
+        }
+        let key = match entry.space {
+            Space::Keys | Space::Named if entry.version.is_readable() => {
+                let keyspace = entry.space.keyspace(&entry.key);
+                Some(Bytes::copy_from_slice(keyspace.strip(&entry.key)))
+            }
+            _ => None,
+        };
+        let sequence = Some(self.source.core().sequence_of(&entry.version));
+        // The report has fields for file and offset, so the text need not repeat them.
+        let text = error.to_string();
+        let place = format!("{} is damaged at offset {offset}: ", file.display());
+        let what = text.strip_prefix(&place).unwrap_or(&text).to_owned();
+        self.report.left_out.push(Damage { file, offset, sequence, key, what });
+        Ok(())
+    }
+
+    fn commit(&mut self) -> Result<()> {
+        let batch = std::mem::take(&mut self.batch);
+        self.batch_bytes = 0;
+        if batch.is_empty() { Ok(()) } else { self.target.commit(batch).map(drop) }
+    }
+}
+
+/// The result of reading a value.
+enum Copied {
+    Good(Payload<'static>),
+    /// The value is damaged from this offset on.
+    Bad {
+        at: u64,
+        error: Error,
+    },
+}
+
+impl Copied {
+    /// The copy continues after damage, but not after any other error.
+    fn bad(at: u64, error: Error) -> Result<Self> {
+        if error.kind() == ErrorKind::Damaged { Ok(Self::Bad { at, error }) } else { Err(error) }
+    }
+}

@@ -1,0 +1,75 @@
+//! The two ends of the batch log, which determine the retained commits.
+//!
+//! The commits themselves are frames in the log and are found there by sequence (`log/commit_search.rs`).
+//! Invariants: the floor never moves back, and a commit is added before it is published.
+
+use std::sync::PoisonError;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::log::commit_search::CommitPlace;
+use crate::numbers::Sequence;
+
+/// The ends of the batch log.
+#[derive(Debug)]
+pub(crate) struct BatchLog {
+    /// The oldest retained commit, or the next one if there is none.
+    floor: AtomicU64,
+    /// The sequence of the next commit.
+    next: AtomicU64,
+    /// The last known position of the oldest retained commit. Held while the floor is moved.
+    oldest: Mutex<Option<CommitPlace>>,
+}
+
+impl BatchLog {
+    /// Retains the commits from `floor` up to `next`, which does not exist yet.
+    pub(crate) fn new(floor: Sequence, next: Sequence) -> Self {
+        Self {
+            floor: AtomicU64::new(floor.0),
+            next: AtomicU64::new(next.0.max(floor.0)),
+            oldest: Mutex::default(),
+        }
+    }
+
+    /// Adds the commit `sequence`, which must follow the last one.
+    pub(crate) fn push(&self, sequence: Sequence) {
+        debug_assert_eq!(self.next(), sequence, "no hole in the batch log");
+        self.next.store(sequence.next().0, Ordering::Release);
+    }
+
+    /// The sequence of the next commit.
+    pub(crate) fn next(&self) -> Sequence {
+        Sequence(self.next.load(Ordering::Acquire))
+    }
+
+    /// The oldest retained commit, or the next one if there is none.
+    pub(crate) fn oldest_or_next(&self) -> Sequence {
+        Sequence(self.floor.load(Ordering::Acquire))
+    }
+
+    /// The oldest retained commit, if it is published.
+    pub(crate) fn oldest(&self, published: Sequence) -> Option<Sequence> {
+        let floor = self.oldest_or_next();
+        (self.retains(floor) && floor <= published).then_some(floor)
+    }
+
+    /// Whether a commit is retained.
+    pub(crate) fn retains(&self, sequence: Sequence) -> bool {
+        sequence >= self.oldest_or_next() && sequence < self.next()
+    }
+
+    /// Drops the commits before `floor`.
+    pub(crate) fn prune(&self, floor: Sequence) {
+        self.floor.fetch_max(floor.0.min(self.next().0), Ordering::AcqRel);
+    }
+
+    /// Drops all but the newest `count` commits.
+    pub(crate) fn keep_newest(&self, count: u64) {
+        self.prune(Sequence(self.next().0.saturating_sub(count)));
+    }
+
+    /// The last known position of the oldest retained commit, for a caller that moves the floor.
+    pub(crate) fn oldest_place(&self) -> MutexGuard<'_, Option<CommitPlace>> {
+        self.oldest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

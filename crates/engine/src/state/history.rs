@@ -1,0 +1,162 @@
+//! Reads at an older sequence: how far back they reach, and the view that they get.
+//!
+//! Invariants:
+//! - The history begins with a commit that the batch log retains, and its beginning never moves back.
+//! - Versions that a view within the history sees, and versions that its first commit replaced, are not
+//!   dropped: the horizon treats the view before that commit as one in use (`pins.rs`).
+//! - The newest commit is always readable. When a history ends, that commit becomes the base of the next one,
+//!   and stays readable until retention or the limit on the size passes it.
+//! - The beginning of the history is in the catalog before anything older is removed from the disk.
+
+use super::retention::WATCHED_BYTES;
+use super::store_state::Core;
+use crate::error::{Error, ErrorKind, Result};
+use crate::index::View;
+use crate::numbers::{LogOffset, Sequence};
+
+/// By default, at least this many bytes of replaced entries are kept for older sequences.
+const LEAST: u64 = 64 << 20;
+/// The beginning of the history may lag behind by this fraction of it, so that not every commit looks into
+/// the log.
+const LAG: u64 = 64;
+
+impl Core {
+    /// The view after a visible commit; `None` if the commit is not retained.
+    pub(crate) fn view_at(&self, sequence: Sequence) -> Result<Option<View>> {
+        let place = self.find_commit(sequence, None)?;
+        Ok(place.map(|place| {
+            let tail = LogOffset(place.log_offset.0 + place.header.frame_length());
+            View { sequence, tail, time: place.header.time }
+        }))
+    }
+
+    /// The view right before a retained commit, at the time of that commit.
+    fn view_before(&self, sequence: Sequence) -> Result<Option<View>> {
+        let place = self.find_commit(sequence, None)?;
+        Ok(place.map(|place| View {
+            sequence: Sequence(sequence.0 - 1),
+            tail: place.log_offset,
+            time: place.header.time,
+        }))
+    }
+
+    pub(crate) fn not_readable(&self, sequence: Sequence) -> Error {
+        let oldest = self.oldest_view();
+        let text = format!("the store as of commit {sequence} is not kept: retained from {oldest}");
+        // The log may still hold the commit if this open read a checkpoint instead of the log.
+        let may_be_found = !self.options.whole_history && self.history_bytes != Some(0);
+        let listed = self.batches.oldest(self.published.sequence()).is_some_and(|oldest| sequence >= oldest);
+        let text = match may_be_found && listed {
+            true => {
+                format!("{text}; a store that is opened with `Options::whole_history` reads further back")
+            }
+            false => text,
+        };
+        Error::new(ErrorKind::NotRetained, text)
+    }
+
+    pub(crate) fn oldest_readable(&self) -> Option<Sequence> {
+        let newest = self.published.sequence();
+        let oldest = self.batches.oldest(newest)?.max(self.pins.history_begin());
+        (oldest <= newest).then_some(oldest)
+    }
+
+    pub(crate) fn oldest_view(&self) -> Sequence {
+        let base = self.pins.base(self.batches.oldest_or_next());
+        base.or_else(|| self.oldest_readable()).unwrap_or_else(|| self.published.sequence())
+    }
+
+    /// The oldest commit that an open with the whole history can read; `None` if there is no commit.
+    pub(crate) fn oldest_on_disk(&self) -> Option<Sequence> {
+        let newest = self.published.sequence();
+        // A catalog from before the history records none.
+        let recorded = Some(self.catalog.current().history).filter(|history| history.0 > 0);
+        let oldest = recorded.map_or(newest, |history| history.max(self.batches.oldest_or_next()));
+        (newest.0 > 0).then_some(oldest.min(newest))
+    }
+
+    /// Ends the history. Only the newest commit stays readable.
+    pub(crate) fn end_history(&self) {
+        self.pins.end_history(self.batches.oldest_or_next(), || Some(self.view()));
+    }
+
+    /// The same, unless a commit after `newest` is visible by now. The leader of that commit then decides anew.
+    fn end_history_at(&self, newest: Sequence) {
+        let now = || Some(self.view()).filter(|view| view.sequence == newest);
+        self.pins.end_history(self.batches.oldest_or_next(), now);
+    }
+
+    /// Moves the beginning of the history as far as retention and the limit on its size require.
+    pub(crate) fn keep_history(&self) -> Result<()> {
+        let newest = self.published.sequence();
+        let before = self.pins.history_begin();
+        let mut begin = self.batches.oldest_or_next().max(before);
+        if begin > newest || self.history_limit() == Some(0) {
+            self.end_history_at(newest);
+            return Ok(());
+        }
+        let surplus = self.history_surplus();
+        if surplus > 0 {
+            // If replaced versions do not account for the surplus, expired ones do. They can go only at the
+            // time of a later commit.
+            begin = begin.max(self.index.due_for(surplus).unwrap_or(newest).next());
+        }
+        if (begin.0 - before.0) <= (newest.0 - before.0) / LAG
+            && surplus == 0
+            && self.pins.history().is_some()
+        {
+            return Ok(());
+        }
+        // Before the history began, only present views were in use, and entries that expired for them may be
+        // gone.
+        let expired = self.index.horizon().time;
+        let view = self.view_before(begin).inspect_err(|_| {
+            // Otherwise the base would hold every replaced version for as long as the frame is unreadable.
+            if self.pins.history().is_none() {
+                self.end_history_at(newest);
+            }
+        })?;
+        match view.filter(|view| view.time >= expired) {
+            Some(view) => self.pins.begin_history(view),
+            None => self.end_history_at(newest),
+        }
+        Ok(())
+    }
+
+    /// The first sequence that stays readable on disk if everything after the horizon is removed. Every
+    /// commit that was running when the horizon was last raised is visible by now.
+    pub(crate) fn history_on_disk(&self) -> Sequence {
+        match self.pins.history() {
+            Some(before) => before.next(),
+            None => self.published.sequence().next().max(self.pins.history_begin()),
+        }
+    }
+
+    /// The limit on the size of the history, if the options set one. While there is a watch, it leaves room
+    /// for the previous values that watches report.
+    fn history_limit(&self) -> Option<u64> {
+        let least = if self.wakeups.are_watched() { WATCHED_BYTES } else { 0 };
+        self.history_bytes.map(|limit| limit.max(least))
+    }
+
+    /// By how many bytes the versions kept for older views exceed the limit.
+    fn history_surplus(&self) -> u64 {
+        let held = self.index.held_bytes();
+        let limit = match self.history_limit() {
+            Some(limit) => limit,
+            // The cheap test first: summing up the live bytes takes longer.
+            None if held <= LEAST => return 0,
+            None => LEAST.max(self.live_bytes().saturating_sub(held) / 4),
+        };
+        held.saturating_sub(limit)
+    }
+
+    /// Bytes of replaced and deleted entries that pinned views need and the history does not.
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        let before = self.pins.history().unwrap_or(self.published.sequence());
+        match self.pins.oldest() {
+            Some((oldest, _)) if oldest < before => self.index.held_bytes_until(before),
+            _ => 0,
+        }
+    }
+}

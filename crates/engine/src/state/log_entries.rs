@@ -1,0 +1,307 @@
+//! Gives the indexes access to the heads of entries in the log.
+
+use std::cell::OnceCell;
+use std::sync::Arc;
+
+use arc_swap::Guard;
+
+use crate::env::{Scratch, blocks_read};
+use crate::format::address::Address;
+use crate::format::entry::{EntryHead, Layout, Lineage, Place, Plain};
+use crate::format::space::Space;
+use crate::index::{Born, Entries, Entry, Look, Name, Rank, Spelled, VersionKind, View};
+use crate::log::frame_of::{FrameOf, frame_of, lineage_of_silent};
+use crate::log::payload::InPlace;
+use crate::log::segment::Segment;
+use crate::log::segment_table::{Held, SegmentTable, Table};
+use crate::numbers::Sequence;
+
+/// The log as the indexes read it.
+#[derive(Clone, Debug)]
+pub(crate) struct LogEntries {
+    segments: Arc<SegmentTable>,
+    alignment: u64,
+    scratch: Scratch,
+}
+
+impl LogEntries {
+    pub(crate) fn new(segments: Arc<SegmentTable>, alignment: u64, scratch: Scratch) -> Self {
+        Self { segments, alignment, scratch }
+    }
+
+    /// Finds the ranks of entries. For ascending addresses it walks each frame only once.
+    pub(crate) fn ranker(&self) -> impl FnMut(Address) -> Option<Rank> {
+        let mut last: Option<(Arc<Segment>, FrameOf)> = None;
+        move |address| {
+            let (segment, offset) =
+                (Arc::clone(self.segments.now().in_slot(address.slot())?), address.offset());
+            let (head, _) = any_head(&segment, address, self.alignment)?;
+            if let Some(moved) = head.moved {
+                return Some((moved.sequence, moved.ordinal));
+            }
+            if !last
+                .as_ref()
+                .is_some_and(|(of, frame)| Arc::ptr_eq(of, &segment) && frame.ordinal(offset).is_some())
+            {
+                last = Some((Arc::clone(&segment), frame_of(&segment, self.alignment, offset).ok()??));
+            }
+            let (_, frame) = last.as_ref()?;
+            Some((frame.header.rank_of(head.subject), frame.ordinal(offset)?))
+        }
+    }
+}
+
+impl Entries for LogEntries {
+    #[inline]
+    fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
+        let table = self.segments.now();
+        Some(show_in(table.in_slot(address.slot())?, address, self.alignment, read))
+    }
+
+    fn scratch(&self) -> &Scratch {
+        &self.scratch
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        512 * blocks_read()
+    }
+
+    fn look(&self) -> impl Look {
+        LogLook { held: self.segments.for_reads(), alignment: self.alignment }
+    }
+
+    #[inline]
+    fn glance(&self) -> impl Look {
+        LogGlance { of: &self.segments, table: OnceCell::new(), alignment: self.alignment }
+    }
+
+    fn rank(&self, address: Address) -> Option<Rank> {
+        self.ranker()(address)
+    }
+}
+
+/// A reader that holds the segment table.
+#[derive(Debug)]
+struct LogLook<'t> {
+    held: Held<'t>,
+    alignment: u64,
+}
+
+impl Look for LogLook<'_> {
+    #[inline(always)]
+    fn plain(&self, address: Address) -> Option<Entry<'_>> {
+        plain_in(self.held.table(), address, self.alignment)
+    }
+
+    #[inline]
+    fn reach(&self, address: Address) {
+        reach_in(self.held.table(), address);
+    }
+
+    #[inline(always)]
+    fn fetch(&mut self, address: Address) {
+        fetch_in(self.held.table(), address);
+    }
+
+    fn lineage(&self, address: Address) -> Option<Lineage> {
+        lineage_in(self.held.table(), address)
+    }
+
+    #[inline]
+    fn is_current(&self) -> bool {
+        self.held.is_current()
+    }
+
+    #[cold]
+    fn renew(&mut self) {
+        self.held.renew();
+    }
+}
+
+/// A short-lived reader that fetches the segment table only when it needs an entry.
+#[derive(Debug)]
+struct LogGlance<'t> {
+    of: &'t SegmentTable,
+    table: OnceCell<Guard<Arc<Table>>>,
+    alignment: u64,
+}
+
+impl LogGlance<'_> {
+    #[inline]
+    fn table(&self) -> &Table {
+        self.table.get_or_init(|| self.of.now())
+    }
+}
+
+impl Look for LogGlance<'_> {
+    #[inline(always)]
+    fn plain(&self, address: Address) -> Option<Entry<'_>> {
+        plain_in(self.table(), address, self.alignment)
+    }
+
+    #[inline]
+    fn reach(&self, address: Address) {
+        reach_in(self.table(), address);
+    }
+
+    fn fetch(&mut self, address: Address) {
+        reach_in(self.table(), address);
+    }
+
+    fn lineage(&self, address: Address) -> Option<Lineage> {
+        lineage_in(self.table(), address)
+    }
+
+    fn is_current(&self) -> bool {
+        self.table.get().is_none_or(|table| Arc::ptr_eq(table, &self.of.now()))
+    }
+
+    fn renew(&mut self) {
+        self.table.take();
+    }
+}
+
+#[inline(always)]
+fn plain_in(table: &Table, address: Address, alignment: u64) -> Option<Entry<'_>> {
+    plain_entry(table.in_slot(address.slot())?, address.offset(), alignment)
+}
+
+fn lineage_in(table: &Table, address: Address) -> Option<Lineage> {
+    Some(lineage_of_silent(table.in_slot(address.slot())?, address.offset()))
+}
+
+/// Cache lines to prefetch per entry: enough for all of a short entry, wherever it begins in its first line.
+const LINES_AHEAD: usize = 3;
+
+#[inline(always)]
+fn reach_in(table: &Table, address: Address) {
+    let Some(segment) = table.in_slot(address.slot()) else { return };
+    if let Some(map) = segment.kept_map() {
+        map.prefetch::<LINES_AHEAD>(address.offset());
+        segment.touched().prefetch(address.offset());
+    }
+}
+
+#[inline(always)]
+pub(crate) fn fetch_in(table: &Table, address: Address) {
+    let Some(segment) = table.in_slot(address.slot()) else { return };
+    let Some(map) = segment.kept_map() else { return };
+    map.read_ahead(address.offset(), address.slot());
+    map.prefetch::<LINES_AHEAD>(address.offset());
+    segment.touched().prefetch(address.offset());
+}
+
+/// Calls `read` with the entry at an address of this segment.
+#[inline]
+fn show_in<R>(segment: &Segment, address: Address, alignment: u64, read: impl FnOnce(&Entry<'_>) -> R) -> R {
+    if let Some(entry) = plain_entry(segment, address.offset(), alignment) {
+        return read(&entry);
+    }
+    let (mut read, mut answer) = (Some(read), None);
+    show_any(segment, address, alignment, &mut |entry| answer = read.take().map(|read| read(entry)));
+    answer.expect("an entry is shown, if only as damaged")
+}
+
+/// The layout, birth, key and value of an entry without unusual flags.
+#[inline(always)]
+fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, Born, &[u8], InPlace<'_>)> {
+    let map = segment.kept_map()?;
+    let proven = segment.enter(offset);
+    let plain = Plain::decode(map.slice(offset, Plain::BYTES)?, offset, alignment)?;
+    if !segment.head_holds(offset..plain.key + plain.key_length, proven, alignment) {
+        return None;
+    }
+    let born = if plain.is_moved() {
+        let behind = || Some(u64::from_le_bytes(*map.slice(offset + Plain::BYTES, 8)?.first_chunk()?));
+        Born::In(plain.sequence(behind)?)
+    } else {
+        Born::At(segment.log_offset(offset))
+    };
+    let Plain { payload: start, payload_length: length, checksum, .. } = plain;
+    let value = InPlace { segment, map, start, length, checksum, mark: offset };
+    Some((plain, born, map.slice(plain.key, plain.key_length)?, value))
+}
+
+/// The key and value of an entry, if it has no unusual flags and the view includes it.
+#[inline(always)]
+pub(crate) fn plain_row<'t>(
+    table: &'t Table,
+    address: Address,
+    alignment: u64,
+    view: &View,
+) -> Option<(&'t [u8], InPlace<'t>)> {
+    let (_, born, key, value) = plain_parts(table.in_slot(address.slot())?, address.offset(), alignment)?;
+    view.includes(born).then_some((key, value))
+}
+
+/// The entry, if it has no unusual flags.
+#[inline(always)]
+fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
+    let (plain, born, key, value) = plain_parts(segment, offset, alignment)?;
+    let lineage = match (plain.lineage, born) {
+        (None, Born::At(_)) => None,
+        (None, Born::In(sequence)) => Some(Lineage::first(sequence)),
+        (Some(at), _) => Some(Lineage::decode(value.map.slice(at, Lineage::BYTES)?.first_chunk()?)?),
+    };
+    Some(Entry {
+        space: Space::Keys,
+        key,
+        kind: VersionKind::Value { deadline: None },
+        bytes: plain.end() - offset,
+        born,
+        lineage,
+        value: Some(value),
+        is_damaged: false,
+    })
+}
+
+/// The head of an entry of any kind.
+pub(crate) fn any_head(
+    segment: &Segment,
+    address: Address,
+    alignment: u64,
+) -> Option<(EntryHead<'_>, Layout)> {
+    let offset = address.offset();
+    let map = segment.kept_map().filter(|_| segment.holds(offset, alignment))?;
+    segment.head_at(map, offset, alignment)
+}
+
+#[cold]
+fn show_any(segment: &Segment, address: Address, alignment: u64, read: &mut dyn FnMut(&Entry<'_>)) {
+    let plain = VersionKind::Value { deadline: None };
+    let Some((head, layout)) = any_head(segment, address, alignment) else {
+        let (space, key, born) = (Space::Keys, &b""[..], Born::In(Sequence(0)));
+        let lineage = None;
+        return read(&Entry {
+            space,
+            key,
+            kind: plain,
+            bytes: 0,
+            born,
+            lineage,
+            value: None,
+            is_damaged: true,
+        });
+    };
+    let mut spelled = Spelled::default();
+    read(&entry_of(segment, Name::spell(head.subject, &mut spelled), &head, &layout));
+}
+
+/// The entry with this name and head.
+pub(crate) fn entry_of<'a>(
+    segment: &'a Segment,
+    (space, key): (Space, &'a [u8]),
+    head: &EntryHead<'_>,
+    layout: &Layout,
+) -> Entry<'a> {
+    let born =
+        head.moved.map_or(Born::At(segment.log_offset(layout.start)), |moved| Born::In(moved.sequence));
+    let value = match (head.place, segment.kept_map()) {
+        (Place::Inline { length, checksum }, Some(map)) if layout.table.is_none() => {
+            Some(InPlace { segment, map, start: layout.payload, length, checksum, mark: layout.start })
+        }
+        _ => None,
+    };
+    let (kind, bytes, lineage) = (VersionKind::of(head), head.disk_bytes(layout), head.lineage);
+    Entry { space, key, kind, bytes, born, lineage, value, is_damaged: false }
+}

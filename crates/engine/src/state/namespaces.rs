@@ -1,0 +1,242 @@
+//! Namespaces: named keyspaces in one store, which share its sequences and its log.
+//!
+//! System entries record the names and numbers of namespaces, and which commit dropped which number; this
+//! module keeps a copy in memory. A handle of a namespace is a [`Store`] that reads and writes the keys of
+//! the namespace.
+//!
+//! Invariants:
+//! - A number is never reused. So nobody can see the entries that a dropped namespace leaves in the log: no
+//!   view at or after the drop looks for them.
+//! - The registration of a namespace is in the log before the first entry of the namespace.
+//! - If a registration was lost, no number is assigned and no name is reported as absent. `registrations`
+//!   detects this.
+
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::store_state::Core;
+use crate::env::lock::{Mutex, MutexGuard, RwLock};
+use crate::error::{Error, Result};
+use crate::format::keyspace::Keyspace;
+use crate::format::range::{DELETED_KEYS, RANGES};
+use crate::format::space::Space;
+use crate::index::{Extent, View};
+use crate::numbers::Sequence;
+use crate::planted::{Bug, planted};
+
+/// Prefix of the system entries that map a name to its number: 4 bytes, little-endian.
+pub(crate) const NAMES: &[u8] = b"pentad/namespace/";
+/// Prefix of the system entries that map a number, 4 big-endian bytes, to the commit that dropped it: 8
+/// bytes, little-endian.
+pub(crate) const DROPPED: &[u8] = b"pentad/dropped/";
+
+/// The namespaces of a store.
+#[derive(Debug, Default)]
+pub(crate) struct Namespaces {
+    state: RwLock<State>,
+    /// Whether a namespace was ever dropped. Most stores need not look further.
+    any_dropped: AtomicBool,
+    /// Held while a namespace is registered.
+    registering: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    by_name: BTreeMap<String, Keyspace>,
+    /// The names by number.
+    names: BTreeMap<Keyspace, String>,
+    dropped: BTreeMap<Keyspace, Dropped>,
+    /// The highest number of which there was an entry when the store was opened.
+    highest: Option<Keyspace>,
+    /// Why registrations may be missing. If set, unknown names cannot be resolved and no number can be
+    /// assigned.
+    fault: Option<Error>,
+}
+
+impl State {
+    fn last(&self) -> Keyspace {
+        let registered = self.names.keys().next_back().copied();
+        if planted(Bug::NamespaceNumberReused) {
+            return registered.unwrap_or(Keyspace::OWN);
+        }
+        let dropped = self.dropped.keys().next_back().copied();
+        let highest = self.highest.filter(|_| !planted(Bug::RegistrationPassedOver));
+        registered.max(dropped).max(highest).unwrap_or(Keyspace::OWN)
+    }
+
+    fn register(&mut self, name: &str, keyspace: Keyspace) {
+        self.by_name.insert(name.to_owned(), keyspace);
+        self.names.insert(keyspace, name.to_owned());
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Dropped {
+    by: Sequence,
+    /// Whether the index has dropped all its entries.
+    is_swept: bool,
+}
+
+/// The key of the system entry that registers a name.
+pub(crate) fn name_entry(name: &str) -> Vec<u8> {
+    [NAMES, name.as_bytes()].concat()
+}
+
+/// The system entry that records that a commit dropped a namespace.
+pub(crate) fn dropped_entry(keyspace: Keyspace, by: Sequence) -> (Vec<u8>, Vec<u8>) {
+    ([DROPPED, &keyspace.number().to_be_bytes()].concat(), by.0.to_le_bytes().to_vec())
+}
+
+impl Namespaces {
+    fn read<R>(&self, read: impl FnOnce(&State) -> R) -> R {
+        read(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+        change(&mut self.state.write().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Excludes other threads that want to register a namespace.
+    pub(crate) fn lock_registration(&self) -> MutexGuard<'_, ()> {
+        self.registering.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The highest number that was ever assigned.
+    pub(crate) fn last(&self) -> Keyspace {
+        self.read(State::last)
+    }
+
+    /// The names of all namespaces, sorted.
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.read(|state| state.by_name.keys().cloned().collect())
+    }
+
+    /// Records that the commit `by`, which is about to become visible, drops a namespace.
+    pub(crate) fn drop_by(&self, keyspace: Keyspace, by: Sequence) {
+        self.change(|state| {
+            if let Some(name) = state.names.remove(&keyspace) {
+                state.by_name.remove(&name);
+            }
+            state.dropped.insert(keyspace, Dropped { by, is_swept: false });
+        });
+        self.any_dropped.store(true, Ordering::Release);
+    }
+
+    /// Whether a view can see a keyspace: it was not dropped by a commit that the view sees.
+    #[inline]
+    pub(crate) fn shows(&self, keyspace: Keyspace, view: View) -> bool {
+        keyspace.is_own()
+            || !self.any_dropped.load(Ordering::Acquire)
+            || self
+                .read(|state| state.dropped.get(&keyspace).is_none_or(|dropped| view.sequence < dropped.by))
+    }
+
+    /// Whether a keyspace exists and accepts writes.
+    pub(crate) fn is_there(&self, keyspace: Keyspace) -> bool {
+        keyspace.is_own() || self.read(|state| state.names.contains_key(&keyspace))
+    }
+
+    /// Records the keyspace of a name.
+    pub(crate) fn register(&self, name: &str, keyspace: Keyspace) {
+        self.change(|state| state.register(name, keyspace));
+    }
+
+    /// Records the highest number that the index has an entry of, and why registrations may be missing.
+    pub(crate) fn found(&self, highest: Option<Keyspace>, fault: Option<Error>) {
+        self.change(|state| (state.highest, state.fault) = (highest, fault));
+    }
+
+    /// Why some namespaces may be missing.
+    pub(crate) fn fault(&self) -> Option<Error> {
+        self.read(|state| state.fault.clone())
+    }
+
+    /// The keyspace of a name.
+    ///
+    /// # Errors
+    ///
+    /// `Damaged` if the name is unknown and a registration is missing.
+    pub(crate) fn find(&self, name: &str) -> Result<Option<Keyspace>> {
+        self.read(|state| match (state.by_name.get(name), &state.fault) {
+            (Some(keyspace), _) => Ok(Some(*keyspace)),
+            (None, Some(fault)) => Err(fault.clone()),
+            (None, None) => Ok(None),
+        })
+    }
+
+    /// Whether a number has been registered or dropped.
+    pub(crate) fn knows(&self, keyspace: Keyspace) -> bool {
+        self.read(|state| state.names.contains_key(&keyspace) || state.dropped.contains_key(&keyspace))
+    }
+
+    /// The name of a keyspace.
+    pub(crate) fn name_of(&self, keyspace: Keyspace) -> Option<String> {
+        self.read(|state| state.names.get(&keyspace).cloned())
+    }
+
+    /// Whether a copy of the store at this view needs an entry. It needs neither the entries of dropped
+    /// namespaces nor the records of their drops.
+    pub(crate) fn wants(&self, space: Space, key: &[u8], view: View) -> bool {
+        match space {
+            // Nor the records of deleted ranges, which refer to commits of this store.
+            Space::System => {
+                !key.starts_with(DROPPED) && !key.starts_with(RANGES) && !key.starts_with(DELETED_KEYS)
+            }
+            space => self.shows(space.keyspace(key), view),
+        }
+    }
+
+    /// Whether no view from `oldest` on can see the entries of a namespace.
+    pub(crate) fn is_gone(&self, keyspace: Keyspace, oldest: Sequence) -> bool {
+        self.any_dropped.load(Ordering::Acquire)
+            && self.read(|state| state.dropped.get(&keyspace).is_some_and(|dropped| dropped.by <= oldest))
+    }
+}
+
+impl Core {
+    /// Removes the keys of dropped namespaces from the index once no view in use can see them. Takes time in
+    /// proportion to these keys.
+    pub(crate) fn sweep_namespaces(&self) {
+        if !self.namespaces.any_dropped.load(Ordering::Acquire) {
+            return;
+        }
+        let horizon = self.horizon();
+        let due: Vec<Keyspace> = self.namespaces.read(|state| {
+            let is_seen_by_none =
+                |one: &Dropped| one.by <= horizon.sequence || planted(Bug::NamespaceSweptTooEarly);
+            let due = state.dropped.iter().filter(|(_, one)| !one.is_swept && is_seen_by_none(one));
+            due.map(|(keyspace, _)| *keyspace).collect()
+        });
+        for keyspace in due {
+            // Collects the garbage of older commits first; it would otherwise refer to versions that are
+            // gone.
+            self.index.collect(horizon, &mut |version| self.count_dead(version));
+            self.index.sweep(keyspace, horizon, &mut |version: &Extent| self.count_dead(version));
+            self.namespaces.change(|state| {
+                if let Some(dropped) = state.dropped.get_mut(&keyspace) {
+                    dropped.is_swept = true;
+                }
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Dropped;
+    use super::{Keyspace, Sequence, State};
+
+    #[test]
+    fn a_number_that_anything_in_the_store_has_is_given_to_none() {
+        let number = |number| Keyspace::numbered(number).unwrap();
+        let mut state = State::default();
+        assert_eq!(state.last(), Keyspace::OWN);
+        state.register("registered", number(3));
+        assert_eq!(state.last(), number(3));
+        state.dropped.insert(number(5), Dropped { by: Sequence(1), is_swept: true });
+        assert_eq!(state.last(), number(5));
+        state.highest = Some(number(7));
+        assert_eq!(state.last(), number(7), "of a namespace of which nothing else is known");
+    }
+}

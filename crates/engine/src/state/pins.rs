@@ -1,0 +1,205 @@
+//! The views that snapshots and ranges use, and the history.
+//!
+//! Invariant: a view is pinned before its sequence can fall behind the horizon, because both happen under one
+//! lock. The same is true for an older view within the history. `pins_tests.rs` checks this with Loom.
+
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+
+use crate::env::sync::{Mutex, MutexGuard};
+use crate::index::View;
+use crate::numbers::{LogOffset, Sequence, Timestamp};
+use crate::planted::{Bug, planted};
+
+/// A view in the order of commits. The end of the log grows with the sequence.
+type Pinned = (Sequence, LogOffset, Timestamp);
+
+/// The pinned views of a store, and its history.
+#[derive(Debug)]
+pub(crate) struct Pins {
+    held: Mutex<Held>,
+}
+
+#[derive(Debug)]
+struct Held {
+    /// How often each view is pinned, and since when.
+    views: BTreeMap<Pinned, (usize, Timestamp)>,
+    /// The total number of pins.
+    count: u64,
+    /// The first commit of the history, or of the next one. It never moves back.
+    begin: Sequence,
+    /// The view before that commit; `None` while there is no history.
+    before: Option<View>,
+    /// The commit that was the newest one when the last history ended; `None` once the next history has moved
+    /// its beginning.
+    base: Option<Base>,
+}
+
+/// The state on which a history builds. Readers may have learned its sequence while it was the present one.
+#[derive(Clone, Copy, Debug)]
+struct Base {
+    sequence: Sequence,
+    tail: LogOffset,
+    /// The base is readable until the floor of the batch log passes this commit.
+    floor_max: Sequence,
+}
+
+impl Base {
+    fn view(self, time: Timestamp) -> View {
+        View { sequence: self.sequence, tail: self.tail, time }
+    }
+}
+
+impl Held {
+    fn readable_base(&self, floor: Sequence) -> Option<Base> {
+        self.base.filter(|base| floor <= base.floor_max)
+    }
+
+    fn pin(&mut self, view: View, now: Timestamp) {
+        self.views.entry((view.sequence, view.tail, view.time)).or_insert((0, now)).0 += 1;
+        self.count += 1;
+    }
+}
+
+impl Pins {
+    /// Begins without pins, and without a history before the commit `begin`.
+    pub(crate) fn new(begin: Sequence) -> Self {
+        Self { held: Mutex::new(Held { views: BTreeMap::new(), count: 0, begin, before: None, base: None }) }
+    }
+
+    fn held(&self) -> MutexGuard<'_, Held> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Pins the view that `now` returns.
+    pub(crate) fn pin(&self, now: impl FnOnce() -> View) -> View {
+        let mut held = self.held();
+        let view = now();
+        held.pin(view, view.time);
+        view
+    }
+
+    /// Pins an older view, unless it is older than the history. `now` is the current time.
+    pub(crate) fn pin_within(&self, view: View, now: Timestamp) -> bool {
+        let mut held = self.held();
+        let is_within = held.before.is_some_and(|before| {
+            before.sequence <= view.sequence && before.tail <= view.tail && before.time <= view.time
+        });
+        if is_within {
+            held.pin(view, now);
+        }
+        is_within
+    }
+
+    /// Pins the view at `sequence` if that is the newest commit or the base of the history. `floor` is the floor
+    /// of the batch log, and `now` returns the present view.
+    ///
+    /// Entries that expired soon after the commit may be gone. So the view has the time of the next commit, or
+    /// the present time while there is no history.
+    pub(crate) fn pin_newest_or_base(
+        &self,
+        sequence: Sequence,
+        floor: Sequence,
+        now: impl FnOnce() -> View,
+    ) -> Option<View> {
+        let mut held = self.held();
+        let now = now();
+        let view = if sequence == now.sequence {
+            now
+        } else {
+            let base = held.readable_base(floor).filter(|base| base.sequence == sequence)?;
+            held.before.unwrap_or(base.view(now.time))
+        };
+        held.pin(view, now.time);
+        Some(view)
+    }
+
+    /// The base of the history, if it is readable with this floor of the batch log.
+    pub(crate) fn base(&self, floor: Sequence) -> Option<Sequence> {
+        self.held().readable_base(floor).map(|base| base.sequence)
+    }
+
+    /// Pins an already pinned view once more.
+    pub(crate) fn repeat(&self, view: View) {
+        self.held().pin(view, view.time);
+    }
+
+    /// Begins the history with the commit after this view, unless it begins later.
+    pub(crate) fn begin_history(&self, before: View) {
+        let mut held = self.held();
+        let begin = before.sequence.next();
+        if begin >= held.begin {
+            held.begin = begin;
+            held.before = Some(before);
+            held.base = held.base.filter(|base| base.sequence == before.sequence);
+        }
+    }
+
+    /// Ends the history, and makes the present view the base of the next one. `floor` is the floor of the batch
+    /// log. Does nothing if `now` returns no view.
+    pub(crate) fn end_history(&self, floor: Sequence, now: impl FnOnce() -> Option<View>) {
+        let mut held = self.held();
+        let Some(View { sequence, tail, .. }) = now() else { return };
+        held.begin = held.begin.max(sequence.next());
+        held.before = None;
+        held.base = Some(Base { sequence, tail, floor_max: floor.max(sequence) });
+    }
+
+    /// The first commit of the history. If there is none, the first commit with which the next one may begin.
+    pub(crate) fn history_begin(&self) -> Sequence {
+        self.held().begin
+    }
+
+    /// Releases a pinned view.
+    pub(crate) fn unpin(&self, view: View) {
+        let mut held = self.held();
+        let key = (view.sequence, view.tail, view.time);
+        let held = &mut *held;
+        if let Some((count, _)) = held.views.get_mut(&key) {
+            *count -= 1;
+            held.count -= 1;
+            if *count == 0 {
+                held.views.remove(&key);
+            }
+        }
+    }
+
+    /// The oldest view in use: a pinned one, the one before the history, or the one that `now` returns.
+    /// Sequence, tail and time are each the minimum.
+    pub(crate) fn horizon(&self, now: impl FnOnce() -> View) -> View {
+        let held = self.held();
+        let now = now();
+        let view = |(sequence, tail, time): &Pinned| View { sequence: *sequence, tail: *tail, time: *time };
+        // Sequences and tails have the same order, but times do not, because views of older commits can be
+        // pinned late.
+        let oldest = held.views.keys().next().map(view);
+        let time = held.views.keys().map(|(.., time)| *time).min().map(|time| View { time, ..now });
+        // The base keeps replaced versions until the history begins, but no expired ones.
+        let before = held.before.or(held.base.map(|base| base.view(now.time)));
+        let before = before.filter(|_| !planted(Bug::HistoryNotHeld));
+        [oldest, time, before].into_iter().flatten().fold(now, |least, view| View {
+            sequence: least.sequence.min(view.sequence),
+            tail: least.tail.min(view.tail),
+            time: least.time.min(view.time),
+        })
+    }
+
+    /// The number of pins.
+    pub(crate) fn count(&self) -> u64 {
+        self.held().count
+    }
+
+    /// The oldest pinned commit, and since when it has been pinned.
+    pub(crate) fn oldest(&self) -> Option<(Sequence, Timestamp)> {
+        let held = self.held();
+        held.views.first_key_value().map(|((sequence, ..), (_, since))| (*sequence, *since))
+    }
+
+    /// The commit before the history, if there is one.
+    pub(crate) fn history(&self) -> Option<Sequence> {
+        self.held().before.map(|before| before.sequence)
+    }
+}
+
+#[cfg(all(test, loom))]
+mod tests;

@@ -1,0 +1,184 @@
+//! Moves the floor of the batch log as the retention option says.
+//!
+//! Invariant: the floor never passes a commit inside the window. With a window of bytes, the floor may lag
+//! behind by 1/64 of the window, so that old pages of the log are read only now and then, and not at every
+//! commit. It lags by up to a segment where the values lie in linked segments.
+
+use std::sync::PoisonError;
+
+use super::store_state::Core;
+use crate::error::Result;
+use crate::log::announce::News;
+use crate::log::commit_search::{CommitPlace, CommitSearch};
+use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
+use crate::options::Retention;
+
+/// The least that [`Retention::Automatic`] retains.
+const AUTOMATIC_BYTES_MIN: u64 = 64 << 20;
+/// While there is a watch, at least this many bytes at the end of the log are retained, whatever the option
+/// says. So a watch that roughly keeps up never loses commits.
+pub(crate) const WATCHED_BYTES: u64 = 16 << 20;
+/// The floor may lag behind by this fraction of a window.
+const LAG: u64 = 64;
+/// How many commits to visit one by one before a binary search begins.
+const STEPS: usize = 16;
+
+impl Core {
+    /// Moves the floor of the batch log as the retention says, and then the beginning of the history. If a
+    /// frame on the way is unreadable, both stay before it, and the statistics report that.
+    pub(crate) fn retain(&self, tail: LogOffset) {
+        let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        let moved = self.retain_within(retention, tail);
+        self.upkeep.note("moving the floor of the batch log", moved);
+        self.upkeep.note("moving the beginning of the history", self.keep_history());
+    }
+
+    fn retain_within(&self, retention: Retention, tail: LogOffset) -> Result<()> {
+        let is_watched = self.wakeups.are_watched();
+        let watched_bytes = if is_watched { WATCHED_BYTES } else { 0 };
+        let watched = if is_watched { self.window_start(tail, watched_bytes) } else { tail };
+        match retention {
+            Retention::All => Ok(()),
+            Retention::Commits(count) if is_watched => {
+                let first = Sequence(self.batches.next().0.saturating_sub(count));
+                self.keep_from(|commit| commit.header.sequence < first && commit.log_offset < watched)
+            }
+            Retention::Commits(count) => {
+                self.batches.keep_newest(count);
+                Ok(())
+            }
+            Retention::Bytes(bytes) => self.keep_bytes(tail, |_| bytes.max(watched_bytes)),
+            Retention::Automatic => self.keep_bytes(tail, |kept| {
+                // The cheap test first: summing up the live bytes takes longer.
+                if kept <= AUTOMATIC_BYTES_MIN {
+                    u64::MAX
+                } else {
+                    let live = self.live_bytes().saturating_sub(self.index.held_bytes());
+                    AUTOMATIC_BYTES_MIN.max(live / 4)
+                }
+            }),
+            Retention::Age(age) => {
+                let ns = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
+                let since = Timestamp(self.time.now().0.saturating_sub(ns));
+                self.keep_from(|commit| {
+                    commit.header.time < since && (!is_watched || commit.log_offset < watched)
+                })
+            }
+        }
+    }
+
+    /// Drops commits until only the window before `tail` is left. `window` gets the number of retained bytes.
+    fn keep_bytes(&self, tail: LogOffset, window: impl Fn(u64) -> u64) -> Result<()> {
+        let Some(oldest) = self.oldest_place(&mut self.batches.oldest_place())? else { return Ok(()) };
+        let kept = tail.0.saturating_sub(oldest.log_offset.0) + self.linked_bytes_from(oldest.segment);
+        let window = window(kept);
+        if kept <= window.saturating_add(window / LAG) {
+            return Ok(());
+        }
+        if window == 0 {
+            // Everything is dropped, so no position must be found.
+            self.batches.prune(self.batches.next());
+            return Ok(());
+        }
+        let from = self.window_start(tail, window);
+        self.keep_from(|commit| commit.log_offset < from)
+    }
+
+    /// The bytes of the linked segments of the log, from a log segment on.
+    fn linked_bytes_from(&self, first: SegmentId) -> u64 {
+        if !self.announced.has(News::LinkedSegments) {
+            return 0;
+        }
+        let table = self.segments.now();
+        let logs = table.logs().iter().rev().take_while(|log| log.id >= first);
+        logs.filter_map(|log| log.linked()).map(|linked| linked.end()).sum()
+    }
+
+    /// The beginning of the last `window` bytes of the log, whose linked segments count too. If it falls into
+    /// a log segment that has one, the window includes all of that segment.
+    fn window_start(&self, tail: LogOffset, mut window: u64) -> LogOffset {
+        if self.announced.has(News::LinkedSegments) {
+            for log in self.segments.now().logs().iter().rev().filter(|log| log.base < tail) {
+                let Some(linked) = log.linked() else { continue };
+                if tail.0.saturating_sub(log.log_offset(log.end()).0) >= window {
+                    break;
+                }
+                if tail.0 - log.base.0 + linked.end() >= window {
+                    return log.base;
+                }
+                window -= linked.end();
+            }
+        }
+        LogOffset(tail.0.saturating_sub(window))
+    }
+
+    /// Drops the oldest commits, for which `is_before` is true.
+    fn keep_from(&self, is_before: impl Fn(&CommitPlace) -> bool) -> Result<()> {
+        let mut held = self.batches.oldest_place();
+        let mut found = self.oldest_place(&mut held)?;
+        let search = CommitSearch::new(self.segments.held());
+        let mut steps = 0;
+        while let Some(place) = found.filter(|place| is_before(place)) {
+            found = if steps < STEPS {
+                search.next_from(place.segment, place.end())?
+            } else {
+                search.first_not(&is_before)?
+            };
+            steps += 1;
+        }
+        let floor = found.map_or_else(|| self.batches.next(), |place| place.header.sequence);
+        self.batches.prune(floor);
+        *held = found;
+        Ok(())
+    }
+
+    /// The position of the oldest retained commit; `None` if there is none.
+    fn oldest_place(&self, held: &mut Option<CommitPlace>) -> Result<Option<CommitPlace>> {
+        let floor = self.batches.oldest_or_next();
+        if !self.batches.retains(floor) {
+            return Ok(None);
+        }
+        if held.is_none_or(|place| place.header.sequence != floor) {
+            *held = self.find_commit(floor, None)?;
+        }
+        Ok(*held)
+    }
+
+    /// The position of a commit; `None` if it is not retained, or no longer. `near` is the end of the
+    /// previous commit, if known.
+    pub(crate) fn find_commit(
+        &self,
+        sequence: Sequence,
+        near: Option<(SegmentId, u64)>,
+    ) -> Result<Option<CommitPlace>> {
+        if !self.batches.retains(sequence) {
+            return Ok(None);
+        }
+        let search = CommitSearch::new(self.segments.held());
+        let is_it = |place: &CommitPlace| place.header.sequence == sequence;
+        let mut found = match near {
+            Some((segment, offset)) => search.next_from(segment, offset),
+            None => Ok(None),
+        };
+        if !matches!(&found, Ok(Some(place)) if is_it(place)) {
+            found = search.first_not(|place| place.header.sequence < sequence);
+        }
+        match found {
+            Ok(Some(place)) if is_it(&place) => Ok(Some(place)),
+            // The commit was dropped and compacted meanwhile.
+            _ if !self.batches.retains(sequence) => Ok(None),
+            Ok(_) => {
+                let text =
+                    format!("commit {sequence} is retained, and no segment of the log holds it any more");
+                Err(crate::Error::damaged(&self.dir, 0, text))
+            }
+            Err(error) => {
+                let text = format!("{error}; commit {sequence} was looked for");
+                Err(crate::Error::new(error.kind(), text))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

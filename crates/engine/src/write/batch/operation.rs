@@ -1,0 +1,445 @@
+//! The contents of a batch. Keys and short values are copied into one buffer, so an operation needs no
+//! allocation of its own, and the leader reads them sequentially.
+//!
+//! Invariant: a [`Span`] is only valid for the [`Contents`] that created it.
+
+use std::fmt;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::payload::{Payload, PayloadSource};
+use super::reads::{RangeCondition, bytes_of};
+use super::{Expect, Expiry, Outcome};
+use crate::env::{BURST, prefetch_bytes};
+use crate::format::keyspace::Bounds;
+use crate::format::keyspace::Keyspace;
+use crate::numbers::Sequence;
+use crate::record_log::shared_record::SharedValue;
+use crate::value::Value;
+use crate::write::stream::StagedStream;
+
+/// Owned values up to this length are copied too, which is cheaper than counting references.
+const COPIED_OWNED_MAX: usize = 512;
+/// Longer borrowed values get their own allocation, so that the buffer does not have to move for them.
+const COPIED_BORROWED_MAX: usize = 32 << 10;
+
+/// Room behind the first key, so that a short value needs no second allocation.
+const SPARE_BYTES: usize = 256;
+
+/// How many rows ahead a value is prefetched, and how many cache lines of it.
+const ROWS_AHEAD: usize = 8;
+const LINES_AHEAD: usize = 3;
+
+/// A range of bytes in the buffer of a batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Span {
+    start: usize,
+    length: usize,
+}
+
+/// The value of a put.
+#[derive(Clone, Debug)]
+pub(crate) enum Content {
+    Copied(Span),
+    Held(Box<Held>),
+}
+
+/// A value outside the buffer.
+#[derive(Clone, Debug)]
+pub(crate) enum Held {
+    Bytes(Bytes),
+    Value(Value),
+    Stream(StagedStream),
+    Shared(SharedValue),
+}
+
+/// A condition on a key.
+#[derive(Clone, Debug)]
+pub(crate) struct Condition {
+    /// The keyspace of the key; `None` for that of the committing handle.
+    pub(crate) place: Option<StoreKeyspace>,
+    pub(crate) key: Span,
+    pub(crate) expect: Expect,
+    /// Whether the commit fails if the condition does not hold. Otherwise it is only not applied.
+    pub(crate) is_ensured: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Operation {
+    Put {
+        key: Span,
+        value: Content,
+        expiry: Expiry,
+    },
+    PutHash {
+        hash: u64,
+        value: Content,
+    },
+    Delete {
+        key: Span,
+    },
+    /// Deletes the entry of the key, and the hash-only entry under its hash.
+    DeleteAny {
+        key: Span,
+    },
+    DeleteHash {
+        hash: u64,
+    },
+    Rename {
+        from: Span,
+        to: Span,
+    },
+    Increment {
+        key: Span,
+        delta: i64,
+    },
+    /// Deletes all keys between the bounds.
+    DeleteRange {
+        lower: Bound<Span>,
+        upper: Bound<Span>,
+    },
+    SetExpiry {
+        key: Span,
+        expiry: Expiry,
+    },
+    /// The following operations apply to another keyspace.
+    Enter(StoreKeyspace),
+    DropNamespace {
+        name: Span,
+    },
+}
+
+/// A keyspace of a particular store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StoreKeyspace {
+    /// The incarnation of the store.
+    pub(crate) incarnation: [u8; 16],
+    pub(crate) keyspace: Keyspace,
+}
+
+/// An operation on a system entry.
+#[derive(Clone, Debug)]
+pub(crate) struct SystemOperation {
+    pub(crate) key: Span,
+    pub(crate) value: SystemValue,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum SystemValue {
+    Given(Content),
+    Made(Made),
+    Delete,
+}
+
+/// Computes a value from the outcome of its batch.
+#[derive(Clone)]
+pub(crate) struct Made(Arc<MakeValue>);
+
+type MakeValue = dyn Fn(&Outcome) -> Vec<u8> + Send + Sync;
+
+impl Made {
+    pub(crate) fn of(&self, outcome: &Outcome) -> Vec<u8> {
+        (self.0)(outcome)
+    }
+}
+
+impl fmt::Debug for Made {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Made")
+    }
+}
+
+/// The operations of a batch with their keys and values, and a summary.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Contents {
+    buffer: Vec<u8>,
+    pub(crate) operations: Vec<Operation>,
+    pub(crate) conditions: Vec<Condition>,
+    pub(crate) range_conditions: Vec<RangeCondition>,
+    pub(crate) system: Vec<SystemOperation>,
+    /// The keyspace of the next operation, if one was named.
+    place: Option<StoreKeyspace>,
+    pub(crate) summary: Summary,
+}
+
+/// Facts about the whole batch. They are kept up to date, so that nobody has to iterate over the operations.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Summary {
+    /// Bytes of the keys and values of the operations, without streams.
+    pub(crate) bytes: u64,
+    /// Bytes of the keys in conditions, and of the values to compare with.
+    pub(crate) condition_bytes: u64,
+    /// The longest key of an operation, in bytes.
+    pub(crate) longest_key: usize,
+    /// The longest value, in bytes.
+    pub(crate) longest_value: u64,
+    /// How many operations only switch the keyspace.
+    pub(crate) turns: usize,
+    /// How many operations put a copied value without an expiry.
+    plain_puts: usize,
+    /// How many operations are deletes.
+    pub(crate) deletes: usize,
+    /// Whether a system entry has a reserved key.
+    pub(crate) is_reserved: bool,
+    /// Whether a value is a stream.
+    pub(crate) has_stream: bool,
+    /// Whether a value is part of a shared record.
+    pub(crate) has_shared: bool,
+    /// Whether an operation or condition reads the current state.
+    pub(crate) looks: bool,
+}
+
+impl Contents {
+    pub(super) fn with_capacity(operations: usize, bytes: usize) -> Self {
+        Self {
+            buffer: Vec::with_capacity(bytes),
+            operations: Vec::with_capacity(operations),
+            ..Self::default()
+        }
+    }
+
+    /// The bytes of a span.
+    #[inline]
+    pub(crate) fn bytes(&self, span: Span) -> &[u8] {
+        &self.buffer[span.start..span.start + span.length]
+    }
+
+    #[inline]
+    pub(super) fn put(&mut self, key: &[u8], value: Payload<'_>, expiry: Expiry) {
+        match (&value.0, expiry) {
+            (PayloadSource::Borrowed(bytes), Expiry::Never) if bytes.len() <= COPIED_BORROWED_MAX => {
+                self.put_plain(key, bytes);
+            }
+            (PayloadSource::Bytes(bytes), Expiry::Never) if bytes.len() <= COPIED_OWNED_MAX => {
+                self.put_plain(key, bytes);
+            }
+            _ => self.put_any(key, value, expiry),
+        }
+    }
+
+    fn put_plain(&mut self, key: &[u8], value: &[u8]) {
+        self.count_value(value.len());
+        self.summary.plain_puts += 1;
+        let (key, value) = (self.key(key), self.copy(value));
+        // `push` would build the operation on the stack, and stall when it copies it.
+        let put = || Operation::Put { key, value: Content::Copied(value), expiry: Expiry::Never };
+        self.operations.extend(std::iter::once_with(put));
+    }
+
+    fn put_any(&mut self, key: &[u8], value: Payload<'_>, expiry: Expiry) {
+        let (key, value) = (self.key(key), self.value(value));
+        self.operations.push(Operation::Put { key, value, expiry });
+    }
+
+    /// The keys and values, if every operation is a plain put.
+    pub(crate) fn plain_puts(&self) -> Option<impl Iterator<Item = (&[u8], &[u8])>> {
+        let rows = self.operations.iter().map(|operation| match operation {
+            Operation::Put { key, value: Content::Copied(value), .. } => {
+                (self.bytes(*key), self.bytes(*value))
+            }
+            _ => unreachable!("the summary counts the plain puts"),
+        });
+        (self.summary.plain_puts == self.operations.len()).then_some(rows)
+    }
+
+    pub(super) fn put_all<K: AsRef<[u8]>, V: AsRef<[u8]>>(&mut self, rows: &[(K, V)]) {
+        let copied = |value: &V| Some(value.as_ref().len()).filter(|length| *length <= COPIED_BORROWED_MAX);
+        self.buffer
+            .reserve(rows.iter().map(|(key, value)| key.as_ref().len() + copied(value).unwrap_or(0)).sum());
+        self.operations.reserve(rows.len());
+        for (at, (key, value)) in rows.iter().enumerate() {
+            if at.is_multiple_of(BURST) {
+                let ahead = rows.iter().skip(at + ROWS_AHEAD).take(BURST);
+                ahead.for_each(|(_, value)| prefetch_bytes::<LINES_AHEAD>(value.as_ref()));
+            }
+            self.put(key.as_ref(), value.as_ref().into(), Expiry::Never);
+        }
+    }
+
+    pub(super) fn put_hash(&mut self, hash: u64, value: Payload<'_>) {
+        let value = self.value(value);
+        self.summary.bytes += 8;
+        self.operations.push(Operation::PutHash { hash, value });
+    }
+
+    pub(super) fn delete(&mut self, key: &[u8]) {
+        let key = self.key(key);
+        self.note_delete();
+        self.operations.push(Operation::Delete { key });
+    }
+
+    pub(super) fn delete_any(&mut self, key: &[u8]) {
+        let key = self.key(key);
+        self.note_delete();
+        self.operations.push(Operation::DeleteAny { key });
+    }
+
+    pub(super) fn delete_hash(&mut self, hash: u64) {
+        self.summary.bytes += 8;
+        self.note_delete();
+        self.operations.push(Operation::DeleteHash { hash });
+    }
+
+    pub(super) fn rename(&mut self, from: &[u8], to: &[u8]) {
+        let (from, to) = (self.key(from), self.key(to));
+        self.summary.looks = true;
+        self.operations.push(Operation::Rename { from, to });
+    }
+
+    pub(super) fn increment(&mut self, key: &[u8], delta: i64) {
+        let key = self.key(key);
+        self.summary.looks = true;
+        self.operations.push(Operation::Increment { key, delta });
+    }
+
+    pub(super) fn delete_range(&mut self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) {
+        let (lower, upper) = (lower.map(|key| self.bound(key)), upper.map(|key| self.bound(key)));
+        self.note_delete();
+        self.operations.push(Operation::DeleteRange { lower, upper });
+    }
+
+    pub(super) fn set_expiry(&mut self, key: &[u8], expiry: Expiry) {
+        let key = self.key(key);
+        self.summary.looks = true;
+        self.operations.push(Operation::SetExpiry { key, expiry });
+    }
+
+    pub(super) fn require(&mut self, key: &[u8], expect: Expect, is_ensured: bool) {
+        let compared = match &expect {
+            Expect::Value(value) => value.len(),
+            Expect::Absent | Expect::Present | Expect::Unmodified(_) => 0,
+        };
+        self.summary.condition_bytes += (key.len() + compared) as u64;
+        self.summary.looks = true;
+        let key = self.copy(key);
+        self.conditions.push(Condition { place: self.place, key, expect, is_ensured });
+    }
+
+    pub(super) fn require_range(&mut self, bounds: Bounds, keys: u64, since: Sequence) {
+        self.summary.condition_bytes += bytes_of(&bounds);
+        self.summary.looks = true;
+        self.range_conditions.push(RangeCondition { place: self.place, bounds, keys, since });
+    }
+
+    /// Notes the key of a user's system entry.
+    pub(super) fn note_system_key(&mut self, key: &[u8]) {
+        self.summary.is_reserved |= key.starts_with(b"pentad/");
+    }
+
+    pub(crate) fn enter(&mut self, place: StoreKeyspace) {
+        if self.place != Some(place) {
+            self.place = Some(place);
+            self.summary.turns += 1;
+            self.operations.push(Operation::Enter(place));
+        }
+    }
+
+    pub(super) fn drop_namespace(&mut self, name: &str) {
+        let name = self.key(name.as_bytes());
+        self.note_delete();
+        self.operations.push(Operation::DropNamespace { name });
+    }
+
+    pub(crate) fn put_system(&mut self, key: &[u8], value: Payload<'_>) {
+        let (key, value) = (self.key(key), SystemValue::Given(self.value(value)));
+        self.system.push(SystemOperation { key, value });
+    }
+
+    pub(super) fn put_system_with(&mut self, key: &[u8], make: Arc<MakeValue>) {
+        let (key, value) = (self.key(key), SystemValue::Made(Made(make)));
+        self.system.push(SystemOperation { key, value });
+    }
+
+    pub(crate) fn delete_system(&mut self, key: &[u8]) {
+        let (key, value) = (self.key(key), SystemValue::Delete);
+        self.system.push(SystemOperation { key, value });
+    }
+
+    /// The number of operations, including those on system entries.
+    pub(crate) fn entries(&self) -> usize {
+        self.operations.len() - self.summary.turns + self.system.len()
+    }
+
+    fn note_delete(&mut self) {
+        self.summary.deletes += 1;
+        self.summary.looks = true;
+    }
+
+    /// A bound may be longer than a key.
+    fn bound(&mut self, bound: &[u8]) -> Span {
+        self.summary.bytes += bound.len() as u64;
+        self.copy(bound)
+    }
+
+    #[inline]
+    fn key(&mut self, key: &[u8]) -> Span {
+        self.summary.bytes += key.len() as u64;
+        self.summary.longest_key = self.summary.longest_key.max(key.len());
+        self.copy(key)
+    }
+
+    fn value(&mut self, value: Payload<'_>) -> Content {
+        let (length, content) = match value.0 {
+            PayloadSource::Borrowed(bytes) if bytes.len() <= COPIED_BORROWED_MAX => {
+                (bytes.len(), Content::Copied(self.copy(bytes)))
+            }
+            PayloadSource::Borrowed(bytes) => {
+                (bytes.len(), Content::Held(Box::new(Held::Bytes(Bytes::copy_from_slice(bytes)))))
+            }
+            PayloadSource::Bytes(bytes) if bytes.len() <= COPIED_OWNED_MAX => {
+                (bytes.len(), Content::Copied(self.copy(&bytes)))
+            }
+            PayloadSource::Bytes(bytes) => (bytes.len(), Content::Held(Box::new(Held::Bytes(bytes)))),
+            PayloadSource::Value(value) => (value.len(), Content::Held(Box::new(Held::Value(value)))),
+            PayloadSource::Shared(value) => {
+                self.summary.has_shared = true;
+                (value.bytes.len(), Content::Held(Box::new(Held::Shared(*value))))
+            }
+            PayloadSource::Stream(stream) => {
+                self.summary.has_stream = true;
+                (0, Content::Held(Box::new(Held::Stream(stream))))
+            }
+        };
+        self.count_value(length);
+        content
+    }
+
+    fn count_value(&mut self, length: usize) {
+        self.summary.bytes += length as u64;
+        self.summary.longest_value = self.summary.longest_value.max(length as u64);
+    }
+
+    #[inline]
+    fn copy(&mut self, bytes: &[u8]) -> Span {
+        let start = self.buffer.len();
+        if self.buffer.capacity() == 0 {
+            self.buffer = Vec::with_capacity(bytes.len() + SPARE_BYTES);
+        }
+        self.buffer.extend_from_slice(bytes);
+        Span { start, length: bytes.len() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{COPIED_BORROWED_MAX, Contents, Expiry, ROWS_AHEAD};
+
+    #[test]
+    fn rows_put_together_are_what_they_are_one_by_one() {
+        // Counts around the prefetch distance, with copied and uncopied values, and with a repeated key.
+        for count in [0, 1, ROWS_AHEAD, ROWS_AHEAD + 1, 3 * ROWS_AHEAD] {
+            let value = |at: usize| vec![7; if at == 5 { COPIED_BORROWED_MAX + 1 } else { 40 * at }];
+            let rows: Vec<(String, Vec<u8>)> =
+                (0..count).map(|at| (format!("k{}", at % 9), value(at))).collect();
+            let (mut together, mut one_by_one) = (Contents::default(), Contents::default());
+            together.put_all(&rows);
+            for (key, value) in &rows {
+                one_by_one.put(key.as_bytes(), value.as_slice().into(), Expiry::Never);
+            }
+            assert_eq!(together.operations.len(), count);
+            assert_eq!(format!("{together:?}"), format!("{one_by_one:?}"));
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The bytes of a value to be written, in the forms that callers have.
+
+use bytes::{Bytes, BytesMut};
+
+use crate::record_log::shared_record::SharedValue;
+use crate::value::Value;
+use crate::write::stream::StagedStream;
+
+/// The bytes of a value to be written. Borrowed bytes are copied into the batch; owned ones are moved into
+/// it.
+#[derive(Clone, Debug)]
+pub struct Payload<'a>(pub(crate) PayloadSource<'a>);
+
+#[derive(Clone, Debug)]
+pub(crate) enum PayloadSource<'a> {
+    Borrowed(&'a [u8]),
+    Bytes(Bytes),
+    Value(Value),
+    Stream(StagedStream),
+    Shared(Box<SharedValue>),
+}
+
+impl Payload<'_> {
+    /// Copies borrowed bytes.
+    pub(crate) fn into_owned(self) -> Payload<'static> {
+        Payload(match self.0 {
+            PayloadSource::Borrowed(bytes) => PayloadSource::Bytes(Bytes::copy_from_slice(bytes)),
+            PayloadSource::Bytes(bytes) => PayloadSource::Bytes(bytes),
+            PayloadSource::Value(value) => PayloadSource::Value(value),
+            PayloadSource::Stream(stream) => PayloadSource::Stream(stream),
+            PayloadSource::Shared(value) => PayloadSource::Shared(value),
+        })
+    }
+
+    /// The bytes; `None` for a stream, which has a file of its own.
+    pub(crate) fn bytes(&self) -> Option<Bytes> {
+        match &self.0 {
+            PayloadSource::Borrowed(bytes) => Some(Bytes::copy_from_slice(bytes)),
+            PayloadSource::Bytes(bytes) => Some(bytes.clone()),
+            PayloadSource::Value(value) => Some(value.clone().into()),
+            PayloadSource::Shared(value) => Some(value.bytes.clone()),
+            PayloadSource::Stream(_) => None,
+        }
+    }
+}
+
+impl<'a> From<&'a [u8]> for Payload<'a> {
+    /// Copies the bytes once, into the batch.
+    fn from(bytes: &'a [u8]) -> Self {
+        Self(PayloadSource::Borrowed(bytes))
+    }
+}
+
+impl<'a, const N: usize> From<&'a [u8; N]> for Payload<'a> {
+    /// Copies the bytes once, into the batch.
+    fn from(bytes: &'a [u8; N]) -> Self {
+        Self(PayloadSource::Borrowed(bytes))
+    }
+}
+
+impl<'a> From<&'a str> for Payload<'a> {
+    /// Copies the bytes once, into the batch.
+    fn from(text: &'a str) -> Self {
+        text.as_bytes().into()
+    }
+}
+
+impl<'a> From<&'a String> for Payload<'a> {
+    /// Copies the bytes once, into the batch.
+    fn from(text: &'a String) -> Self {
+        text.as_bytes().into()
+    }
+}
+
+impl<'a> From<&'a Vec<u8>> for Payload<'a> {
+    /// Copies the bytes once, into the batch.
+    fn from(bytes: &'a Vec<u8>) -> Self {
+        bytes.as_slice().into()
+    }
+}
+
+impl From<Box<[u8]>> for Payload<'_> {
+    fn from(bytes: Box<[u8]>) -> Self {
+        Self(PayloadSource::Bytes(bytes.into()))
+    }
+}
+
+impl From<BytesMut> for Payload<'_> {
+    fn from(bytes: BytesMut) -> Self {
+        bytes.freeze().into()
+    }
+}
+
+impl From<&Bytes> for Payload<'_> {
+    /// Clones the handle.
+    fn from(bytes: &Bytes) -> Self {
+        bytes.clone().into()
+    }
+}
+
+impl From<&Value> for Payload<'_> {
+    /// Clones the handle.
+    fn from(value: &Value) -> Self {
+        value.clone().into()
+    }
+}
+
+impl From<Vec<u8>> for Payload<'_> {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self(PayloadSource::Bytes(bytes.into()))
+    }
+}
+
+impl From<String> for Payload<'_> {
+    fn from(text: String) -> Self {
+        text.into_bytes().into()
+    }
+}
+
+impl From<Bytes> for Payload<'_> {
+    /// Short values are copied into the batch. Longer ones are shared until the commit has finished.
+    fn from(bytes: Bytes) -> Self {
+        Self(PayloadSource::Bytes(bytes))
+    }
+}
+
+impl From<Value> for Payload<'_> {
+    /// The bytes are read from the memory map when they are written.
+    fn from(value: Value) -> Self {
+        Self(PayloadSource::Value(value))
+    }
+}
+
+impl From<StagedStream> for Payload<'_> {
+    /// Refers to the stream's own segment. The stream must belong to the store to which the batch is
+    /// committed.
+    fn from(stream: StagedStream) -> Self {
+        Self(PayloadSource::Stream(stream))
+    }
+}

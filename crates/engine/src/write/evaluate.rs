@@ -1,0 +1,501 @@
+//! Evaluates batches: checks their conditions and converts their operations to the entries of a frame.
+//!
+//! A batch sees the published state and the earlier commits of its group, at the store time of its commit.
+//! That is the time of the group, unless the commits bring their own. `look` reads this state.
+
+mod keyspaces;
+mod look;
+mod ranges;
+mod system;
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
+pub(crate) use self::ranges::RangeDelete;
+use super::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span};
+use super::item::{Item, ItemKey, ItemValue};
+use super::overlay::{Overlay, Owner};
+use super::stream::StagedStream;
+use crate::compression::Compression;
+use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::format::keyspace::Keyspace;
+use crate::format::keyspace::key_hash;
+use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
+use crate::format::range::KeySpan;
+use crate::index::{Name, View};
+use crate::log::frame_writer::{FrameEntry, FrameValue, PayloadBytes};
+use crate::numbers::{Sequence, Timestamp};
+use crate::state::store_state::Core;
+
+/// The evaluation of one group.
+#[derive(Debug)]
+pub(crate) struct Evaluation<'g> {
+    core: &'g Core,
+    /// The published state, at the time of the current commit.
+    view: View,
+    /// The time of the last commit of the group. Later commits take place no earlier.
+    time: Timestamp,
+    overlay: Overlay<'g>,
+    /// Whether a commit of the group reads the current state, so that the overlay is needed.
+    looks: bool,
+    /// Whether a commit limits the number of keys, so that added keys are counted.
+    counts: bool,
+    /// How many keys the group has added to each keyspace so far, minus the deleted ones.
+    added: HashMap<Keyspace, i64>,
+    /// The last assigned sequence.
+    last_sequence: Sequence,
+    streams: Vec<StagedStream>,
+    /// The keyspace of the current operation.
+    keyspace: Keyspace,
+    /// Namespaces that the group has dropped.
+    dropped: Vec<Keyspace>,
+    /// Whether the group has a single commit. Only such a commit can delete a range with one entry.
+    is_alone: bool,
+    /// The ranges that this commit has deleted in that way.
+    ranges: Vec<KeySpan>,
+}
+
+/// The result of evaluating a batch.
+#[derive(Debug, Default)]
+pub(crate) struct Plan<'g> {
+    pub(crate) applied: bool,
+    /// The store time of the commit.
+    pub(crate) time: Timestamp,
+    /// `None` if the commit changes no user key.
+    pub(crate) sequence: Option<Sequence>,
+    pub(crate) items: Vec<Item<'g>>,
+    /// Bytes of the keys and values in the frame.
+    pub(crate) bytes: u64,
+    /// The most bytes that the items can take in the frame.
+    pub(crate) bytes_max: u64,
+    /// Whether a value is compressed.
+    pub(crate) is_compressed: bool,
+    /// Whether a value may be part of a shared record.
+    pub(crate) has_shared: bool,
+    pub(crate) deleted: u64,
+    pub(crate) counter: Option<i64>,
+    /// The namespaces that the batch drops, with the keys of the system entries that registered them.
+    pub(crate) dropped: Vec<(Keyspace, Vec<u8>)>,
+    pub(crate) renewed: u64,
+    pub(crate) previous: Vec<Option<Bytes>>,
+    /// The ranges that are deleted with one entry each, the number of keys in them, and the length of the
+    /// lists of these keys.
+    pub(crate) ranges: Vec<RangeDelete>,
+    pub(crate) range_keys: u64,
+    pub(crate) range_bytes: u64,
+}
+
+impl<'g> Plan<'g> {
+    #[inline]
+    fn take(&mut self, item: Item<'g>, alignment: u64) {
+        let entry = item.entry();
+        self.bytes += entry.content_bytes();
+        self.bytes_max += entry.bytes_max(alignment);
+        self.items.push(item);
+    }
+
+    /// The fast path for plain puts into the store's own keyspace. They write no more than the batch holds, so
+    /// the limits were checked before it was queued.
+    fn take_plain(&mut self, rows: impl Iterator<Item = (&'g [u8], &'g [u8])>, alignment: u64) {
+        self.items.extend(rows.map(|(key, value)| {
+            let entry = FrameEntry::plain(key, value);
+            self.bytes += entry.content_bytes();
+            self.bytes_max += entry.bytes_max(alignment);
+            let hash = key_hash(key);
+            Item { key: ItemKey::Key(key), hash, value: ItemValue::Given(value), deadline: None }
+        }));
+    }
+
+    /// Compresses the values. The limits count their original lengths, so all replicas refuse the same commits.
+    fn compress(&mut self, compression: Compression) {
+        if compression == Compression::None {
+            return;
+        }
+        for item in &mut self.items {
+            if let FrameValue::Inline(value) = item.entry().value
+                && let Some(stored) = compression.apply(value)
+            {
+                item.value = ItemValue::Compressed(PayloadBytes::Owned(stored.into()));
+                self.is_compressed = true;
+            }
+        }
+    }
+
+    /// Whether the batch is written to the log, with a sequence or as system entries alone.
+    pub(crate) fn is_written(&self) -> bool {
+        self.sequence.is_some() || !self.items.is_empty()
+    }
+}
+
+/// Refuses a commit that has grown beyond the limits of a frame during evaluation. A rename writes two
+/// entries, one of them with a stored value of any length, and a delete by hash writes one entry per matching
+/// key.
+fn check_entries(plan: &Plan<'_>, batch: &Batch) -> Result<()> {
+    let beyond = |what: &str, actual: u64, limit: u64| {
+        let text = format!("{what} is {actual} or more, and the limit is {limit}; nothing was written");
+        Err(Error::new(ErrorKind::InvalidInput, text))
+    };
+    let (in_ranges, range_bytes) =
+        if batch.limits_ranges { (plan.range_keys, plan.range_bytes) } else { (0, 0) };
+    let (entries, limit) = (plan.items.len() as u64 + in_ranges, BATCH_OPERATIONS_MAX as u64);
+    if entries > limit {
+        return beyond("the number of entries that the batch writes", entries, limit);
+    }
+    // A single value of the greatest length is allowed, whatever the length of its key.
+    let bytes = plan.bytes + range_bytes;
+    if batch.contents.entries() > 1 && bytes > BATCH_BYTES_MAX {
+        return beyond("the length in bytes of what the batch writes", bytes, BATCH_BYTES_MAX);
+    }
+    Ok(())
+}
+
+impl<'g> Evaluation<'g> {
+    /// An evaluation of `batches` against the published state at `time`.
+    pub(crate) fn new(
+        core: &'g Core,
+        time: Timestamp,
+        last_sequence: Sequence,
+        batches: impl Iterator<Item = &'g Batch> + Clone,
+    ) -> Self {
+        let counts = batches.clone().any(|batch| batch.keys_max.is_some());
+        Self {
+            core,
+            view: View { time, ..core.view() },
+            time,
+            overlay: Overlay::default(),
+            looks: counts || batches.clone().any(|batch| batch.contents.summary.looks),
+            counts,
+            added: HashMap::new(),
+            last_sequence,
+            streams: Vec::new(),
+            keyspace: Keyspace::OWN,
+            dropped: Vec::new(),
+            is_alone: batches.count() == 1,
+            ranges: Vec::new(),
+        }
+    }
+
+    /// The staged streams to which the commits of the group refer.
+    pub(crate) fn into_streams(self) -> Vec<StagedStream> {
+        self.streams
+    }
+
+    /// Converts one batch to a plan. If the batch fails, or a condition does not hold, later batches do not
+    /// see it.
+    pub(crate) fn plan(&mut self, batch: &'g Batch) -> Result<Plan<'g>> {
+        let added = self.added.clone();
+        let dropped = self.dropped.len();
+        let streams = self.streams.len();
+        self.view.time = self.time.max(batch.at.unwrap_or_default());
+        let planned = self.try_plan(batch);
+        match &planned {
+            Ok(plan) if plan.is_written() => {
+                self.overlay.keep();
+                self.last_sequence = plan.sequence.unwrap_or(self.last_sequence);
+                self.time = plan.time;
+            }
+            _ => {
+                self.overlay.take_back();
+                self.added = added;
+                self.streams.truncate(streams);
+                self.dropped.truncate(dropped);
+                self.ranges.clear();
+            }
+        }
+        planned
+    }
+
+    fn try_plan(&mut self, batch: &'g Batch) -> Result<Plan<'g>> {
+        let contents = &batch.contents;
+        for condition in &contents.conditions {
+            self.enter(batch, condition.place, &[])?;
+            let key = contents.bytes(condition.key);
+            if !self.holds(key, &condition.expect)? {
+                let refused = || Err(look::refusal(key, &condition.expect));
+                return if condition.is_ensured { refused() } else { Ok(Plan::default()) };
+            }
+        }
+        for condition in &contents.range_conditions {
+            self.enter(batch, condition.place, &[])?;
+            if !self.range_holds(condition)? {
+                return Ok(Plan::default());
+            }
+        }
+        self.enter(batch, None, &[])?;
+        if batch.reads.as_ref().is_some_and(|reads| !self.is_unchanged(reads)) {
+            return Ok(Plan::default());
+        }
+        let before = self.added_to(batch.keyspace);
+        let mut plan = Plan { applied: true, time: self.view.time, ..Plan::default() };
+        match contents.plain_puts() {
+            Some(rows) if !self.looks && !batch.previous && self.keyspace.is_own() => {
+                plan.take_plain(rows, self.core.identity.alignment.bytes());
+            }
+            _ => self.operate_all(batch, &mut plan)?,
+        }
+        if let Some(limit) = batch.keys_max
+            && self.added_to(batch.keyspace) > before
+        {
+            let held = self.core.len_in(batch.keyspace, self.view);
+            let keys = held.saturating_add_signed(self.added_to(batch.keyspace));
+            if keys > limit {
+                return Err(Error::new(
+                    ErrorKind::LimitExceeded,
+                    format!(
+                        "the keyspace would have {keys} keys, and the limit is {limit}; nothing was written"
+                    ),
+                ));
+            }
+        }
+        if !plan.items.is_empty() || !plan.dropped.is_empty() || !plan.ranges.is_empty() || batch.always {
+            plan.sequence = Some(self.last_sequence.next());
+        }
+        plan.has_shared = contents.summary.has_shared;
+        plan.compress(self.core.options.compression);
+        self.plan_system(batch, &mut plan)?;
+        Ok(plan)
+    }
+
+    fn operate_all(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
+        let contents = &batch.contents;
+        plan.items.reserve_exact(contents.operations.len());
+        self.overlay.reserve(self.keyspace, contents.summary.deletes);
+        for (at, operation) in contents.operations.iter().enumerate() {
+            if contents.summary.deletes > 1 && at.is_multiple_of(look::AHEAD) {
+                self.fetch_deleted(contents, &contents.operations[at..]);
+            }
+            if let Operation::Enter(place) = operation {
+                self.enter(batch, Some(*place), &plan.dropped)?;
+                continue;
+            }
+            // The batch may have entered the namespace before it dropped it, or the namespace may be the
+            // keyspace of the handle. A drop names its namespace, so it is valid in any keyspace.
+            if !matches!(operation, Operation::DropNamespace { .. }) {
+                self.check_undropped(&plan.dropped)?;
+            }
+            if batch.previous
+                && let Operation::Put { key, .. } | Operation::Delete { key } = operation
+            {
+                plan.previous.push(self.previous(contents.bytes(*key))?);
+            }
+            self.operate(contents, operation, plan)?;
+            check_entries(plan, batch)?;
+        }
+        Ok(())
+    }
+
+    fn operate(
+        &mut self,
+        contents: &'g Contents,
+        operation: &'g Operation,
+        plan: &mut Plan<'g>,
+    ) -> Result<()> {
+        let key = |span: Span| contents.bytes(span);
+        match operation {
+            Operation::Put { key: span, value, expiry } => {
+                let (key, value) = (key(*span), self.value(contents, value)?);
+                let deadline = self.deadline(*expiry);
+                self.add(plan, self.item(key, value, deadline));
+            }
+            Operation::PutHash { hash, value } => {
+                let value = self.value(contents, value)?;
+                let key = ItemKey::hash(self.keyspace, *hash);
+                self.add(plan, Item { key, hash: self.keyspace.mixed(*hash), value, deadline: None });
+            }
+            Operation::Delete { key: span } => {
+                let key = key(*span);
+                self.delete(plan, ItemKey::given(self.keyspace, key), self.keyspace.hash(key));
+            }
+            Operation::DeleteAny { key: span } => {
+                let key = key(*span);
+                let hash = self.keyspace.hash(key);
+                self.delete(plan, ItemKey::given(self.keyspace, key), hash);
+                self.delete(plan, ItemKey::hash(self.keyspace, key_hash(key)), hash);
+            }
+            Operation::DeleteHash { hash } => self.delete_all(plan, *hash),
+            Operation::Rename { from, to } => self.rename(plan, key(*from), key(*to))?,
+            Operation::Increment { key: span, delta } => self.increment(plan, key(*span), *delta)?,
+            Operation::DeleteRange { lower, upper } => {
+                self.delete_range(plan, (lower.map(key), upper.map(key)))?;
+            }
+            Operation::SetExpiry { key: span, expiry } => self.set_expiry(plan, key(*span), *expiry)?,
+            Operation::Enter(place) => self.keyspace = place.keyspace,
+            Operation::DropNamespace { name } => self.drop_namespace(plan, key(*name))?,
+        }
+        Ok(())
+    }
+
+    /// An item with a key of the current keyspace.
+    #[inline]
+    fn item(&self, key: &'g [u8], value: ItemValue<'g>, deadline: Option<Timestamp>) -> Item<'g> {
+        Item { key: ItemKey::given(self.keyspace, key), hash: self.keyspace.hash(key), value, deadline }
+    }
+
+    fn rename(&mut self, plan: &mut Plan<'g>, from: &'g [u8], to: &'g [u8]) -> Result<()> {
+        if from == to {
+            let text = format!("cannot rename {} to itself", escape_key(from));
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        }
+        let Some(found) = self.find_key(from) else {
+            let text = format!("cannot rename {}: there is no such key", escape_key(from));
+            return Err(Error::new(ErrorKind::KeyNotFound, text));
+        };
+        let value = self.value_to_move(from, &found.at)?;
+        let deadline = found.deadline;
+        self.add(plan, self.item(to, value, deadline));
+        self.add(plan, self.item(from, ItemValue::Tombstone, None));
+        Ok(())
+    }
+
+    fn set_expiry(&mut self, plan: &mut Plan<'g>, key: &'g [u8], expiry: Expiry) -> Result<()> {
+        let Some(found) = self.find_key(key) else { return Ok(()) };
+        let value = self.value_to_move(key, &found.at)?;
+        let deadline = self.deadline(expiry);
+        self.add(plan, self.item(key, value, deadline));
+        plan.renewed += 1;
+        Ok(())
+    }
+
+    fn increment(&mut self, plan: &mut Plan<'g>, key: &'g [u8], delta: i64) -> Result<()> {
+        let current = match self.find_key(key) {
+            None => 0,
+            Some(found) => {
+                let parse = |bytes: &[u8]| {
+                    parse_counter(bytes).ok_or_else(|| {
+                        let text = format!(
+                            "invalid number: the value of {} is {}",
+                            escape_key(key),
+                            escape_key(bytes)
+                        );
+                        Error::new(ErrorKind::WrongType, text)
+                    })
+                };
+                self.with_bytes(key, &found, parse)??
+            }
+        };
+        let counter = current.saturating_add(delta);
+        let value = ItemValue::Made(PayloadBytes::Owned(counter.to_string().into()));
+        self.add(plan, self.item(key, value, None));
+        plan.counter = Some(counter);
+        Ok(())
+    }
+
+    fn delete(&mut self, plan: &mut Plan<'g>, key: ItemKey<'g>, hash: u64) {
+        let item = Item { key, hash, value: ItemValue::Tombstone, deadline: None };
+        if self.find(item.entry().subject, hash).is_some() {
+            self.add(plan, item);
+            plan.deleted += 1;
+        }
+    }
+
+    fn delete_all(&mut self, plan: &mut Plan<'g>, hash: u64) {
+        let keyspace = self.keyspace;
+        let held = self.core.index.all_with_hash_in(keyspace, hash, self.view).into_iter();
+        let held = held.map(|(space, key)| {
+            if space == keyspace.keys() {
+                ItemKey::Found(space, Bytes::copy_from_slice(&key))
+            } else {
+                ItemKey::hash(keyspace, hash)
+            }
+        });
+        let mixed = keyspace.mixed(hash);
+        let group = self.overlay.with_hash(keyspace, mixed).map(|owner| match owner {
+            Owner::Key(space, key) => ItemKey::Found(*space, Bytes::copy_from_slice(key)),
+            Owner::Hash(keyspace, hash) => ItemKey::hash(*keyspace, *hash),
+        });
+        let keys: Vec<_> = held.chain(group).collect();
+        for key in keys {
+            self.delete(plan, key, mixed);
+        }
+    }
+
+    #[inline]
+    fn add(&mut self, plan: &mut Plan<'g>, item: Item<'g>) {
+        if self.looks {
+            self.note(&item);
+        }
+        plan.take(item, self.core.identity.alignment.bytes());
+    }
+
+    /// Records the item for later operations of the commit and later commits of the group.
+    fn note(&mut self, item: &Item<'g>) {
+        if self.counts {
+            let was_there = i64::from(self.find(item.entry().subject, item.hash).is_some());
+            let is_there = i64::from(!matches!(item.value, ItemValue::Tombstone));
+            let Name { space, key, .. } = item.name();
+            *self.added.entry(space.keyspace(key)).or_default() += is_there - was_there;
+        }
+        self.overlay.record(item, self.last_sequence.next());
+    }
+
+    fn value(&mut self, contents: &'g Contents, value: &'g Content) -> Result<ItemValue<'g>> {
+        let held = match value {
+            Content::Copied(span) => return Ok(ItemValue::Given(contents.bytes(*span))),
+            Content::Held(held) => held,
+        };
+        match &**held {
+            Held::Bytes(bytes) => Ok(ItemValue::Given(bytes)),
+            Held::Value(value) => Ok(ItemValue::Given(value)),
+            Held::Shared(value) => Ok(ItemValue::Shared(value)),
+            Held::Stream(stream) => {
+                if !stream.belongs_to(&self.core.catalog) {
+                    return Err(Error::new(
+                        ErrorKind::InvalidInput,
+                        "a staged stream can be put only into the store that it was written to, until that is closed"
+                            .to_owned(),
+                    ));
+                }
+                self.streams.push(stream.clone());
+                let record = stream.record();
+                Ok(ItemValue::External {
+                    segment: record.id,
+                    length: record.payload_length,
+                    checksum: record.payload_checksum,
+                })
+            }
+        }
+    }
+
+    fn deadline(&self, expiry: Expiry) -> Option<Timestamp> {
+        match expiry {
+            Expiry::Never => None,
+            Expiry::At(deadline) => Some(deadline),
+            Expiry::After(duration) => {
+                let ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
+                Some(Timestamp(self.view.time.0.saturating_add(ns)))
+            }
+        }
+    }
+}
+
+/// Parses a decimal number as [`Batch::increment`] does.
+fn parse_counter(bytes: &[u8]) -> Option<i64> {
+    std::str::from_utf8(bytes).ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Evaluation;
+    use crate::format::entry::Subject;
+    use crate::format::keyspace::key_hash;
+    use crate::options::{Options, Retention};
+
+    /// A condition finds the entry of its key. Then compaction moves the entry and removes the segment, and the
+    /// condition reads the value. The commit once failed here and reported a damaged store.
+    #[test]
+    fn f11_an_entry_that_compaction_moves_is_found_where_it_went() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options::new().retention(Retention::Commits(0)).auto_compact(false);
+        let store = options.open(dir.path().join("store")).unwrap();
+        store.put("key", "41").unwrap();
+        let core = store.core();
+        let evaluation =
+            Evaluation::new(core, store.now(), store.sequence(), std::iter::empty::<&crate::Batch>());
+        let found = evaluation.find(Subject::Key(b"key"), key_hash(b"key")).unwrap();
+        assert_eq!(store.compact().unwrap().entries, 1);
+        assert!(evaluation.value_is(b"key", &found, b"41").unwrap());
+        assert_eq!(evaluation.with_bytes(b"key", &found, <[u8]>::to_vec).unwrap(), b"41");
+        evaluation.value_to_move(b"key", &found.at).unwrap();
+    }
+}

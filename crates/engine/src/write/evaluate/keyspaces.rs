@@ -1,0 +1,68 @@
+//! Selects the keyspace of the operations in a batch, and drops namespaces.
+//!
+//! Invariant: nothing is written to a namespace after the operation that drops it, neither in the same batch
+//! nor in the same group.
+
+use super::{Evaluation, Plan};
+use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::format::keyspace::Keyspace;
+use crate::state::namespaces::name_entry;
+use crate::write::batch::{Batch, StoreKeyspace};
+
+impl<'g> Evaluation<'g> {
+    /// Switches to the keyspace `place`, or to that of the committing handle if `place` is `None`. `dropped`
+    /// has the namespaces that the batch has dropped.
+    pub(super) fn enter(
+        &mut self,
+        batch: &Batch,
+        place: Option<StoreKeyspace>,
+        dropped: &[(Keyspace, Vec<u8>)],
+    ) -> Result<()> {
+        if place.is_some_and(|place| place.incarnation != self.core.identity.incarnation) {
+            let text = format!(
+                "the batch is about a namespace of another store than {}; nothing was written",
+                self.core.dir.display()
+            );
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        }
+        self.keyspace = place.map_or(batch.keyspace, |place| place.keyspace);
+        self.check_undropped(dropped)?;
+        if self.keyspace.is_own()
+            || (self.core.namespaces.is_there(self.keyspace) && !self.dropped.contains(&self.keyspace))
+        {
+            return Ok(());
+        }
+        let text = format!("the namespace was dropped from {}; nothing was written", self.core.dir.display());
+        Err(Error::new(ErrorKind::KeyNotFound, text))
+    }
+
+    pub(super) fn added_to(&self, keyspace: Keyspace) -> i64 {
+        self.added.get(&keyspace).copied().unwrap_or(0)
+    }
+
+    /// Drops the namespace with this name, if it exists.
+    pub(super) fn drop_namespace(&mut self, plan: &mut Plan<'g>, name: &[u8]) -> Result<()> {
+        let Ok(name) = std::str::from_utf8(name) else { return Ok(()) };
+        let Some(keyspace) = self.core.namespaces.find(name)? else { return Ok(()) };
+        if !self.dropped.contains(&keyspace) {
+            self.dropped.push(keyspace);
+            plan.dropped.push((keyspace, name_entry(name)));
+            plan.deleted += 1;
+        }
+        Ok(())
+    }
+
+    /// Refuses operations in a namespace that the same batch has dropped. They would be accepted, and nobody
+    /// would ever see them.
+    pub(super) fn check_undropped(&self, dropped: &[(Keyspace, Vec<u8>)]) -> Result<()> {
+        if !dropped.iter().any(|(keyspace, _)| *keyspace == self.keyspace) {
+            return Ok(());
+        }
+        let name = self.core.namespaces.name_of(self.keyspace).unwrap_or_default();
+        let text = format!(
+            "the batch drops the namespace {} and then goes on in it; put what is to be in a new one of that name into a later batch. Nothing was written",
+            escape_key(name.as_bytes())
+        );
+        Err(Error::new(ErrorKind::KeyNotFound, text))
+    }
+}

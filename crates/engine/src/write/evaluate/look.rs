@@ -1,0 +1,219 @@
+//! Reads the current state for conditions, and for operations that depend on it.
+//!
+//! Invariant: if compaction moves an entry during the read, the read finds its new address.
+
+use bytes::Bytes;
+
+use super::Evaluation;
+use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::format::entry::Subject;
+use crate::index::{Name, Spelled, Version};
+use crate::log::frame_writer::DraftSubject;
+use crate::numbers::{SegmentId, Sequence, Timestamp};
+use crate::value::Value;
+use crate::write::batch::{Contents, Expect, Operation};
+use crate::write::item::ItemValue;
+use crate::write::overlay::Pending;
+
+/// How many operations have their entries prefetched together.
+pub(super) const AHEAD: usize = 32;
+
+/// A live entry.
+#[derive(Debug)]
+pub(super) struct LiveEntry<'g> {
+    pub(super) at: EntryPlace<'g>,
+    pub(super) deadline: Option<Timestamp>,
+}
+
+#[derive(Debug)]
+pub(super) enum EntryPlace<'g> {
+    Index(Version),
+    Group(ItemValue<'g>, Sequence),
+}
+
+/// The error for a condition of [`Batch::ensure`](crate::Batch::ensure) that does not hold.
+pub(super) fn refusal(key: &[u8], expect: &Expect) -> Error {
+    let key = escape_key(key);
+    let found = match expect {
+        Expect::Absent => format!("{key} is there"),
+        Expect::Present => format!("{key} is not there"),
+        Expect::Value(_) => format!("{key} has another value"),
+        Expect::Unmodified(sequence) => format!("commit {sequence} is not the last that wrote {key}"),
+    };
+    let text = format!("{found}, contrary to a condition of the batch; nothing was written");
+    Error::new(ErrorKind::ConditionFailed, text)
+}
+
+impl<'g> Evaluation<'g> {
+    pub(super) fn holds(&self, key: &[u8], expect: &Expect) -> Result<bool> {
+        let found = self.find_key(key);
+        Ok(match (expect, found) {
+            (Expect::Absent, found) => found.is_none(),
+            (_, None) => false,
+            (Expect::Present, Some(_)) => true,
+            (Expect::Unmodified(sequence), Some(found)) => self.sequence_of(key, &found)? == *sequence,
+            (Expect::Value(expected), Some(found)) => self.value_is(key, &found, expected)?,
+        })
+    }
+
+    /// Prefetches the entries that the next operations delete, so that their cache misses overlap.
+    pub(super) fn fetch_deleted(&self, contents: &Contents, next: &[Operation]) {
+        let index = &self.core.index;
+        let begun = next.iter().take(AHEAD).filter_map(|operation| match operation {
+            Operation::Delete { key } | Operation::DeleteAny { key } => {
+                Some(index.begin(self.keyspace.hash(contents.bytes(*key))))
+            }
+            _ => None,
+        });
+        let mut look = index.look();
+        Vec::from_iter(begun).iter_mut().for_each(|begun| index.go_on(begun, &mut look));
+    }
+
+    /// The live entry of a key in the current keyspace.
+    pub(super) fn find_key(&self, key: &[u8]) -> Option<LiveEntry<'g>> {
+        let full = self.keyspace.full(key);
+        self.find(self.keyspace.keys().subject(&full), self.keyspace.hash(key))
+    }
+
+    /// The live entry of a subject. `hash` is the hash that the index uses.
+    pub(super) fn find(&self, subject: Subject<'_>, hash: u64) -> Option<LiveEntry<'g>> {
+        if let Some(pending) = self.overlay.get(subject) {
+            return match pending {
+                Pending::Deleted => None,
+                Pending::Live { deadline: Some(deadline), .. } if *deadline <= self.view.time => None,
+                Pending::Live { value, deadline, sequence } => {
+                    Some(LiveEntry { at: EntryPlace::Group(value.clone(), *sequence), deadline: *deadline })
+                }
+            };
+        }
+        let mut spelled = Spelled::default();
+        let (space, key) = Name::spell(subject, &mut spelled);
+        if self.ranges.iter().any(|range| range.holds(space, key)) {
+            return None;
+        }
+        let version = self.core.index.find(space, key, hash, self.view)?;
+        Some(LiveEntry { at: EntryPlace::Index(version), deadline: version.deadline() })
+    }
+
+    /// The live entry of a key in the published state.
+    fn published(&self, key: &[u8]) -> Option<Version> {
+        let full = self.keyspace.full(key);
+        self.core.index.find(self.keyspace.keys(), &full, self.keyspace.hash(key), self.view)
+    }
+
+    /// Calls `read` with a version, and again with its new address if compaction has moved it since the
+    /// lookup.
+    fn where_it_is<T>(
+        &self,
+        version: &Version,
+        key: &[u8],
+        read: impl Fn(&Version, &DraftSubject) -> Result<T>,
+    ) -> Result<T> {
+        let subject = self.keyspace.keys().draft_subject(&self.keyspace.full(key));
+        let mut version = *version;
+        loop {
+            let result = read(&version, &subject);
+            if result.is_ok() || self.core.segment_of(&version).is_some() {
+                return result;
+            }
+            match self.published(key) {
+                Some(moved) if moved.address != version.address => version = moved,
+                _ => return result,
+            }
+        }
+    }
+
+    /// The value of an entry, ready to be written under another key.
+    pub(super) fn value_to_move(&self, key: &[u8], at: &EntryPlace<'g>) -> Result<ItemValue<'g>> {
+        match at {
+            EntryPlace::Group(value, _) => Ok(value.clone()),
+            EntryPlace::Index(version) => self.where_it_is(version, key, |version, subject| {
+                Ok(self.core.draft_value_at(version, subject)?.into())
+            }),
+        }
+    }
+
+    /// The commit that wrote an entry.
+    pub(super) fn sequence_of(&self, key: &[u8], found: &LiveEntry<'g>) -> Result<Sequence> {
+        match &found.at {
+            EntryPlace::Group(_, sequence) => Ok(*sequence),
+            EntryPlace::Index(version) => self.where_it_is(version, key, |version, _| {
+                let segment = self.core.segment_of(version);
+                let sequence = self.core.sequence_of(version);
+                if sequence.0 > 0 {
+                    return Ok(sequence);
+                }
+                let path = segment.map_or_else(|| self.core.dir.clone(), |segment| segment.path.clone());
+                Err(Error::damaged(&path, version.address.offset(), "the frame of an entry cannot be read"))
+            }),
+        }
+    }
+
+    pub(super) fn value_is(&self, key: &[u8], found: &LiveEntry<'g>, expected: &[u8]) -> Result<bool> {
+        match &found.at {
+            EntryPlace::Group(ItemValue::External { length, .. }, _) if *length != expected.len() as u64 => {
+                Ok(false)
+            }
+            EntryPlace::Group(ItemValue::Tombstone, _) => Ok(false),
+            EntryPlace::Group(..) => self.with_bytes(key, found, |bytes| *bytes == *expected),
+            EntryPlace::Index(version) => {
+                // If the lengths differ, the value need not be read.
+                let payload = self
+                    .where_it_is(version, key, |version, subject| self.core.payload_at(version, subject))?;
+                if payload.length() != expected.len() as u64 {
+                    return Ok(false);
+                }
+                Ok(*payload.value()? == *expected)
+            }
+        }
+    }
+
+    /// The value of a key, if it exists.
+    pub(super) fn previous(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        let Some(found) = self.find_key(key) else { return Ok(None) };
+        if let EntryPlace::Index(version) = &found.at {
+            let payload =
+                self.where_it_is(version, key, |version, subject| self.core.payload_at(version, subject))?;
+            return Ok(Some(payload.value()?.into()));
+        }
+        self.with_bytes(key, &found, Bytes::copy_from_slice).map(Some)
+    }
+
+    /// Calls `read` with the value of an entry.
+    pub(super) fn with_bytes<T>(
+        &self,
+        key: &[u8],
+        found: &LiveEntry<'g>,
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> Result<T> {
+        Ok(match &found.at {
+            EntryPlace::Group(ItemValue::Given(bytes), _) => read(bytes),
+            EntryPlace::Group(ItemValue::Made(bytes), _) => read(bytes),
+            EntryPlace::Group(ItemValue::Shared(value), _) => read(&value.bytes),
+            EntryPlace::Group(ItemValue::Tombstone, _) => read(&[]),
+            EntryPlace::Group(ItemValue::Compressed(_), _) => {
+                unreachable!("the overlay has the original values")
+            }
+            EntryPlace::Group(ItemValue::External { segment, length, checksum }, _) => {
+                read(&self.external(*segment, *length, *checksum, key)?)
+            }
+            EntryPlace::Index(version) => {
+                let payload = self
+                    .where_it_is(version, key, |version, subject| self.core.payload_at(version, subject))?;
+                read(&payload.value()?)
+            }
+        })
+    }
+
+    /// The value of a stream that an earlier commit of the group has moved. A stream that the same batch puts
+    /// is not in the catalog yet.
+    fn external(&self, segment: SegmentId, length: u64, checksum: u32, key: &[u8]) -> Result<Value> {
+        let subject = self.keyspace.keys().draft_subject(&self.keyspace.full(key));
+        let payload =
+            self.core.external_payload(segment, length, checksum, None, &subject)?.ok_or_else(|| {
+                let text = "a batch cannot look at the value of a stream that it puts itself";
+                Error::new(ErrorKind::InvalidInput, text)
+            })?;
+        payload.value()
+    }
+}

@@ -1,0 +1,149 @@
+//! An entry that a commit will write. Evaluation passes items to the log and to the index.
+//!
+//! Items borrow keys and values from the batch. They own only data that evaluation has created.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+
+use crate::format::entry::{Lineage, Subject};
+use crate::format::keyspace::Keyspace;
+use crate::format::space::Space;
+use crate::index::{Name, Spelled, VersionKind};
+use crate::log::frame_writer::{DraftValue, FrameEntry, FrameValue, PayloadBytes};
+use crate::numbers::{SegmentId, Timestamp};
+use crate::record_log::shared_record::SharedValue;
+
+/// An entry that a commit will write.
+#[derive(Clone, Debug)]
+pub(crate) struct Item<'g> {
+    pub(crate) key: ItemKey<'g>,
+    pub(crate) hash: u64,
+    pub(crate) value: ItemValue<'g>,
+    pub(crate) deadline: Option<Timestamp>,
+}
+
+/// The key or hash of an item.
+#[derive(Clone, Debug)]
+pub(crate) enum ItemKey<'g> {
+    Key(&'g [u8]),
+    /// A key that was found in the store, or a full key of a namespace.
+    Found(Space, Bytes),
+    /// A hash alone, as 8 big-endian bytes, which is its name in the index.
+    Hash([u8; 8]),
+    /// The same in a namespace, after the number of the namespace.
+    NamedHash([u8; 12]),
+    /// The key of a system entry.
+    System(&'g [u8]),
+    /// The key of a system entry that the store writes for itself.
+    OwnSystem(Vec<u8>),
+}
+
+/// The value of an item.
+#[derive(Clone, Debug)]
+pub(crate) enum ItemValue<'g> {
+    Tombstone,
+    Given(&'g [u8]),
+    Made(PayloadBytes),
+    /// Evaluated like a given value. The leader decides whether to copy it.
+    Shared(&'g SharedValue),
+    /// The stored form of a value. Only a finished plan has it.
+    Compressed(PayloadBytes),
+    External {
+        segment: SegmentId,
+        length: u64,
+        checksum: u32,
+    },
+}
+
+impl Item<'_> {
+    /// The entry in the form for the log.
+    #[inline(always)]
+    pub(crate) fn entry(&self) -> FrameEntry<'_> {
+        let subject = match &self.key {
+            ItemKey::Key(key) => Subject::Key(key),
+            ItemKey::Found(space, key) => space.subject(key),
+            ItemKey::Hash(_) => Subject::Hash(self.hash),
+            ItemKey::NamedHash(spelled) => Space::NamedHashes.subject(spelled),
+            ItemKey::System(key) => Subject::System(key),
+            ItemKey::OwnSystem(key) => Subject::System(key),
+        };
+        let value = match &self.value {
+            ItemValue::Tombstone => FrameValue::Tombstone,
+            ItemValue::Given(bytes) => FrameValue::Inline(bytes),
+            ItemValue::Made(bytes) => FrameValue::Inline(bytes),
+            ItemValue::Shared(value) => FrameValue::Inline(&value.bytes),
+            ItemValue::Compressed(bytes) => FrameValue::Compressed(bytes),
+            ItemValue::External { segment, length, checksum } => {
+                FrameValue::External { segment: *segment, length: *length, checksum: *checksum }
+            }
+        };
+        FrameEntry { subject, value, deadline: self.deadline, moved: None, lineage: None }
+    }
+
+    /// The same with its lineage.
+    #[inline(always)]
+    pub(crate) fn entry_with(&self, lineage: Option<Lineage>) -> FrameEntry<'_> {
+        FrameEntry { lineage, ..self.entry() }
+    }
+
+    /// The name of the item in the index.
+    #[inline]
+    pub(crate) fn name(&self) -> Name<'_> {
+        let (space, key): (_, &[u8]) = match &self.key {
+            ItemKey::Key(key) => (Space::Keys, key),
+            ItemKey::Found(space, key) => (*space, key),
+            ItemKey::Hash(key) => (Space::Hashes, key),
+            ItemKey::NamedHash(spelled) => (Space::NamedHashes, spelled),
+            ItemKey::System(key) => (Space::System, key),
+            ItemKey::OwnSystem(key) => (Space::System, key),
+        };
+        Name { space, key, hash: self.hash }
+    }
+
+    /// The kind of version that the item creates.
+    pub(crate) fn kind(&self) -> VersionKind {
+        match self.value {
+            ItemValue::Tombstone => VersionKind::Tombstone,
+            _ => VersionKind::Value { deadline: self.deadline },
+        }
+    }
+}
+
+impl<'g> ItemKey<'g> {
+    /// The name of an entry that is stored under a hash alone.
+    pub(crate) fn hash(keyspace: Keyspace, hash: u64) -> Self {
+        if keyspace.is_own() {
+            return Self::Hash(hash.to_be_bytes());
+        }
+        let mut spelled = Spelled::default();
+        Name::spell(Subject::NamedHash(keyspace, hash), &mut spelled);
+        Self::NamedHash(spelled)
+    }
+
+    /// A key from the batch.
+    pub(crate) fn given(keyspace: Keyspace, key: &'g [u8]) -> Self {
+        match keyspace.full(key) {
+            Cow::Borrowed(key) => Self::Key(key),
+            Cow::Owned(full) => Self::Found(Space::Named, full.into()),
+        }
+    }
+
+    pub(crate) fn is_system(&self) -> bool {
+        matches!(self, Self::System(_) | Self::OwnSystem(_))
+    }
+}
+
+impl From<DraftValue> for ItemValue<'_> {
+    fn from(value: DraftValue) -> Self {
+        match value {
+            DraftValue::Tombstone => Self::Tombstone,
+            DraftValue::Inline(bytes) => Self::Made(bytes),
+            DraftValue::Compressed(bytes) => Self::Compressed(bytes),
+            DraftValue::Linked(_) => unreachable!("only recovery writes a linked value again"),
+            DraftValue::External { segment, length, checksum } => {
+                Self::External { segment, length, checksum }
+            }
+        }
+    }
+}

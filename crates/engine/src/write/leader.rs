@@ -1,0 +1,393 @@
+//! The work of the commit leader on a group: evaluate, reserve, write, sync, apply, publish.
+//!
+//! Invariants: a commit becomes visible only when it has the requested durability. Sequences are published in
+//! order and without a hole. If a write or sync fails, every job of the group fails and the store accepts no
+//! later commit.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::batch::{Batch, Operation, Span};
+use super::evaluate::{Evaluation, Plan};
+use super::item::Item;
+use super::job::{Job, JobResult};
+use super::lineage::{Ancestry, lineages};
+use super::publish::{Entries, Written};
+use super::queue::Leader;
+use super::step::{Step, items_apart};
+use super::stream::StagedStream;
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::frame::{FrameHeader, FrameKind};
+use crate::index::Name;
+use crate::log::announce::News;
+use crate::log::segment::Segment;
+use crate::log::writer::Failure;
+use crate::log::writer::{LogWriter, Purpose};
+use crate::numbers::{LogOffset, Sequence, Timestamp};
+use crate::options::Durability;
+use crate::planted::{Bug, planted};
+use crate::state::store_state::Core;
+
+impl Leader<Job, JobResult> for Core {
+    fn lead(&self, jobs: &[Job]) -> Vec<JobResult> {
+        if let [only] = jobs {
+            return self.lead_run(&[only]);
+        }
+        let mut results = Vec::with_capacity(jobs.len());
+        let mut run = Vec::new();
+        for job in jobs {
+            // A commit with a stream ends its run, so that later commits find the stream in the catalog.
+            let mut ends = matches!(job, Job::Commit(batch) if batch.contents.summary.has_stream);
+            if let Job::Commit(batch) = job
+                && self.may_delete_large_range(batch, &run)
+            {
+                // The other jobs run before or after this one, and see the range before or after the delete.
+                if !run.is_empty() {
+                    results.extend(self.lead_run(&std::mem::take(&mut run)));
+                }
+                ends = true;
+            }
+            run.push(job);
+            if ends {
+                results.extend(self.lead_run(&std::mem::take(&mut run)));
+            }
+        }
+        if !run.is_empty() {
+            results.extend(self.lead_run(&run));
+        }
+        results
+    }
+
+    fn told(&self) {
+        self.wakeups.ring();
+    }
+
+    fn waits_for_disk(&self, job: &Job) -> bool {
+        match job {
+            Job::Commit(batch) => batch.durability.unwrap_or(self.options.durability) == Durability::Disk,
+            Job::Sync | Job::Prune(_) => true,
+        }
+    }
+
+    fn panicked(&self, message: &str) -> JobResult {
+        Err(self.poison_by_panic("committing", message))
+    }
+}
+
+impl Core {
+    /// Runs `work` at the end of the log while nobody commits. If it fails fatally or panics, the store is
+    /// poisoned.
+    pub(crate) fn at_log_end<T>(&self, work: impl FnOnce(&mut LogWriter) -> Result<T, Failure>) -> Result<T> {
+        self.check_process()?;
+        self.queue.exclusive(|| {
+            self.poison_on_panic("writing to the log", || {
+                let mut guard = self.writer();
+                // Only the leader knows that no write or sync has failed since. After a failed sync, a
+                // successful one proves nothing.
+                self.check_writable()?;
+                let writer = guard.as_mut().ok_or_else(|| self.closed_error())?;
+                work(writer).map_err(|failure| self.note_failure(failure))
+            })
+        })
+    }
+
+    /// Poisons the store if a failure was fatal. Returns the error.
+    pub(crate) fn note_failure(&self, failure: Failure) -> Error {
+        let fatal = matches!(failure, Failure::Fatal(_));
+        let error = failure.into_error();
+        if fatal {
+            self.poison(&error);
+        }
+        error
+    }
+
+    fn lead_run<'g>(&'g self, jobs: &[&'g Job]) -> Vec<JobResult> {
+        let mut guard = self.writer();
+        let ready = self.check_writable().and_then(|()| guard.as_mut().ok_or_else(|| self.closed_error()));
+        let writer = match ready {
+            Ok(writer) => writer,
+            Err(error) => return jobs.iter().map(|_| Err(error.clone())).collect(),
+        };
+        let time = self.time.now();
+        let batches = jobs.iter().filter_map(|&job| match job {
+            Job::Commit(batch) => Some(&**batch),
+            Job::Sync | Job::Prune(_) => None,
+        });
+        let mut evaluation = Evaluation::new(self, time, writer.state.last_sequence, batches);
+        let mut last_sequence = writer.state.last_sequence;
+        let mut floor = self.batches.oldest_or_next();
+        let mut recorded = writer.state.floor;
+        let mut disk = false;
+        let steps: Vec<Step<'_>> = jobs
+            .iter()
+            .map(|&job| match job {
+                Job::Commit(batch) => match evaluation.plan(batch) {
+                    Ok(plan) => {
+                        last_sequence = plan.sequence.unwrap_or(last_sequence);
+                        disk |= self.waits_for_disk(job);
+                        Step::Commit(plan)
+                    }
+                    Err(error) => Step::Refused(error),
+                },
+                Job::Sync => {
+                    disk = true;
+                    Step::Sync
+                }
+                Job::Prune(before) => {
+                    disk = true;
+                    let wanted = (*before).min(last_sequence.next()).max(floor);
+                    let count = wanted.0 - floor.0;
+                    floor = wanted;
+                    let is_news = floor > recorded;
+                    recorded = recorded.max(floor);
+                    Step::Prune { floor, count, is_news }
+                }
+            })
+            .collect();
+        let streams = evaluation.into_streams();
+        // The job with the weakest claim on the disk reserve decides for the whole group.
+        let purpose = jobs.iter().map(|job| job.purpose()).min().unwrap_or(Purpose::Relief);
+        let mut tail = self.published.tail();
+        match self.carry_out(writer, &steps, &streams, time, disk, purpose) {
+            Ok(tails) => {
+                // Every commit returns a greater tail than the one before, also within a group.
+                let mut tails = tails.into_iter();
+                let mut tell = |step: Step<'_>| {
+                    if step.is_written() {
+                        tail = tails.next().unwrap_or(tail);
+                    }
+                    step.result(tail)
+                };
+                steps.into_iter().map(&mut tell).collect()
+            }
+            Err(failure) => {
+                drop(guard);
+                let error = self.note_failure(failure);
+                if error.kind() != ErrorKind::DiskFull || jobs.iter().all(|job| job.purpose() == purpose) {
+                    return jobs.iter().map(|_| Err(error.clone())).collect();
+                }
+                self.lead_relief(jobs, purpose, &error)
+            }
+        }
+    }
+
+    /// If the disk was full for a group, runs only those of its jobs that may use more of the reserve.
+    fn lead_relief(&self, jobs: &[&Job], refused: Purpose, full: &Error) -> Vec<JobResult> {
+        let may = |job: &&Job| job.purpose() > refused;
+        let again: Vec<bool> = jobs.iter().map(may).collect();
+        let relieving: Vec<&Job> = jobs.iter().copied().filter(may).collect();
+        let mut done = self.lead_run(&relieving).into_iter();
+        let result = |again| if again { done.next() } else { None };
+        again.into_iter().map(result).map(|done| done.unwrap_or_else(|| Err(full.clone()))).collect()
+    }
+
+    /// Writes the steps and makes them visible. Returns the end of the log after each commit.
+    fn carry_out(
+        &self,
+        writer: &mut LogWriter,
+        steps: &[Step<'_>],
+        streams: &[StagedStream],
+        time: Timestamp,
+        disk: bool,
+        purpose: Purpose,
+    ) -> Result<Vec<LogOffset>, Failure> {
+        let bytes: u64 = steps.iter().map(Step::bytes_max).sum();
+        let mut written = Vec::new();
+        let mut entries = Entries::default();
+        if bytes > 0 {
+            self.announce(News::NamedEntries, steps, |plan| {
+                plan.items.iter().any(|item| item.key.is_system())
+            })?;
+            self.announce(News::RangeTombstones, steps, |plan| !plan.ranges.is_empty())?;
+            self.announce(News::CompressedValues, steps, |plan| plan.is_compressed)?;
+            let keeps_lineages = self.announce_lineages(steps)?;
+            let offers = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
+            let linking =
+                self.reserve_and_link(writer, offers.flat_map(|plan| &plan.items), bytes, purpose)?;
+            self.resolve(steps, &mut entries);
+            if keeps_lineages {
+                let group = steps.iter().filter_map(Step::plan).flat_map(Ancestry::of);
+                entries.lineages = lineages(&self.index, group, &entries.before);
+            } else {
+                entries.lineages.resize(entries.before.len(), None);
+            }
+            self.list_streams(writer, streams)?;
+            if planted(Bug::PublishBeforeWrite) {
+                let has_sequence =
+                    |step: &&Step<'_>| matches!(step, Step::Commit(plan) if plan.sequence.is_some());
+                let ahead = steps.iter().filter(has_sequence).count();
+                self.published.publish(Sequence(writer.state.last_sequence.0 + ahead as u64), writer.tail());
+            }
+            let mut frames = writer.begin();
+            let mut lineages = &entries.lineages[..];
+            for step in steps {
+                match step {
+                    Step::Commit(plan) if plan.is_written() => {
+                        let Plan { sequence, items, time, .. } = plan;
+                        let kind = if sequence.is_some() { FrameKind::Commit } else { FrameKind::Metadata };
+                        let header = writer.next_header(kind, sequence.unwrap_or_default(), *time);
+                        let keeps_lineages = keeps_lineages && kind == FrameKind::Commit;
+                        let header = FrameHeader { keeps_lineages, ..header };
+                        let (offset, frame) = (frames.position(), header.number);
+                        let mut placed = |standing| entries.standing.push(standing);
+                        let apart = items_apart(plan);
+                        let (these, others) = lineages.split_at(items.len());
+                        lineages = others;
+                        let along = items[..apart].iter().zip(these);
+                        if let Some(linking) = linking.as_ref().filter(|_| plan.has_shared) {
+                            frames.frame(
+                                header,
+                                along.map(|(item, of)| linking.entry(item, *of)),
+                                &mut placed,
+                            );
+                        } else {
+                            frames.frame(header, along.map(|(item, of)| item.entry_with(*of)), &mut placed);
+                        }
+                        if apart < items.len() {
+                            let header = writer.next_header(FrameKind::Metadata, Sequence(0), *time);
+                            frames.frame(header, items[apart..].iter().map(Item::entry), placed);
+                        }
+                        let tail = writer.active.segment.log_offset(frames.position());
+                        written.push(Written { frame, sequence: *sequence, offset, tail });
+                    }
+                    Step::Prune { floor, is_news: true, .. } => {
+                        let header = writer.next_header(FrameKind::Floor, Sequence(0), time);
+                        frames.plain_frame(header, &floor.0.to_le_bytes());
+                        writer.state.floor = *floor;
+                    }
+                    _ => {}
+                }
+            }
+            if planted(Bug::IndexBeforeLog) {
+                self.make_visible(writer, steps, &written, &entries, time);
+            }
+            writer.write(frames)?;
+        }
+        if disk {
+            writer.sync()?;
+        }
+        if bytes > 0 && planted(Bug::IndexBeforeLog) {
+            writer.active.segment.set_end(writer.active.tail);
+        } else {
+            self.make_visible(writer, steps, &written, &entries, time);
+        }
+        Ok(written.into_iter().map(|written| written.tail).collect())
+    }
+
+    /// Announces a feature in the identity before the first commit that `uses` it is written.
+    fn announce(
+        &self,
+        news: News,
+        steps: &[Step<'_>],
+        uses: impl Fn(&Plan<'_>) -> bool,
+    ) -> Result<(), Failure> {
+        if self.announced.has(news) || !steps.iter().filter_map(Step::plan).any(uses) {
+            return Ok(());
+        }
+        self.announced.say(news, &*self.environment.disk, &self.dir, &self.catalog)
+    }
+
+    /// Whether a commit may delete a range that is large enough for a range tombstone. Costs a few searches
+    /// of the index.
+    fn may_delete_large_range(&self, batch: &Batch, before: &[&Job]) -> bool {
+        let enough = self.options.range_tombstone_keys;
+        let entries = |job: &&Job| match job {
+            Job::Commit(batch) => batch.contents.entries(),
+            Job::Sync | Job::Prune(_) => 0,
+        };
+        let mut coming: Option<usize> = None;
+        let mut keyspace = batch.keyspace;
+        batch.contents.operations.iter().any(|operation| match operation {
+            Operation::Enter(place) => {
+                keyspace = place.keyspace;
+                false
+            }
+            Operation::DeleteRange { lower, upper } => {
+                let bound = |bound: &Bound<Span>| bound.map(|span| batch.contents.bytes(span).to_vec());
+                let (lower, upper) = keyspace.bounds((bound(lower), bound(upper)));
+                let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
+                let held =
+                    usize::try_from(self.index.count_about(keyspace.keys(), bounds)).unwrap_or(usize::MAX);
+                // Earlier jobs of the group may add keys to the range.
+                let coming = *coming.get_or_insert_with(|| before.iter().map(entries).sum());
+                held.saturating_add(coming) >= enough
+            }
+            _ => false,
+        })
+    }
+
+    /// Announces lineages in the identity before the first one is written, which happens at the first commit
+    /// into a store of an older format. Returns whether they are announced.
+    fn announce_lineages(&self, steps: &[Step<'_>]) -> Result<bool, Failure> {
+        let is_commit = |step: &Step<'_>| step.plan().is_some_and(|plan| plan.sequence.is_some());
+        if self.announced.has(News::Lineages) || !steps.iter().any(is_commit) {
+            return Ok(self.announced.has(News::Lineages));
+        }
+        match self.announced.say(News::Lineages, &*self.environment.disk, &self.dir, &self.catalog) {
+            Ok(()) => Ok(true),
+            // On a full disk, a delete must not fail because the announcement needs space. The next commit
+            // tries again.
+            Err(Failure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Adds staged streams to the catalog and the segment table before a frame refers to them.
+    fn list_streams(&self, writer: &mut LogWriter, streams: &[StagedStream]) -> Result<(), Failure> {
+        let new: Vec<&StagedStream> = {
+            let mut seen = std::collections::BTreeSet::new();
+            streams.iter().filter(|stream| !stream.is_listed() && seen.insert(stream.record().id)).collect()
+        };
+        if new.is_empty() {
+            return Ok(());
+        }
+        // The catalog records the position of the log, which must not include frames that a power cut could
+        // remove.
+        writer.sync()?;
+        let listed = self.catalog.update(|catalog| {
+            writer.stamp(catalog);
+            new.iter().for_each(|stream| catalog.add(stream.record().clone()));
+        });
+        if !matches!(listed, Err(Failure::Refused(_))) {
+            // Refer to the streams before the index does, so that compaction never considers them unused.
+            new.iter().for_each(|stream| writer.active.segment.refer(stream.record().id));
+            // Also after a partial failure, because one copy of the catalog may list the file.
+            new.iter().for_each(|stream| stream.set_listed());
+        }
+        listed?;
+        let segments = new.iter().map(|stream| {
+            let disk = Arc::clone(&self.environment.disk);
+            Arc::new(Segment::stream(&self.dir, stream.record(), disk, stream.lease()))
+        });
+        self.segments.change(segments, &[]);
+        Ok(())
+    }
+
+    /// Finds the newest version of every key in the group.
+    fn resolve(&self, steps: &[Step<'_>], entries: &mut Entries) {
+        let count = steps.iter().map(|step| step.items().len()).sum();
+        let mut names = Vec::with_capacity(count);
+        steps.iter().for_each(|step| names.extend(step.items().iter().map(Item::name)));
+        entries.standing.reserve_exact(count);
+        entries.before = self.index.resolve(&names);
+        let ranges = || steps.iter().filter_map(Step::plan).flat_map(|plan| &plan.ranges);
+        let hidden = self.index.hidden();
+        if hidden.is_empty() && ranges().next().is_none() {
+            return;
+        }
+        // A key that was deleted with its range counts as new, also for the commit that deletes the range. If
+        // that commit had put the key itself before, the key has a tombstone of its own.
+        for (before, Name { space, key, .. }) in entries.before.iter_mut().zip(names) {
+            let is_deleted = before.as_ref().is_some_and(|before| {
+                hidden.hides_from_any(space, key, &before.version)
+                    || ranges().any(|range| range.key.span.holds(space, key))
+            });
+            if is_deleted {
+                *before = None;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,154 @@
+//! Lets entries refer to values in the segments of a record log, so that the store does not write them again.
+//!
+//! Invariants:
+//! - The link is durable, and in both copies of the catalog, before a frame refers to it.
+//! - A log segment refers to one linked segment at most, and only the active one begins to refer to it. So the
+//!   two together are about as large as an ordinary segment, and compaction removes them together.
+//! - Copying is always possible. Room is reserved as for a copy, and a refused link fails no commit.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::item::{Item, ItemValue};
+use crate::compression::Compression;
+use crate::env::{Access, uninterrupted};
+use crate::error::Error;
+use crate::format::catalog::SegmentRecord;
+use crate::format::checksum::{self, Nonce};
+use crate::format::entry::{Lineage, LinkedPlace};
+use crate::format::limits::Alignment;
+use crate::format::names;
+use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
+use crate::log::announce::News;
+use crate::log::create::discard;
+use crate::log::frame_writer::{FrameEntry, FrameValue};
+use crate::log::segment::Segment;
+use crate::log::writer::Failure;
+use crate::log::writer::{LogWriter, Purpose};
+use crate::planted::{Bug, planted};
+use crate::record_log::shared_record::SharedValue;
+use crate::state::store_state::Core;
+
+/// The name of this work in [`Stats::upkeep_failures`](crate::Stats::upkeep_failures).
+const LINKING: &str = "linking long values, which are written twice instead";
+
+/// The linked segment to which the entries of a group may refer.
+#[derive(Debug)]
+pub(super) struct Linking {
+    /// The active segment, which gets the entries.
+    log: Arc<Segment>,
+    linked: Arc<Segment>,
+}
+
+impl Linking {
+    /// The entry of an item, which is about to be written.
+    pub(super) fn entry<'i>(&self, item: &'i Item<'_>, lineage: Option<Lineage>) -> FrameEntry<'i> {
+        let entry = item.entry_with(lineage);
+        let Some(value) = offer_in(item).filter(|value| self.reaches(value)) else { return entry };
+        let place = LinkedPlace {
+            segment: self.linked.id,
+            start: value.start,
+            length: u32::try_from(value.bytes.len()).expect("its end has 32 bits"),
+            checksum: checksum::plain(&value.bytes),
+        };
+        self.log.raise_linked_end(place.end());
+        self.linked.set_end(self.linked.end().max(place.end()));
+        FrameEntry { value: FrameValue::Linked(place), ..entry }
+    }
+
+    /// Whether readers find the value in the linked segment. The file may have outgrown the map of an open.
+    fn reaches(&self, value: &SharedValue) -> bool {
+        let end = u64::from(value.start) + value.bytes.len() as u64;
+        value.segment.nonce == self.linked.nonce
+            && self.linked.kept_map().is_some_and(|map| end <= map.length())
+    }
+}
+
+/// The value of an item, if it is part of a shared record.
+fn offer_in<'i>(item: &'i Item<'_>) -> Option<&'i SharedValue> {
+    if let ItemValue::Shared(value) = item.value { Some(value) } else { None }
+}
+
+impl Core {
+    /// Reserves room for a group, and links the last segment of a record log that its `items` offer.
+    pub(super) fn reserve_and_link<'i>(
+        &self,
+        writer: &mut LogWriter,
+        items: impl DoubleEndedIterator<Item = &'i Item<'i>>,
+        bytes: u64,
+        purpose: Purpose,
+    ) -> Result<Option<Linking>, Failure> {
+        let can_link =
+            self.identity.alignment == Alignment::Compact && self.options.compression == Compression::None;
+        let Some(offer) = items.rev().find_map(offer_in).filter(|_| can_link) else {
+            return writer.reserve(bytes, purpose).map(|()| None);
+        };
+        // Each segment is linked once. A second link would count the values of the first as garbage.
+        let nonce = offer.segment.nonce;
+        let is_new = !writer.link_attempts.contains(&nonce) && self.leave_linked(writer, bytes, purpose)?;
+        writer.reserve(bytes, purpose)?;
+        let log = Arc::clone(&writer.active.segment);
+        if is_new {
+            writer.link_attempts.insert(nonce);
+            match self.link(writer, &offer.segment) {
+                Ok(linked) => {
+                    // The reference comes first, so that compaction never considers the segment unused.
+                    log.refer(linked.id);
+                    log.adopt(&linked);
+                    self.segments.change([linked], &[]);
+                    self.upkeep.note(LINKING, Ok(()));
+                }
+                Err(Failure::Refused(error)) => self.upkeep.note::<()>(LINKING, Err(error)),
+                Err(fatal) => return Err(fatal),
+            }
+        }
+        Ok(log.linked().cloned().map(|linked| Linking { log, linked }))
+    }
+
+    /// Begins a new log segment if the active one has a linked segment. Returns `false` if that was refused.
+    fn leave_linked(&self, writer: &mut LogWriter, bytes: u64, purpose: Purpose) -> Result<bool, Failure> {
+        let Some(linked) = writer.active.segment.linked().cloned() else { return Ok(true) };
+        // The bytes after the last value are garbage too. Without their number, compaction comes a little later.
+        let file = self.environment.disk.open(&linked.path, Access::Read);
+        if let Ok(length) = file.and_then(|file| file.length()) {
+            linked.set_end(linked.end().max(length));
+        }
+        match writer.roll(bytes, purpose) {
+            Err(Failure::Refused(_)) => Ok(false),
+            rolled => rolled.map(|()| true),
+        }
+    }
+
+    /// Gives a segment of a record log a name in the store, and lists it in the catalog.
+    fn link(&self, writer: &LogWriter, source: &Segment) -> Result<Arc<Segment>, Failure> {
+        let (disk, map) = (&self.environment.disk, source.map().map_err(Failure::Refused)?);
+        let record = SegmentRecord::linked(writer.shared.take_segment_id(), source.nonce);
+        let path = self.dir.join(names::segment(record.id, SegmentKind::Linked));
+        disk.link(&source.path, &path).map_err(|e| Failure::Refused(Error::io("link", &path, &e)))?;
+        let listed = self.check_nonce(&path, source.nonce).and_then(|()| {
+            if !planted(Bug::NoDirectorySync) {
+                uninterrupted(|| disk.sync_dir(&self.dir))
+                    .map_err(|e| Failure::Fatal(Error::io("sync the directory", &self.dir, &e)))?;
+            }
+            self.announced.say(News::LinkedSegments, &**disk, &self.dir, &self.catalog)?;
+            self.catalog.update(|catalog| catalog.add(record.clone()))
+        });
+        // After a partial failure, one copy of the catalog may list the file, so it must stay.
+        if matches!(listed, Err(Failure::Refused(_))) {
+            discard(disk, &path);
+        }
+        listed.map(|()| Arc::new(Segment::mapped(&self.dir, &record, map)))
+    }
+
+    /// Refuses a file that has taken the name of the segment since it was shared.
+    fn check_nonce(&self, path: &Path, nonce: Nonce) -> Result<(), Failure> {
+        let mut bytes = [0; segment_header::BYTES];
+        let read =
+            self.environment.disk.open(path, Access::Read).and_then(|file| file.read_full_at(&mut bytes, 0));
+        let read = read.map_err(|e| Failure::Refused(Error::io("read", path, &e)))?;
+        match SegmentHeader::decode(&bytes[..read]) {
+            Some(header) if header.nonce == nonce => Ok(()),
+            _ => Err(Failure::Refused(Error::damaged(path, 0, "it is not the segment that was shared"))),
+        }
+    }
+}

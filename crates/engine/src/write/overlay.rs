@@ -1,0 +1,130 @@
+//! The changes of the earlier commits of a group, which the index does not have yet.
+//!
+//! Invariant: the changes of a refused commit are undone, in reverse order.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::ops::Bound;
+
+use super::batch::is_between;
+use super::item::{Item, ItemKey, ItemValue};
+use crate::format::entry::Subject;
+use crate::format::keyspace::Keyspace;
+use crate::format::space::Space;
+use crate::numbers::{Sequence, Timestamp};
+
+/// The state of an entry after a commit of this group.
+#[derive(Clone, Debug)]
+pub(crate) enum Pending<'g> {
+    Deleted,
+    Live { value: ItemValue<'g>, deadline: Option<Timestamp>, sequence: Sequence },
+}
+
+/// The changes of the group so far.
+#[derive(Debug, Default)]
+pub(crate) struct Overlay<'g> {
+    /// Keys of the store's own keyspace, and full keys of namespaces.
+    keys: HashMap<Cow<'g, [u8]>, Pending<'g>>,
+    named: HashMap<Cow<'g, [u8]>, Pending<'g>>,
+    hashes: HashMap<(Keyspace, u64), Pending<'g>>,
+    /// The subjects in these maps, including former ones, with the hashes that the index uses. Few groups delete
+    /// by hash, so the subjects wait in `unsorted` until one does.
+    by_hash: HashMap<u64, Vec<Owner<'g>>>,
+    unsorted: Vec<(u64, Owner<'g>)>,
+    undo: Vec<(Owner<'g>, Option<Pending<'g>>)>,
+}
+
+/// The key or hash of a pending entry.
+#[derive(Clone, Debug)]
+pub(crate) enum Owner<'g> {
+    /// A key as the index names it.
+    Key(Space, Cow<'g, [u8]>),
+    Hash(Keyspace, u64),
+}
+
+impl<'g> Overlay<'g> {
+    pub(crate) fn get(&self, subject: Subject<'_>) -> Option<&Pending<'g>> {
+        match subject {
+            Subject::Key(key) => self.keys.get(key),
+            Subject::Named(full) => self.named.get(full),
+            Subject::Hash(hash) => self.hashes.get(&(Keyspace::OWN, hash)),
+            Subject::NamedHash(namespace, hash) => self.hashes.get(&(namespace, hash)),
+            Subject::System(_) => None,
+        }
+    }
+
+    /// The subjects with this hash in a keyspace that the group has written. `hash` is the hash that the
+    /// index uses.
+    pub(crate) fn with_hash(&mut self, keyspace: Keyspace, hash: u64) -> impl Iterator<Item = &Owner<'g>> {
+        self.unsorted.drain(..).for_each(|(hash, owner)| self.by_hash.entry(hash).or_default().push(owner));
+        let held = self.by_hash.get(&hash).map_or(&[][..], Vec::as_slice);
+        held.iter().filter(move |owner| match owner {
+            Owner::Key(space, key) => space.keyspace(key) == keyspace,
+            Owner::Hash(held, _) => *held == keyspace,
+        })
+    }
+
+    /// The keys between the bounds that the group has written, as the index names them.
+    pub(crate) fn keys_between<'o>(
+        &'o self,
+        space: Space,
+        lower: Bound<&'o [u8]>,
+        upper: Bound<&'o [u8]>,
+    ) -> impl Iterator<Item = &'o [u8]> {
+        let keys = if space == Space::Named { &self.named } else { &self.keys };
+        keys.keys().map(|key| &**key).filter(move |key| is_between(key, lower, upper))
+    }
+
+    /// Makes room for so many more keys of a keyspace.
+    pub(crate) fn reserve(&mut self, keyspace: Keyspace, count: usize) {
+        if keyspace.is_own() { &mut self.keys } else { &mut self.named }.reserve(count);
+    }
+
+    /// Records the effect of `item` in the commit `sequence`.
+    pub(crate) fn record(&mut self, item: &Item<'g>, sequence: Sequence) {
+        let pending = match &item.value {
+            ItemValue::Tombstone => Pending::Deleted,
+            value => Pending::Live { value: value.clone(), deadline: item.deadline, sequence },
+        };
+        let owner = match &item.key {
+            ItemKey::Key(key) => Owner::Key(Space::Keys, Cow::Borrowed(key)),
+            ItemKey::Found(space, key) => Owner::Key(*space, Cow::Owned(key.to_vec())),
+            ItemKey::Hash(_) | ItemKey::NamedHash(_) => match item.entry().subject {
+                Subject::NamedHash(namespace, hash) => Owner::Hash(namespace, hash),
+                _ => Owner::Hash(Keyspace::OWN, item.hash),
+            },
+            // No later operation depends on system entries.
+            ItemKey::System(_) | ItemKey::OwnSystem(_) => return,
+        };
+        let before = self.set(owner.clone(), pending);
+        if before.is_none() {
+            self.unsorted.push((item.hash, owner.clone()));
+        }
+        self.undo.push((owner, before));
+    }
+
+    fn set(&mut self, owner: Owner<'g>, pending: Pending<'g>) -> Option<Pending<'g>> {
+        match owner {
+            Owner::Key(Space::Named, full) => self.named.insert(full, pending),
+            Owner::Key(_, key) => self.keys.insert(key, pending),
+            Owner::Hash(keyspace, hash) => self.hashes.insert((keyspace, hash), pending),
+        }
+    }
+
+    /// Keeps the changes of the current commit.
+    pub(crate) fn keep(&mut self) {
+        self.undo.clear();
+    }
+
+    /// Undoes the changes of the current commit.
+    pub(crate) fn take_back(&mut self) {
+        while let Some((owner, before)) = self.undo.pop() {
+            match (before, owner) {
+                (Some(pending), owner) => drop(self.set(owner, pending)),
+                (None, Owner::Key(Space::Named, full)) => drop(self.named.remove(&full)),
+                (None, Owner::Key(_, key)) => drop(self.keys.remove(&key)),
+                (None, Owner::Hash(keyspace, hash)) => drop(self.hashes.remove(&(keyspace, hash))),
+            }
+        }
+    }
+}

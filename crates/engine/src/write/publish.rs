@@ -1,0 +1,179 @@
+//! The last step of a group: the leader enters the written entries into the indexes and publishes them.
+//!
+//! Invariant: the indexes and the batch log know a commit before its sequence is published.
+
+use std::sync::Arc;
+
+use super::evaluate::RangeDelete;
+use super::item::ItemValue;
+use super::step::Step;
+use crate::format::entry::Lineage;
+use crate::format::frame::rank_in;
+use crate::index::{Before, Born, Change, Extent, Name, RangeTombstone, Version, View};
+use crate::log::frame_writer::Standing;
+use crate::log::writer::LogWriter;
+use crate::numbers::{FrameNumber, LogOffset, Sequence, Timestamp};
+use crate::planted::{Bug, planted};
+use crate::state::store_state::Core;
+
+/// The position of a written commit.
+#[derive(Debug)]
+pub(super) struct Written {
+    pub(super) frame: FrameNumber,
+    pub(super) sequence: Option<Sequence>,
+    pub(super) offset: u64,
+    /// The end of the log after the commit.
+    pub(super) tail: LogOffset,
+}
+
+/// Facts about the entries of a group, in the order of the log.
+#[derive(Debug, Default)]
+pub(super) struct Entries {
+    /// The version before each entry, as found before the group was written.
+    pub(super) before: Vec<Option<Before>>,
+    /// The lineage of each entry, if it must be written.
+    pub(super) lineages: Vec<Option<Lineage>>,
+    /// The new position of each entry.
+    pub(super) standing: Vec<Standing>,
+}
+
+impl Core {
+    /// Enters the group into the indexes and publishes it.
+    pub(super) fn make_visible(
+        &self,
+        writer: &mut LogWriter,
+        steps: &[Step<'_>],
+        written: &[Written],
+        entries: &Entries,
+        began: Timestamp,
+    ) {
+        let segment = Arc::clone(&writer.active.segment);
+        segment.set_end(writer.active.tail);
+        let mut changes = Vec::with_capacity(entries.standing.len());
+        let mut facts = entries.standing.iter().zip(&entries.before);
+        let (mut live, mut commits) = (0, 0);
+        for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
+            for ((item, (standing, before)), ordinal) in step.items().iter().zip(facts.by_ref()).zip(0..) {
+                if let ItemValue::External { segment: stream, .. } = item.value {
+                    segment.refer(stream);
+                }
+                let bytes = standing.end - standing.start + u64::from(standing.linked_bytes);
+                live += bytes;
+                let born = Born::At(segment.log_offset(standing.start));
+                let address = segment.address(standing.start);
+                let version = Version { address, bytes, kind: item.kind(), born };
+                let Name { space, key, hash } = item.name();
+                let sequence = written.sequence.unwrap_or_default();
+                let rank = (rank_in(written.frame, sequence, item.entry().subject), ordinal);
+                changes.push(Change {
+                    space,
+                    key,
+                    hash,
+                    version,
+                    rank,
+                    before: before.as_ref().map(|before| &before.version),
+                });
+            }
+            segment.frame_starts().note(written.offset);
+            if let Some(sequence) = written.sequence {
+                self.batches.push(sequence);
+                commits += 1;
+            }
+        }
+        segment.count_live(live.cast_signed());
+        let mut dead = DeadBytes::default();
+        if self.wakeups.are_watched() {
+            // Reports pending expiries before this group writes their keys again.
+            self.index.reap(writer.state.time);
+        }
+        if !changes.is_empty() {
+            // At most the time of the group, because its commits may become the first ones in the history.
+            let horizon = self.horizon_at(began);
+            for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
+                self.note_ranges(step, segment.log_offset(written.offset));
+            }
+            self.index.apply(&changes, horizon, &mut |version| dead.note(version));
+        }
+        for plan in steps.iter().filter_map(Step::plan) {
+            if let Some(by) = plan.sequence {
+                plan.dropped.iter().for_each(|(keyspace, _)| self.namespaces.drop_by(*keyspace, by));
+            }
+        }
+        // Also on a stopped clock: a visible commit took place no later than now.
+        let now = began.max(writer.state.time);
+        if now > began {
+            self.time.raise(now);
+        }
+        if let Some(last) = written.last() {
+            // Users see a tail that only commits and system entries advance, not marks and floors.
+            self.published.publish(writer.state.last_sequence, last.tail);
+        }
+        for step in steps {
+            if let Step::Prune { floor, .. } = step {
+                self.batches.prune(*floor);
+            }
+        }
+        self.retain(writer.tail());
+        self.counters.group(commits, writer.syncs);
+        self.note_expiries_at(now);
+        let horizon =
+            if planted(Bug::PrunePastReader) && steps.iter().any(|s| matches!(s, Step::Prune { .. })) {
+                self.view()
+            } else {
+                self.horizon_at(now)
+            };
+        self.index.collect(horizon, &mut |version| dead.note(version));
+        self.count_dead_bytes(dead);
+    }
+
+    /// Makes the index hide the keys that a commit deletes with range tombstones. The commit's frame starts
+    /// at `offset`.
+    fn note_ranges(&self, step: &Step<'_>, offset: LogOffset) {
+        for RangeDelete { key, losses, .. } in step.plan().into_iter().flat_map(|plan| &plan.ranges) {
+            let before =
+                View { sequence: Sequence(key.id.0.0 - 1), tail: offset, time: Timestamp::default() };
+            let tombstone =
+                RangeTombstone { id: key.id, span: key.span.clone(), before, bytes: 0, is_swept: false };
+            self.index.delete_range(tombstone, losses.take());
+            self.standing_ranges.push(key);
+        }
+    }
+}
+
+/// Dead bytes by slot. A group affects few segments.
+#[derive(Debug, Default)]
+pub(crate) struct DeadBytes {
+    by_slot: Vec<(usize, u64)>,
+    /// The last used element. The next entry is often in the same segment.
+    last: usize,
+}
+
+impl DeadBytes {
+    /// Adds an entry that no reader can reach any more.
+    pub(crate) fn note(&mut self, version: &Extent) {
+        let slot = version.address.slot();
+        if self.by_slot.get(self.last).is_none_or(|(last, _)| *last != slot) {
+            let known = self.by_slot.iter().position(|(known, _)| *known == slot);
+            self.last = known.unwrap_or(self.by_slot.len());
+            if known.is_none() {
+                self.by_slot.push((slot, 0));
+            }
+        }
+        self.by_slot[self.last].1 += version.bytes;
+    }
+}
+
+impl Core {
+    /// Subtracts the collected bytes from the live bytes of their segments.
+    pub(crate) fn count_dead_bytes(&self, dead: DeadBytes) {
+        if dead.by_slot.is_empty() {
+            return;
+        }
+        let table = self.segments.now();
+        for (slot, bytes) in dead.by_slot {
+            if let Some(segment) = table.in_slot(slot) {
+                segment.count_live(-bytes.cast_signed());
+            }
+        }
+    }
+}

@@ -1,0 +1,518 @@
+//! The commit queue: it holds waiting callers, chooses their leader, and wakes them.
+//!
+//! Invariants:
+//! - There is at most one leader at a time.
+//! - Every admitted ticket gets exactly one result, even if the leader panics.
+//! - If the queue is not empty and nobody leads, somebody has been told to lead, so no wakeup is lost.
+//! - Nothing ever waits for one particular future, because a future may be dropped, or never be polled again,
+//!   at any moment.
+//!
+//! `queue_tests.rs` checks these with Loom.
+//!
+//! The mutex of the queue is held only for moments, never during a write or a sync, so threads of an
+//! asynchronous runtime may lock it. Wakers are called, and wakers and jobs are dropped, without a lock and
+//! not by a leader: foreign code in them may poll again at once, or drop the last handle of the store and so
+//! close it.
+
+pub(crate) mod condvar;
+pub(crate) mod panics;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::task::{Context, Poll, Waker};
+
+use self::condvar::Bell;
+use self::panics::results_of;
+use crate::env::sync::{Arc, Mutex, MutexGuard, give_way, spin};
+
+/// A group takes waiting jobs up to this many bytes, but at least one job.
+const GROUP_BYTES_MAX: u64 = 8 << 20;
+
+/// How often a leader waits for further callers although nobody came the last time.
+const IN_VAIN_MAX: usize = 2;
+
+/// A caller that needs no sync looks at the queue this often before it sleeps, with a pause of a few microseconds.
+/// A short commit takes less time than a wakeup.
+const LOOKS_MAX: usize = if cfg!(loom) { 2 } else { 12 };
+const SPINS_PER_LOOK: usize = if cfg!(loom) { 0 } else { 96 };
+
+/// Executes groups of jobs `J` and returns a result `R` for each job.
+pub(crate) trait Leader<J, R> {
+    /// Executes a group. Returns one result per job, in their order.
+    fn lead(&self, jobs: &[J]) -> Vec<R>;
+
+    /// Called when the callers have their results and the next group may begin.
+    fn told(&self) {}
+
+    /// Whether this job needs a sync. If so, it pays to wait a moment for more jobs that share the sync.
+    fn waits_for_disk(&self, _job: &J) -> bool {
+        false
+    }
+
+    /// The result for every job of a group whose [`Leader::lead`] panicked with `message`. Called before
+    /// anybody else leads.
+    fn panicked(&self, message: &str) -> R;
+}
+
+/// A queue of jobs `J` with results `R`.
+#[derive(Debug)]
+pub(crate) struct Queue<J, R> {
+    state: Mutex<State<J, R>>,
+    /// Wakes the commit thread.
+    thread: Bell,
+    /// Wakes callers that wait for room, and maintenance that waits for the leadership.
+    changed: Bell,
+    bytes_max: u64,
+}
+
+#[derive(Debug)]
+struct State<J, R> {
+    waiting: VecDeque<Arc<Ticket<J, R>>>,
+    /// Bytes of the jobs that are waiting or being executed.
+    bytes: u64,
+    leading: bool,
+    /// The recent number of blocking callers: those in the last group, and those that came while it was
+    /// executed.
+    crowd: usize,
+    /// The number of waiting callers of [`Queue::exclusive`]. They go first.
+    exclusive: usize,
+    closed: bool,
+    /// Whether a commit thread serves the queue.
+    served: bool,
+    stopping: bool,
+    /// Wakers of futures that wait for room, by place. All are woken together, so a dropped future cannot
+    /// keep the wakeup from another one.
+    room: BTreeMap<u64, Waker>,
+    next_place: u64,
+}
+
+/// A job in the queue.
+#[derive(Debug)]
+pub(crate) struct Ticket<J, R> {
+    slot: Mutex<Slot<J, R>>,
+    bytes: u64,
+    /// Whether a thread waits on `turn` for this ticket; otherwise a future does.
+    blocking: bool,
+    waits_for_disk: bool,
+    turn: Bell,
+}
+
+#[derive(Debug)]
+struct Slot<J, R> {
+    job: Option<J>,
+    result: Option<R>,
+    waker: Option<Waker>,
+}
+
+/// The queue accepts no more jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Closed;
+
+/// The place of a future that waits for room. [`Queue::leave`] gives it back.
+#[derive(Debug)]
+pub(crate) struct Place(u64);
+
+/// The result of offering a job from a future.
+#[derive(Debug)]
+pub(crate) enum Offered<J, R> {
+    /// The job is in the queue.
+    Queued(Arc<Ticket<J, R>>),
+    /// There is no room. The waker is called when there is some. Returns the job.
+    Full(J, Place),
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+impl<J, R> Queue<J, R> {
+    /// An empty queue that admits jobs until `bytes_max` bytes wait.
+    pub(crate) fn new(bytes_max: u64) -> Self {
+        let state = State {
+            waiting: VecDeque::new(),
+            bytes: 0,
+            leading: false,
+            crowd: 0,
+            exclusive: 0,
+            closed: false,
+            served: false,
+            stopping: false,
+            room: BTreeMap::new(),
+            next_place: 0,
+        };
+        Self { state: Mutex::new(state), thread: Bell::new(), changed: Bell::new(), bytes_max }
+    }
+
+    /// Runs `job`: leads its group, or waits for the leader.
+    pub(crate) fn run(&self, job: J, bytes: u64, leader: &dyn Leader<J, R>) -> Result<R, Closed> {
+        let mut state = self.wait_for_room(leader);
+        let ticket = state.admit(job, bytes, true, leader).ok_or(Closed)?;
+        Ok(self.see_through(state, &ticket, leader).1)
+    }
+
+    /// Runs the jobs of one caller in order. They are queued together, so they share a group as far as its
+    /// size permits.
+    pub(crate) fn run_all(
+        &self,
+        jobs: Vec<J>,
+        bytes_of: impl Fn(&J) -> u64,
+        leader: &dyn Leader<J, R>,
+    ) -> Result<Vec<R>, Closed> {
+        let mut state = self.wait_for_room(leader);
+        let admitted = jobs.into_iter().map(|job| {
+            let bytes = bytes_of(&job);
+            state.admit(job, bytes, true, leader).ok_or(Closed)
+        });
+        let tickets = admitted.collect::<Result<Vec<_>, Closed>>()?;
+        let mut results = Vec::with_capacity(tickets.len());
+        // In the order of the queue: if a later job is told to lead, the earlier ones have their results.
+        for ticket in &tickets {
+            let result;
+            (state, result) = self.see_through(state, ticket, leader);
+            results.push(result);
+        }
+        Ok(results)
+    }
+
+    fn wait_for_room(&self, leader: &dyn Leader<J, R>) -> MutexGuard<'_, State<J, R>> {
+        let mut state = lock(&self.state);
+        while !state.closed && !state.has_room(self.bytes_max) {
+            // The designated leader may be a future that nobody polls, so the caller that needs room leads
+            // itself.
+            state = self.lead_or(&self.changed, state, leader);
+        }
+        state
+    }
+
+    /// Leads or waits until the ticket of a blocking caller has its result.
+    fn see_through<'a>(
+        &'a self,
+        mut state: MutexGuard<'a, State<J, R>>,
+        ticket: &Ticket<J, R>,
+        leader: &dyn Leader<J, R>,
+    ) -> (MutexGuard<'a, State<J, R>>, R) {
+        let mut looks = if ticket.waits_for_disk { 0 } else { LOOKS_MAX };
+        let mut is_led = false;
+        loop {
+            if let Some(result) = lock(&ticket.slot).result.take() {
+                return (state, result);
+            }
+            // After a leader has stepped down, it gets one more pause. If it comes back, both jobs share a group,
+            // and the state of the writer stays in the cache of one processor. Only the first in line spins.
+            let was_led = std::mem::replace(&mut is_led, !state.may_lead());
+            if looks > 0 && (is_led || was_led) && state.waiting.len() <= 1 {
+                looks -= 1;
+                drop(state);
+                std::iter::repeat_n((), SPINS_PER_LOOK).for_each(|()| spin());
+                state = lock(&self.state);
+            } else {
+                looks = 0;
+                state = self.lead_or(&ticket.turn, state, leader);
+            }
+        }
+    }
+
+    /// Queues the job of a future without waiting. `place` is the place at which the future waited for room,
+    /// if it did.
+    pub(crate) fn offer(
+        &self,
+        job: J,
+        bytes: u64,
+        place: Option<Place>,
+        context: &mut Context<'_>,
+        leader: &dyn Leader<J, R>,
+    ) -> Result<Offered<J, R>, Closed> {
+        let waker = context.waker().clone();
+        let mut state = lock(&self.state);
+        while !state.closed && !state.has_room(self.bytes_max) {
+            if state.served || !state.may_lead() {
+                let Place(place) = place.unwrap_or_else(|| state.new_place());
+                let replaced = state.room.insert(place, waker);
+                drop(state);
+                drop(replaced);
+                return Ok(Offered::Full(job, Place(place)));
+            }
+            state = self.lead_group(state, leader);
+        }
+        let woken = place.and_then(|Place(place)| state.room.remove(&place));
+        let admitted = state.admit(job, bytes, false, leader).ok_or(Closed);
+        if admitted.is_ok() && state.served && state.may_lead() {
+            self.thread.ring();
+        }
+        drop(state);
+        drop(woken);
+        admitted.map(Offered::Queued)
+    }
+
+    /// Gives back the place of a future that no longer waits for room.
+    pub(crate) fn leave(&self, Place(place): Place) {
+        let waker = lock(&self.state).room.remove(&place);
+        drop(waker);
+    }
+
+    /// Polls for the result of a future's ticket. If there is no commit thread, the poll leads.
+    pub(crate) fn poll(
+        &self,
+        ticket: &Ticket<J, R>,
+        context: &mut Context<'_>,
+        leader: &dyn Leader<J, R>,
+    ) -> Poll<R> {
+        loop {
+            let waker = context.waker().clone();
+            let mut slot = lock(&ticket.slot);
+            if let Some(result) = slot.result.take() {
+                return Poll::Ready(result);
+            }
+            let replaced = slot.waker.replace(waker);
+            drop(slot);
+            drop(replaced);
+            let state = lock(&self.state);
+            if state.served || !state.may_lead() || state.waiting.is_empty() {
+                return Poll::Pending;
+            }
+            drop(self.lead_group(state, leader));
+        }
+    }
+
+    /// Serves futures until [`Queue::stop`]. This is the main loop of the commit thread.
+    pub(crate) fn serve(&self, leader: &dyn Leader<J, R>) {
+        let _retire = Retire { queue: self };
+        let mut state = lock(&self.state);
+        state.served = true;
+        loop {
+            if !state.waiting.is_empty() && state.may_lead() {
+                state = self.lead_group(state, leader);
+            } else if state.stopping {
+                return;
+            } else {
+                state = self.thread.wait(state);
+            }
+        }
+    }
+
+    /// Announces a commit thread, so that no future leads before the thread has started.
+    pub(crate) fn expect_thread(&self) {
+        lock(&self.state).served = true;
+    }
+
+    /// Ends [`Queue::serve`] once the queue is empty.
+    pub(crate) fn stop(&self) {
+        lock(&self.state).stopping = true;
+        self.thread.ring_for_all();
+    }
+
+    /// Runs `work` while nobody leads. It goes before waiting jobs.
+    pub(crate) fn exclusive<T>(&self, work: impl FnOnce() -> T) -> T {
+        let mut state = lock(&self.state);
+        state.exclusive += 1;
+        while state.leading {
+            state = self.changed.wait(state);
+        }
+        state.exclusive -= 1;
+        state.leading = true;
+        drop(state);
+        let _step_down = StepDown { queue: self };
+        work()
+    }
+
+    /// Refuses new jobs from now on. Returns when the waiting ones are done.
+    pub(crate) fn close(&self, leader: &dyn Leader<J, R>) {
+        let mut state = lock(&self.state);
+        state.closed = true;
+        self.changed.ring_for_all();
+        let wakers = state.take_room();
+        drop(state);
+        wake_all(wakers);
+        let mut state = lock(&self.state);
+        while state.leading || !state.waiting.is_empty() {
+            state = self.lead_or(&self.changed, state, leader);
+        }
+    }
+
+    /// Leads a group if possible, else waits for `bell`.
+    fn lead_or<'a>(
+        &'a self,
+        bell: &Bell,
+        state: MutexGuard<'a, State<J, R>>,
+        leader: &dyn Leader<J, R>,
+    ) -> MutexGuard<'a, State<J, R>> {
+        if state.may_lead() { self.lead_group(state, leader) } else { bell.wait(state) }
+    }
+
+    /// Takes a group, leads it and distributes the results. Never unwinds.
+    fn lead_group<'a>(
+        &'a self,
+        mut state: MutexGuard<'a, State<J, R>>,
+        leader: &dyn Leader<J, R>,
+    ) -> MutexGuard<'a, State<J, R>> {
+        state.leading = true;
+        let mut state = self.gather(state);
+        let group = state.take_group();
+        drop(state);
+        let jobs: Vec<J> = group.iter().filter_map(|ticket| lock(&ticket.slot).job.take()).collect();
+        let results = results_of(&jobs, leader);
+        let mut wakers = Vec::new();
+        for (ticket, result) in group.iter().zip(results) {
+            let mut slot = lock(&ticket.slot);
+            slot.result = Some(result);
+            wakers.extend(slot.waker.take());
+        }
+        let mut state = lock(&self.state);
+        state.bytes -= group.iter().map(|ticket| ticket.bytes).sum::<u64>();
+        let callers = |tickets: &mut dyn Iterator<Item = &Arc<Ticket<J, R>>>| {
+            tickets.filter(|ticket| ticket.blocking).count()
+        };
+        state.crowd = callers(&mut group.iter()) + callers(&mut state.waiting.iter());
+        wakers.extend(state.take_room());
+        // The next leader is told first, because the disk is idle until it begins.
+        self.step_down(state, wakers);
+        // Waiting callers look for their results under the lock and release it to wait, so this ring reaches
+        // them. The lock is not held here, because they would wake up only to wait for it.
+        group.iter().filter(|ticket| ticket.blocking).for_each(|ticket| ticket.turn.ring());
+        leader.told();
+        // Like a waker, a job may own the last handle of the store, whose drop closes the store, or may
+        // panic.
+        drop(catch_unwind(AssertUnwindSafe(|| drop(jobs))));
+        lock(&self.state)
+    }
+
+    /// Waits a moment for the callers that have just got results, so that their next jobs share this sync.
+    /// The wait is shorter than a sync, and a sync without them would be followed by another one. Ends when
+    /// nobody comes any more, and after a limited time.
+    fn gather<'a>(&'a self, mut state: MutexGuard<'a, State<J, R>>) -> MutexGuard<'a, State<J, R>> {
+        let crowd = state.crowd;
+        let mut in_vain = 0;
+        while state.waiting.len() < crowd
+            && in_vain < IN_VAIN_MAX
+            && state.exclusive == 0
+            && state.waiting.iter().any(|ticket| ticket.waits_for_disk)
+        {
+            let before = state.waiting.len();
+            drop(state);
+            give_way();
+            state = lock(&self.state);
+            in_vain = if state.waiting.len() > before { 0 } else { in_vain + 1 };
+        }
+        state
+    }
+
+    /// Gives up the leadership, tells the next leader, and calls the wakers.
+    fn step_down(&self, mut state: MutexGuard<'_, State<J, R>>, mut wakers: Vec<Waker>) {
+        state.leading = false;
+        self.pass_on(&state, &mut wakers);
+        drop(state);
+        wake_all(wakers);
+    }
+
+    /// Tells the next leader, unless somebody leads.
+    fn pass_on(&self, state: &State<J, R>, wakers: &mut Vec<Waker>) {
+        if state.leading {
+            return;
+        }
+        // Maintenance, and callers that close the queue or wait for room, wait on this bell for any change of
+        // leadership.
+        self.changed.ring_for_all();
+        let Some(next) = state.waiting.front() else { return };
+        if next.blocking {
+            next.turn.ring();
+        } else if state.served {
+            self.thread.ring();
+        } else {
+            // The first future may have been dropped or may never be polled again, so all are woken, and the
+            // first to come leads.
+            for ticket in &state.waiting {
+                ticket.turn.ring();
+                wakers.extend(lock(&ticket.slot).waker.take());
+            }
+        }
+    }
+}
+
+/// Gives up the leadership after work that is not a group, even if that work panics.
+struct StepDown<'a, J, R> {
+    queue: &'a Queue<J, R>,
+}
+
+impl<J, R> Drop for StepDown<'_, J, R> {
+    fn drop(&mut self) {
+        self.queue.step_down(lock(&self.queue.state), Vec::new());
+    }
+}
+
+/// Ends the service of the commit thread. From then on, waiting futures lead themselves.
+struct Retire<'a, J, R> {
+    queue: &'a Queue<J, R>,
+}
+
+impl<J, R> Drop for Retire<'_, J, R> {
+    fn drop(&mut self) {
+        let mut state = lock(&self.queue.state);
+        state.served = false;
+        let mut wakers = state.take_room();
+        self.queue.pass_on(&state, &mut wakers);
+        drop(state);
+        wake_all(wakers);
+    }
+}
+
+pub(crate) fn wake_all(wakers: impl IntoIterator<Item = Waker>) {
+    for waker in wakers {
+        // A waker that panics must not keep the others from being called. The panic hook reports the panic.
+        drop(catch_unwind(AssertUnwindSafe(|| waker.wake())));
+    }
+}
+
+impl<J, R> State<J, R> {
+    /// Admits a job of any length while there is any room. So short jobs cannot overtake a long one for ever,
+    /// and a job that exceeds the limit is admitted eventually.
+    fn has_room(&self, bytes_max: u64) -> bool {
+        self.bytes == 0 || self.bytes < bytes_max
+    }
+
+    fn may_lead(&self) -> bool {
+        !self.leading && self.exclusive == 0
+    }
+
+    fn admit(
+        &mut self,
+        job: J,
+        bytes: u64,
+        blocking: bool,
+        leader: &dyn Leader<J, R>,
+    ) -> Option<Arc<Ticket<J, R>>> {
+        if self.closed {
+            return None;
+        }
+        let waits_for_disk = leader.waits_for_disk(&job);
+        let slot = Mutex::new(Slot { job: Some(job), result: None, waker: None });
+        let ticket = Arc::new(Ticket { slot, bytes, blocking, waits_for_disk, turn: Bell::new() });
+        self.bytes += bytes;
+        self.waiting.push_back(Arc::clone(&ticket));
+        Some(ticket)
+    }
+
+    fn take_group(&mut self) -> Vec<Arc<Ticket<J, R>>> {
+        let mut group = Vec::new();
+        let mut bytes = 0;
+        while let Some(next) = self.waiting.front() {
+            if !group.is_empty() && bytes + next.bytes > GROUP_BYTES_MAX {
+                break;
+            }
+            bytes += next.bytes;
+            group.extend(self.waiting.pop_front());
+        }
+        group
+    }
+
+    fn new_place(&mut self) -> Place {
+        self.next_place += 1;
+        Place(self.next_place)
+    }
+
+    fn take_room(&mut self) -> Vec<Waker> {
+        std::mem::take(&mut self.room).into_values().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,44 @@
+//! A condition variable that makes no system call while nobody waits.
+//!
+//! Invariant: a thread rings only after it has held the lock since the awaited change. Waiters check for the
+//! change under the same lock, so a waiter that did not see the change has been counted before the ring, and
+//! no wakeup is lost.
+
+use crate::env::sync::atomic::{AtomicUsize, Ordering};
+use crate::env::sync::{Condvar, MutexGuard};
+
+/// A condition variable that counts its waiters.
+#[derive(Debug)]
+pub(super) struct Bell {
+    condvar: Condvar,
+    /// The number of waiters. Relaxed, because the lock orders the accesses.
+    waiting: AtomicUsize,
+}
+
+impl Bell {
+    pub(super) fn new() -> Self {
+        Self { condvar: Condvar::new(), waiting: AtomicUsize::new(0) }
+    }
+
+    /// Waits for a ring. Spurious wakeups are possible, so the caller checks again.
+    pub(super) fn wait<'a, T>(&self, guard: MutexGuard<'a, T>) -> MutexGuard<'a, T> {
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let guard = self.condvar.wait(guard).unwrap_or_else(std::sync::PoisonError::into_inner);
+        self.waiting.fetch_sub(1, Ordering::Relaxed);
+        guard
+    }
+
+    /// Wakes one waiter, if there is one.
+    pub(super) fn ring(&self) {
+        if self.waiting.load(Ordering::Relaxed) > 0 {
+            self.condvar.notify_one();
+        }
+    }
+
+    /// Wakes all waiters.
+    pub(super) fn ring_for_all(&self) {
+        if self.waiting.load(Ordering::Relaxed) > 0 {
+            self.condvar.notify_all();
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Remembers the settings that decide what a store keeps, in system entries.
+//!
+//! Invariant: an open without a setting of its own drops nothing that the remembered setting keeps. If the entry
+//! of a setting is unreadable, the store keeps everything.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use super::batch::Batch;
+use super::job::Job;
+use crate::error::{Error, ErrorKind, Result};
+use crate::options::{Durability, Retention};
+use crate::state::clock_offset::ClockOffset;
+use crate::state::store_state::Core;
+
+/// The keys of all settings begin with this.
+const PREFIX: &[u8] = b"pentad/settings/";
+
+/// Whether a system entry holds a setting. Listings and reports leave these entries out.
+pub(crate) fn is_setting(key: &[u8]) -> bool {
+    key.starts_with(PREFIX)
+}
+
+/// The name of this work in [`Stats::upkeep_failures`](crate::Stats::upkeep_failures).
+pub(crate) const RECORDING: &str = "recording the settings";
+
+/// The settings in the log of a store.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Settings {
+    retention: Recorded,
+    history_bytes: Recorded,
+    clock_offset: Recorded,
+}
+
+/// The entry of one setting.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Recorded {
+    #[default]
+    Absent,
+    Unreadable,
+    Value([u64; 2]),
+}
+
+impl Settings {
+    const NAMES: [&str; 3] = ["retention", "history-bytes", "clock-offset"];
+
+    fn entries(&mut self) -> impl Iterator<Item = (Vec<u8>, &mut Recorded)> {
+        let keys = Self::NAMES.map(|name| [PREFIX, name.as_bytes()].concat());
+        keys.into_iter().zip([&mut self.retention, &mut self.history_bytes, &mut self.clock_offset])
+    }
+
+    /// The remembered retention, if it is readable.
+    pub(crate) fn retention(&self) -> Option<Retention> {
+        match self.retention {
+            Recorded::Value([0, _]) => Some(Retention::Automatic),
+            Recorded::Value([2, count]) => Some(Retention::Commits(count)),
+            Recorded::Value([3, ns]) => Some(Retention::Age(Duration::from_nanos(ns))),
+            Recorded::Value([4, bytes]) => Some(Retention::Bytes(bytes)),
+            // 1, and the kinds of later versions.
+            Recorded::Value(_) => Some(Retention::All),
+            Recorded::Absent | Recorded::Unreadable => None,
+        }
+    }
+
+    /// The remembered limit on the history, if it is readable.
+    pub(crate) fn history_bytes(&self) -> Option<u64> {
+        if let Recorded::Value([bytes, _]) = self.history_bytes { Some(bytes) } else { None }
+    }
+}
+
+fn encode(retention: Retention) -> [u64; 2] {
+    match retention {
+        Retention::Automatic => [0, 0],
+        Retention::All => [1, 0],
+        Retention::Commits(count) => [2, count],
+        Retention::Age(age) => [3, u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)],
+        Retention::Bytes(bytes) => [4, bytes],
+    }
+}
+
+impl Core {
+    /// Reads the settings, and applies those that the options leave open.
+    pub(crate) fn load_settings(&mut self) {
+        let mut settings = Settings::default();
+        // The ordered index answers for absent keys without loading pages of the hash index.
+        let keys = self.system_keys(PREFIX);
+        for (key, recorded) in settings.entries() {
+            let found = match &keys.lost {
+                _ if keys.known.iter().any(|known| *known == key) => self.read_setting(&key),
+                Some(lost) => Err(lost.clone()),
+                None => Ok(Recorded::Absent),
+            };
+            *recorded = found.unwrap_or_else(|error| {
+                self.upkeep.note::<()>("reading the settings", Err(error));
+                Recorded::Unreadable
+            });
+        }
+        let unknown = match settings.retention {
+            Recorded::Unreadable => Retention::All,
+            _ => self.options.default_retention,
+        };
+        self.retention = self.options.retention.or(settings.retention()).unwrap_or(unknown).into();
+        let unknown = (settings.history_bytes == Recorded::Unreadable).then_some(u64::MAX);
+        self.history_bytes = self.options.history_bytes.or(settings.history_bytes()).or(unknown);
+        self.resume_clock_offset(match settings.clock_offset {
+            Recorded::Value([ns, since_ns]) => ClockOffset { ns, since_ns },
+            Recorded::Absent | Recorded::Unreadable => ClockOffset::default(),
+        });
+        self.settings = settings.into();
+    }
+
+    fn read_setting(&self, key: &[u8]) -> Result<Recorded> {
+        let Some(value) = self.verified_system_value(key)? else { return Ok(Recorded::Absent) };
+        match value.as_chunks() {
+            ([first, second], []) => {
+                Ok(Recorded::Value([first, second].map(|word| u64::from_le_bytes(*word))))
+            }
+            _ => {
+                let text = format!("{} has a setting of {} bytes", self.dir.display(), value.len());
+                Err(Error::new(ErrorKind::Damaged, text))
+            }
+        }
+    }
+
+    pub(crate) fn settings(&self) -> Settings {
+        *self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Durably records the settings that differ from the log. Usually there is none.
+    pub(crate) fn record_settings(&self) -> Result<()> {
+        if self.check_writable().is_err() {
+            return Ok(());
+        }
+        let mut settings = self.settings.lock().unwrap_or_else(PoisonError::into_inner);
+        let offset = self.follow_wall_clock();
+        let wanted = [
+            self.options.retention.map(encode),
+            self.options.history_bytes.map(|bytes| [bytes, 0]),
+            self.environment.clock.drives_store_time().then_some([offset.ns, offset.since_ns]),
+        ];
+        // A store with the default retention and a right clock needs no entry.
+        let implied = [Some(encode(Retention::Automatic)), None, Some([0, 0])];
+        let (mut next, mut batch) = (*settings, Batch::new());
+        for (((key, recorded), wanted), implied) in next.entries().zip(wanted).zip(implied) {
+            let Some(words) = wanted.filter(|_| *recorded != Recorded::Absent || wanted != implied) else {
+                continue;
+            };
+            if std::mem::replace(recorded, Recorded::Value(words)) != *recorded {
+                batch.contents.put_system(&key, words.map(u64::to_le_bytes).as_flattened().into());
+            }
+        }
+        if !batch.is_empty() {
+            batch.durability(Durability::Disk);
+            self.run(Job::Commit(Box::new(batch)))?;
+            *settings = next;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,73 @@
+//! An evaluated job: the frame that it needs, and the result that its caller gets.
+
+use super::batch::Outcome;
+use super::evaluate::Plan;
+use super::item::Item;
+use super::job::JobResult;
+use crate::error::Error;
+use crate::format::frame;
+use crate::numbers::{LogOffset, Sequence};
+use crate::planted::{Bug, planted};
+
+/// An evaluated job.
+#[derive(Debug)]
+pub(super) enum Step<'g> {
+    Refused(Error),
+    Commit(Plan<'g>),
+    Sync,
+    /// `is_news` is false if the log implies the floor already: retention moves the floor without a frame.
+    Prune {
+        floor: Sequence,
+        count: u64,
+        is_news: bool,
+    },
+}
+
+impl<'g> Step<'g> {
+    /// The most bytes that the step's frame can take.
+    pub(super) fn bytes_max(&self) -> u64 {
+        match self {
+            Self::Commit(plan) if plan.is_written() => {
+                let frames = if items_apart(plan) < plan.items.len() { 2 } else { 1 };
+                frames * frame::LENGTH + plan.bytes_max
+            }
+            Self::Prune { is_news: true, .. } => frame::LENGTH + 8,
+            _ => 0,
+        }
+    }
+
+    /// Whether the step is a commit that is written to the log.
+    pub(super) fn is_written(&self) -> bool {
+        matches!(self, Self::Commit(plan) if plan.is_written())
+    }
+
+    pub(super) fn plan(&self) -> Option<&Plan<'g>> {
+        if let Self::Commit(plan) = self { Some(plan) } else { None }
+    }
+
+    /// The entries that the step writes.
+    pub(super) fn items(&self) -> &[Item<'g>] {
+        match self {
+            Self::Commit(plan) if plan.is_written() => &plan.items,
+            _ => &[],
+        }
+    }
+
+    pub(super) fn result(self, tail: LogOffset) -> JobResult {
+        let plan = match self {
+            Self::Refused(error) => return Err(error),
+            Self::Commit(plan) => plan,
+            Self::Sync => Plan { applied: true, ..Plan::default() },
+            Self::Prune { count, .. } => Plan { applied: true, deleted: count, ..Plan::default() },
+        };
+        let Plan { applied, sequence, deleted, counter, renewed, previous, .. } = plan;
+        Ok(Outcome { applied, sequence, tail, deleted, counter, renewed, previous })
+    }
+}
+
+/// The first item that goes into a separate frame. There is none, except with a planted bug.
+pub(super) fn items_apart(plan: &Plan<'_>) -> usize {
+    let is_system = |item: &Item<'_>| item.key.is_system();
+    let first = plan.items.iter().position(is_system).filter(|_| planted(Bug::SystemEntriesApart));
+    first.filter(|_| plan.sequence.is_some()).unwrap_or(plan.items.len())
+}
