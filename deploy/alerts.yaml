@@ -33,19 +33,19 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: The disk of {{ $labels.instance }} fills up, and puts are refused soon.
+          summary: The disk of {{ $labels.instance }} is filling up; puts will soon be refused.
       - alert: PentadDiskSlow
         expr: >-
           histogram_quantile(0.99, sum by (le, instance) (rate(pentad_raft_log_append_duration_seconds_bucket[5m]))) > 0.5
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The disk of {{ $labels.instance }} takes more than half a second to have a write.
+          summary: The disk of {{ $labels.instance }} has a p99 log append latency above 0.5 s.
       - alert: PentadElectionsOften
         expr: increase(pentad_raft_elections_total[15m]) > 5
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has seen more than five elections in a quarter of an hour."
+          summary: "{{ $labels.instance }} has seen more than five elections in 15 minutes."
       - alert: PentadStorePoisoned
         expr: pentad_store_is_poisoned == 1
         labels: { severity: critical }
@@ -79,7 +79,7 @@ groups:
         expr: increase(pentad_connections_refused_total{reason=~"connection_limit|descriptors"}[5m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has no room for more connections: {{ $labels.reason }}"
+          summary: "{{ $labels.instance }} is at its connection limit: {{ $labels.reason }}"
           description: Raise --connections-max or the limit of open files, or find the client that leaks connections.
       - alert: PentadConnectionsRefused
         expr: rate(pentad_connections_refused_total{reason!~"connection_limit|descriptors"}[5m]) > 0

@@ -1,11 +1,11 @@
-# Three nodes with certificates of their own, on one machine to try them: podman compose --file deploy/compose.yaml up --build
+# A trial cluster on one machine, three nodes with their own certificates: podman compose --file deploy/compose.yaml up --build
 # deploy/README.md says how to put and get something.
 name: pentad
 
 x-node: &node
   image: pentad
   restart: unless-stopped
-  # A leader hands over first.
+  # A leader transfers leadership first.
   stop_grace_period: 1m
   depends_on:
     certificates:
