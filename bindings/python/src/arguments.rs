@@ -9,7 +9,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
 use pyo3::types::{PyBytes, PyDelta, PyMemoryView, PySlice, PyString};
 
-/// A batch shares values of this length and more with Python until its commit, and copies shorter ones.
+/// A batch borrows values of at least this length from Python until its commit, and copies shorter ones.
 const SHARED_BYTES: usize = 4096;
 
 /// A key: `str`, which counts as its UTF-8 bytes, or any buffer. `str` and `bytes` are not copied.
@@ -36,7 +36,7 @@ impl FromPyObject<'_, '_> for Key {
         if let Ok(text) = object.cast::<PyString>() {
             return Ok(Self::Text(text.to_owned().try_into()?));
         }
-        let wrong = |kind| PyTypeError::new_err(format!("a key is str or bytes, not {kind}"));
+        let wrong = |kind| PyTypeError::new_err(format!("a key must be str or bytes, not {kind}"));
         Ok(Self::Bytes(buffer(object)?.ok_or_else(|| wrong(kind_of(object)))?))
     }
 }
@@ -65,7 +65,7 @@ impl Value {
     }
 }
 
-/// The condition that a key has this value, or else is absent.
+/// The condition that a key has this value, or that it is absent.
 pub(crate) fn expect_of(value: Option<Value>) -> Expect {
     value.map_or(Expect::Absent, |value| Expect::Value(Bytes::copy_from_slice(value.as_ref())))
 }
@@ -75,20 +75,21 @@ impl FromPyObject<'_, '_> for Value {
 
     fn extract(object: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
         if object.is_instance_of::<PyString>() {
-            let text = "a value is bytes or another buffer, not str; store text with .encode()";
+            let text = "a value must be bytes or another buffer, not str; store text with .encode()";
             return Err(PyTypeError::new_err(text));
         }
-        let wrong = |kind| PyTypeError::new_err(format!("a value is bytes or another buffer, not {kind}"));
+        let wrong =
+            |kind| PyTypeError::new_err(format!("a value must be bytes or another buffer, not {kind}"));
         buffer(object)?.map(Self).ok_or_else(|| wrong(kind_of(object)))
     }
 }
 
-/// The bytes of a buffer; `None` if the object is none.
+/// The bytes of a buffer; `None` if the object is not a buffer.
 fn buffer(object: Borrowed<'_, '_, PyAny>) -> PyResult<Option<PyBackedBytes>> {
     if let Ok(bytes) = object.cast::<PyBytes>() {
         return Ok(Some(bytes.to_owned().into()));
     }
-    // A view has the bytes of buffers of every type and shape in their order.
+    // A memoryview yields the bytes of a buffer of any type and shape, in order.
     let Ok(view) = PyMemoryView::from(&object) else { return Ok(None) };
     let bytes = view.call_method0("tobytes")?.cast_into::<PyBytes>()?;
     Ok(Some(bytes.into()))
@@ -111,24 +112,26 @@ impl FromPyObject<'_, '_> for TimeToLive {
         }
         let seconds: f64 = object.extract().map_err(|_| {
             let kind = kind_of(object);
-            PyTypeError::new_err(format!("a time to live is a number of seconds or a timedelta, not {kind}"))
+            PyTypeError::new_err(format!(
+                "a time to live must be a number of seconds or a timedelta, not {kind}"
+            ))
         })?;
         seconds_of(seconds).map(Self)
     }
 }
 
-/// The expiry for a time to live; never without one.
+/// The expiry for a time to live; without one, the entry never expires.
 pub(crate) fn expiry_of(ttl: Option<TimeToLive>) -> Expiry {
     ttl.map_or(Expiry::Never, |ttl| Expiry::After(ttl.0))
 }
 
-/// A time from seconds.
+/// Converts seconds to a duration.
 pub(crate) fn seconds_of(seconds: f64) -> PyResult<Duration> {
     Duration::try_from_secs_f64(seconds)
-        .map_err(|_| PyValueError::new_err(format!("a time is 0 seconds or more, not {seconds}")))
+        .map_err(|_| PyValueError::new_err(format!("a time must be 0 seconds or more, not {seconds}")))
 }
 
-/// The keys from `start` to before `stop`.
+/// The keys from `start` (inclusive) to `stop` (exclusive).
 pub(crate) fn range_of(start: Option<Key>, stop: Option<Key>) -> KeyRange {
     KeyRange::new((start.map_or(Unbounded, Included), stop.map_or(Unbounded, Excluded)))
 }
@@ -136,7 +139,9 @@ pub(crate) fn range_of(start: Option<Key>, stop: Option<Key>) -> KeyRange {
 /// The keys of a slice.
 pub(crate) fn range_of_slice(slice: &Bound<'_, PySlice>) -> PyResult<KeyRange> {
     if !slice.getattr("step")?.is_none() {
-        return Err(PyValueError::new_err("a slice of keys has no step; reversed() turns a range round"));
+        return Err(PyValueError::new_err(
+            "a slice of keys cannot have a step; use reversed() for descending order",
+        ));
     }
     Ok(range_of(slice.getattr("start")?.extract()?, slice.getattr("stop")?.extract()?))
 }

@@ -21,7 +21,7 @@ impl<'py> Form<'py> {
         let numpy = dtype.py().import("numpy")?.into_any();
         let dtype = numpy.call_method1("dtype", (dtype,))?;
         if dtype.getattr("hasobject")?.is_truthy()? {
-            return Err(PyValueError::new_err("a value has bytes, and Python objects have none to store"));
+            return Err(PyValueError::new_err("a value cannot be read as an array of Python objects"));
         }
         let shape = match shape {
             None => Vec::new(),
@@ -32,18 +32,19 @@ impl<'py> Form<'py> {
         };
         let item: usize = dtype.getattr("itemsize")?.extract()?;
         let size = shape.iter().try_fold(item, |size, &length| size.checked_mul(length));
-        let size = size.ok_or_else(|| PyValueError::new_err("no value is as long as this shape says"))?;
+        let size = size.ok_or_else(|| PyValueError::new_err("the shape is too large for a value"))?;
         Ok(Self { numpy, dtype, shape, size })
     }
 
-    /// The bytes of an array that has `number` everywhere.
+    /// The bytes of an array filled with `number`.
     pub(crate) fn filled_with(&self, number: &Bound<'py, PyAny>) -> PyResult<Vec<u8>> {
         let shape = PyTuple::new(self.numpy.py(), &self.shape)?;
         let array = self.numpy.call_method1("full", (shape, number, &self.dtype))?;
         array.call_method0("tobytes")?.extract()
     }
 
-    /// One array of all values. Each must be there, and have the right length; the keys are for the messages.
+    /// One array of all values. Each value must exist and have the right length. The keys appear in error
+    /// messages.
     pub(crate) fn array_of<'a>(
         &self,
         values: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
@@ -56,7 +57,8 @@ impl<'py> Form<'py> {
             };
             if value.len() != self.size {
                 let (key, length, size) = (pentad_keyspace::escape_key(key), value.len(), self.size);
-                let text = format!("the value of {key} has {length} bytes, and this dtype and shape {size}");
+                let text =
+                    format!("the value of {key} has {length} bytes, but this dtype and shape need {size}");
                 return Err(PyValueError::new_err(text));
             }
             pieces.push(value);
@@ -78,15 +80,15 @@ impl<'py> Form<'py> {
     }
 }
 
-/// The rows of an array as bytes, side by side, and the length of each.
+/// The concatenated bytes of an array's rows, and the length of one row.
 pub(crate) fn rows_of(array: &Bound<'_, PyAny>, rows: usize) -> PyResult<(PyBackedBytes, usize)> {
     let array = array.py().import("numpy")?.call_method1("asarray", (array,))?;
     if array.getattr("dtype")?.getattr("hasobject")?.is_truthy()? {
-        return Err(PyValueError::new_err("an array of Python objects has no bytes to store"));
+        return Err(PyValueError::new_err("an array of Python objects cannot be stored as bytes"));
     }
     let shape: Vec<usize> = array.getattr("shape")?.extract()?;
     if shape.first() != Some(&rows) {
-        let text = format!("there are {rows} keys, and the array has the shape {shape:?}");
+        let text = format!("there are {rows} keys, but the array has the shape {shape:?}");
         return Err(PyValueError::new_err(text));
     }
     let bytes: PyBackedBytes = array.call_method0("tobytes")?.extract().map_err(PyErr::from)?;

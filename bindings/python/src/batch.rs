@@ -52,7 +52,7 @@ impl Batch {
         self.contents.as_ref().map_or(0, Contents::len)
     }
 
-    /// Stores a value, until `ttl` seconds after the commit if that is given.
+    /// Stores a value. With `ttl`, it expires that many seconds after the commit.
     #[pyo3(signature = (key, value, *, ttl=None))]
     fn put(&mut self, key: Key, value: Value, ttl: Option<TimeToLive>) -> PyResult<()> {
         value.put_into(self.contents()?, key, ttl);
@@ -80,7 +80,7 @@ impl Batch {
         Ok(())
     }
 
-    /// Lets a key expire `ttl` seconds after the commit, or never with None. The value stays.
+    /// Makes a key expire `ttl` seconds after the commit, or never with None. The value is unchanged.
     #[pyo3(signature = (key, ttl))]
     fn expire(&mut self, key: Key, ttl: Option<TimeToLive>) -> PyResult<()> {
         self.contents()?.set_expiry(key, expiry_of(ttl));
@@ -94,23 +94,23 @@ impl Batch {
         Ok(())
     }
 
-    /// Makes the commit fail with ConditionError unless the key has this value before it; with None, unless the key is
-    /// absent.
+    /// Requires the key to have this value, or with None to be absent. Otherwise the commit raises
+    /// ConditionError.
     #[pyo3(signature = (key, value))]
     fn ensure(&mut self, key: Key, value: Option<Value>) -> PyResult<()> {
         self.contents()?.ensure(key, expect_of(value));
         Ok(())
     }
 
-    /// Makes the commit fail with ConditionError unless the key exists before it.
+    /// Requires the key to exist. Otherwise the commit raises ConditionError.
     #[pyo3(signature = (key, /))]
     fn ensure_present(&mut self, key: Key) -> PyResult<()> {
         self.contents()?.ensure(key, Expect::Present);
         Ok(())
     }
 
-    /// Makes the commit fail with ConditionError unless the commit `sequence` was the last to write the key;
-    /// `db.info(key).sequence` has that number.
+    /// Requires that the commit `sequence` wrote the key last; see `db.info(key).sequence`. Otherwise the
+    /// commit raises ConditionError.
     #[pyo3(signature = (key, sequence))]
     fn ensure_unmodified(&mut self, key: Key, sequence: u64) -> PyResult<()> {
         self.contents()?.ensure(key, Expect::Unmodified(sequence));
@@ -137,7 +137,7 @@ impl Batch {
         Ok(self.sequence)
     }
 
-    /// The number of the commit; None before it, and if it changed nothing.
+    /// The number of the commit; None before the commit, or if it changed nothing.
     #[getter]
     fn sequence(&self) -> Option<u64> {
         self.sequence

@@ -27,12 +27,12 @@ pub(crate) fn open(url: String, settings: &Settings) -> PyResult<Arc<dyn Keyspac
     })
 }
 
-/// Refuses every bucket. The message leaves the URL out, which may hold a secret.
+/// Refuses every bucket. The message omits the URL, because it may contain a secret.
 #[cfg(not(feature = "object"))]
 pub(crate) fn open(_: String, _: &Settings) -> PyResult<Arc<dyn Keyspace>> {
     Err(crate::errors::UnsupportedError::new_err(
-        "this address is a URL, and the package was built without buckets; build them in with `pip install \
-         ./bindings/python --config-settings=maturin.build-args=--features=s3` (or gcs, azure, or object for \
-         file:// alone). A directory with such a name needs ./ in front",
+        "this address is a URL, and the package was built without object storage; add it with `pip install \
+         ./bindings/python --config-settings=maturin.build-args=--features=s3` (or gcs, azure, or object \
+         for file:// alone). A directory with such a name needs ./ in front",
     ))
 }

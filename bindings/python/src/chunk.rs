@@ -1,12 +1,12 @@
-//! Rows on their way to Python, some at a time: reading them needs no interpreter, and handing them out needs no disk.
+//! A buffer of rows for Python. Filling it needs no interpreter, and draining it needs no disk.
 
-/// Rows to read at first: few, because most ranges are short.
+/// The size of the first chunk, in rows. It is small because most ranges are short.
 const ROWS_FIRST: usize = 16;
 const ROWS_MAX: usize = 1024;
 /// A chunk with this many bytes is full.
 const BYTES_MAX: usize = 256 << 10;
 
-/// Rows, side by side in one buffer.
+/// Rows, stored contiguously in one buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Chunk {
     bytes: Vec<u8>,
@@ -17,7 +17,7 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
-    /// Forgets the rows, and makes room for more than the last time.
+    /// Clears the chunk and raises its row limit.
     pub(crate) fn begin(&mut self) {
         self.bytes.clear();
         self.ends.clear();

@@ -1,7 +1,7 @@
 //! A backup of a cluster: a copy of one replica, which its node sends to a directory of backups on this machine.
 //!
-//! Invariant: the replica from which the newest backup came is asked first, because only that one can send just the
-//! parts that are new.
+//! Invariant: the source of the newest backup is asked first, because only that replica can send an
+//! incremental backup.
 
 use std::path::Path;
 use std::time::Duration;
@@ -56,7 +56,7 @@ async fn in_order(client: &Client, to: &Path) -> Result<Vec<String>, Failure> {
 
 fn receive(client: &Client, mut sent: BackupStream, to: &Path, teller: &mut Teller) -> PyResult<BackupInfo> {
     let cluster_id = <[u8; 16]>::try_from(&sent.cluster_id()[..])
-        .map_err(|_| MismatchError::new_err("the node does not say which cluster it is of"))?;
+        .map_err(|_| MismatchError::new_err("the node did not report its cluster id"))?;
     let former = interruptible(client.cluster().former_ids())?;
     let begun = Backups::receive_after_recovery(to, cluster_id, &former, sent.record(), &Options::new());
     let mut arriving = begun.map_err(of_engine)?;
@@ -79,7 +79,7 @@ fn receive(client: &Client, mut sent: BackupStream, to: &Path, teller: &mut Tell
 /// Writes the next bytes; returns how many, or `None` after the last.
 fn write_next(sent: &mut BackupStream, arriving: &mut ArrivingBackup) -> PyResult<Option<u64>> {
     let next = wait(async {
-        let late = |_| Failure::new(FailureKind::TimedOut, "the node sends nothing more");
+        let late = |_| Failure::new(FailureKind::TimedOut, "the node stopped sending data");
         tokio::time::timeout(NEXT_MAX, sent.next()).await.map_err(late)?
     })?;
     let Some((part, bytes)) = next else { return Ok(None) };

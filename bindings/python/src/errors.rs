@@ -1,4 +1,4 @@
-//! Errors of every place as Python exceptions. `pentad/_errors.py` defines the classes.
+//! Errors of every backend as Python exceptions. `pentad/_errors.py` defines the classes.
 //!
 //! Invariant: the message of an exception is the text of the error that caused it.
 
@@ -32,7 +32,7 @@ import_exception!(pentad._errors, UnavailableError);
 import_exception!(pentad._errors, UnsupportedError);
 import_exception!(pentad._errors, WrongTypeError);
 
-/// The exception for an error of a keyspace.
+/// The exception for a keyspace error.
 pub(crate) fn of_keyspace(error: pentad_keyspace::Error) -> PyErr {
     let text = error.to_string();
     let engine = error.cause::<pentad_engine::Error>().map(pentad_engine::Error::kind);

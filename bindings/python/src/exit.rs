@@ -1,7 +1,7 @@
 //! Stores that are still open when the interpreter ends.
 //!
-//! They are closed then, so that the next open finds the end of the log at once. Nothing depends on it: every
-//! acknowledged commit is as safe as it was.
+//! The module closes them, so that the next open finds the end of the log at once. Durability does not depend
+//! on this.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -13,7 +13,7 @@ use crate::handle::Handle;
 /// while they wait, so no fork finds it locked.
 static OPEN: Mutex<Vec<Weak<Handle>>> = Mutex::new(Vec::new());
 
-/// Notes an open store.
+/// Registers an open store.
 pub(crate) fn note(store: &Arc<Handle>) {
     let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
     open.retain(|store| store.strong_count() > 0);

@@ -1,4 +1,4 @@
-//! Functions about the files of stores that are not open: backups and their restoration.
+//! Lists and restores backups. These functions need no open store.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use crate::errors::of_engine;
 use crate::info::BackupInfo;
 use crate::interrupt::run_long;
 
-/// A damage in words.
+/// Describes one finding of damage.
 pub(crate) fn describe(damage: &Damage) -> String {
     let key = damage.key.as_ref().map(|key| format!(", the value of {}", pentad_engine::escape_key(key)));
     let key = key.unwrap_or_default();
@@ -24,8 +24,8 @@ pub(crate) fn backups(py: Python<'_>, path: PathBuf) -> PyResult<Vec<BackupInfo>
     Ok(listed.into_iter().map(BackupInfo::from).collect())
 }
 
-/// Makes a store at `to`, where nothing may be yet, of the newest backup in the directory `backups`, or of the one with
-/// this `number`. Every byte is verified. `progress` is called with the bytes done and in total.
+/// Restores the newest backup in the directory `backups`, or the one with this `number`, to the new path
+/// `to`. Every byte is verified. `progress` is called with the bytes done and the total.
 #[pyfunction]
 #[pyo3(signature = (backups, to, *, number=None, progress=None))]
 pub(crate) fn restore(

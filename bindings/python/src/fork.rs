@@ -11,7 +11,7 @@ use pyo3::prelude::*;
 
 use crate::errors::ForkedError;
 
-/// How many forks lie between the first process and this one.
+/// The number of forks between the first process and this one.
 static GENERATION: AtomicU64 = AtomicU64::new(0);
 
 /// Called by the interpreter in the child after each fork.
@@ -22,10 +22,10 @@ pub(crate) fn _after_fork() {
 
 /// A value that only the process that made it may use.
 ///
-/// Dropping it may wait for the disk, because that closes a store, so the interpreter runs on meanwhile.
+/// Dropping it closes a store and may wait for the disk, so the drop detaches from the interpreter.
 #[derive(Debug)]
 pub(crate) struct OfProcess<T: Send> {
-    /// Always there, except while it is dropped.
+    /// `Some`, except during the drop.
     inner: Option<T>,
     generation: u64,
 }
@@ -46,7 +46,7 @@ impl<T: Send> OfProcess<T> {
         self.inner.as_ref().filter(|_| self.is_here()).ok_or_else(forked)
     }
 
-    /// The same, to change it.
+    /// The value for mutation, or the error for a child.
     pub(crate) fn get_mut(&mut self) -> PyResult<&mut T> {
         let is_here = self.is_here();
         self.inner.as_mut().filter(|_| is_here).ok_or_else(forked)
@@ -66,7 +66,7 @@ impl<T: Send> Drop for OfProcess<T> {
             std::mem::forget(inner);
             return;
         }
-        // An interpreter that ends runs nothing: then the closure is dropped, and the value with it.
+        // An exiting interpreter does not run the closure, but drops it together with the value.
         Python::try_attach(move |py| py.detach(move || drop(inner)));
     }
 }

@@ -1,4 +1,4 @@
-//! `Handle`: an open keyspace and its place.
+//! `Handle`: an open keyspace and its backend.
 //!
 //! Invariant: a thread that is attached to the interpreter calls no method that may wait.
 
@@ -14,7 +14,7 @@ use crate::errors::{ClosedError, InputError, MissingKeyError, UnsupportedError, 
 use crate::fork::OfProcess;
 use crate::interrupt::wait;
 
-/// The place of a keyspace, for the calls that only this place has.
+/// The backend of a keyspace, for backend-specific calls.
 #[derive(Clone)]
 pub(crate) enum Place {
     Directory(pentad_engine::Store),
@@ -69,13 +69,14 @@ impl Handle {
     pub(crate) fn directory(&self) -> PyResult<&pentad_engine::Store> {
         let cause = match &self.open.get()?.1 {
             Place::Directory(store) => return Ok(store),
-            Place::Cluster(_) => "the nodes of a cluster look after their own",
+            Place::Cluster(_) => "the nodes of a cluster manage their own files",
             Place::Bucket => "a store in a bucket has none",
         };
-        Err(UnsupportedError::new_err(format!("this is about the files of a store on this machine; {cause}")))
+        Err(UnsupportedError::new_err(format!("this operation needs the files of a local store; {cause}")))
     }
 
-    /// Whether a commit runs to its end on the calling thread. Ctrl-C ends the wait for any other.
+    /// Whether a commit runs to completion on the calling thread. Ctrl-C interrupts the wait for other
+    /// commits.
     pub(crate) fn commits_blocking(&self) -> PyResult<bool> {
         Ok(matches!(self.place()?, Place::Directory(_)))
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use pyo3::prelude::*;
 
-/// A time from the nanoseconds since 1970 in which stores count.
+/// Converts a store's timestamp, in nanoseconds since 1970.
 pub(crate) fn time_of(nanoseconds: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_nanos(nanoseconds)
 }
@@ -17,9 +17,9 @@ pub(crate) struct EntryInfo {
     pub(crate) size: u64,
     /// The commit that wrote the value.
     pub(crate) sequence: u64,
-    /// The commit that created the key; None if this is not known.
+    /// The commit that created the key; None if unknown.
     pub(crate) created: Option<u64>,
-    /// How many values the key has had since then; None if this is not known.
+    /// How many values the key has had since then; None if unknown.
     pub(crate) versions: Option<u32>,
     /// When the entry expires; None if it does not.
     pub(crate) deadline: Option<SystemTime>,

@@ -1,7 +1,7 @@
 //! Ctrl-C during long calls.
 //!
-//! The interpreter runs signal handlers only on its main thread, and only while that thread is attached. A long call
-//! therefore attaches now and then, and stops when a handler raises.
+//! The interpreter runs signal handlers only on its main thread, and only while that thread is attached. A
+//! long call therefore attaches periodically, and stops when a handler raises.
 
 use std::ops::ControlFlow;
 use std::pin::pin;
@@ -13,7 +13,7 @@ use pyo3::prelude::*;
 
 use crate::errors::{of_engine, of_keyspace};
 
-/// How often a long call looks for signals.
+/// How often a long call checks for signals.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Runs the signal handlers that are due, for a thread that is not attached.
@@ -33,20 +33,20 @@ pub(crate) fn interruptible<F: Future>(future: F) -> PyResult<F::Output> {
     }
 }
 
-/// As [`interruptible`], for a call that can fail.
+/// Like [`interruptible`], for a call that can fail.
 #[inline]
 pub(crate) fn wait<T, E: Into<Error>>(call: impl Future<Output = Result<T, E>>) -> PyResult<T> {
     interruptible(call)?.map_err(|error| of_keyspace(error.into()))
 }
 
-/// As [`wait`], for a call that blocks. After a signal it runs on, and its result is dropped.
+/// Like [`wait`], for a blocking call. After a signal the call continues, and its result is dropped.
 pub(crate) fn wait_on_thread<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> PyResult<T> {
     wait(async { on_thread("pentad-open", |_| call())?.await? })
 }
 
-/// A progress callback that calls a Python function and looks for signals.
+/// A progress callback that calls a Python function and checks for signals.
 #[derive(Debug)]
 pub(crate) struct Teller {
     function: Option<Py<PyAny>>,
@@ -55,13 +55,12 @@ pub(crate) struct Teller {
 }
 
 impl Teller {
-    /// Calls `function` with the bytes done and in total.
+    /// Calls `function` with the bytes done and the total.
     pub(crate) fn new(function: Option<Py<PyAny>>) -> Self {
         Self { function, last: None, raised: None }
     }
 
-    /// Reports the progress, unless the last report was a moment ago. Breaks if the function or a signal handler
-    /// raised.
+    /// Reports progress, at a limited rate. Breaks if the function or a signal handler raised.
     pub(crate) fn tell(&mut self, done_bytes: u64, total_bytes: u64) -> ControlFlow<()> {
         let is_due = self.last.is_none_or(|last| last.elapsed() >= LOOK_EVERY) || done_bytes == total_bytes;
         if !is_due {

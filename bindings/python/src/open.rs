@@ -1,4 +1,4 @@
-//! `open`, `in_memory` and `connect`: the three ways to a `Store`.
+//! `open`, `in_memory` and `connect`: the three ways to get a `Store`.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -40,7 +40,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Refuses a keyword that differs from its default and that the place cannot follow.
+    /// Rejects a non-default keyword that the backend does not support.
     fn check(&self, address: &Address) -> PyResult<()> {
         let (directory, cluster, bucket) = ("a directory", "a cluster", "a bucket");
         let place = match address {
@@ -69,19 +69,22 @@ impl Settings {
     }
 }
 
-/// Opens the store at `path`, and creates it if nothing is there.
+/// Opens the store at `path`, and creates it if it does not exist.
 ///
-/// `path` is a directory, a cluster ("pentad://a:7420,b:7420") or a bucket ("s3://bucket/prefix", also gs, az and file).
-/// An os.PathLike is always a directory. A place raises InputError for a keyword that it cannot follow.
+/// `path` is a directory, a cluster ("pentad://a:7420,b:7420") or a bucket ("s3://bucket/prefix", also gs, az
+/// and file). An os.PathLike is always a directory. A keyword that the backend does not support raises
+/// InputError.
 ///
 /// For a directory; a bucket takes `read_only`, `create` and `keep_commits`:
 ///
-/// - `read_only`: opens an existing store for reading. Several processes can do so at a time, but none beside a writer.
+/// - `read_only`: opens an existing store for reading. Several processes can do so at a time, but not while a
+///   writer has it open.
 /// - `create`: whether to create a missing store.
 /// - `durability`: "disk" makes every write wait for the disk. With "os" a write takes microseconds and survives the end
 ///   of the process, but not a power cut; `Store.sync` makes everything before it durable.
 /// - `lock_timeout`: how many seconds to wait while another process has the store open.
-/// - `alignment`: 64 aligns values for vector instructions, at up to 56 bytes more each. Only a new store takes it.
+/// - `alignment`: 64 aligns values for vector instructions, at a cost of up to 56 bytes per value. It applies
+///   only to a new store.
 /// - `keep_commits`: how many commits `Store.watch` and `Store.at` can go back to. The store remembers it. By default,
 ///   the remembered number, or the commits in the last 64 MiB.
 /// - `whole_history`: reads the whole log, so that `Store.at` also reaches commits from before this open.
@@ -155,13 +158,13 @@ fn open_directory(path: &Path, settings: &Settings) -> PyResult<pentad_engine::S
     if let Some(commits) = settings.keep_commits {
         options = options.retention(Retention::Commits(commits));
     }
-    // `None` for a time that never comes.
+    // `None` means no deadline.
     let until = Instant::now().checked_add(settings.lock_timeout);
     loop {
         let opened = if settings.read_only { options.open_read_only(path) } else { options.open(path) };
         let is_late = until.is_some_and(|until| Instant::now() >= until);
         match opened {
-            // The engine can wait too, but does not look for signals.
+            // The engine can wait too, but does not check for signals.
             Err(error) if error.kind() == ErrorKind::Locked && !is_late => {
                 check_signals()?;
                 thread::sleep(LOCK_PAUSE);
@@ -198,7 +201,7 @@ pub(crate) fn in_memory(py: Python<'_>) -> PyResult<Py<Store>> {
     hand_out(py, Handle::of_directory(store))
 }
 
-/// The object for a store that is closed when the interpreter ends.
+/// Wraps a store and registers it to be closed when the interpreter exits.
 fn hand_out(py: Python<'_>, handle: Handle) -> PyResult<Py<Store>> {
     let handle = Arc::new(handle);
     exit::note(&handle);

@@ -12,7 +12,7 @@ use crate::source::Source;
 
 /// The rows between two keys, in key order.
 ///
-/// It is a description, not a copy: each iteration reads the rows as they are then, all from one moment.
+/// A range is lazy: each iteration reads the current rows from one snapshot.
 #[pyclass(frozen, generic, module = "pentad", name = "Range")]
 pub(crate) struct Range {
     source: Arc<Source>,

@@ -40,7 +40,7 @@ impl Reader {
     }
 
     fn __contains__(&self, key: &Bound<'_, PyAny>) -> PyResult<bool> {
-        // As in a dict, nothing else is ever there.
+        // As in a dict, an object of another type is never a key.
         let Ok(wanted) = key.extract::<Key>() else { return Ok(false) };
         key.py().detach(|| self.source.contains(wanted.as_ref()))
     }
@@ -80,7 +80,7 @@ impl Reader {
         PyMemoryView::from(Bound::new(py, Buffer(value))?.as_any()).map(Some)
     }
 
-    /// The values of many keys in their order, with None for absent ones, all from one moment.
+    /// The values of many keys in the given order, with None for absent keys. All come from one snapshot.
     #[pyo3(signature = (keys, /))]
     fn get_many<'py>(&self, py: Python<'py>, keys: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyList>> {
         let keys = keys.try_iter()?.map(|key| key?.extract()).collect::<PyResult<Vec<Key>>>()?;
@@ -88,10 +88,10 @@ impl Reader {
         PyList::new(py, values.into_iter().map(|value| value.map(|value| PyBytes::new(py, value.as_ref()))))
     }
 
-    /// The values of many keys as one NumPy array, all from one moment.
+    /// The values of many keys as one NumPy array, all from one snapshot.
     ///
-    /// Each value has the bytes of an array of `dtype` and `shape`. The result has the shape `(len(keys), *shape)`.
-    /// An absent key raises KeyError, unless `missing` gives the number to use in its place.
+    /// Each value has the bytes of an array of `dtype` and `shape`. The result has the shape `(len(keys),
+    /// *shape)`. An absent key raises KeyError, unless `missing` gives a fill value.
     #[pyo3(signature = (keys, dtype, shape=None, *, missing=None))]
     fn get_array<'py>(
         &self,
@@ -111,9 +111,10 @@ impl Reader {
         }))
     }
 
-    /// The rows with keys from `start` to before `stop`, in key order: an iterable of (key, value).
+    /// The rows with keys from `start` (inclusive) to `stop` (exclusive), in key order: an iterable of (key,
+    /// value).
     ///
-    /// `db["a":"b"]` is the same as `db.range("a", "b")`. Each iteration shows one moment of the store.
+    /// `db["a":"b"]` is the same as `db.range("a", "b")`. Each iteration sees one snapshot of the store.
     #[pyo3(signature = (start=None, stop=None))]
     fn range(&self, start: Option<Key>, stop: Option<Key>) -> Range {
         Range::new(&self.source, range_of(start, stop), Part::Items)
@@ -152,13 +153,13 @@ impl Reader {
         py.detach(|| self.source.sequence())
     }
 
-    /// Whether this was closed.
+    /// Whether the store or snapshot is closed.
     #[getter]
     fn closed(&self, py: Python<'_>) -> bool {
         py.detach(|| self.source.is_closed())
     }
 
-    /// Closes this. Closing it again does nothing.
+    /// Closes the store or snapshot. Closing it again does nothing.
     fn close(&self, py: Python<'_>) -> PyResult<()> {
         py.detach(|| self.source.close())
     }

@@ -25,7 +25,7 @@ pub(crate) enum Part {
     Items,
 }
 
-/// The rows that are left of a scan.
+/// The remaining rows of a scan.
 pub(crate) enum Rows {
     /// The mutex is never locked. A Python class has to be `Sync`.
     Stream(Mutex<Items<Row>>),

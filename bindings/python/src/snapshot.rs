@@ -1,4 +1,4 @@
-//! `Snapshot`: one moment of a store, for reading.
+//! `Snapshot`: a read-only view of a store at one commit.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::handle::Handle;
 use crate::reader::Reader;
 use crate::source::Source;
 
-/// One moment of a store, for reading. Later writes do not appear in it.
+/// A read-only view of a store at one commit. Later writes do not appear in it.
 ///
 /// Close it, or use it in a `with` block: it keeps the versions that it shows from being freed.
 #[pyclass(frozen, extends = Reader, module = "pentad", name = "Snapshot")]

@@ -1,6 +1,7 @@
-//! `Source`: the state that a reader shows, which is the present one or a snapshot.
+//! `Source`: the state that a reader shows, either the current one or a snapshot.
 //!
-//! Reads of the present state of a directory go straight to the engine where a view would cost more than the read.
+//! Reads of the current state of a directory go straight to the engine where a view would cost more than the
+//! read.
 //!
 //! Invariant: the methods may wait, so only threads that are not attached to the interpreter call them.
 
@@ -42,7 +43,7 @@ impl Source {
         view.ok_or_else(|| ClosedError::new_err("the snapshot is closed"))
     }
 
-    /// The engine's store, if this is the present state of a directory.
+    /// The engine's store, if this is the current state of a directory.
     #[inline]
     fn direct(&self) -> PyResult<Option<&pentad_engine::Store>> {
         Ok(match self.handle.place()? {

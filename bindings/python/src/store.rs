@@ -27,8 +27,8 @@ use crate::{array, cluster_backup};
 
 /// A mapping from bytes to bytes that is kept on the disk, in the order of its keys.
 ///
-/// `pentad.open` gives one in a directory, a cluster or a bucket. A write is durable when it returns.
-/// Threads can share a store.
+/// `pentad.open` opens one in a directory, a cluster or a bucket. A write is durable when it returns. Threads
+/// can share a store.
 #[pyclass(frozen, extends = Reader, module = "pentad", name = "Store")]
 pub(crate) struct Store {
     pub(crate) handle: Arc<Handle>,
@@ -77,7 +77,7 @@ impl Store {
         }
     }
 
-    /// Stores a value, until `ttl` seconds from now if that is given.
+    /// Stores a value. With `ttl`, it expires in that many seconds.
     #[pyo3(signature = (key, value, *, ttl=None))]
     fn put(&self, py: Python<'_>, key: Key, value: Value, ttl: Option<TimeToLive>) -> PyResult<()> {
         self.write(py, |batch| value.put_into(batch, key, ttl)).map(drop)
@@ -167,7 +167,7 @@ impl Store {
         let mut contents = Contents::new();
         for entries in entries.into_iter().chain(more.map(|more| more.as_any())) {
             if entries.hasattr("keys")? && !entries.hasattr("items")? {
-                // The least that a dict accepts as a mapping.
+                // Like a dict, accept any object with this minimal mapping interface.
                 for key in entries.call_method0("keys")?.try_iter()? {
                     let key = key?;
                     let value: Value = entries.get_item(&key)?.extract()?;
@@ -205,13 +205,14 @@ impl Store {
         Ok(self.write(py, |batch| batch.increment(key, by))?.counter.unwrap_or(by))
     }
 
-    /// Lets a key expire in `ttl` seconds, or never with None, and returns whether the key exists. Its value stays.
+    /// Makes a key expire in `ttl` seconds, or never with None. Returns whether the key exists. The value is
+    /// unchanged.
     #[pyo3(signature = (key, ttl))]
     fn expire(&self, py: Python<'_>, key: Key, ttl: Option<TimeToLive>) -> PyResult<bool> {
         Ok(self.write(py, |batch| batch.set_expiry(key, expiry_of(ttl)))?.renewed > 0)
     }
 
-    /// Stores each row of a NumPy array under the key beside it, in one commit.
+    /// Stores each row of a NumPy array under the corresponding key, in one commit.
     #[pyo3(signature = (keys, array))]
     fn put_array(&self, py: Python<'_>, keys: &Bound<'_, PyAny>, array: &Bound<'_, PyAny>) -> PyResult<()> {
         let keys = keys.try_iter()?.map(|key| key?.extract()).collect::<PyResult<Vec<Key>>>()?;
@@ -233,8 +234,8 @@ impl Store {
         Transaction::begin(py, &self.handle)
     }
 
-    /// Calls `function` with a transaction, commits it, and returns the result of the function. If another commit gets
-    /// in between, the function runs again, up to 100 times.
+    /// Calls `function` with a transaction, commits it, and returns the result of the function. After a
+    /// conflict with another commit, the function runs again, up to 100 times.
     #[pyo3(signature = (function, /))]
     fn transact<'py>(&self, py: Python<'py>, function: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
         let mut attempt = self.transaction(py)?;
@@ -252,12 +253,13 @@ impl Store {
         }
     }
 
-    /// The present moment, for reading while others write.
+    /// A snapshot of the current state, for reading while others write.
     fn snapshot(&self, py: Python<'_>) -> PyResult<Py<Snapshot>> {
         Snapshot::of(py, &self.handle, At::NOW)
     }
 
-    /// The store as it was after the commit `sequence`. Raises NotRetainedError if that is too long ago.
+    /// The store as it was after the commit `sequence`. Raises NotRetainedError if that commit is no longer
+    /// retained.
     #[pyo3(signature = (sequence, /))]
     fn at(&self, py: Python<'_>, sequence: u64) -> PyResult<Py<Snapshot>> {
         Snapshot::of(py, &self.handle, At::Commit(sequence))
@@ -265,8 +267,8 @@ impl Store {
 
     /// Changes as they are committed: of all keys, of the keys that begin with `prefix`, or of one `key`.
     ///
-    /// The watch begins with the commit `start`, if that is given and still retained, and otherwise with the next one.
-    /// With `previous`, each change has the value from before.
+    /// The watch begins with the commit `start`, if that is given and still retained, and otherwise with the
+    /// next one. With `previous`, each change includes the previous value.
     #[pyo3(signature = (prefix=None, *, key=None, start=None, previous=false))]
     fn watch(
         &self,
@@ -289,8 +291,8 @@ impl Store {
         })
     }
 
-    /// A keyspace of its own in the same store, created if it does not exist. It is a Store too, and stays open as long
-    /// as the store that it belongs to.
+    /// A separate keyspace in the same store, created if it does not exist. It is a Store too, and stays open
+    /// as long as the store that it belongs to.
     #[pyo3(signature = (name, /))]
     fn namespace(&self, py: Python<'_>, name: &str) -> PyResult<Py<Self>> {
         Self::of(py, Arc::new(py.detach(|| self.handle.namespace(name))?))
@@ -307,8 +309,9 @@ impl Store {
         Ok(self.write(py, |batch| batch.drop_namespace(name))?.deleted > 0)
     }
 
-    /// Takes a backup into the directory `to`, while others write. Later backups there copy only what is new.
-    /// `progress` is called with the bytes done and in total. `pentad.restore` makes a store of a backup.
+    /// Takes a backup into the directory `to`, while others write. Later backups in that directory are
+    /// incremental. `progress` is called with the bytes done and the total. `pentad.restore` creates a store
+    /// from a backup.
     #[pyo3(signature = (to, *, progress=None))]
     fn backup(&self, py: Python<'_>, to: PathBuf, progress: Option<Py<PyAny>>) -> PyResult<BackupInfo> {
         if let Place::Cluster(client) = self.handle.place()? {
@@ -328,15 +331,15 @@ impl Store {
         })
     }
 
-    /// Frees the disk space of what was deleted and replaced. The store does so by itself, too.
+    /// Frees the disk space of deleted and overwritten entries. The store also does this automatically.
     #[pyo3(signature = (*, progress=None))]
     fn compact(&self, py: Python<'_>, progress: Option<Py<PyAny>>) -> PyResult<()> {
         let store = self.handle.directory()?;
         run_long(py, progress, |tell| store.compact_with(tell)).map(drop)
     }
 
-    /// Reads everything and compares it with its checksums. Returns a description of each damage; an empty list means
-    /// that the store is sound.
+    /// Reads everything and verifies the checksums. Returns one description for each damaged region; an empty
+    /// list means that the store is intact.
     #[pyo3(signature = (*, progress=None))]
     fn verify(&self, py: Python<'_>, progress: Option<Py<PyAny>>) -> PyResult<Vec<String>> {
         let store = self.handle.directory()?;

@@ -16,8 +16,8 @@ use crate::rows::{Part, RowIterator, Rows};
 
 /// Reads and writes that take effect together, and only if no other commit has changed an entry that was read.
 ///
-/// In a `with` block the transaction is committed at the end, and discarded if the block raises. The commit raises
-/// ConflictError if another commit has: then run the block again, or let `Store.transact` do so.
+/// In a `with` block the transaction is committed at the end, and discarded if the block raises. After a
+/// conflict the commit raises ConflictError: run the block again, or use `Store.transact`, which retries.
 #[pyclass(module = "pentad", name = "Transaction")]
 pub(crate) struct Transaction {
     /// `None` after the commit.
@@ -113,7 +113,7 @@ impl Transaction {
         Ok(self.read(py, &key)?.map(Bound::into_any).or(default))
     }
 
-    /// Stores a value, until `ttl` seconds after the commit if that is given.
+    /// Stores a value. With `ttl`, it expires that many seconds after the commit.
     #[pyo3(signature = (key, value, *, ttl=None))]
     fn put(&mut self, key: Key, value: Value, ttl: Option<TimeToLive>) -> PyResult<()> {
         self.running()?.put(key, value.shared(), expiry_of(ttl));
@@ -127,8 +127,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// The rows with keys from `start` to before `stop`, with the writes of this transaction. The commit depends on the
-    /// whole range.
+    /// The rows with keys from `start` (inclusive) to `stop` (exclusive), including the writes of this
+    /// transaction. The commit depends on the whole range.
     #[pyo3(signature = (start=None, stop=None))]
     fn range(&mut self, py: Python<'_>, start: Option<Key>, stop: Option<Key>) -> PyResult<RowIterator> {
         self.rows(py, range_of(start, stop))
@@ -145,7 +145,7 @@ impl Transaction {
         commit(py, &self.handle, self.running.take().ok_or_else(ended)?.get_mut()?)
     }
 
-    /// Forgets the writes.
+    /// Discards the writes.
     pub(crate) fn discard(&mut self) {
         self.running = None;
     }

@@ -18,8 +18,8 @@ use crate::interrupt::{LOOK_EVERY, wait};
 
 /// Changes as they are committed: an iterator that waits for the next commit.
 ///
-/// Every commit comes once, in order and whole. If the watch was so slow that the store has forgotten some, it raises
-/// NotRetainedError once and continues after them.
+/// Every commit arrives once, in order and complete. If the watch falls behind the retained commits, it
+/// raises NotRetainedError once and continues after the gap.
 #[pyclass(frozen, module = "pentad", name = "Watch")]
 pub(crate) struct Watch {
     /// Locked only by threads that are not attached to the interpreter.
@@ -33,7 +33,8 @@ impl Watch {
     pub(crate) fn begin(handle: &Arc<Handle>, request: WatchRequest) -> PyResult<Self> {
         let keyspace = handle.keyspace()?;
         if request.from.is_some() && !matches!(handle.place()?, Place::Cluster(_)) {
-            // A single copy refuses a first commit that is gone. A cluster reports it as the first event.
+            // A store without replicas rejects a first commit that is no longer retained. A cluster reports
+            // the gap as the first event.
             wait(keyspace.watch(WatchRequest { skip_lost: false, ..request.clone() }))?;
         }
         let events = OfProcess::new(Mutex::new(wait(keyspace.watch(request))?));
@@ -91,7 +92,7 @@ impl Watch {
         self.wait(py, None)
     }
 
-    /// Waits for the next commit, but no longer than `timeout` seconds. None if there was none.
+    /// Waits up to `timeout` seconds for the next commit. Returns None after a timeout.
     #[pyo3(signature = (timeout=0.0))]
     fn poll(&self, py: Python<'_>, timeout: f64) -> PyResult<Option<WatchEvent>> {
         let until = Instant::now().checked_add(seconds_of(timeout)?);
@@ -129,7 +130,7 @@ impl Watch {
 pub(crate) struct WatchEvent {
     /// The number of the commit; for an expiry, of the commit before it.
     sequence: u64,
-    /// When it was committed, or has expired.
+    /// The time of the commit or expiry.
     time: SystemTime,
     /// The changes of watched keys in their order: a tuple of Change.
     changes: Py<PyTuple>,
@@ -167,7 +168,7 @@ pub(crate) struct Change {
     key: Py<PyBytes>,
     /// The new value; None for a delete and an expiry.
     value: Option<Py<PyBytes>>,
-    /// The value before, if the watch was opened with `previous=True` and there was one.
+    /// The previous value, if the watch was opened with `previous=True` and the key existed.
     previous: Option<Py<PyBytes>>,
     /// When the value expires; None if it does not.
     deadline: Option<SystemTime>,

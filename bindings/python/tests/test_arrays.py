@@ -32,9 +32,9 @@ def test_single_numbers_need_no_shape(db: pentad.Store) -> None:
 
 def test_a_value_of_another_length_is_named(db: pentad.Store) -> None:
     db["odd"] = b"123"
-    with pytest.raises(ValueError, match='"odd" has 3 bytes, and this dtype and shape 8'):
+    with pytest.raises(ValueError, match='"odd" has 3 bytes, but this dtype and shape need 8'):
         db.get_array(["odd"], np.float64)
-    with pytest.raises(ValueError, match="1 keys, and the array has the shape"):
+    with pytest.raises(ValueError, match="1 keys, but the array has the shape"):
         db.put_array(["a"], np.zeros(2))
     with pytest.raises(ValueError, match="objects"):
         db.put_array(["a"], np.array([object()]))

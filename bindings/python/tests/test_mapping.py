@@ -92,7 +92,7 @@ def test_ranges_by_slice_method_and_prefix(db: pentad.Store) -> None:
     assert list(reversed(db.prefix("b").keys())) == [b"b2", b"b1", b"b0"]
     assert len(db.prefix("b")) == 3
     assert len(db[:]) == 9
-    with pytest.raises(ValueError, match="no step"):
+    with pytest.raises(ValueError, match="cannot have a step"):
         db["a":"b":2]  # type: ignore[index]
 
 
@@ -134,7 +134,7 @@ def test_any_buffer_is_a_value_and_text_is_not(db: pentad.Store) -> None:
         db["a"] = "text"  # type: ignore[assignment]
     with pytest.raises(TypeError, match="not int"):
         db["a"] = 7  # type: ignore[assignment]
-    with pytest.raises(TypeError, match="a key is str or bytes, not int"):
+    with pytest.raises(TypeError, match="a key must be str or bytes, not int"):
         db[7]  # type: ignore[call-overload]
     assert 7 not in db
 

@@ -29,11 +29,11 @@ class LimitError(Error):
 
 
 class ConditionError(Error):
-    """A condition of a batch does not hold. Nothing was written. Read what is there, and decide anew."""
+    """A condition of a batch does not hold. Nothing was written. Read the current values and try again."""
 
 
 class ConflictError(Error):
-    """Another commit has changed what a transaction read. Nothing was written. Run the transaction again."""
+    """Another commit changed data that a transaction read. Nothing was written. Run the transaction again."""
 
 
 class NotRetainedError(Error, LookupError):
@@ -65,7 +65,7 @@ class ForkedError(Error):
 
 
 class StorageError(Error, OSError):
-    """A read or write of a file failed, for a reason that may pass. Nothing became visible."""
+    """A read or write of a file failed, possibly only temporarily. Nothing became visible."""
 
 
 class DiskFullError(StorageError):
@@ -93,7 +93,7 @@ class TimedOutError(Error, TimeoutError):
 
 
 class OutcomeUnknownError(Error, ConnectionError):
-    """The connection to the cluster broke during a write. Whether the write took place is not known: look."""
+    """The connection to the cluster broke during a write. Its outcome is unknown: read the key to find out."""
 
 
 class AccessError(Error, PermissionError):
@@ -105,4 +105,4 @@ class MismatchError(Error):
 
 
 class UnsupportedError(Error, NotImplementedError):
-    """The place, the version of its nodes, or this build of the package cannot do this."""
+    """The backend, the version of its nodes, or this build of the package does not support the operation."""

@@ -1,6 +1,6 @@
 """The views that ``keys()``, ``values()`` and ``items()`` return.
 
-They work as with every mapping, but each iteration shows one moment of the store and reads many rows at a time.
+They work like those of any mapping, but each iteration sees one snapshot of the store and reads many rows at a time.
 """
 
 from __future__ import annotations
