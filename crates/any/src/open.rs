@@ -105,8 +105,9 @@ fn not_built_in(address: &Address) -> crate::Error {
         "az" => needs("a bucket", "azure"),
         "file" | "memory" => needs("a bucket", "object"),
         _ => {
-            let text =
-                format!("{scheme}:// is no place of a store; use a path, pentad://, s3://, gs:// or az://");
+            let text = format!(
+                "{scheme}:// is not a supported scheme; use a path, pentad://, s3://, gs:// or az://"
+            );
             crate::Error::new(crate::ErrorKind::InvalidInput, text)
         }
     }

@@ -230,7 +230,10 @@ impl Store {
     /// The namespace `name`, of 1 to 255 bytes. Creates it if it does not exist.
     pub fn namespace(&self, name: &str) -> Result<Database> {
         let refused = || {
-            Error::new(ErrorKind::InvalidInput, "the name of a namespace has 1 to 255 bytes, and \"\" has 0")
+            Error::new(
+                ErrorKind::InvalidInput,
+                "the name of a namespace must have 1 to 255 bytes, but \"\" has 0",
+            )
         };
         wait(self.keyspace().namespace(name, true))?
             .filter(|_| !name.is_empty())

@@ -46,7 +46,7 @@ use crate::escape::{needless_escape, unescape};
 use crate::output::warn;
 use crate::typed;
 
-/// A key-value store in a directory, from the shell.
+/// A key-value store in a directory, a cluster or a bucket.
 #[derive(Debug, Parser)]
 #[command(name = "pentad", version = env!("PENTAD_VERSION"))]
 #[command(after_help = help::GENERAL, subcommand_required = true)]
@@ -68,7 +68,7 @@ pub(crate) struct Global {
     /// A cluster instead of a directory: the addresses of some nodes, HOST:PORT,HOST:PORT
     #[arg(long, value_name = "ADDRS", global = true, value_delimiter = ',', conflicts_with = "store")]
     endpoints: Vec<String>,
-    /// Work on this namespace [default: the keyspace of the store itself]
+    /// Work on this namespace [default: the main keyspace]
     #[arg(long, value_name = "NAME", global = true)]
     namespace: Option<String>,
     /// How long to wait while another process has the store open, as in 30s or 5m; 0 does not wait
@@ -132,7 +132,7 @@ pub(crate) enum Verb {
     /// Show the changes of each commit: keys, values and deletes
     #[command(after_help = help::WATCH)]
     Watch(WatchArgs),
-    /// Give up old commits, so that `compact` can free their space
+    /// Discard old commits, so that `compact` can free their space
     #[command(after_help = help::PRUNE)]
     Prune(PruneArgs),
     /// Show sizes and counts
@@ -141,7 +141,7 @@ pub(crate) enum Verb {
     /// Read everything and check every checksum
     #[command(after_help = help::VERIFY)]
     Verify,
-    /// Copy the sound part of a damaged store into a new one
+    /// Copy the intact data of a damaged store into a new store
     #[command(after_help = help::REPAIR)]
     Repair(RepairArgs),
     /// Rewrite the store without overwritten and deleted entries
@@ -170,10 +170,10 @@ pub(crate) enum Verb {
     Config(ConfigArgs),
     /// Print shell completions
     Completions(CompletionsArgs),
-    /// Make the certificates of a cluster
+    /// Create the certificates of a cluster
     #[command(after_help = CERTS_AFTER_HELP)]
     Certs(CertsArgs),
-    /// Make, list and revoke the tokens of clients
+    /// Create, list and revoke client tokens
     #[command(after_help = TOKEN_AFTER_HELP)]
     Token(TokenArgs),
     /// Measure a disk or a cluster with the workloads of YCSB
@@ -184,15 +184,15 @@ pub(crate) enum Verb {
 /// How verbs that read open the store.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct Reading {
-    /// Read the sound part of a damaged store; values may be older than the acknowledged ones
+    /// Read the intact data of a damaged store; values may be older than the acknowledged ones
     #[arg(long)]
     pub(crate) damaged: bool,
-    /// With --endpoints: linearizable, lease or eventual, which needs no majority and may be old [default: linearizable]
+    /// With --endpoints: linearizable, lease, or eventual (needs no majority, may be stale) [default: linearizable]
     #[arg(long, value_enum, value_name = "LEVEL", hide_possible_values = true)]
     pub(crate) consistency: Option<Certainty>,
 }
 
-/// Of which commit verbs that read show the store.
+/// The commit at which a reading verb shows the store.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct AsOf {
     /// Read the store as of this commit, which must be in `log`
@@ -235,7 +235,7 @@ pub(crate) struct WatchArgs {
 #[derive(Args, Debug, Default)]
 #[group(required = true, multiple = false)]
 pub(crate) struct PruneArgs {
-    /// Give up the commits before this one
+    /// Discard the commits before this one
     #[arg(long, value_name = "SEQ")]
     pub(crate) before: Option<u64>,
     /// Keep the newest N commits
@@ -266,7 +266,7 @@ pub(crate) struct RepairArgs {
 /// Arguments of `compact`.
 #[derive(Args, Debug)]
 pub(crate) struct CompactArgs {
-    /// Give up the retained commits first, to free their space too
+    /// Discard the retained commits first, to free their space too
     #[arg(long)]
     pub(crate) prune: bool,
 }
@@ -303,14 +303,14 @@ impl Global {
             // The rest of a URL can hold a secret.
             let scheme = store.to_string_lossy().split(':').next().unwrap_or_default().to_owned();
             return Err(Failure::Usage(format!(
-                "this is about the files of a store, so --store must name a directory, not a {scheme}:// URL; \
-                 `pentad copy` copies a store from and to a URL"
+                "this command works on the files of a store, so --store must name a directory, not a \
+                 {scheme}:// URL; `pentad copy` copies a store from and to a URL"
             )));
         }
         self.check_no_endpoints()?;
         self.store.as_deref().ok_or_else(|| {
-            let text =
-                "which store? name its directory with --store DIR, or a cluster with --endpoints HOST:PORT,…";
+            let text = "no store was given; name a directory with --store DIR, or a cluster with --endpoints \
+                 HOST:PORT,…";
             Failure::Usage(text.to_owned())
         })
     }
@@ -355,12 +355,12 @@ impl Global {
         }
         let shown = || argument.to_string_lossy();
         let key = unescape(bytes).map_err(|problem| {
-            Failure::Usage(format!("{what} {:?}: {problem}; --raw takes it as it is", shown()))
+            Failure::Usage(format!("{what} {:?}: {problem}; --raw turns escapes off", shown()))
         })?;
         if let Some(escape) = needless_escape(bytes) {
             // Nobody is shown such an escape, so it can be part of a path.
             warn(&format!(
-                "{escape} in {what} {} was read as one character; --raw takes it as it is",
+                "{escape} in {what} {} was read as one character; --raw turns escapes off",
                 shown()
             ));
         }
@@ -372,11 +372,11 @@ impl Global {
         argument.map(|argument| self.bytes(what, argument).map(Bytes::from)).transpose()
     }
 
-    /// The bytes that a value stands for, with a note on standard error where more than one reading makes sense.
+    /// Decodes a value argument, with a note on standard error if it is ambiguous.
     ///
     /// # Errors
     ///
-    /// [`Failure::Usage`] when it is said to be `escaped` and a backslash in it begins no escape.
+    /// [`Failure::Usage`] when `escaped` is set and a backslash in the value begins no escape.
     pub(crate) fn value(&self, what: &str, argument: &OsStr, escaped: bool) -> Result<Vec<u8>> {
         let bytes = argument.as_encoded_bytes();
         if self.raw {

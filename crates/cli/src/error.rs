@@ -161,7 +161,9 @@ fn hint(error: &Error) -> &'static str {
         Some(ErrorKind::Damaged) if !error.to_string().contains("`pentad repair`") => {
             "; `pentad verify` lists what is damaged, `pentad repair` copies the rest into a new store"
         }
-        Some(ErrorKind::Poisoned) => "; run the command again: opening finds out what reached the disk",
+        Some(ErrorKind::Poisoned) => {
+            "; run the command again: recovery determines which writes reached the disk"
+        }
         Some(ErrorKind::DiskFull) => "; free some space and run the command again",
         _ => error.cause().map_or("", remote_hint),
     }
@@ -171,9 +173,9 @@ fn hint(error: &Error) -> &'static str {
 fn remote_hint(failure: &pentad_client::Failure) -> &'static str {
     match failure.kind() {
         _ if failure.required_action.is_some() => "",
-        _ if failure.outcome_unknown => "; look at what is there before you repeat it",
+        _ if failure.outcome_unknown => "; check the current state before you repeat the command",
         FailureKind::Unavailable | FailureKind::TimedOut => {
-            "; are the nodes running, a majority of them, and can they be reached from here?"
+            "; check that a majority of the nodes is running and reachable from here"
         }
         FailureKind::Overloaded => "; wait a moment and run the command again",
         _ => "",

@@ -26,7 +26,7 @@ pub(crate) fn watch() -> Result<()> {
         // The order matters: the first signal sets the flag, and the second one finds it set.
         flag::register_conditional_shutdown(signal, 130, Arc::clone(&REQUESTED))
             .and_then(|_| flag::register(signal, Arc::clone(&REQUESTED)))
-            .map_err(|error| Failure::Usage(format!("cannot watch for Ctrl-C: {error}")))?;
+            .map_err(|error| Failure::Usage(format!("cannot install the Ctrl-C handler: {error}")))?;
     }
     Ok(())
 }

@@ -215,14 +215,14 @@ impl<'a> Loader<'a> {
         let counted_open = counted(open, "entry", "entries");
         match &self.durable.through {
             None if open == 0 => "nothing was imported".to_owned(),
-            None => format!("no entry is known to be durable; the first {counted_open} may be in"),
+            None => format!("no entry is known to be durable; the first {counted_open} may be stored"),
             Some(position) => {
                 let entries = counted(self.durable.entries, "entry is", "entries are");
                 let rest = match open {
-                    0 => "nothing after that is".to_owned(),
-                    _ => format!("{counted_open} after that may be in"),
+                    0 => "nothing after that was imported".to_owned(),
+                    _ => format!("{counted_open} after that may be stored"),
                 };
-                format!("{entries} in and durable, through {position}; {rest}")
+                format!("{entries} imported and durable, through {position}; {rest}")
             }
         }
     }

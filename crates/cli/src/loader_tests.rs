@@ -31,9 +31,12 @@ fn said(commits: u64, is_outcome_unknown: bool) -> String {
 fn f19_entries_whose_commit_has_no_known_outcome_are_said_to_be_in_doubt() {
     assert_eq!(
         said(2, true),
-        "20 entries are in and durable, through line 20; 10 entries after that may be in"
+        "20 entries are imported and durable, through line 20; 10 entries after that may be stored"
     );
-    assert_eq!(said(2, false), "20 entries are in and durable, through line 20; nothing after that is");
-    assert_eq!(said(0, true), "no entry is known to be durable; the first 10 entries may be in");
+    assert_eq!(
+        said(2, false),
+        "20 entries are imported and durable, through line 20; nothing after that was imported"
+    );
+    assert_eq!(said(0, true), "no entry is known to be durable; the first 10 entries may be stored");
     assert_eq!(said(0, false), "nothing was imported");
 }

@@ -39,8 +39,9 @@ pub(crate) fn check_writable(path: &Path) -> Result<()> {
     let node = if is_node(path)? { Some(path.to_owned()) } else { node_around(path)? };
     let Some(node) = node else { return Ok(()) };
     Err(Failure::Refused(format!(
-        "{} belongs to the node in {}: a change of this replica alone would make it differ from the others; start the \
-         node and write to the cluster with --endpoints HOST:PORT (reading works here while the node is stopped)",
+        "{} belongs to the node in {}: changing only this replica would make it differ from the others; \
+         start the node and write to the cluster with --endpoints HOST:PORT (reading works here while the \
+         node is stopped)",
         path.display(),
         node.display()
     )))
@@ -52,7 +53,7 @@ fn is_node(path: &Path) -> Result<bool> {
         Err(error) => match error.kind() {
             // Opening the store explains these.
             ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied => Ok(false),
-            _ => Err(Failure::Io { doing: format!("cannot look into {}", path.display()), error }),
+            _ => Err(Failure::Io { doing: format!("cannot list {}", path.display()), error }),
         },
     };
     Ok(is(IDENTITY, fs::Metadata::is_file)? && is(GROUP, fs::Metadata::is_dir)?)

@@ -17,7 +17,7 @@ pub(crate) fn real_path(path: &Path) -> Result<PathBuf> {
             Err(error) => return Err(Failure::io("find", path, error)),
         }
         let (Some(parent), Some(name)) = (existing.parent(), existing.file_name()) else {
-            return Err(Failure::Usage(format!("{} leads nowhere", path.display())));
+            return Err(Failure::Usage(format!("{} cannot be resolved", path.display())));
         };
         missing.push(name);
         existing = parent;

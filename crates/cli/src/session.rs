@@ -143,7 +143,7 @@ impl<'a> Session<'a> {
                 // The verb has waited for its commits. A failure here would make a script repeat them.
                 if let Err(error) = keyspace.close() {
                     warn(&format!(
-                        "the store did not close cleanly, but keeps all acknowledged commits: {error}"
+                        "the store did not close cleanly, but it keeps all acknowledged commits: {error}"
                     ));
                 }
                 result
@@ -183,10 +183,10 @@ fn warn_of_damage(path: &Path, skipped: &[Skipped]) {
     let Some(first) = missing.next() else { return };
     let places = missing.count() as u64 + 1;
     warn(&format!(
-        "{} is damaged and {} skipped, the first at {} offset {} ({}); values may be older than what was \
-         acknowledged, and deleted keys may be back",
+        "{} is damaged and {} skipped, the first at {} offset {} ({}); values may be older than the \
+         acknowledged ones, and deleted keys may be back",
         path.display(),
-        human::counted(places, "place is", "places are"),
+        human::counted(places, "region is", "regions are"),
         first.file.display(),
         first.offset,
         first.what,
@@ -205,7 +205,7 @@ fn run<T>(store: &Store, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let unwritten = store.stats().checkpoint_failure.filter(|failure| Some(failure) != unread.as_ref());
     if let (Ok(()), Some(failure)) = (&closed, unwritten) {
         warn(&format!(
-            "the store is sound, but the next open takes longer, for want of a checkpoint: {failure}"
+            "the store is intact, but the next open will be slower because the checkpoint failed: {failure}"
         ));
     }
     match (result, closed) {

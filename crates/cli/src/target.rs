@@ -37,7 +37,7 @@ impl Target {
                 return refused("it is a directory; use --format dir for one");
             }
             Ok(metadata) if metadata.is_file() && !force => {
-                return refused("it is there already; name another file, or --force to replace it");
+                return refused("it already exists; name another file, or --force to replace it");
             }
             Ok(metadata) if !metadata.is_file() => {
                 let file = File::options()
@@ -48,7 +48,7 @@ impl Target {
             }
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(Failure::io("look at", path, error)),
+            Err(error) => return Err(Failure::io("inspect", path, error)),
         }
         let Some(name) = path.file_name() else {
             return refused("it does not name a file");
@@ -88,9 +88,9 @@ impl Target {
         match (&self.partial, &self.name) {
             (Some(_), Some(name)) => format!("{} was not written", name.display()),
             (_, Some(name)) => {
-                format!("what was written to {} breaks off after {entries} entries", name.display())
+                format!("the output in {} is truncated after {entries} entries", name.display())
             }
-            (_, None) => format!("the output breaks off after {entries} entries"),
+            (_, None) => format!("the output is truncated after {entries} entries"),
         }
     }
 }

@@ -27,7 +27,8 @@ pub(crate) fn read(what: &str, text: &[u8]) -> Typed {
     if !is_json(text) {
         let first = first_escape(text);
         let note = format!(
-            "{what} was read as escaped text: {first}; --raw stores the backslashes as typed, --escaped keeps this note away"
+            "{what} was read as escaped text: {first}; --raw stores the backslashes as typed, --escaped \
+             suppresses this note"
         );
         return Typed { bytes, note: Some(note) };
     }

@@ -16,7 +16,7 @@ use crate::wire::{
 pub(crate) async fn write(keyspace: &dyn Keyspace, request: WriteRequest) -> Result<ClientResponse> {
     let (mut batch, mut commands) = (Batch::new(), vec![request.command.unwrap_or_default()]);
     while let Some(command) = commands.pop() {
-        let unknown = || Error::new(ErrorKind::InvalidInput, "the write has an operation of no known kind");
+        let unknown = || Error::new(ErrorKind::InvalidInput, "the write has an unknown operation");
         match command.operation.ok_or_else(unknown)? {
             Operation::Insert(put) => {
                 let time_to_live = (put.ttl_secs > 0).then(|| Duration::from_secs(put.ttl_secs).into());

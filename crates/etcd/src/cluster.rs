@@ -43,7 +43,8 @@ impl Maintenance for Session {
     /// A file of etcd could not hold what a node has.
     async fn snapshot(&self, _: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         Err(Status::unimplemented(
-            "there are no snapshots in the format of etcd: `pentad --endpoints … backup DIR` takes a backup of the cluster",
+            "etcd snapshots are not supported: `pentad --endpoints … backup DIR` takes a backup of the \
+             cluster",
         ))
     }
 

@@ -30,7 +30,7 @@ pub(crate) async fn keep(gateway: Gateway) {
             continue;
         };
         if let Err(failure) = round(&guest).await {
-            tracing::debug!(%failure, "the keys of ended leases could not be deleted; this is tried again");
+            tracing::debug!(%failure, "cannot delete the keys of expired leases; retrying");
         }
         let expiry = async {
             while let Some(Ok(event)) = watching.next().await {

@@ -94,7 +94,7 @@ impl Session {
 }
 
 fn unfit() -> Status {
-    Status::internal("etcdserver: the transaction gave an answer of another kind")
+    Status::internal("etcdserver: the transaction returned an unexpected kind of response")
 }
 
 async fn answer(

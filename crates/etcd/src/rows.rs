@@ -45,7 +45,7 @@ pub(crate) async fn rows(view: &dyn View, scan: Scan) -> Result<Vec<KeyValue>, S
         let Some(info) = view.info(Lookup::Key(&key)).await.map_err(fault::of)? else { continue };
         bytes += key.len() + value.len();
         if bytes > pentad_client::VALUE_BYTES_MAX {
-            return Err(Status::resource_exhausted("etcdserver: the answer is too large; ask with a limit"));
+            return Err(Status::resource_exhausted("etcdserver: the response is too large; set a limit"));
         }
         rows.push(complete(key, value, info, notes.as_deref()).await?);
     }

@@ -26,7 +26,7 @@ impl Session {
         let token = request.metadata().get(TOKEN).and_then(|token| token.to_str().ok());
         let admitted = self.gateway.admit(token).await;
         admitted.map_err(|failure| {
-            tracing::debug!(%failure, "a client of etcd was not admitted");
+            tracing::debug!(%failure, "an etcd client failed to authenticate");
             match token {
                 Some(_) => Status::unauthenticated("etcdserver: invalid auth token"),
                 None => Status::invalid_argument("etcdserver: user name is empty"),

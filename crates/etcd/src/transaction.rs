@@ -194,7 +194,7 @@ impl<'a> Branches<'a> {
                     Answer::ResponseDeleteRange(self.delete(delete).await?)
                 }
                 Some(Op::RequestTxn(inner)) => Answer::ResponseTxn(Box::pin(self.run(inner, path)).await?),
-                None => return Err(Status::invalid_argument("etcdserver: an operation of no known kind")),
+                None => return Err(Status::invalid_argument("etcdserver: unknown operation")),
             };
             responses.push(ResponseOp { response: Some(answer) });
         }

@@ -63,7 +63,7 @@ pub async fn carry(
     let staged = on_thread("pentad-copy", move |caller| {
         for piece in Blocking(pieces) {
             if caller.is_gone() {
-                return Err(Error::new(ErrorKind::Other, "the caller has dropped the copy"));
+                return Err(Error::new(ErrorKind::Other, "the caller cancelled the copy"));
             }
             upload.write(&piece?)?;
         }
@@ -82,7 +82,7 @@ async fn put(
     if source.store_id() == target.store_id() && source.name() == target.name() {
         return Err(Error::new(
             ErrorKind::InvalidInput,
-            "that is the store that it is in; nothing was written",
+            "the source and the target are the same store; nothing was written",
         ));
     }
     let view = source.view(At::NOW).await?;

@@ -93,7 +93,7 @@ impl PageToken {
     pub fn decode(bytes: &[u8], listing: &[u8], range: &KeyRange) -> Result<Self> {
         let token =
             Self::parse(bytes).filter(|token| token.encode(listing) == bytes && range.holds(&token.key));
-        let text = "the page token was not made for these bounds and this direction; begin the listing anew";
+        let text = "the page token does not match these bounds and this direction; restart the listing";
         token.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
     }
 

@@ -125,7 +125,7 @@ impl Transaction {
         drop((view, turn));
         if attempt >= ATTEMPTS_MAX {
             let text =
-                format!("other commits changed the same keys {attempt} times meanwhile; nothing was written");
+                format!("the transaction conflicted with other commits {attempt} times; nothing was written");
             return Err(Error::new(ErrorKind::Conflict, text));
         }
         ranges.extend(keys.into_keys().map(KeyRange::only).chain(targets));
@@ -353,7 +353,7 @@ impl Transaction {
 
     fn settle(&mut self, outcome: Result<Outcome>) -> Result<Outcome> {
         self.turn = None;
-        let text = "another commit has changed what the transaction read; nothing was written, run it again";
+        let text = "another commit changed data that the transaction read; nothing was written, run it again";
         Some(outcome?).filter(|outcome| outcome.applied).ok_or_else(|| Error::new(ErrorKind::Conflict, text))
     }
 }

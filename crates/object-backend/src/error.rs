@@ -71,7 +71,8 @@ impl Error {
         let kind = match error.kind() {
             slatedb::ErrorKind::Closed(CloseReason::Fenced) => {
                 let text = format!(
-                    "{doing}: another writer has opened the store since; this one writes no more. Open it again to take over"
+                    "{doing}: another writer has opened the store, so this handle can no longer write. \
+                     Open it again to take over"
                 );
                 return Self::new(ErrorKind::Fenced, text);
             }

@@ -68,7 +68,7 @@ impl Bucket {
         }
         let newest = view.state.sequence;
         if sequence > newest {
-            let text = format!("commit {sequence} is not there yet; the newest one is {newest}");
+            let text = format!("commit {sequence} does not exist yet; the newest one is {newest}");
             return Err(Error::new(ErrorKind::NotRetained, text));
         }
         if sequence < newest {

@@ -43,19 +43,18 @@ impl Location {
     /// The place below `prefix` of an object store.
     pub(crate) fn on(objects: Arc<dyn ObjectStore>, prefix: &str) -> Result<Self> {
         let name = format!("{prefix:?} of {objects}").into();
-        let prefix =
-            Path::parse(prefix).map_err(|error| invalid(&format!("{prefix:?} is no prefix: {error}")))?;
+        let prefix = Path::parse(prefix)
+            .map_err(|error| invalid(&format!("{prefix:?} is not a valid prefix: {error}")))?;
         Ok(Self { objects, prefix, name, replaces_conditionally: true })
     }
 
     /// The place that a URL names. Creates a missing directory if `create` is set.
     #[cfg_attr(not(feature = "cloud"), expect(unused_variables, reason = "only buckets have options"))]
     pub(crate) fn of_url(text: &str, options: &ObjectOptions, create: bool) -> Result<Self> {
-        let known =
-            "write s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY";
+        let known = "use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY";
         // The text is not repeated before it is known to hold no secret.
-        let url =
-            Url::parse(text).map_err(|error| invalid(&format!("the place is no URL ({error}); {known}")))?;
+        let url = Url::parse(text)
+            .map_err(|error| invalid(&format!("the location is not a URL ({error}); {known}")))?;
         check_no_secret(&url)?;
         let location = match url.scheme() {
             "memory" => Self {
@@ -74,7 +73,7 @@ impl Location {
             scheme => {
                 let why = match FEATURES.iter().find(|(known, _)| *known == scheme) {
                     Some((_, feature)) => format!("this program was built without the feature `{feature}`"),
-                    None => format!("{scheme}: is not known here; {known}"),
+                    None => format!("{scheme}: is not a supported scheme; {known}"),
                 };
                 return Err(invalid(&format!("cannot open {text}: {why}")));
             }
@@ -84,9 +83,7 @@ impl Location {
 
     fn of_directory(text: &str, url: &Url, create: bool) -> Result<Self> {
         let directory = url.to_file_path().map_err(|()| {
-            invalid(&format!(
-                "{text:?} names no directory of this machine; write file:/// and the whole path"
-            ))
+            invalid(&format!("{text:?} is not a local directory; use file:/// and an absolute path"))
         })?;
         let failed = |doing: &str, error: &dyn std::fmt::Display| {
             Error::new(ErrorKind::Unavailable, format!("cannot {doing} {}: {error}", directory.display()))

@@ -110,7 +110,7 @@ impl Rounds {
         {
             return answer;
         }
-        let error = Error::new(ErrorKind::Other, "the node ends").with_unknown_outcome(true);
+        let error = Error::new(ErrorKind::Other, "the node is shutting down").with_unknown_outcome(true);
         vec![Reply::Error(text_of(&error)); replies]
     }
 
@@ -201,7 +201,7 @@ async fn run(keys: &mut Transaction, job: &Job, reply_bytes: &mut u64) -> Result
             break;
         }
         if bytes > BLOCK_BYTES_MAX {
-            let text = format!("a block of MULTI reads and writes more than {BLOCK_BYTES_MAX} bytes");
+            let text = format!("a MULTI block reads and writes more than {BLOCK_BYTES_MAX} bytes");
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
         // The commit depends on the plain reads of a block too.

@@ -39,7 +39,7 @@ impl Block {
     fn add(&mut self, asked: Asked) -> Reply {
         if asked.command.needs == Needs::Whole {
             self.is_broken = true;
-            return Reply::error(format!("'{}' cannot be used in a block of MULTI", asked.command.name));
+            return Reply::error(format!("'{}' cannot be used in a MULTI block", asked.command.name));
         }
         self.commands.push(asked);
         Reply::Simple("QUEUED".into())
@@ -110,7 +110,7 @@ impl Session {
                 let mut sent = self.answer(group, &mut sink).await;
                 if let Some(text) = fault {
                     if text == HTTP_REFUSAL {
-                        self.gateway.report_wrong_protocol("an HTTP request came to the port of Redis");
+                        self.gateway.report_wrong_protocol("the Redis port received an HTTP request");
                     }
                     self.has_ended = true;
                     sent = sent.and(sink.add(&Reply::error(text)).await);

@@ -29,7 +29,7 @@ pub(crate) struct RestoreArgs {
     /// Which backup [default: the newest]
     #[arg(long, value_name = "N")]
     pub(crate) number: Option<u64>,
-    /// Restore a backup although it is damaged
+    /// Restore a backup even if it is damaged
     #[arg(long)]
     pub(crate) damaged: bool,
     /// Create the first node of a new cluster instead of a store

@@ -17,7 +17,7 @@ Workloads of YCSB:
 namespace, and their commits push older ones out of the batch log. Both are removed at the end,
 also after Ctrl-C.
 
-With --rate, a latency counts from the moment at which the operation was due.
+With --rate, latency is measured from the time at which the operation was scheduled.
 
 Examples:
   pentad --store /srv/scratch bench
@@ -35,22 +35,22 @@ pub(crate) struct BenchArgs {
     /// The length of a value
     #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = value_parser!(u32).range(..=1 << 20))]
     pub(crate) value_bytes: u32,
-    /// The form of the keys
+    /// The shape of the keys
     #[arg(long, value_enum, value_name = "SHAPE", default_value_t = KeyShape::Random16)]
     pub(crate) keys: KeyShape,
     /// The duration of each workload
     #[arg(long, value_name = "TIME", value_parser = entries::time, default_value = "3s")]
     pub(crate) time: Duration,
-    /// The number of clients; each has one operation under way
+    /// The number of clients; each has one operation in flight
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = value_parser!(u32).range(1..=1_024))]
     pub(crate) clients: u32,
-    /// Operations per second, of all clients together [default: as many as possible]
+    /// Total operations per second [default: as many as possible]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     pub(crate) rate: Option<u32>,
     /// The share of reads or scans [default: as in the workload]
     #[arg(long, value_name = "PERCENT", value_parser = value_parser!(u8).range(..=100))]
     pub(crate) reads: Option<u8>,
-    /// The choice of rows: zipfian, latest or uniform [default: as in the workload]
+    /// The key distribution: zipfian, latest or uniform [default: as in the workload]
     #[arg(long, value_name = "NAME", value_parser = distribution)]
     pub(crate) distribution: Option<Distribution>,
     /// In a directory: do not wait for the disk after each write
@@ -68,13 +68,13 @@ pub(crate) enum KeyShape {
     Random16,
     /// `user:` and twelve digits, ascending
     User,
-    /// Long paths that begin alike
+    /// Long paths with common prefixes
     Path,
 }
 
 fn workload(text: &str) -> Result<Workload, &'static str> {
     let is_named = |workload: &Workload| format!("{workload:?}").eq_ignore_ascii_case(text);
-    Workload::ALL.into_iter().find(is_named).ok_or("write a letter from a to f")
+    Workload::ALL.into_iter().find(is_named).ok_or("expected a letter from a to f")
 }
 
 fn distribution(text: &str) -> Result<Distribution, &'static str> {
@@ -82,6 +82,6 @@ fn distribution(text: &str) -> Result<Distribution, &'static str> {
         "zipfian" => Ok(Distribution::Zipfian),
         "latest" => Ok(Distribution::Latest),
         "uniform" => Ok(Distribution::Uniform),
-        _ => Err("write zipfian, latest or uniform"),
+        _ => Err("expected zipfian, latest or uniform"),
     }
 }

@@ -14,17 +14,17 @@ pub(super) const COPY_AFTER_HELP: &str = "\
 FROM and TO are a directory, pentad://HOST:PORT,HOST:PORT or s3://BUCKET/PREFIX. A missing directory or prefix is created.
   pentad copy orders pentad://10.0.0.1:7420,10.0.0.2:7420
 
-Copies the store as of one commit, so stop its writers first: keys, values, deadlines, entries under a hash alone, and all
-namespaces. --namespace copies one. Sequences, history, the order of age and tokens are not copied. The source stays as it is.
-At the end the entries of the target are counted; if the count is wrong, the exit code is 3.
+Copies the store as of one commit, so stop its writers first: keys, values, deadlines, entries stored by hash only, and
+all namespaces. --namespace copies one. Sequences, history, the write order and tokens are not copied. The source is not
+changed. At the end the command counts the entries of the target; if the count is wrong, the exit code is 3.
 
-After a failure or Ctrl-C the target has a part of the entries. Repeat the command with --force. That deletes nothing, so begin
-with an empty target if keys were deleted from the source since.
+After a failure or Ctrl-C the target is incomplete. Repeat the command with --force. That deletes nothing, so begin with
+an empty target if keys were deleted from the source since.
 
 --certs and the token apply to both clusters. A cluster with --from-certs or --to-certs gets only its own token.
 
-With --json, one object: {\"copied\", \"prehashed\" (of these, under a hash alone), \"bytes\", \"namespaces\", \"sequence\" (of the
-source), \"target_entries\", \"seconds\"}.";
+With --json, one object: {\"copied\", \"prehashed\" (those stored by hash only), \"bytes\", \"namespaces\", \"sequence\"
+(of the source), \"target_entries\", \"seconds\"}.";
 
 /// Arguments of `copy`.
 #[derive(Args, Debug)]
@@ -36,16 +36,16 @@ pub(crate) struct CopyArgs {
     /// Add to a target that has entries, and replace those with the same keys
     #[arg(long)]
     pub(crate) force: bool,
-    /// As --certs, for the source alone
+    /// Like --certs, for the source only
     #[arg(long, value_name = "DIR")]
     from_certs: Option<PathBuf>,
-    /// As --token-file, for the source alone
+    /// Like --token-file, for the source only
     #[arg(long, value_name = "FILE")]
     from_token_file: Option<PathBuf>,
-    /// As --certs, for the target alone
+    /// Like --certs, for the target only
     #[arg(long, value_name = "DIR")]
     to_certs: Option<PathBuf>,
-    /// As --token-file, for the target alone
+    /// Like --token-file, for the target only
     #[arg(long, value_name = "FILE")]
     to_token_file: Option<PathBuf>,
 }

@@ -8,7 +8,7 @@ use clap::Args;
 
 use super::Reading;
 
-/// A time as people write it.
+/// A human-readable duration.
 pub(super) fn time(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|error| format!("{error}; write 90s, 15m, 1h 30m, 7d"))
 }
@@ -47,10 +47,10 @@ pub(crate) struct DelArgs {
     /// All keys with this prefix
     #[arg(long, value_name = "P", conflicts_with_all = ["from", "to"])]
     pub(crate) prefix: Option<OsString>,
-    /// All keys from this one on
+    /// All keys from this one on, inclusive
     #[arg(long, value_name = "K")]
     pub(crate) from: Option<OsString>,
-    /// All keys up to this one (the key itself is included)
+    /// All keys up to and including this one
     #[arg(long, value_name = "K")]
     pub(crate) to: Option<OsString>,
 }

@@ -43,10 +43,10 @@ pub(crate) struct ImportArgs {
     /// Rows: the encoding of the input, such as windows-1252 [default: UTF-8, or UTF-16 if detected]
     #[arg(long, value_name = "NAME", value_parser = decode::named)]
     pub(crate) encoding: Option<&'static encoding_rs::Encoding>,
-    /// Rows: change no byte, and keep marks, carriage returns and empty rows
+    /// Rows: change no byte, and keep byte-order marks, carriage returns and empty rows
     #[arg(long, conflicts_with_all = ["encoding", "separator"])]
     pub(crate) exact: bool,
-    /// tsv, csv: take off the apostrophes that `export --formulas-as-text` has added
+    /// tsv, csv: remove the apostrophes that `export --formulas-as-text` added
     #[arg(long)]
     pub(crate) formulas_as_text: bool,
     /// simd-r-drive: a file with a key on each line, to find the keys of hashes
@@ -71,7 +71,7 @@ pub(crate) struct ExportArgs {
     /// Write into a directory or store that is not empty, or over a file
     #[arg(long)]
     pub(crate) force: bool,
-    /// Skip and name entries with damaged values, and exit with 3
+    /// Skip and list entries with damaged values, and exit with 3
     #[arg(long)]
     pub(crate) skip_damaged: bool,
     /// lines, tsv, csv: write unprintable bytes as \xNN, a backslash as \\
@@ -95,7 +95,7 @@ fn separator(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
         [byte] if byte.is_ascii_punctuation() && *byte != b'"' => Ok(*byte),
-        _ => Err("write one character, as in ';', or the word tab".to_owned()),
+        _ => Err("expected one character, as in ';', or the word tab".to_owned()),
     }
 }
 
@@ -114,9 +114,9 @@ Formats. Without --format, the extension of PATH decides:
          A value that is an object or an array is stored as JSON. \"namespace\" names a namespace, which is created.
   json   .json: an array of such objects, or one object whose members are the keys and values.
   simd-r-drive
-         only with --format: a container of simd-r-drive, of any version. It has the hashes of keys instead of the keys, so
+         only with --format: a container of simd-r-drive, of any version. It stores key hashes instead of keys, so
          `get` and `scan` do not find its entries. --keys FILE names keys, one on each line, with escapes as in `scan`. Their
-         entries get these keys, also if you repeat the import. Every checksum is verified; damaged places are named and
+         entries get these keys, also if you repeat the import. Every checksum is verified; damaged regions are listed and
          skipped, and the import then ends with exit code 3.
 
 Columns. --key and --value choose among the columns of tsv and csv, or the fields of jsonl and json; the others are skipped
@@ -125,11 +125,11 @@ object, those of tsv and csv as strings. The output of pandas' to_csv and to_jso
   pentad --store demo import people.csv --key email --value name
   pentad --store demo import log.tsv --key 3 --value 1
   pentad --store demo import people.csv --key email --row-as-json
-A note on standard error names a row that may be a header, columns that may be swapped, and keys that repeat.
+Notes on standard error point out a possible header row, columns that may be swapped, and repeated keys.
 
-UTF-16, byte-order marks, line ends of Windows and old Macs, semicolons or tabs in csv, `sep=` lines, empty rows and empty
-columns are recognised. An ambiguous file is refused with the line and the option that decides: --encoding for a code page,
---separator for a separator. --exact changes no byte, for exports whose values end in a carriage return.
+UTF-16, byte-order marks, line ends of Windows and old Macs, semicolons or tabs in csv, `sep=` lines, empty rows and
+empty columns are recognised. If a file is ambiguous, the error names the line and the option to use: --encoding for a
+code page, --separator for a separator. --exact changes no byte, for exports whose values end in a carriage return.
   pentad --store demo import prices.csv --encoding windows-1252
   pentad --store demo import copy.tsv --exact
 
@@ -137,7 +137,8 @@ The output of `scan` is tsv with escapes, which --escaped reads:
   pentad --store demo scan > rows.tsv
   pentad --store copy import rows.tsv --escaped
 
-A URL as PATH is a cluster or a store on object storage. Its own keyspace is copied as of one commit; `pentad copy` takes all:
+A URL as PATH is a cluster or a store on object storage. Its main keyspace is copied as of one commit; `pentad copy`
+also copies the namespaces:
   pentad --store demo import s3://bucket/demo
 
 An existing key gets the new value. Keys that the input does not contain do not change.
@@ -157,14 +158,15 @@ Exports the keyspace of the store, or with --namespace NAME that namespace. A no
   pentad --store demo export rescued.jsonl --all-namespaces
   pentad --store copy import rescued.jsonl
 
-The formats are those of import, and import reads them back. If it needs an option for that, or if deadlines or entries without
-keys are lost, a note says so. Without --format, the extension of PATH decides; a path without one becomes a directory. PATH -
-writes to standard output.
+The formats are those of import, and import reads them back. A note says if the import needs an option for that, or if
+deadlines or entries without keys are lost. Without --format, the extension of PATH decides; a path without one becomes
+a directory. PATH - writes to standard output.
 
-A spreadsheet runs a cell of tsv or csv that begins with =, +, - or @ as a formula, unless it is a number. The export warns of
-such cells. --formulas-as-text puts an apostrophe before them, and the same option of import takes it off.
+A spreadsheet runs a cell of tsv or csv that begins with =, +, - or @ as a formula, unless it is a number. The export
+warns of such cells. --formulas-as-text puts an apostrophe before them, and the same option of import removes it.
 
-A URL as PATH is a cluster or a store on object storage. It gets the entries with their deadlines, as by `pentad copy`:
+A URL as PATH is a cluster or a store on object storage. It receives the entries with their deadlines, as with `pentad
+copy`:
   pentad --store demo export s3://bucket/demo
 
 If a format cannot hold an entry, the export stops and names the key:

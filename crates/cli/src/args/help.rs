@@ -6,8 +6,8 @@ command line are read the same way. Values are stored as typed; `pentad put --he
 turns \\xNN and \\\\ off everywhere.
 
 --store pentad://HOST:PORT,HOST:PORT is a cluster, the same as --endpoints HOST:PORT,HOST:PORT.
---store s3://BUCKET/PREFIX (also gs://, az://) is a store on object storage, in a build with the feature s3, gcs or azure.
-Credentials come from the environment. A verb that writes shuts out any other program that writes to this store.
+--store s3://BUCKET/PREFIX (also gs://, az://) is a store on object storage, in a build with the feature s3, gcs or
+azure. Credentials come from the environment. A verb that writes fences off any other writer of this store.
 
 Exit codes:
   0    success (also when the reader of a pipe closes it)
@@ -36,14 +36,14 @@ With --json, one object for each commit: {\"sequence\", \"time\" (RFC 3339), \"t
 key did not exist. \"key_base64\", \"value_base64\" and \"previous_base64\" replace fields that are not UTF-8.";
 
 pub(super) const STATS: &str = "\
-With --json, one object: {\"keys\", \"sequence\", \"oldest_batch\" (null if no commit is retained),
-\"oldest_readable\" (the oldest commit that --at can read; null if there is no commit), \"tail\", \"disk_bytes\", \"reserve_bytes\",
-\"live_bytes\", \"held_bytes\" (of these, entries that only older commits see), \"dead_bytes\", \"segments\", \"stream_segments\",
-\"index_bytes\", \"checkpoint_bytes\" (0 without a checkpoint), \"checkpoint_age_bytes\", \"checkpoint_failure\" (or null),
-\"unfinished_tail_bytes\", \"namespaces_fault\" (why some namespaces are unknown, or null), \"scrub\": null without a scrub, or
-{\"bytes_per_second\", \"done_bytes\", \"total_bytes\", \"passes\", \"last_pass_ns\" (null before the first pass), \"found\",
-\"findings\": like \"damage\" of verify}}. In a cluster or a bucket only \"keys\", \"sequence\", \"oldest_batch\", \"oldest_readable\" and
-\"namespaces_fault\".";
+With --json, one object: {\"keys\", \"sequence\", \"oldest_batch\" (null if no commit is retained), \"oldest_readable\"
+(the oldest commit that --at can read; null if there is no commit), \"tail\", \"disk_bytes\", \"reserve_bytes\",
+\"live_bytes\", \"held_bytes\" (of these, entries that are visible only at older commits), \"dead_bytes\", \"segments\",
+\"stream_segments\", \"index_bytes\", \"checkpoint_bytes\" (0 without a checkpoint), \"checkpoint_age_bytes\",
+\"checkpoint_failure\" (or null), \"unfinished_tail_bytes\", \"namespaces_fault\" (why some namespaces are unknown, or
+null), \"scrub\": null without a scrub, or {\"bytes_per_second\", \"done_bytes\", \"total_bytes\", \"passes\",
+\"last_pass_ns\" (null before the first pass), \"found\", \"findings\": like \"damage\" of verify}}. In a cluster or a
+bucket only \"keys\", \"sequence\", \"oldest_batch\", \"oldest_readable\" and \"namespaces_fault\".";
 
 pub(super) const PRUNE: &str = "\
 No entry changes. `log`, `watch` and --at can no longer go back to the pruned commits, and compaction can free their space:
@@ -64,26 +64,29 @@ With --json, one object: {\"segments\", \"frames\", \"entries\", \"bytes\", \"to
 \"file_base64\" replace fields that are not UTF-8.";
 
 pub(super) const REPAIR: &str = "\
-Reads the store of --store, also one that refuses to open, and changes nothing in it. Copies every sound entry with its deadline into a
-new store, which must not exist. Its sequences begin at 1. If something could not be copied, it is listed, and the exit code is 3:
-  skipped   a place that cannot be read at all. A commit that was lost there may have overwritten or deleted any key,
+Reads the store in --store, even if it fails to open, and changes nothing in it. Copies every intact entry with its
+deadline into a new store, which must not exist. The new store's sequences begin at 1. If something could not be copied,
+it is listed, and the exit code is 3:
+  skipped   a region that cannot be read at all. A commit that was lost there may have overwritten or deleted any key,
             so values may be older than the acknowledged ones, and deleted keys may be back.
   left out  an entry with a damaged value.
 The new store appears when it is complete and durable. Ctrl-C removes the unfinished copy. After a kill, a directory remains beside it
 whose name begins with .pentad-repairing-; you can delete it.
 
-With --json, one object: {\"entries\", \"bytes\", \"streams\", \"seconds\", \"complete\", \"store\", \"skipped\": [{\"file\", \"offset\",
-\"first_frame\", \"last_frame\", \"sequence\", \"made_up_for\", \"what\"}], \"left_out\": [{\"file\", \"offset\", \"sequence\", \"key\",
-\"what\"}]}. Unknown values are null. \"key_base64\", \"file_base64\" and \"store_base64\" replace fields that are not UTF-8. If another
-copy replaced a skipped place (\"made_up_for\"), nothing is missing.";
+With --json, one object: {\"entries\", \"bytes\", \"streams\", \"seconds\", \"complete\", \"store\", \"skipped\":
+[{\"file\", \"offset\", \"first_frame\", \"last_frame\", \"sequence\", \"made_up_for\", \"what\"}], \"left_out\":
+[{\"file\", \"offset\", \"sequence\", \"key\", \"what\"}]}. Unknown values are null. \"key_base64\", \"file_base64\" and
+\"store_base64\" replace fields that are not UTF-8. If another copy replaced a skipped region (\"made_up_for\"), nothing
+is missing.";
 
 pub(super) const COMPACT: &str = "\
-Overwritten and deleted entries take space while `log` lists their commits, at least the newest 64 MiB. --prune gives these commits
-up first; no entry changes. On a full disk, delete entries, then run `compact --prune`.
+Overwritten and deleted entries take space while `log` lists their commits, at least the newest 64 MiB. --prune discards
+these commits first; no entry changes. On a full disk, delete entries, then run `compact --prune`.
 
-With --endpoints, each named node compacts its own store while it runs, one node after the other; members that are not named keep
-their files. --prune gives the commits up on all members. This needs the scope admin. Each line begins with the address of its node.
-With --json each node has an object of its own, with its address in \"node\". Ctrl-C stops the work on the node.
+With --endpoints, each named node compacts its own store while it runs, one node after the other; members that are not
+named keep their files. --prune discards the commits on all members. This needs the scope admin. Each line begins with
+the address of its node. With --json each node has an object of its own, with its address in \"node\". Ctrl-C stops the
+work on the node.
 
 With --json, one object: {\"segments_before\", \"segments_after\", \"bytes_before\", \"bytes_after\", \"entries\",
 \"damaged_segments\", \"held_back_segments\", \"pruned_commits\"}.";
@@ -160,12 +163,13 @@ space.
 With --json, one object: {\"namespaces\": [NAME, …]}, and with --drop {\"dropped\": NAME, \"sequence\"}.";
 
 pub(super) const BACKUP: &str = "\
-Takes the whole store with all its namespaces, whichever --namespace is given. TO is the directory with the backups of this store; it
-is created if necessary. Each run copies only the data that earlier backups do not have. No other process may write to the store
-meanwhile. A program that has it open calls `Store::backup`, which works during writes.
+Backs up the whole store with all its namespaces, whichever --namespace is given. TO is the directory with the backups
+of this store; it is created if necessary. Each run copies only the data that earlier backups do not have. No other
+process may write to the store meanwhile. A program that has it open calls `Store::backup`, which works during writes.
 
-With --endpoints it backs up the cluster as of one moment, with every write that was acknowledged before. Writes continue. A directory holds the
-backups of one store or of one cluster. The command asks the node of the last backup first, which sends only new data.
+With --endpoints it backs up the cluster at one point in time, with every write that was acknowledged before. Writes
+continue. A directory holds the backups of one store or of one cluster. The command asks the node of the last backup
+first, which sends only new data.
   pentad --endpoints 127.0.0.1:7420,127.0.0.1:7421 backup backups --keep 14
 
 TO can be s3://BUCKET/PREFIX (also gs://, az://), in a build with the feature s3, gcs or azure. Credentials come from the environment.
@@ -186,9 +190,10 @@ pub(super) const RESTORE: &str = "\
 Creates the store that --store names; it must not exist. It appears when every byte is verified and durable. Its sequences continue those of
 the original. FROM is only read.
 
-A damaged backup is refused with exit code 3, and no store is created; try an earlier one with --number. --damaged restores it anyway, lists
-the damage, and exits with 3; `pentad repair` then copies the sound part. Ctrl-C removes the unfinished store. After a kill, a
-directory remains beside it whose name begins with .pentad-restoring-; you can delete it.
+A damaged backup is refused with exit code 3, and no store is created; try an earlier one with --number. --damaged
+restores it anyway, lists the damage, and exits with 3; `pentad repair` then copies the intact data. Ctrl-C removes the
+unfinished store. After a kill, a directory remains beside it whose name begins with .pentad-restoring-; you can delete
+it.
 
 --cluster creates the directory of a node from the backup of a cluster or of a store. Start it, and let the other nodes join:
   pentad --store n1 restore backups --cluster

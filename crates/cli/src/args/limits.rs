@@ -8,19 +8,19 @@ use pentad_engine::Retention;
 #[derive(Args, Clone, Copy, Debug)]
 #[command(next_help_heading = "Limits")]
 pub(crate) struct LimitArgs {
-    /// Connections of clients; more are closed at once
+    /// Maximum client connections; further ones are closed at once
     #[arg(long, value_name = "CONNECTIONS", default_value_t = 512, value_parser = value_parser!(u32).range(1..))]
     connections_max: u32,
-    /// Streams and requests of one connection; further ones wait
+    /// Maximum streams and requests per connection; further ones wait
     #[arg(long, value_name = "STREAMS", default_value_t = 1_024, value_parser = value_parser!(u32).range(1..))]
     streams_max: u32,
-    /// Bytes of calls that have no answer yet; further ones wait
+    /// Maximum bytes of requests in flight; further ones wait
     #[arg(long, value_name = "BYTES", default_value_t = 256 << 20, value_parser = value_parser!(u64).range(64 << 20..1 << 32))]
     call_bytes_max: u64,
-    /// Change streams; more are refused
+    /// Maximum change streams; further ones are refused
     #[arg(long, value_name = "WATCHES", default_value_t = 1_024)]
     watches_max: u32,
-    /// Calls a second of one token; more are refused [default: no limit]
+    /// Maximum requests per second for each token; further ones are refused [default: no limit]
     #[arg(long, value_name = "CALLS", value_parser = value_parser!(u32).range(1..))]
     calls_per_token_max: Option<u32>,
     /// Bytes of the batch log to retain, or `all` until `prune`; the node records it [default: 64 MiB]
@@ -31,7 +31,7 @@ pub(crate) struct LimitArgs {
 fn retention(text: &str) -> Result<Retention, &'static str> {
     match text {
         "all" => Ok(Retention::All),
-        bytes => bytes.parse().map(Retention::Bytes).map_err(|_| "write `all` or a number of bytes"),
+        bytes => bytes.parse().map(Retention::Bytes).map_err(|_| "expected `all` or a number of bytes"),
     }
 }
 

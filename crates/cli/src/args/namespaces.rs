@@ -13,7 +13,7 @@ pub(crate) struct NamespacesArgs {
 }
 
 impl Global {
-    /// The namespace that the verb is about, if it is not the store's own keyspace.
+    /// The namespace that the verb works on, unless it is the main keyspace.
     pub(crate) fn namespace(&self) -> Option<&str> {
         self.namespace.as_deref()
     }

@@ -33,7 +33,7 @@ pub(crate) struct ScanArgs {
     /// Show an estimate of keys and bytes, without reading them
     #[arg(long, conflicts_with_all = ["limit", "reverse", "keys", "count", "at"])]
     pub(crate) estimate: bool,
-    /// Order by age, the newest entry first; entries without a key appear as #HASH
+    /// Order by write time, newest first; entries without a key appear as #HASH
     #[arg(long, conflicts_with_all = ["prefix", "from", "to", "reverse", "count", "estimate", "at"])]
     pub(crate) newest_first: bool,
     /// Print a token for the next page [default limit: 1000]

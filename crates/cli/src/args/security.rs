@@ -11,40 +11,43 @@ use super::{Global, entries};
 use crate::error::{Failure, Result};
 
 pub(super) const CERTS_AFTER_HELP: &str = "\
-Two CAs sign the certificates of a cluster: what nodes show to clients (ca.crt), and what they show to each other (node-ca.crt). So
-no client can pass for a node. Make the CAs once, on a machine that is not a node, and a directory for each node:
+A cluster has two CAs. One signs the certificates that nodes show to clients (ca.crt). The other signs those that nodes
+show to each other (node-ca.crt), so no client can impersonate a node. Create the CAs once, on a machine that is not a
+node. Then create a directory for each node:
 
   pentad certs ca ca
   pentad certs node --ca ca --out n1 10.0.0.1 node1.example
   pentad certs node --ca ca --out n2 10.0.0.2 node2.example
 
-Name every host by which clients or other nodes reach the node; localhost, 127.0.0.1 and ::1 are added. Bring n1 to the first node, start it with
---certs, and give clients a copy of ca.crt. The keys in `ca` admit nodes to the cluster: keep them off the nodes. The same command
-makes new certificates before the old ones end; a node that finds them in its directory uses them without a restart.
+Name every host by which clients or other nodes reach the node; localhost, 127.0.0.1 and ::1 are added. Copy n1 to the
+first node, start it with --certs, and give clients a copy of ca.crt. The keys in `ca` admit nodes to the cluster: keep
+them off the nodes. Repeat the command to renew certificates before they expire; a node loads new certificates from its
+directory without a restart.
 
-To change from the CAs in `ca` to new ones, do each step for every node, and bring its directory to it before the next step:
+To replace the CAs in `ca`, do each step for every node, and copy its directory to the node before the next step:
 
   pentad certs ca new
   1. cat new/ca.crt >> n1/ca.crt; cat new/node-ca.crt >> n1/node-ca.crt    and give n1/ca.crt to all clients
   2. pentad certs node --ca new --out n1 10.0.0.1 node1.example            the old CAs stay trusted
   3. cp new/ca.crt new/node-ca.crt n1                                      and give new/ca.crt to all clients
 
-Certificates of another CA do as well: PEM files with the names that `pentad certs check` lists. node.crt must be good for servers and clients.";
+You can also use certificates from another CA: PEM files with the names that `pentad certs check` lists. node.crt must
+be valid for server and client authentication.";
 
 pub(super) const TOKEN_AFTER_HELP: &str = "\
-Where connections are encrypted, clients need a token. The first one is made on the machine of a node: its certificate is that of an
-administrator.
+If connections are encrypted, clients need a token. Create the first token on a node's machine: the node's certificate
+has administrator rights.
 
   pentad --certs /etc/pentad/certs --endpoints 127.0.0.1:7420 token create --name ops --scope admin --out ops.token
   pentad --certs DIR --token-file ops.token --endpoints 10.0.0.1:7420 token create --name shop --scope read,write --out shop.token
 
-The token is written once: the cluster stores its hash alone. Only its owner can read the file of --out. Without --out the token goes to
-standard output; if that is a new file, other users lose their access to it.
+The token is shown only once: the cluster stores only its hash. Only its owner can read the file of --out. Without --out
+the token goes to standard output; if that is a new file, other users lose their access to it.
 
 With --json, one object: create {\"id\", \"token\"}, or {\"id\", \"file\"} with --out; list, one object for each: {\"id\", \"name\", \"scopes\",
 \"namespace\" (null: all), \"prefix\", \"expires_ns\" (null: never)}; revoke {\"revoked\": ID}.";
 
-/// Options of every verb that speaks to a cluster, or serves one.
+/// Options of every verb that connects to a cluster, or serves one.
 #[derive(Args, Debug, Default)]
 pub(crate) struct SecurityArgs {
     /// Encrypt connections with the certificates in this directory [also: PENTAD_CERTS]
@@ -92,27 +95,27 @@ pub(crate) struct CertsArgs {
 /// The subcommands of `certs`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertsVerb {
-    /// Make the two CAs of a cluster, in a new directory
+    /// Create the two CAs of a cluster, in a new directory
     Ca {
         /// The directory
         #[arg(value_name = "DIR")]
         dir: PathBuf,
-        /// How long they are good for
+        /// How long the CAs are valid
         #[arg(long, value_name = "TIME", value_parser = entries::time, default_value = "10years")]
         valid: Duration,
     },
-    /// Make the certificates of a node, or renew them
+    /// Create or renew the certificates of a node
     Node {
         /// The names and addresses of the node, without a port
         #[arg(value_name = "HOST", required = true)]
         hosts: Vec<String>,
-        /// The directory that `certs ca` has made
+        /// The directory that `certs ca` created
         #[arg(long, value_name = "DIR")]
         ca: PathBuf,
         /// The directory for the node
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
-        /// How long they are good for
+        /// How long the certificates are valid
         #[arg(long, value_name = "TIME", value_parser = entries::time, default_value = "1year")]
         valid: Duration,
     },
@@ -137,7 +140,7 @@ pub(crate) struct TokenArgs {
 /// The subcommands of `token`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenVerb {
-    /// Make a token, and write it to a file or to standard output; --namespace limits it to one namespace
+    /// Create a token, and write it to a file or to standard output; --namespace limits it to one namespace
     Create {
         /// The purpose of the token
         #[arg(long, value_name = "TEXT", default_value = "")]
@@ -155,11 +158,11 @@ pub(crate) enum TokenVerb {
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// List the tokens: id, scopes, limits, end, name
+    /// List the tokens: id, scopes, limits, expiry, name
     List,
     /// Revoke a token; calls that use it end at once
     Revoke {
-        /// Its id, as `token list` shows it, or the token itself
+        /// The token's id from `token list`, or the token itself
         id: String,
     },
 }
@@ -175,13 +178,13 @@ pub(crate) enum ScopeName {
     Admin,
 }
 
-/// Refuses a name with a port, which a certificate has no place for.
+/// Rejects a name with a port, because a certificate cannot hold one.
 pub(crate) fn check_host(host: &str) -> Result<()> {
     let is_address = host.parse::<std::net::IpAddr>().is_ok();
     if is_address || (!host.is_empty() && !host.contains([':', '/', ' '])) {
         return Ok(());
     }
     Err(Failure::Usage(format!(
-        "{host:?} is not the name of a host: write it without a port, as in 10.0.0.1 or node1.example"
+        "{host:?} is not a host name: write it without a port, as in 10.0.0.1 or node1.example"
     )))
 }

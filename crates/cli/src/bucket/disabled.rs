@@ -37,7 +37,7 @@ fn refusal(url: &str) -> Failure {
         "gs" => "gcs",
         "az" => "azure",
         "file" => "object",
-        _ => return Failure::Usage(format!("{scheme}:// is not known here; name a path")),
+        _ => return Failure::Usage(format!("{scheme}:// is not supported here; name a path")),
     };
     Failure::Usage(format!(
         "this pentad was built without object storage, which {scheme}:// needs; install it with \

@@ -46,7 +46,7 @@ impl Coding {
         named: Option<&'static Encoding>,
     ) -> Result<Self, String> {
         if let Some((_, what)) = OTHERS.iter().find(|(magic, _)| start.starts_with(magic)) {
-            return Err(format!("this is {what}, or take its bytes as they are with --exact"));
+            return Err(format!("this is {what}, or import its raw bytes with --exact"));
         }
         let (encoding, mark_bytes) = match (Encoding::for_bom(start), named) {
             (Some((encoding, mark_bytes)), _) => (encoding, mark_bytes),
@@ -68,7 +68,7 @@ impl Coding {
 /// The encoding with this name.
 pub(crate) fn named(name: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label(name.as_bytes())
-        .ok_or_else(|| "it is not known; write utf-8, utf-16le, windows-1252, shift_jis, gbk, …".to_owned())
+        .ok_or_else(|| "unknown encoding; use utf-8, utf-16le, windows-1252, shift_jis, gbk, …".to_owned())
 }
 
 /// UTF-16 if the bytes make no sense otherwise, else UTF-8.

@@ -15,7 +15,8 @@ const PIECE_BYTES: usize = 64 << 10;
 /// The input has bytes that are invalid in its encoding.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "there are bytes here that {0} does not have; name another encoding with --encoding, or take all bytes as they are with --exact"
+    "the input is not valid {0}; name another encoding with --encoding, or import the raw bytes with \
+     --exact"
 )]
 pub(crate) struct Undecodable(&'static str);
 

@@ -131,7 +131,8 @@ impl Layout {
             Some(format!("{taken}; if they are swapped, use --key {value} --value {key}"))
         } else if [&choice.key, &choice.value].into_iter().flatten().any(is_also_a_name) {
             Some(format!(
-                "{taken}: a number counts the columns from 1, also where a column has it as its name"
+                "{taken}: a number selects a column by position, from 1, even if a column has that number \
+                 as its name"
             ))
         } else {
             let header = if self.names.is_some() { "the first row is the header, " } else { "" };

@@ -76,8 +76,8 @@ impl<R: BufRead> Reader<R> {
             return Ok(());
         }
         let mut text = match layout.width {
-            2 => format!("a row has two columns, key and value; this one has {width}"),
-            columns => format!("the table has {columns} columns, and this row has {width}"),
+            2 => format!("a row needs two columns, key and value; this one has {width}"),
+            columns => format!("the table has {columns} columns, but this row has {width}"),
         };
         match extra.map(|index| (index, shown(self.records.field(index).bytes))) {
             None => text.push_str(&format!(": {}", shown(self.records.field(0).bytes))),
@@ -94,9 +94,11 @@ impl<R: BufRead> Reader<R> {
     fn check_no_header(&self, layout: &Layout) -> Result<(), String> {
         let is_open = self.dialect.text && self.dialect.header.is_none() && layout.names.is_none();
         if is_open && self.rows <= HEADER_ROWS && columns(self.records.fields()).is_some() {
-            return Err("this row names the columns, so what is above it is no part of the table; take that away, or use \
-                        --no-header to make an entry of each row"
-                .to_owned());
+            return Err(
+                "this row names the columns, so the lines above it are not part of the table; remove them, \
+                 or use --no-header to import every row as an entry"
+                    .to_owned(),
+            );
         }
         Ok(())
     }
@@ -108,7 +110,7 @@ impl<R: BufRead> Reader<R> {
         if layout.is_numbered && !is_number() && !self.is_empty_row() {
             let first = shown(first);
             return Err(format!(
-                "the table has three columns, and {first} in the first is no row number; {HOW_TO_CHOOSE}"
+                "the table has three columns, and {first} in the first is not a row number; {HOW_TO_CHOOSE}"
             ));
         }
         Ok(())
@@ -132,7 +134,8 @@ impl<R: BufRead> Reader<R> {
         };
         let member = |(name, field): (&String, Field<'_>)| {
             let text = String::from_utf8(plain(name, field)?);
-            let text = text.map_err(|_| format!("{} is not UTF-8, as JSON must be", shown(field.bytes)))?;
+            let text =
+                text.map_err(|_| format!("{} is not UTF-8, which JSON requires", shown(field.bytes)))?;
             Ok(format!("{}:{}", Value::from(&**name), Value::from(text)))
         };
         let value = match layout.value {
@@ -193,7 +196,7 @@ impl<R: BufRead> ReadRows for Reader<R> {
     }
 
     fn notes(&self) -> Vec<String> {
-        let second = |line| format!("line {} repeats the header and went in as an entry", count(line));
+        let second = |line| format!("line {} repeats the header and was imported as an entry", count(line));
         let choice = self.layout.as_ref().and_then(|layout| layout.note(&self.choice));
         choice.into_iter().chain(self.second_header.map(second)).collect()
     }

@@ -91,7 +91,7 @@ impl<R: BufRead> ReadRows for Reader<R> {
 
     fn notes(&self) -> Vec<String> {
         let frame = "each field was read as a column of a data frame, and each of its members as a row";
-        let repeated = |line| format!("line {} has a field twice, and the last one counts", count(line));
+        let repeated = |line| format!("line {} has a duplicate field; the last one was used", count(line));
         self.frame
             .iter()
             .map(|_| frame.to_owned())
@@ -144,7 +144,7 @@ impl Fields {
         for other in members.keys().filter(|_| !self.choice.row_as_json) {
             if !self.choice.is_made() {
                 return Err(format!(
-                    "the field {} has no place in an entry; {HOW_TO_CHOOSE}",
+                    "the field {} is not allowed in an entry; {HOW_TO_CHOOSE}",
                     shown(other.as_bytes())
                 ));
             }
@@ -157,7 +157,9 @@ impl Fields {
 
     fn namespace(&self, name: &RawValue) -> Result<String, String> {
         if !self.takes_namespaces {
-            return Err("this row names a namespace of its own, so it cannot go into --namespace".to_owned());
+            return Err(
+                "this row names its own namespace, so it cannot be imported into --namespace".to_owned()
+            );
         }
         match serde_json::from_str::<String>(name.get()) {
             Ok(name) if (1..=NAMESPACE_BYTES_MAX).contains(&name.len()) => Ok(name),

@@ -42,7 +42,7 @@ impl<R: BufRead> ReadRows for Reader<R> {
         };
         let key = key_of(line);
         if key.len() > DIGITS {
-            let what = format!("line numbers have {DIGITS} digits and are used up");
+            let what = format!("the line number exceeds {DIGITS} digits");
             return Err(RowError::Malformed { line, what });
         }
         Ok(Some(Row::new(key, value, line)))
@@ -73,15 +73,15 @@ impl WriteRows for Writer {
         let line = self.written + 1;
         if !self.drop_keys && entry.key != key_of(line) {
             return Err(WriteError::Refused(format!(
-                "line {line} could only hold the key {line:0DIGITS$}; use another format, or --drop-keys to write the \
-                 values alone"
+                "line {line} can only hold the key {line:0DIGITS$}; use another format, or --drop-keys to \
+                 write only the values"
             )));
         }
         if self.escaped {
             writeln!(out, "{}", escape(entry.value))?;
         } else if entry.value.contains(&b'\n') {
             return Err(WriteError::Refused(
-                "its value holds a newline; use --escaped or another format".to_owned(),
+                "its value contains a newline; use --escaped or another format".to_owned(),
             ));
         } else {
             out.write_all(entry.value)?;

@@ -61,7 +61,7 @@ impl Nulls {
 
     pub(crate) fn note(&self) -> Option<String> {
         let (values, line) = (counted(self.count, "null", "nulls"), count(self.first_line?));
-        Some(format!("{values}, the first on line {line}, went in as the text \"null\""))
+        Some(format!("{values}, the first on line {line}, became the text \"null\""))
     }
 }
 
@@ -117,14 +117,14 @@ impl<R: BufRead> ReadRows for Reader<R> {
             let value = bytes_of(json).map_err(malformed)?;
             let advice = match &value[..] {
                 _ if self.nested.is_some() || json.get().starts_with('"') => None,
-                [b'[', b'{', ..] => Some("if its objects are the rows, import the array alone"),
+                [b'[', b'{', ..] => Some("if its objects are the rows, import only the array"),
                 [b'{', b'"', b'0', b'"', ..] => {
                     Some("if it is a column of a data frame, use --key and --value")
                 }
                 _ => None,
             };
             if let Some(advice) = advice {
-                self.nested = Some(format!("{} went in as one entry; {advice}", shown(name.as_bytes())));
+                self.nested = Some(format!("{} was imported as one entry; {advice}", shown(name.as_bytes())));
             }
             return Ok(Some(Row::new(name.into_bytes(), value, line)));
         }

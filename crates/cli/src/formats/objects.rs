@@ -155,9 +155,7 @@ impl<R: BufRead> Objects<R> {
                     Place::Members => "object",
                     _ => return Ok(false),
                 };
-                return malformed(format!(
-                    "the {open} that began before is not closed; is the end of the input missing?"
-                ));
+                return malformed(format!("the opening {open} is never closed; the input may be truncated"));
             };
             match (self.place, byte) {
                 (_, b' ' | b'\t' | b'\r' | b'\n') | (Place::Array | Place::Rows, b',') => {}
@@ -173,7 +171,7 @@ impl<R: BufRead> Objects<R> {
                 }
                 (Place::End, _) => {
                     return malformed(format!(
-                        "something follows the end of the JSON text: {}",
+                        "unexpected data after the end of the JSON text: {}",
                         self.excerpt()
                     ));
                 }

@@ -185,8 +185,8 @@ impl<R: BufRead> Records<R> {
 
     fn unclosed(&self, line: u64) -> RowError {
         let what = format!(
-            "the quote before {} is never closed, so the rest of the input would be one value; close it, or, if it is \
-             part of the text, write the field in quotes and this one twice",
+            "the quote before {} is never closed, so the rest of the input would be one value; close it, \
+             or, if it is part of the text, quote the field and double this quote",
             self.shown()
         );
         RowError::Malformed { line, what }

@@ -268,8 +268,8 @@ pub(crate) fn check_text(bytes: &[u8], line: u64) -> Result<(), RowError> {
     let start = bytes[..error.valid_up_to()].iter().rposition(|byte| b"\t,;|\"".contains(byte));
     let word = &bytes[start.map_or(0, |before| before + 1)..];
     let what = format!(
-        "{} is not UTF-8; name the code page of the input, as in --encoding windows-1252, save it as UTF-8, or take the \
-         bytes as they are with --exact",
+        "{} is not UTF-8; name the code page of the input, as in --encoding windows-1252, save it as \
+         UTF-8, or import the raw bytes with --exact",
         shown(word)
     );
     Err(RowError::NotText { line, what })
@@ -306,7 +306,8 @@ pub(crate) fn row_bytes_max(escaped: bool) -> u64 {
 /// The message for a row that is longer than any valid one.
 pub(crate) fn too_long() -> String {
     format!(
-        "it is longer than a value of {ROW_VALUE_BYTES_MAX} bytes can be; one of that size can be imported as a file, with dir"
+        "it exceeds the limit of {ROW_VALUE_BYTES_MAX} bytes for a value in a row; import larger values as \
+         files, with dir"
     )
 }
 

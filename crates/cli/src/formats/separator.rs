@@ -42,14 +42,14 @@ pub(crate) fn separator(start: &[u8], is_whole: bool, is_wide: bool) -> Result<u
         [only] if is_wide => return Ok(only),
         [one, other, ..] if is_wide => {
             let [one, other] = [one, other].map(|byte| byte.escape_ascii());
-            return Err(format!("fields may end at '{one}' or at '{other}'; say which with --separator"));
+            return Err(format!("the separator may be '{one}' or '{other}'; choose one with --separator"));
         }
         _ => {}
     }
     let fits = |wanted: u8| looks.iter().any(|(separator, look)| *separator == wanted && look.fits);
     if fits(b',') && fits(b';') && has_decimal_commas(start) {
         return Err(
-            "fields may end at a comma or at a semicolon; say which with --separator ',' or --separator ';'"
+            "the separator may be a comma or a semicolon; choose with --separator ',' or --separator ';'"
                 .to_owned(),
         );
     }

@@ -8,7 +8,7 @@ use crate::formats::records::Field;
 
 /// The refusal of a row whose key is blank.
 pub(crate) const NO_KEY: &str =
-    "there is a value without a key; take the row away, or write \"\" for a key that is empty on purpose";
+    "there is a value without a key; remove the row, or write \"\" for an intentionally empty key";
 
 /// The rows seen so far.
 #[derive(Debug, Default)]
@@ -38,8 +38,8 @@ impl Table {
                 if self.is_apart && !self.has_values {
                     let first = self.title.unwrap_or(1);
                     return malformed(format!(
-                        "the table seems to begin here, below a title on line {first}; take away what is above it, or use \
-                         --exact to make entries of it"
+                        "the table seems to begin here, below a title on line {first}; remove the lines \
+                         above, or use --exact to import them as entries"
                     ));
                 }
                 self.has_values = true;

@@ -65,7 +65,7 @@ impl<R: BufRead> ReadRows for Reader<R> {
     }
 
     fn left_out(&self) -> Option<String> {
-        let header = self.has_header.then(|| "the names of the columns on line 1".to_owned());
+        let header = self.has_header.then(|| "the column names on line 1".to_owned());
         let parts: Vec<_> = header.into_iter().chain(self.lines.left_out()).collect();
         (!parts.is_empty()).then(|| parts.join(" and "))
     }
@@ -109,11 +109,11 @@ impl WriteRows for Writer {
             return Ok(());
         }
         let problem = if entry.key.contains(&b'\t') {
-            "its key holds a tab"
+            "its key contains a tab"
         } else if entry.key.contains(&b'\n') {
-            "its key holds a newline"
+            "its key contains a newline"
         } else if entry.value.contains(&b'\n') {
-            "its value holds a newline"
+            "its value contains a newline"
         } else {
             for piece in [entry.key, b"\t", entry.value, b"\n"] {
                 out.write_all(piece)?;
@@ -164,9 +164,9 @@ mod tests {
     #[test]
     fn what_raw_lines_cannot_hold_is_refused() {
         for (pair, problem) in [
-            (("a\tb", "v"), "key holds a tab"),
-            (("a\nb", "v"), "key holds a newline"),
-            (("a", "\n"), "value holds"),
+            (("a\tb", "v"), "key contains a tab"),
+            (("a\nb", "v"), "key contains a newline"),
+            (("a", "\n"), "value contains"),
         ] {
             let refusal = write_all(Format::Tsv, Dialect::EXACT, &[pair]).unwrap_err();
             assert!(refusal.contains(problem), "{refusal}");

@@ -40,7 +40,7 @@ pub(super) fn settings(variables: &[(OsString, OsString)], known: &Known) -> Res
             (false, _) => Some(value.clone()),
             (true, Some("true" | "1")) => Some(OsString::new()),
             (true, Some("false" | "0" | "")) => None,
-            (true, _) => return Err(refused(format!("`{name}` is true or false"))),
+            (true, _) => return Err(refused(format!("`{name}` must be true or false"))),
         };
         found.push(Variable { variable: variable.to_owned(), name, value });
     }
@@ -72,7 +72,7 @@ mod tests {
         assert_eq!(found("PENTAD_SERVE_INSECURE", "false").unwrap(), [("insecure".into(), None)]);
         assert!(found("PENTAD_LOG", "debug").unwrap().is_empty(), "it is no setting");
         let refused = found("PENTAD_SERVE_LISEN", "a").unwrap_err().to_string();
-        assert_eq!(refused, "PENTAD_SERVE_LISEN: there is no setting `lisen`; do you mean `listen`?");
+        assert_eq!(refused, "PENTAD_SERVE_LISEN: there is no setting `lisen`; did you mean `listen`?");
         assert!(found("PENTAD_SERVE_INSECURE", "maybe").is_err());
     }
 }

@@ -49,18 +49,18 @@ fn value_of(setting: &Setting, value: &DeValue<'_>) -> std::result::Result<Optio
     let name = &setting.name;
     match value {
         DeValue::Boolean(is_on) if setting.is_switch => Ok(is_on.then(String::new)),
-        _ if setting.is_switch => Err(format!("`{name}` is true or false")),
+        _ if setting.is_switch => Err(format!("`{name}` must be true or false")),
         DeValue::Array(values) if setting.is_list => {
             let values: Option<Vec<String>> = values.iter().map(|value| scalar(value.get_ref())).collect();
             let values = values.filter(|values| !values.iter().any(|value| value.contains(',')));
             values
                 .map(|values| Some(values.join(",")))
-                .ok_or_else(|| format!("`{name}` is a list of texts without commas"))
+                .ok_or_else(|| format!("`{name}` must be a list of strings without commas"))
         }
         value => {
             let wanted =
-                if setting.is_list { "a text or a list of texts" } else { "a text or a whole number" };
-            scalar(value).map(Some).ok_or_else(|| format!("`{name}` is {wanted}"))
+                if setting.is_list { "a string or a list of strings" } else { "a string or an integer" };
+            scalar(value).map(Some).ok_or_else(|| format!("`{name}` must be {wanted}"))
         }
     }
 }
@@ -109,11 +109,11 @@ mod tests {
     #[test]
     fn f24_what_is_no_setting_is_refused_with_its_line() {
         for (text, line, why) in [
-            ("\nlisten = \"a\"\nlisen = \"b\"\n", 3, "there is no setting `lisen`; do you mean `listen`?"),
+            ("\nlisten = \"a\"\nlisen = \"b\"\n", 3, "there is no setting `lisen`; did you mean `listen`?"),
             ("[serve]\nlisten = \"a\"\n", 1, "there is no setting `serve`"),
-            ("listen = 1.5\n", 1, "`listen` is a text or a whole number"),
-            ("insecure = \"yes\"\n", 1, "`insecure` is true or false"),
-            ("join = [[\"a\"]]\n", 1, "`join` is a list of texts without commas"),
+            ("listen = 1.5\n", 1, "`listen` must be a string or an integer"),
+            ("insecure = \"yes\"\n", 1, "`insecure` must be true or false"),
+            ("join = [[\"a\"]]\n", 1, "`join` must be a list of strings without commas"),
             ("store = \"a\"\nlisten = \n", 2, ""),
         ] {
             let (at, said) = parsed(text).unwrap_err();

@@ -55,7 +55,7 @@ impl Known {
         let nearest = nearest.filter(|nearest| likeness(nearest) > 0.8);
         let meant = nearest.map_or_else(
             || "; `pentad serve --help` lists them".to_owned(),
-            |nearest| format!("; do you mean `{}`?", nearest.name),
+            |nearest| format!("; did you mean `{}`?", nearest.name),
         );
         Err(format!("there is no setting `{name}`{meant}"))
     }
@@ -96,7 +96,7 @@ mod tests {
         for name in ["endpoints", "token-file", "raw", "json", "config", "wait-for-store", "help"] {
             assert!(known.find(name).is_err(), "{name}");
         }
-        assert!(known.find("snapshot-byte").unwrap_err().ends_with("do you mean `snapshot-bytes`?"));
+        assert!(known.find("snapshot-byte").unwrap_err().ends_with("did you mean `snapshot-bytes`?"));
     }
 
     #[test]

@@ -97,7 +97,7 @@ fn taken_line(taken: &BackupReport, given_up: usize) -> String {
         human::count(*reused),
     );
     if given_up > 0 {
-        line.push_str(&format!("; gave up {}", human::counted(given_up as u64, "old backup", "old backups")));
+        line.push_str(&format!("; deleted {}", human::counted(given_up as u64, "old backup", "old backups")));
     }
     line
 }

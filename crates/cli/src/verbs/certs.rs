@@ -48,7 +48,8 @@ fn make_cas(dir: &Path, valid: Duration) -> Result<()> {
     for name in [CA, CA_KEY, NODE_CA, NODE_CA_KEY] {
         if dir.join(name).exists() {
             return Err(Failure::Refused(format!(
-                "there is a CA in {} already, and a new one would cut off the nodes that have certificates of it; name another directory",
+                "{} already contains a CA, and replacing it would lock out the nodes with its \
+                 certificates; name another directory",
                 dir.display()
             )));
         }
@@ -63,7 +64,8 @@ fn make_cas(dir: &Path, valid: Duration) -> Result<()> {
     let shown = shell_word(&dir.display().to_string());
     say(&[
         &format!(
-            "made the CAs in {shown}; its keys admit nodes to the cluster, so keep this directory off the nodes"
+            "created the CAs in {shown}; its keys admit nodes to the cluster, so keep this directory off \
+             the nodes"
         ),
         &format!("next, for each node: pentad certs node --ca {shown} --out DIR HOST"),
     ])
@@ -100,17 +102,20 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
     for (ca, certificate) in [(CA, SERVER), (NODE_CA, NODE)] {
         check_chain(&ca_dir.join(ca), &out.join(certificate), &hosts[0]).map_err(|why| {
             Failure::Refused(format!(
-                "{why}. Has `pentad certs ca` made the files in {}? Another CA signs with tools of its own",
+                "{why}. The files in {} must come from `pentad certs ca`; for another CA, sign with that \
+                 CA's tools",
                 ca_dir.display()
             ))
         })?;
     }
     let shown = shell_word(&out.display().to_string());
     say(&[
-        &format!("made the certificates for {} in {shown}, good until {}", hosts.join(", "), day_in(valid)?),
         &format!(
-            "bring {shown} to the node, and start it with --certs DIR; clients need a copy of {CA} alone"
+            "created the certificates for {} in {shown}, valid until {}",
+            hosts.join(", "),
+            day_in(valid)?
         ),
+        &format!("copy {shown} to the node, and start it with --certs DIR; clients need only a copy of {CA}"),
     ])
 }
 
@@ -133,7 +138,8 @@ fn trust(ca: &Path, trusted: &Path) -> Result<()> {
             (shell_word(&ca.display().to_string()), shell_word(&trusted.display().to_string()));
         if !added.is_empty() {
             warn(&format!(
-                "{trusted} lacked this CA; all nodes and clients must trust it before this node changes over"
+                "{trusted} lacked this CA; all nodes and clients must trust it before this node switches \
+                 to it"
             ));
         }
         warn(&format!(
@@ -165,10 +171,7 @@ fn check(global: &Global, dir: &Path, host: Option<&str>) -> Result<()> {
     }
     output.finish()?;
     for path in credentials.open_to_all() {
-        warn(&format!(
-            "every user of this machine can read {}; take the right away with `chmod o-r`",
-            path.display()
-        ));
+        warn(&format!("every user of this machine can read {}; fix that with `chmod o-r`", path.display()));
     }
     if is_node {
         let host = host.unwrap_or(OWN_HOSTS[0]);
@@ -192,7 +195,7 @@ fn ca(name: &str, valid: Duration) -> Result<CertificateParams> {
 fn issuer(name: &str, key: &Path) -> Result<Issuer<'static, KeyPair>> {
     let pem = fs::read_to_string(key).map_err(|error| match error.kind() {
         ErrorKind::NotFound => Failure::Refused(format!(
-            "there is no {}; `pentad certs ca DIR` makes the CAs, once for a cluster",
+            "there is no {}; `pentad certs ca DIR` creates the CAs, once per cluster",
             key.display()
         )),
         _ => Failure::io("read", key, error),
@@ -217,7 +220,7 @@ fn limit(params: &mut CertificateParams, valid: Duration) -> Result<()> {
     // A certificate cannot express times after the year 9999.
     const LONGEST: Duration = Duration::from_secs(100 * 365 * 86_400);
     if valid > LONGEST {
-        return Err(Failure::Usage("a certificate is good for a hundred years at most".to_owned()));
+        return Err(Failure::Usage("a certificate can be valid for at most 100 years".to_owned()));
     }
     let (now, first) = (now()?, date_time_ymd(1970, 1, 1));
     params.not_before = first + now.saturating_sub(BEFORE);
@@ -258,5 +261,5 @@ fn say(lines: &[&str]) -> Result<()> {
 
 #[expect(clippy::needless_pass_by_value, reason = "it stands where a function of an error is asked for")]
 fn unmade(error: rcgen::Error) -> Failure {
-    Failure::Refused(format!("the certificate cannot be made: {error}"))
+    Failure::Refused(format!("cannot create the certificate: {error}"))
 }

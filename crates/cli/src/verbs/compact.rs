@@ -33,7 +33,7 @@ pub(crate) fn run(global: &Global, arguments: &CompactArgs) -> Result<()> {
         });
         progress.clear();
         let report = report.map_err(|error| match error.kind() {
-            ErrorKind::Cancelled => Failure::Interrupted.after("the store is as it was".to_owned()),
+            ErrorKind::Cancelled => Failure::Interrupted.after("the store is unchanged".to_owned()),
             _ => error.into(),
         })?;
         Ok((pruned, report))
@@ -69,7 +69,7 @@ fn compact_nodes(global: &Global, nodes: &Nodes<'_>, prune: bool) -> Result<()> 
         match report.damaged_segments {
             0 => printed,
             segments => Err(Failure::Damage(format!(
-                "{} left alone because of damaged values; `pentad verify` lists them; {REPLACE_REPLICA}",
+                "{} not compacted because of damaged values; `pentad verify` lists them; {REPLACE_REPLICA}",
                 human::counted(segments, "segment", "segments")
             ))),
         }
@@ -104,8 +104,8 @@ fn print(global: &Global, node: Option<&str>, report: &CompactReport, pruned: u6
 fn summary(report: &CompactReport) -> String {
     if report.segments_before == 0 {
         // Without this text, zeros would look like a failure after a large delete.
-        let text = "nothing to compact: a segment stays as long as `log` lists a commit in it, which it does for the newest \
-                    64 MiB at least; --prune gives those commits up";
+        let text = "nothing to compact: a segment is kept while `log` lists one of its commits, which covers at \
+             least the newest 64 MiB; --prune discards those commits";
         return text.to_owned();
     }
     format!(
@@ -121,11 +121,11 @@ fn summary(report: &CompactReport) -> String {
 fn left_alone(path: &Path, segments: u64, behind: u64) -> Failure {
     let held_back = match behind {
         0 => String::new(),
-        _ => format!(", and {} behind because the log may have no hole", human::count(behind)),
+        _ => format!(", and {} after that because the log must have no gap", human::count(behind)),
     };
     Failure::Damage(format!(
-        "{} of {} left alone because of damaged values{held_back}; `pentad verify` lists them, `pentad repair` copies the \
-         rest into a new store",
+        "{} of {} not compacted because of damaged values{held_back}; `pentad verify` lists them, `pentad \
+         repair` copies the rest into a new store",
         human::counted(segments, "segment", "segments"),
         path.display()
     ))
@@ -153,9 +153,9 @@ mod tests {
     fn f03_segments_that_damage_kept_from_compaction_are_not_passed_over_in_silence() {
         assert_eq!(
             left_alone(Path::new("demo"), 1, 0).to_string(),
-            "1 segment of demo left alone because of damaged values; `pentad verify` lists them, `pentad repair` copies the \
+            "1 segment of demo not compacted because of damaged values; `pentad verify` lists them, `pentad repair` copies the \
              rest into a new store"
         );
-        assert!(left_alone(Path::new("demo"), 1, 3).to_string().contains("values, and 3 behind because"));
+        assert!(left_alone(Path::new("demo"), 1, 3).to_string().contains("values, and 3 after that because"));
     }
 }

@@ -18,7 +18,7 @@ pub(crate) fn run(global: &Global, arguments: &ConfigArgs) -> Result<()> {
         ConfigVerb::Check { file } => {
             settings(Some(file))?;
             let mut output = Output::new();
-            output.line(&format!("{} is fine", file.display()))?;
+            output.line(&format!("{} is valid", file.display()))?;
             output.finish()
         }
         ConfigVerb::Show { file } => show(global, file.as_deref()),

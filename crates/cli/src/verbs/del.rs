@@ -51,7 +51,7 @@ pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
         }
         let Some(absent) = absent else {
             return Err(Failure::Absent(format!(
-                "{} lacked {absent_count} of these keys; naming them needs the scope read",
+                "{} lacked {absent_count} of these keys; listing them needs the scope read",
                 place.shown
             )));
         };

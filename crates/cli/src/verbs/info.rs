@@ -35,7 +35,7 @@ pub(crate) fn run(global: &Global, arguments: &InfoArgs) -> Result<()> {
         output.json(&Value::from(object))?;
     } else {
         output.line(&format!("written by commit  {}", info.sequence))?;
-        let unknown = || "not known".to_owned();
+        let unknown = || "unknown".to_owned();
         let created = info.created.map_or_else(unknown, |created| created.to_string());
         output.line(&format!("created by commit  {created}"))?;
         let versions = info.versions.map_or_else(unknown, |versions| versions.to_string());

@@ -22,7 +22,7 @@ pub(crate) fn run(global: &Global, arguments: &PruneArgs) -> Result<()> {
     // Refused before the store is opened, which would shut out the writer of a bucket.
     if window.is_some() {
         if matches!(session.address, Address::Cluster(_)) {
-            let text = "a cluster is told which commits to keep, not how many bytes or seconds of them: say --before or --keep";
+            let text = "a cluster cannot prune by bytes or seconds: use --before or --keep";
             return Err(Failure::Usage(text.to_owned()));
         }
         session.check_directory("pruning by bytes or seconds")?;
@@ -46,7 +46,7 @@ pub(crate) fn run(global: &Global, arguments: &PruneArgs) -> Result<()> {
 
 fn summary(pruned: u64, oldest: Option<u64>) -> String {
     let kept = oldest.map_or("none is kept".to_owned(), |oldest| format!("the oldest kept is {oldest}"));
-    format!("forgot {}; {kept}", human::counted(pruned, "commit", "commits"))
+    format!("pruned {}; {kept}", human::counted(pruned, "commit", "commits"))
 }
 
 #[cfg(test)]
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn the_summary_says_what_is_left() {
-        assert_eq!(summary(1, Some(2)), "forgot 1 commit; the oldest kept is 2");
-        assert_eq!(summary(0, None), "forgot 0 commits; none is kept");
+        assert_eq!(summary(1, Some(2)), "pruned 1 commit; the oldest kept is 2");
+        assert_eq!(summary(0, None), "pruned 0 commits; none is kept");
     }
 }

@@ -31,7 +31,7 @@ pub(crate) fn run(global: &Global, arguments: &RepairArgs) -> Result<()> {
     progress.clear();
     let report = report.map_err(|error| match error.kind() {
         ErrorKind::Cancelled => {
-            Failure::Interrupted.after(format!("{} was not made", arguments.new.display()))
+            Failure::Interrupted.after(format!("{} was not created", arguments.new.display()))
         }
         ErrorKind::InvalidInput => Failure::Refused(error.to_string()),
         _ => not_there(error),
@@ -55,7 +55,7 @@ fn lines(report: &RepairReport) -> impl Iterator<Item = String> {
 }
 
 fn skipped_line(skipped: &Skipped) -> String {
-    let label = if skipped.made_up_for { "made up for" } else { "skipped" };
+    let label = if skipped.made_up_for { "recovered from a copy" } else { "skipped" };
     let mut line = format!("{label}: {} offset {}", skipped.file.display(), skipped.offset);
     if let Some(frames) = &skipped.frames {
         match frames.end().0 - frames.start().0 {
@@ -71,7 +71,7 @@ fn skipped_line(skipped: &Skipped) -> String {
 
 fn summary(report: &RepairReport, time: Duration, new: &Path) -> String {
     format!(
-        "repaired: {} ({}) in {}, {}; sequences begin anew",
+        "repaired: {} ({}) in {}, {}; sequences restart at 1",
         human::counted(report.entries, "entry", "entries"),
         human::bytes(report.bytes),
         new.display(),
@@ -86,9 +86,9 @@ fn incomplete(report: &RepairReport, path: &Path) -> Failure {
     Failure::Damage(match places {
         0 => format!("{entries} of {path} left out; everything else is in the new store"),
         _ => format!(
-            "{} of {path} skipped and {entries} left out; values in the new store may be older than what was \
-             acknowledged, and deleted keys may be back",
-            human::counted(places, "place", "places")
+            "{} of {path} skipped and {entries} left out; values in the new store may be older than the \
+             acknowledged ones, and deleted keys may be back",
+            human::counted(places, "region", "regions")
         ),
     })
 }

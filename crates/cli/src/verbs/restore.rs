@@ -31,7 +31,7 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
         interrupt::flow()
     };
     let failure = |error: pentad_engine::Error| match error.kind() {
-        ErrorKind::Cancelled => Failure::Interrupted.after(format!("{} was not made", path.display())),
+        ErrorKind::Cancelled => Failure::Interrupted.after(format!("{} was not created", path.display())),
         ErrorKind::Damaged => Failure::Damage(error.to_string()),
         _ => refusal(error),
     };
@@ -80,7 +80,7 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
         places => Err(Failure::Damage(format!(
             "{} is damaged in {}; `pentad repair` copies the rest into a new store",
             path.display(),
-            human::counted(places, "place", "places")
+            human::counted(places, "region", "regions")
         ))),
     }
 }

@@ -65,7 +65,10 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
     runtime.block_on(async {
         // Registered before the node starts, so that no signal is lost.
         let watch = |kind| {
-            signal(kind).map_err(|error| Failure::Io { doing: "cannot watch for signals".to_owned(), error })
+            signal(kind).map_err(|error| Failure::Io {
+                doing: "cannot install the signal handlers".to_owned(),
+                error,
+            })
         };
         let mut terminate = watch(SignalKind::terminate());
         let mut interrupt = watch(SignalKind::interrupt());
@@ -92,7 +95,7 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
             () = next(Some(&mut interrupt)) => Ok(()),
             () = next(hangup.as_mut()) => Ok(()),
         };
-        tracing::info!("the node shuts down");
+        tracing::info!("the node is shutting down");
         say_to_manager("STOPPING=1");
         node.shutdown().await;
         ended
@@ -105,7 +108,7 @@ fn raise_descriptor_limit() {
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
         // The node warns if the present limit is too low.
-        tracing::debug!(%error, "the limit of open files cannot be raised");
+        tracing::debug!(%error, "cannot raise the limit of open files");
     }
 }
 
@@ -120,7 +123,7 @@ async fn next(signal: Option<&mut Result<tokio::signal::unix::Signal>>) {
 /// Tells systemd, which starts dependent services when the node is ready.
 fn say_to_manager(state: &str) {
     if let Err(error) = notify(state) {
-        tracing::warn!(%error, "the service manager cannot be told how the node is");
+        tracing::warn!(%error, "cannot notify the service manager");
     }
 }
 
@@ -147,7 +150,7 @@ fn security(global: &Global, arguments: &ServeArgs) -> Result<Security> {
     let refused = |text: &str| Err(Failure::Usage(text.to_owned()));
     if arguments.insecure {
         return match global.security.names_certs() {
-            true => refused("--certs encrypts connections, and --insecure does not: say one of the two"),
+            true => refused("--certs encrypts connections, and --insecure does not: use only one of them"),
             // The shell may have set PENTAD_CERTS for its clients, which must not prevent such a node.
             false => Ok(Security::new()),
         };
@@ -155,8 +158,8 @@ fn security(global: &Global, arguments: &ServeArgs) -> Result<Security> {
     let security = global.security.settings();
     if security.certs_directory().is_none() {
         return refused(
-            "connections are encrypted: name a directory of certificates with --certs (`pentad certs --help` makes one in two commands), or \
-             say --insecure and listen on an address of this machine only",
+            "connections are encrypted by default: name a directory of certificates with --certs (see \
+             `pentad certs --help`), or use --insecure and listen on a loopback address",
         );
     }
     Ok(security)

@@ -70,7 +70,7 @@ fn of_store(store: &Store) -> (Vec<String>, Value) {
     let seconds = store.clock_offset().as_secs();
     if seconds > 0 {
         let behind = humantime::format_duration(Duration::from_secs(seconds));
-        lines.push(line(("clock", format!("{behind} behind a time that the store has seen"))));
+        lines.push(line(("clock", format!("{behind} behind the latest time that the store has seen"))));
         object["clock_offset_seconds"] = seconds.into();
     }
     (lines, object)
@@ -106,9 +106,9 @@ fn rows(stats: &Stats) -> Vec<(&'static str, String)> {
         ("oldest kept", commit(stats.oldest_batch)),
         ("readable from", commit(stats.oldest_on_disk)),
         ("on disk", human::bytes(stats.disk_bytes)),
-        ("of that reserve", human::bytes(stats.reserve_bytes)),
+        ("incl. reserve", human::bytes(stats.reserve_bytes)),
         ("live", human::bytes(stats.live_bytes)),
-        ("of that past", human::bytes(stats.held_bytes)),
+        ("incl. history", human::bytes(stats.held_bytes)),
         ("dead", human::bytes(stats.dead_bytes)),
         ("in the log", human::bytes(stats.log_bytes)),
         ("compacted", human::bytes(stats.compacted_bytes)),
@@ -142,7 +142,7 @@ fn checkpoint_row(stats: &Stats) -> String {
     let age = human::bytes(stats.checkpoint_age_bytes);
     let state = match stats.checkpoint_bytes {
         0 => format!("none; an open reads {age}"),
-        bytes => format!("{}; an open reads {age} behind it", human::bytes(bytes)),
+        bytes => format!("{}; an open reads {age} after it", human::bytes(bytes)),
     };
     match &stats.checkpoint_failure {
         Some(failure) => format!("{state}; the last attempt failed: {failure}"),
@@ -151,16 +151,16 @@ fn checkpoint_row(stats: &Stats) -> String {
 }
 
 fn scrub_row(scrub: &ScrubStats) -> String {
-    let last = scrub.last_pass.map_or("no whole pass yet".to_owned(), |time| {
+    let last = scrub.last_pass.map_or("no full pass yet".to_owned(), |time| {
         format!(
             "{}, the last ended {}",
-            human::counted(scrub.passes, "whole pass", "whole passes"),
+            human::counted(scrub.passes, "full pass", "full passes"),
             rfc3339(time)
         )
     });
     format!(
         "{} found; {} of {} read; {last}",
-        human::counted(scrub.found, "damaged place", "damaged places"),
+        human::counted(scrub.found, "damaged region", "damaged regions"),
         human::bytes(scrub.done_bytes),
         human::bytes(scrub.total_bytes),
     )
@@ -235,7 +235,7 @@ mod tests {
         };
         let (_, row) = rows(&stats).into_iter().find(|(name, _)| *name == "scrub").unwrap();
         assert!(
-            row.starts_with("1 damaged place found; ") && row.contains("1 whole pass, the last"),
+            row.starts_with("1 damaged region found; ") && row.contains("1 full pass, the last"),
             "{row}"
         );
         let scrub = &object(&stats)["scrub"];

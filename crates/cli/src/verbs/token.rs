@@ -22,7 +22,7 @@ use crate::output::{Output, warn};
 pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {
     let unnamed = || {
         Failure::Usage(
-            "tokens are those of a cluster: name some of its nodes with --endpoints HOST:PORT".to_owned(),
+            "tokens belong to a cluster: name some of its nodes with --endpoints HOST:PORT".to_owned(),
         )
     };
     let endpoints = global.endpoints().ok_or_else(unnamed)?;
@@ -54,7 +54,7 @@ pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {
 async fn create(global: &Global, client: &Client, grant: Grant, out: Option<&Path>) -> Result<()> {
     let is_limited = grant.namespace.is_some() || !grant.prefix.is_empty();
     if grant.scopes.contains(&Scope::Admin) && is_limited {
-        let text = "a token of an administrator has no limits: leave --prefix and --namespace out, or the scope admin";
+        let text = "an admin token cannot be limited: omit --prefix and --namespace, or the scope admin";
         return Err(Failure::Usage(text.to_owned()));
     }
     if let Some(path) = out {
@@ -84,7 +84,8 @@ async fn create_in_file(global: &Global, client: &Client, grant: Grant, path: &P
     let saved = async {
         let token = client.tokens().create(grant).await?;
         writeln!(file, "{}", token.reveal()).and_then(|()| file.sync_all()).map_err(|error| {
-            Failure::io("write", path, error).after(format!("the token {} was made; revoke it", token.id()))
+            Failure::io("write", path, error)
+                .after(format!("the token {} was created; revoke it", token.id()))
         })?;
         Ok(token.id())
     };
@@ -114,9 +115,7 @@ fn protect_standard_output() {
     warn(
         match metadata.len() == 0 && file.set_permissions(fs::Permissions::from_mode(mode & 0o700)).is_ok() {
             true => "standard output is a file that every user could read; now only its owner can",
-            false => {
-                "standard output is a file that every user can read; take the right away with `chmod o-r`"
-            }
+            false => "standard output is a file that every user can read; fix that with `chmod o-r`",
         },
     );
 }
@@ -143,7 +142,7 @@ async fn list(global: &Global, client: &Client) -> Result<()> {
         };
         let end = grant
             .expires_ns
-            .map_or("no end".to_owned(), |end| format!("until {}", date(end / 1_000_000_000)));
+            .map_or("no expiry".to_owned(), |end| format!("until {}", date(end / 1_000_000_000)));
         output.line(&format!(
             "{id}\t{}\t{reach}\t{end}\t{}",
             scopes.join(","),

@@ -19,7 +19,7 @@ use crate::progress::Progress;
 
 /// The remedy for damage on a running node.
 pub(super) const REPLACE_REPLICA: &str =
-    "if the other members are sound, remove this one and let it join again with an empty directory";
+    "if the other members are intact, remove this one and let it join again with an empty directory";
 
 /// Verifies the store, or the store of each named node. Fails if there is damage.
 pub(crate) fn run(global: &Global) -> Result<()> {
@@ -64,7 +64,7 @@ fn verify_node(global: &Global, nodes: &Nodes<'_>, address: &str) -> Result<()> 
         0 => printed,
         places => Err(Failure::Damage(format!(
             "the replica is damaged in {}; nothing was changed; {REPLACE_REPLICA}",
-            human::counted(places, "place", "places")
+            human::counted(places, "region", "regions")
         ))),
     }
 }
@@ -73,7 +73,7 @@ fn damaged(path: &Path, places: u64) -> Failure {
     Failure::Damage(format!(
         "{} is damaged in {}; nothing was changed; `pentad repair` copies the rest into a new store",
         path.display(),
-        human::counted(places, "place", "places")
+        human::counted(places, "region", "regions")
     ))
 }
 

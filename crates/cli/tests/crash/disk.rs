@@ -118,7 +118,7 @@ fn refused(output: &Output) -> usize {
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(3), "{said}");
     assert!(said.starts_with("pentad: ") && said.contains("No space left on device"), "{said}");
-    assert!(said.contains("are in and durable") || said.contains("nothing was imported"), "{said}");
+    assert!(said.contains("are imported and durable") || said.contains("nothing was imported"), "{said}");
     let told = String::from_utf8_lossy(&output.stdout);
     let committed = |line: &str| serde_json::from_str::<serde_json::Value>(line).ok()?["committed"].as_u64();
     usize::try_from(told.lines().filter_map(committed).max().unwrap_or(0)).unwrap()

@@ -270,7 +270,10 @@ fn operate() {
     let recover = ["--store", "data", "cluster", "recover"];
     let unconfirmed = machines[2].pentad(&recover).output().unwrap();
     assert_eq!(unconfirmed.status.code(), Some(2), "{unconfirmed:?}");
-    assert!(String::from_utf8_lossy(&unconfirmed.stderr).contains("Before you say --yes"), "{unconfirmed:?}");
+    assert!(
+        String::from_utf8_lossy(&unconfirmed.stderr).contains("Before you pass --yes"),
+        "{unconfirmed:?}"
+    );
     let recover = [&recover[..], &["--yes"]].concat();
     assert!(machines[2].pentad(&recover).stdout(Stdio::null()).status().unwrap().success());
     machines[2].start(None);

@@ -142,7 +142,7 @@ fn every_guess_gets_a_note_and_changes_no_entry() {
             "fruit,taste\nfig,sweet\n",
             &[][..],
             2,
-            "line 1 (\"fruit\", \"taste\") went in as an entry",
+            "line 1 (\"fruit\", \"taste\") was imported as an entry",
         ),
         ("in.csv", "sku,price\ntea,3\n", &[], 2, "looks like a header"),
         ("in.tsv", "user_id\tName\nada\tAda\n", &[], 2, "looks like a header"),
@@ -166,12 +166,18 @@ fn every_guess_gets_a_note_and_changes_no_entry() {
             2,
             "2 rows, the first on line 4 (\"a\"), repeated",
         ),
-        ("in.jsonl", "{\"key\":1,\"value\":2,\"key\":3}", &[], 1, "line 1 has a field twice"),
+        ("in.jsonl", "{\"key\":1,\"value\":2,\"key\":3}", &[], 1, "line 1 has a duplicate field"),
         ("in.csv", "key,value\na,1\nb,2\nTotal,3\n", &[], 3, "line 4 looks like the total"),
         ("in.json", "{\"a\":1,\"a\":2}", &[], 1, "repeated a key"),
-        ("in.json", "{\"data\":[{\"key\":1,\"value\":2}]}", &[], 1, "import the array alone"),
+        ("in.json", "{\"data\":[{\"key\":1,\"value\":2}]}", &[], 1, "import only the array"),
         ("in.csv", "a;1,5;x\nb;2,5;y\n", &[], 2, "--separator ';'"),
-        ("in.csv", ",0,1\n0,a,b\n", &["--key", "1", "--value", "3"], 1, "counts the columns from 1"),
+        (
+            "in.csv",
+            ",0,1\n0,a,b\n",
+            &["--key", "1", "--value", "3"],
+            1,
+            "selects a column by position, from 1",
+        ),
     ] {
         let (found, notes) = import(name, contents, options);
         assert!(found.lines().count() == entries && notes.contains(note), "{contents}: {found}{notes}");

@@ -8,7 +8,7 @@ use crate::support::Sandbox;
 fn the_settings_that_come_along_are_fine() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/pentad.toml");
     let ran = Sandbox::new().done(&["config", "check", path.to_str().unwrap()]);
-    assert!(ran.text().ends_with("pentad.toml is fine\n"));
+    assert!(ran.text().ends_with("pentad.toml is valid\n"));
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn f24_a_setting_that_is_none_is_an_error_with_its_line() {
         assert_eq!(ran.code, 2);
         assert_eq!(
             ran.errors,
-            "pentad: node.toml, line 2: there is no setting `lisen`; do you mean `listen`?\n"
+            "pentad: node.toml, line 2: there is no setting `lisen`; did you mean `listen`?\n"
         );
     }
 }

@@ -207,5 +207,5 @@ fn f23_a_node_that_is_not_there_is_named_with_what_to_look_at() {
         .into();
     assert_eq!(unreachable.code, 3);
     assert!(unreachable.errors.contains("127.0.0.1:1"), "{}", unreachable.errors);
-    assert!(unreachable.errors.contains("are the nodes running"), "{}", unreachable.errors);
+    assert!(unreachable.errors.contains("a majority of the nodes is running"), "{}", unreachable.errors);
 }

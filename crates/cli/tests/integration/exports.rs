@@ -33,7 +33,7 @@ fn an_export_names_every_loss() {
     sandbox.done(&["put", "session", "v", "--ttl", "1h"]);
     for path in ["out.tsv", "out.csv", "out", "out.jsonl"] {
         let warned = sandbox.done(&["export", path]).errors;
-        assert!(warned.contains("1 entry stored under a hash alone"), "{path}: {warned}");
+        assert!(warned.contains("1 entry stored by hash only"), "{path}: {warned}");
         assert_eq!(warned.contains("1 entry lost the time to live"), path != "out.jsonl", "{path}: {warned}");
         assert_eq!(warned.contains("`import --all`"), path == "out", "{path}: {warned}");
     }
@@ -55,7 +55,10 @@ fn formulas_get_a_warning_and_an_option_keeps_them_text() {
             "{warned}"
         );
         let warned = sandbox.done(&["export", path, "--force", "--formulas-as-text"]).errors;
-        assert_eq!(warned, "pentad: 2 entries come back as written only with `import --formulas-as-text`\n");
+        assert_eq!(
+            warned,
+            "pentad: 2 entries are imported unchanged only with `import --formulas-as-text`\n"
+        );
         assert_eq!(sandbox.read(path), marked.as_bytes());
         on_copy(&sandbox, &["import", path, "--formulas-as-text"]);
         assert_eq!(on_copy(&sandbox, &["scan"]).text(), sandbox.done(&["scan"]).text());

@@ -215,16 +215,16 @@ fn f05_a_directory_that_is_not_a_store_is_refused_untouched() {
 fn pruning_forgets_commits_and_lets_compaction_free_everything() {
     let sandbox = filled();
     let forgotten = sandbox.done(&["prune", "--keep", "2"]);
-    assert_eq!(forgotten.text(), "forgot 1 commit; the oldest kept is 2\n");
+    assert_eq!(forgotten.text(), "pruned 1 commit; the oldest kept is 2\n");
     assert_eq!(sandbox.done(&["log"]).text().lines().count(), 2);
-    assert_eq!(sandbox.done(&["prune", "--before", "3"]).text(), "forgot 1 commit; the oldest kept is 3\n");
-    assert_eq!(sandbox.done(&["prune", "--before", "3"]).text(), "forgot 0 commits; the oldest kept is 3\n");
+    assert_eq!(sandbox.done(&["prune", "--before", "3"]).text(), "pruned 1 commit; the oldest kept is 3\n");
+    assert_eq!(sandbox.done(&["prune", "--before", "3"]).text(), "pruned 0 commits; the oldest kept is 3\n");
     assert_eq!(sandbox.done(&["stats", "--json"]).json()[0]["keys"], 3, "no key goes");
 
     sandbox.done(&["put", "large", &"x".repeat(100_000)]);
     sandbox.done(&["del", "large"]);
     assert!(
-        sandbox.done(&["compact"]).text().contains("--prune gives those commits up"),
+        sandbox.done(&["compact"]).text().contains("--prune discards those commits"),
         "it says what keeps it"
     );
     let pruned = &sandbox.done(&["prune", "--keep", "0", "--json"]).json()[0];

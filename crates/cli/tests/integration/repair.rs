@@ -49,7 +49,7 @@ fn shown(sandbox: &Sandbox, ran: &Ran) -> String {
     for line in text.lines() {
         match line.strip_prefix("repaired: ").and_then(|rest| rest.split_once(" in new, ")) {
             Some((what, _)) => {
-                shown.push_str(&format!("repaired: {what} in new, TIME; sequences begin anew"))
+                shown.push_str(&format!("repaired: {what} in new, TIME; sequences restart at 1"))
             }
             None => shown.push_str(line),
         }
@@ -110,7 +110,7 @@ fn repair_of_a_sound_store_is_a_copy() {
     insta::assert_snapshot!(shown(&sandbox, &ran), @r"
     exit 0
     --- output
-    repaired: 1 entry (2 bytes) in new, TIME; sequences begin anew
+    repaired: 1 entry (2 bytes) in new, TIME; sequences restart at 1
     --- messages
     ");
     let absent: Ran = sandbox.pentad_on("nowhere", &["repair", "other"]).output().unwrap().into();

@@ -86,7 +86,7 @@ fn a_malformed_row_ends_the_import_of_a_pipe_and_says_what_is_in() {
     --- output
     --- messages
     pentad: standard input line 50,001: there is no tab between a key and a value: "no tab"
-    pentad: 50,000 entries are in and durable, through line 50,000; nothing after that is
+    pentad: 50,000 entries are imported and durable, through line 50,000; nothing after that is
     "#);
     assert_eq!(sandbox.done(&["scan", "--raw"]).text(), rows);
 }
@@ -100,7 +100,7 @@ fn f14_a_key_beyond_the_limit_is_refused_with_limit_and_length() {
     sandbox.write("in.tsv", &rows);
     let ran = sandbox.run(&["import", "in.tsv"]);
     assert_eq!(ran.code, 2);
-    assert!(ran.errors.contains("line 2: the key has 65536 bytes, and keys end at 65535"), "{}", ran.errors);
+    assert!(ran.errors.contains("line 2: the key has 65536 bytes, and the limit is 65535"), "{}", ran.errors);
     assert!(!sandbox.path("store").exists());
 }
 
@@ -135,7 +135,7 @@ fn an_import_whose_acknowledgements_nobody_reads_stops_and_says_what_is_in() {
     let errors = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(3), "{errors}");
     assert!(errors.starts_with("pentad: standard output was closed\npentad: "), "{errors}");
-    assert!(errors.contains("entries are in and durable, through line"), "{errors}");
+    assert!(errors.contains("entries are imported and durable, through line"), "{errors}");
     sandbox.done(&["verify"]);
 }
 
@@ -145,8 +145,8 @@ fn the_form_of_the_input_must_be_known() {
     sandbox.write("data.bin", "");
     sandbox.write("tree/file", "");
     for (arguments, message) in [
-        (&["import", "data.bin"][..], "cannot tell the form of data.bin"),
-        (&["import", "-"], "cannot tell the form of standard input"),
+        (&["import", "data.bin"][..], "cannot infer the format of data.bin"),
+        (&["import", "-"], "cannot infer the format of standard input"),
         (&["import", "missing.tsv"], "cannot import missing.tsv"),
         (&["import", "--format", "dir", "data.bin"], "data.bin is not a directory"),
         (&["import", "--format", "tsv", "tree"], "tree is a directory"),
@@ -167,7 +167,7 @@ fn what_a_format_cannot_hold_is_refused_by_name_and_leaves_no_file() {
     let sandbox = Sandbox::new();
     sandbox.done(&["put", "a\\x09b", "v\\x0aw\\xff"]);
     for (file, message) in [
-        ("out.tsv", "tsv cannot hold key \"a\\x09b\": its key holds a tab"),
+        ("out.tsv", "tsv cannot hold key \"a\\x09b\": its key contains a tab"),
         ("out.csv", "csv cannot hold key \"a\\x09b\": its value is not UTF-8"),
         ("out.lines", "lines cannot hold key \"a\\x09b\""),
     ] {
@@ -177,7 +177,7 @@ fn what_a_format_cannot_hold_is_refused_by_name_and_leaves_no_file() {
         assert_eq!(fs::read_dir(sandbox.path("")).unwrap().count(), 1, "something was left beside the store");
     }
     let ran = sandbox.run(&["export", "--format", "lines", "--drop-keys", "-"]);
-    assert!(ran.errors.contains("its value holds a newline"), "{}", ran.errors);
+    assert!(ran.errors.contains("its value contains a newline"), "{}", ran.errors);
     assert_eq!(
         sandbox.done(&["export", "--format", "tsv", "--escaped", "-"]).text(),
         "a\\x09b\tv\\x0aw\\xff\n"

@@ -118,7 +118,7 @@ fn an_export_says_when_only_exact_gives_it_back() {
     assert_eq!(sandbox.run_with(&["put", "returned", "-"], b"v\r").code, 0);
     let exported = sandbox.done(&["export", "all.tsv"]);
     assert!(
-        exported.errors.contains("1 entry comes back as written only with `import --exact`"),
+        exported.errors.contains("1 entry is imported unchanged only with `import --exact`"),
         "{exported:?}"
     );
     let copy = Sandbox::new();

@@ -101,7 +101,7 @@ fn f25_a_terminated_import_says_what_is_in() {
         let acknowledged: serde_json::Value = serde_json::from_str(&last).unwrap();
         let count = acknowledged["committed"].as_u64().unwrap();
         assert_eq!(acknowledged["sequence"].as_u64().unwrap(), count.div_ceil(10), "{last}");
-        let told = format!("{count} entries are in and durable, through line {count}");
+        let told = format!("{count} entries are imported and durable, through line {count}");
         assert!(ran.errors.contains(&told), "{told}: {}", ran.errors);
         let kept = rows.split_inclusive('\n').take(usize::try_from(count).unwrap()).collect::<String>();
         assert_eq!(sandbox.done(&["scan", "--raw"]).text(), kept);
@@ -203,7 +203,7 @@ fn f25_a_repair_that_is_interrupted_takes_away_what_it_made() {
         send(&child, signal);
         send(&child, Signal::CONT);
         let ran = Ran::from(child.wait_with_output().unwrap());
-        assert_eq!((ran.code, &*ran.errors), (130, "pentad: interrupted\npentad: new was not made\n"));
+        assert_eq!((ran.code, &*ran.errors), (130, "pentad: interrupted\npentad: new was not created\n"));
         assert_eq!(half_made(&sandbox), None);
         assert!(!sandbox.path("new").exists());
         assert_eq!(sandbox.done(&["verify"]).code, 0, "the store that was read is as it was");

@@ -28,7 +28,7 @@ fn entries_come_under_their_hashes_and_a_second_import_names_them() {
     assert_eq!(sandbox.done(&["stats", "--json"]).json()[0]["keys"], 3);
     sandbox.write("keys", "user:1\nuser:2\ntab\\x09\n");
     let report = sandbox.done(&[&IMPORT[..], &["--keys", "keys"]].concat());
-    assert!(report.errors.contains("no value for 1 key of the file"), "{}", report.errors);
+    assert!(report.errors.contains("no value for 1 key from the --keys file"), "{}", report.errors);
     assert_eq!(sandbox.done(&["scan"]).text(), "tab\\x09\tx\nuser:1\tAda\n");
     assert_eq!(sandbox.done(&["stats", "--json"]).json()[0]["keys"], 3, "an entry stayed under its hash");
 }
@@ -43,7 +43,11 @@ fn f03_damage_is_named_and_the_rest_is_imported() {
     let ran = sandbox.run(&[&IMPORT[..], &["--keys", "keys", "--json"]].concat());
     assert_eq!(ran.code, 3);
     assert!(ran.errors.contains("skipped key user:1: its newest value, at byte 0"), "{}", ran.errors);
-    assert!(ran.errors.contains("1 place of the input cannot be trusted; the rest is in"), "{}", ran.errors);
+    assert!(
+        ran.errors.contains("1 region of the input cannot be trusted; the rest was imported"),
+        "{}",
+        ran.errors
+    );
     let report = ran.json().pop().unwrap();
     assert_eq!([&report["imported"], &report["damaged"], &report["unnamed"]], [2, 1, 0]);
     assert_eq!(sandbox.done(&["scan"]).text(), "tab\\x09\tx\nuser:3\tAlan\n");

@@ -96,7 +96,7 @@ fn ignored_files_are_counted_with_the_option_that_takes_them() {
     sandbox.write("site/uploads/deep/other.jpg", "photo");
     let report = sandbox.done(&["import", "site"]);
     assert!(
-        report.text().contains("left out 2 ignored files (see .gitignore); --all takes them"),
+        report.text().contains("left out 2 ignored files (see .gitignore); --all includes them"),
         "{}",
         report.text()
     );
@@ -132,7 +132,7 @@ fn what_cannot_be_read_is_named_and_the_rest_goes_in() {
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(ran.errors.contains("home/secret: ") && ran.errors.contains("home/closed: "), "{}", ran.errors);
     assert!(
-        ran.errors.contains("2 files and directories could not be read; the rest is in"),
+        ran.errors.contains("2 files and directories could not be read; the rest was imported"),
         "{}",
         ran.errors
     );

@@ -51,7 +51,7 @@ impl Objects {
             (0, None) => Index::default(),
             (0, Some(other)) => {
                 let text = format!(
-                    "{} holds other things, such as {other}; nothing was changed",
+                    "{} contains other objects, such as {other}; nothing was changed",
                     objects.location.name
                 );
                 return Err(Error::new(ErrorKind::NotAStore, text));
@@ -59,7 +59,7 @@ impl Objects {
             (generation, _) => {
                 let path = objects.index_path(generation);
                 let index = Index::decode(&objects.get(&path)?);
-                index.ok_or_else(|| objects.damaged(&path, "fails its checksum, or is of a newer version"))?
+                index.ok_or_else(|| objects.damaged(&path, "fails its checksum, or has a newer format"))?
             }
         };
         Ok((objects, index))
@@ -69,7 +69,7 @@ impl Objects {
     pub(super) fn put_chunk(&self, start: u64, bytes: Bytes) -> Result<Chunk> {
         let mut random = [0; 16];
         getrandom::fill(&mut random)
-            .map_err(|error| Error::new(ErrorKind::Internal, format!("cannot draw a name: {error}")))?;
+            .map_err(|error| Error::new(ErrorKind::Internal, format!("cannot generate a name: {error}")))?;
         let name = format!("{:012}-{:032x}", self.generation + 1, u128::from_le_bytes(random));
         let end = start + bytes.len() as u64;
         self.request("write to", self.location.objects.put(&self.chunk_path(&name), bytes.into()))?;
@@ -80,7 +80,7 @@ impl Objects {
         let path = self.chunk_path(&chunk.name);
         let bytes = self.get(&path)?;
         if bytes.len() as u64 != chunk.end - chunk.start {
-            return Err(self.damaged(&path, "has another length than the index says"));
+            return Err(self.damaged(&path, "does not have the length in the index"));
         }
         Ok(bytes)
     }
@@ -94,7 +94,9 @@ impl Objects {
         if let Some(chunk) = index.named().flat_map(|(_, chunks)| chunks).find(|chunk| !is_there(chunk)) {
             // The winner of this generation may have removed it.
             self.check_newest(self.generation)?;
-            return Err(self.damaged(&self.chunk_path(&chunk.name), "is missing or cut; use a new prefix"));
+            return Err(
+                self.damaged(&self.chunk_path(&chunk.name), "is missing or truncated; use a new prefix")
+            );
         }
         if listing.newest() != self.generation {
             return Err(self.overtaken());

@@ -32,7 +32,7 @@ pub(super) async fn open(bucket: Bucket, request: WatchRequest) -> Result<Box<dy
     let coming = view.state.sequence + 1;
     let first = from.unwrap_or(coming).max(1);
     if first > coming {
-        let text = format!("commit {first} is not there yet; the next one will be {coming}");
+        let text = format!("commit {first} does not exist yet; the next one will be {coming}");
         return Err(Error::new(ErrorKind::InvalidInput, text));
     }
     if first < view.state.oldest && !skip_lost {

@@ -26,7 +26,7 @@ pub(super) fn locate(
     let is_name =
         |name: &&str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
     let Some(bucket) = url.host_str().filter(is_name).filter(|_| url.port().is_none()) else {
-        return Err(invalid(&format!("{text:?} names no bucket; write {}://BUCKET/PREFIX", url.scheme())));
+        return Err(invalid(&format!("{text:?} names no bucket; use {}://BUCKET/PREFIX", url.scheme())));
     };
     let prefix = Path::from_url_path(url.path()).map_err(|error| invalid(&format!("{text:?}: {error}")))?;
     #[expect(deprecated, reason = "the replacement needs `aws-lc-rs`, which takes minutes to build")]
@@ -47,7 +47,7 @@ pub(super) fn client_settings(
         let url = Url::parse(&endpoint).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let url =
             url.filter(|_| endpoint.contains("://") && endpoint.bytes().all(|byte| byte.is_ascii_graphic()));
-        let url = url.ok_or_else(|| invalid("the endpoint is no URL; write https://HOST:PORT"))?;
+        let url = url.ok_or_else(|| invalid("the endpoint is not a URL; use https://HOST:PORT"))?;
         check_no_secret(&url)?;
         is_plain = url.scheme() == "http";
     }
@@ -75,7 +75,7 @@ pub(super) fn check_credentials(are_set: bool, options: &ObjectOptions, variable
         return Ok(());
     }
     Err(invalid(&format!(
-        "there are no credentials; set {variables}. For the credentials of a machine in a cloud, the command \
-         takes PENTAD_MACHINE_CREDENTIALS=1, and a program the option `machine_credentials`"
+        "there are no credentials; set {variables}. To use the credentials of a cloud machine, set \
+         PENTAD_MACHINE_CREDENTIALS=1 for the command, or in a program the option `machine_credentials`"
     )))
 }

@@ -290,7 +290,7 @@ impl Stored {
         match fields.u8()? {
             0 => Ok(Self::Here(fields.0)),
             1 => Ok(Self::Long(Long { id: fields.u64()?, length: fields.u64()? })),
-            kind => Err(damaged(format!("a value is stored in an unknown way, {kind}"))),
+            kind => Err(damaged(format!("a value has the unknown encoding {kind}"))),
         }
     }
 }

@@ -190,8 +190,7 @@ impl Leader {
             }
             Err(error) => {
                 let error = Error::slate(self.doing(), &error);
-                let text =
-                    format!("{error}; whether this write took place shows when the store is opened again");
+                let text = format!("{error}; reopen the store to find out whether this write was committed");
                 self.failed = Some(Error::new(
                     error.kind(),
                     format!("{error}; the store takes no more writes until it is opened again"),

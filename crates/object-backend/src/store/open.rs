@@ -223,7 +223,10 @@ async fn mark(location: &Location, create: bool) -> Result<()> {
         Err(error) => return Err(failed(error)),
     }
     if let Some(other) = first_object(objects.as_ref(), prefix).await.map_err(failed)? {
-        let text = format!("{name} holds something that is no Pentad store, as {other}; nothing was changed");
+        let text = format!(
+            "{name} contains objects that are not part of a Pentad store, such as {other}; nothing was \
+             changed"
+        );
         return Err(Error::new(ErrorKind::NotAStore, text));
     }
     if !create {
@@ -240,7 +243,7 @@ async fn mark(location: &Location, create: bool) -> Result<()> {
 pub(super) async fn raise_marker(location: &Location, format: u8) -> Result<()> {
     let Location { objects, prefix, name, .. } = location;
     let put = objects.put(&prefix.clone().join(MARKER), marker_text(format).into()).await;
-    put.map(drop).map_err(|error| Error::object(format!("cannot raise {name} to format {format}"), &error))
+    put.map(drop).map_err(|error| Error::object(format!("cannot upgrade {name} to format {format}"), &error))
 }
 
 fn marker_text(format: u8) -> String {

@@ -156,7 +156,7 @@ pub(super) async fn value<R: DbReadOps + Sync>(rows: &R, stored: &Stored) -> Res
         whole.extend_from_slice(&piece);
     }
     if whole.len() != length {
-        return Err(damaged(format!("a value of {length} bytes has {} of them", whole.len())));
+        return Err(damaged(format!("a value of {length} bytes has only {} bytes stored", whole.len())));
     }
     Ok(whole.freeze())
 }
@@ -170,7 +170,7 @@ pub(super) async fn pieces<R: DbReadOps + Sync>(rows: &R, long: Long) -> Result<
 fn too_long(long: Long) -> Error {
     Error::new(
         crate::error::ErrorKind::InvalidInput,
-        format!("a value of {} bytes is longer than the memory of this machine can be", long.length),
+        format!("a value of {} bytes exceeds the address space of this machine", long.length),
     )
 }
 

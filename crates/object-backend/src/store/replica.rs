@@ -82,7 +82,7 @@ impl Replica {
         {
             return self.with_state().await;
         }
-        let doing = format!("cannot look for new commits in {}", self.name);
+        let doing = format!("cannot poll for new commits in {}", self.name);
         Err(match self.rows.close().await {
             Err(error) => Error::slate(doing, &error),
             Ok(()) => Error::new(ErrorKind::Unavailable, format!("{doing}: the reader has stopped")),

@@ -35,7 +35,7 @@ fn a_server_that_is_killed_amid_commits_loses_nothing_that_was_acknowledged() {
     }
     server.kill();
     let error = put(&backend, 21).unwrap_err();
-    assert!(error.contains("when the store is opened again"), "{error}");
+    assert!(error.contains("reopen the store to find out"), "{error}");
     server.restart();
     drop(backend);
 

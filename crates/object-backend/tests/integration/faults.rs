@@ -172,7 +172,7 @@ fn a_connection_lost_amid_a_commit_loses_nothing_that_was_acknowledged() {
             objects.set(state);
             let error = put(&backend, acknowledged + 1).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-            assert!(error.to_string().contains("when the store is opened again"), "{error}");
+            assert!(error.to_string().contains("reopen the store to find out"), "{error}");
             assert!(KeyspaceError::from(error).is_outcome_unknown());
             // The outcome of the commit is unknown, so a later commit could take its sequence twice.
             objects.set(WORKS);

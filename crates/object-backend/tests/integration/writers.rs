@@ -35,7 +35,7 @@ fn a_second_writer_shuts_out_the_first() {
         batch.put("k", "late");
         let error = first.store().commit(batch).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Fenced, "{error}");
-        assert!(error.to_string().contains("another writer has opened the store since"), "{error}");
+        assert!(error.to_string().contains("another writer has opened the store, so"), "{error}");
         let error = block_on(ClientApi::put(&first, "k", "late")).unwrap_err();
         assert!(matches!(error, ClientApiError::General { .. }), "{error:?}");
 

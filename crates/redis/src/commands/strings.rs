@@ -221,9 +221,7 @@ pub(super) async fn write_back(keys: &mut Transaction, key: &Bytes, value: Bytes
 fn check_length(keys: &Transaction, length: usize) -> Result<(), Refusal> {
     let max = keys.keyspace().capabilities().kv_value_bytes_max;
     if length as u64 > max {
-        return wrong(format!(
-            "string exceeds maximum allowed size: {length} bytes, and {max} are the limit"
-        ));
+        return wrong(format!("string exceeds maximum allowed size: {length} bytes, and the limit is {max}"));
     }
     Ok(())
 }

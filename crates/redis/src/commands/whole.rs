@@ -56,7 +56,7 @@ async fn list(keys: &dyn Keyspace, pattern: &[u8]) -> Outcome {
             found.push(Reply::Bulk(row.key));
         }
         if found.len() > LISTED_MAX {
-            return wrong(format!("more than {LISTED_MAX} keys fit the pattern; use SCAN"));
+            return wrong(format!("more than {LISTED_MAX} keys match the pattern; use SCAN"));
         }
         // The rows of a replica are always ready, and other tasks need the thread too.
         tokio::task::coop::consume_budget().await;
@@ -108,7 +108,9 @@ async fn scan(keys: &dyn Keyspace, arguments: &[Bytes], cursors: &Cursors) -> Ou
         0 => None,
         cursor => match cursors.find(cursor) {
             Some(place) => Some(place),
-            None => return wrong("invalid cursor: it is another node's, or too old; begin again with 0"),
+            None => {
+                return wrong("invalid cursor: it belongs to another node or has expired; start again with 0");
+            }
         },
     };
     // A scan keeps the bounds that it began with, because its place is only valid within them.

@@ -29,7 +29,7 @@ impl Session {
             "hello" => self.hello(arguments).await,
             "auth" => self.auth(arguments).await,
             "select" if self.block.is_none() => self.select(&arguments[0]).await.unwrap_or_else(Reply::from),
-            "select" => Reply::error("SELECT cannot be used in a block of MULTI"),
+            "select" => Reply::error("SELECT cannot be used in a MULTI block"),
             "multi" if self.block.is_some() => Reply::error("MULTI calls can not be nested"),
             "multi" => {
                 self.block = Some(Block::default());
@@ -81,7 +81,7 @@ impl Session {
             return Reply::error("syntax error");
         }
         if !self.gateway.needs_token() {
-            return Reply::error("this node asks for no token; connect without a password");
+            return Reply::error("this node requires no token; connect without a password");
         }
         self.log_in(token).await.err().unwrap_or(Reply::OK)
     }
@@ -190,11 +190,12 @@ impl Session {
     fn subscribe(&mut self, channels: &[Bytes], are_patterns: bool) -> Vec<Reply> {
         let guest = self.guest().clone();
         if self.block.is_some() {
-            return vec![Reply::error("subscriptions cannot be changed in a block of MULTI")];
+            return vec![Reply::error("subscriptions cannot be changed in a MULTI block")];
         }
         if let Some(other) = channels.iter().find(|channel| !is_channel(channel, are_patterns)) {
             let other = String::from_utf8_lossy(other);
-            let text = "there are notifications of keys alone: __keyspace@0__:KEY and __keyevent@0__:EVENT";
+            let text =
+                "only keyspace notifications are supported: __keyspace@0__:KEY and __keyevent@0__:EVENT";
             return vec![Reply::error(format!("no channel '{other}'; {text}"))];
         }
         if let Err(error) = guest.may_read(&self.namespace, [KeyRange::ALL]) {

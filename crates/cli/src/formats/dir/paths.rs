@@ -38,16 +38,16 @@ pub(crate) fn check(key: &[u8]) -> Result<(), String> {
         return Err("begins with / and would leave the directory".to_owned());
     }
     if key.contains(&0) {
-        return Err("holds a NUL, which no path can".to_owned());
+        return Err("contains a NUL, which is not allowed in a path".to_owned());
     }
     for name in key.split(|&byte| byte == b'/') {
         match name {
-            b".." => return Err("has .. in it and would leave the directory".to_owned()),
-            b"." => return Err("has . in it, which is not the name of a file".to_owned()),
-            b"" => return Err("has an empty name in it (a / at the end, or two in a row)".to_owned()),
+            b".." => return Err("contains .. and would leave the directory".to_owned()),
+            b"." => return Err("contains ., which is not a file name".to_owned()),
+            b"" => return Err("contains an empty name (a / at the end, or two in a row)".to_owned()),
             name if name.len() > NAME_BYTES_MAX => {
                 return Err(format!(
-                    "has a name of {} bytes in it; file names end at {NAME_BYTES_MAX}",
+                    "contains a name of {} bytes; the limit for file names is {NAME_BYTES_MAX}",
                     name.len()
                 ));
             }
@@ -85,10 +85,8 @@ fn check_name(_name: &[u8]) -> Result<(), String> {
 fn check_name(name: &[u8]) -> Result<(), String> {
     match str::from_utf8(name) {
         Ok(name) if !name.contains(['\\', ':']) => Ok(()),
-        Ok(_) => {
-            Err("has a backslash or a colon in it, which has a meaning of its own in paths here".to_owned())
-        }
-        Err(_) => Err("is not UTF-8, as paths are here".to_owned()),
+        Ok(_) => Err("contains a backslash or a colon, which is special in paths on this system".to_owned()),
+        Err(_) => Err("is not UTF-8, which paths on this system require".to_owned()),
     }
 }
 

@@ -99,16 +99,16 @@ pub(crate) fn unpack(place: &Place, target: &Path, policy: Policy, progress: &Pr
         if let Err(failure) = kept {
             let files = counted(total, "file", "files");
             let mut state = format!("{} of {files} are complete in {}", unpacked.entries, target.display());
-            state.push_str(", the others are not there");
+            state.push_str(", the others were not written");
             if failure.is_damage() {
-                state.push_str("; --skip-damaged leaves out what is damaged and goes on");
+                state.push_str("; --skip-damaged skips damaged entries and continues");
             }
             return Err(failure.after(state));
         }
     }
     unpacked.count_unnamed(place, total)?;
     if has_git_files && Tree::hides_files(target) {
-        let text = "some files are in .git or match a .gitignore, and come back only with `import --all`";
+        let text = "some files are in .git or match a .gitignore, so only `import --all` imports them again";
         unpacked.warnings.push(text.to_owned());
     }
     Ok(unpacked)
@@ -199,8 +199,8 @@ impl<'a> Unpacker<'a> {
         if !self.force && is_there(&path)? {
             let (key, path) = (escape_key(key), path.display());
             return Err(Failure::Refused(format!(
-                "cannot export key {key}: {path} is there already, perhaps because this file system does not tell \
-                 upper from lower case"
+                "cannot export key {key}: {path} already exists, perhaps because this file system is \
+                 case-insensitive"
             )));
         }
         let bytes = match self.fill_partial(key) {

@@ -73,7 +73,8 @@ impl Contents {
         if !is_container {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "it is not a container of simd-r-drive, or all of it is damaged: no entry has its checksum",
+                "it is not a container of simd-r-drive, or all of it is damaged: no entry passes its \
+                 checksum",
             ));
         }
         let (mut stored, mut damaged) = (Vec::new(), Vec::new());
@@ -91,11 +92,12 @@ impl Contents {
     /// One line for each place that cannot be trusted. `name` shows the key of a hash.
     pub(crate) fn faults(&self, name: impl Fn(u64) -> String) -> impl Iterator<Item = String> {
         let damaged = self.damaged.iter().map(move |&(hash, offset)| {
-            format!("{}: its newest value, at byte {}, does not have its checksum", name(hash), count(offset))
+            format!("{}: its newest value, at byte {}, fails its checksum", name(hash), count(offset))
         });
         let unclear = self.unclear.iter().map(|&(from, to)| {
             format!(
-                "{} from byte {} on, which are no whole entry; keys written there may have older values now",
+                "{} from byte {} on, which are not a complete entry; keys written there may have older \
+                 values now",
                 counted(to - from, "byte", "bytes"),
                 count(from)
             )
@@ -122,7 +124,7 @@ impl Read for Value<'_> {
         let is_cut = read == 0 && wanted > 0;
         let is_whole = self.read == self.stored.length;
         if is_cut || (is_whole && self.hasher.clone().finalize() != self.stored.checksum) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the file has changed while it was read"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the file changed while it was read"));
         }
         Ok(read)
     }

@@ -31,7 +31,7 @@ impl Names {
             if let Some(other) = names.insert(hash, key)
                 && other != names[&hash]
             {
-                let what = format!("{} and {} have one hash", escape(&other), escape(&names[&hash]));
+                let what = format!("{} and {} have the same hash", escape(&other), escape(&names[&hash]));
                 return Err(refused(what));
             }
         }

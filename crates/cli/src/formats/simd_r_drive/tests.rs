@@ -134,5 +134,5 @@ fn a_value_that_changes_after_the_check_is_an_error() {
     container.bytes[0] = b'w';
     let mut value = Vec::new();
     let refusal = contents.stored[0].open(&file(&container.bytes)).read_to_end(&mut value).unwrap_err();
-    assert!(refusal.to_string().contains("has changed"), "{refusal}");
+    assert!(refusal.to_string().contains("changed while it was read"), "{refusal}");
 }

@@ -86,7 +86,7 @@ async fn bring(
     let mut sent = client.with_deadline(BEGIN_MAX).cluster().backup_from(address).await?;
     let cluster_id = <[u8; 16]>::try_from(&sent.cluster_id()[..]);
     let cluster_id =
-        cluster_id.map_err(|_| Failure::Cluster(format!("{address} does not say which cluster it is of")))?;
+        cluster_id.map_err(|_| Failure::Cluster(format!("{address} did not report its cluster id")))?;
     let begun = Backups::receive_after_recovery(to.path, cluster_id, former, sent.record(), &to.options);
     let mut arriving = begun.map_err(refusal)?;
     receive(&mut sent, &mut arriving, progress).await?;
@@ -108,7 +108,7 @@ async fn receive(sent: &mut BackupStream, arriving: &mut ArrivingBackup, progres
             return Err(Failure::Interrupted.after("no backup was made".to_owned()));
         }
         let next = tokio::time::timeout(NEXT_MAX, sent.next()).await;
-        let late = |_| pentad_client::Failure::new(FailureKind::TimedOut, "the node sends nothing more");
+        let late = |_| pentad_client::Failure::new(FailureKind::TimedOut, "the node stopped sending data");
         let Some((part, bytes)) = next.map_err(late)?? else { return Ok(()) };
         arriving.write(part, &bytes).map_err(refusal)?;
         done += bytes.len() as u64;

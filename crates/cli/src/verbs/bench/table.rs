@@ -28,7 +28,7 @@ pub(super) fn with<T>(
     work: impl FnOnce(&Table<'_>) -> Result<T>,
 ) -> Result<T> {
     if global.namespace().is_some() {
-        return Err(Failure::Usage("bench makes a table of its own, so it takes no --namespace".to_owned()));
+        return Err(Failure::Usage("bench creates its own table, so it takes no --namespace".to_owned()));
     }
     let mut session = Session::of(global)?;
     let consistency = session.consistency(arguments.consistency)?;

@@ -37,7 +37,7 @@ async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
         return changed(global, &client, client.cluster().bootstrap(addresses.clone()).await?).await;
     }
     let unnamed = || {
-        let text = "which cluster? name some of its nodes with --endpoints HOST:PORT,HOST:PORT";
+        let text = "no cluster was given; name some of its nodes with --endpoints HOST:PORT,HOST:PORT";
         Failure::Usage(text.to_owned())
     };
     let endpoints = global.endpoints().ok_or_else(unnamed)?;

@@ -30,7 +30,8 @@ pub(super) fn run(global: &Global, yes: bool) -> Result<()> {
     if !global.json {
         let mut output = Output::new();
         output.line(&format!(
-            "recovered: node {id} is a new cluster of one. Start it with `pentad serve --store {}`, and let empty directories join it",
+            "recovered: node {id} is a new single-node cluster. Start it with `pentad serve --store {}`, \
+             and let the other nodes join it with empty directories",
             path.display()
         ))?;
         output.finish()?;
@@ -72,12 +73,16 @@ fn tell(global: &Global, id: u32, membership: &Membership, last: &LogId, is_reco
 fn warning(id: u32, membership: &Membership) -> String {
     let voters = membership.members.iter().filter(|member| is_voter(membership, member)).count() as u64;
     format!(
-        "node {id} would begin a new cluster with what it has, and leave the old one of {}. Before you say --yes:
+        "node {id} would start a new cluster with its own data, and leave the old one of {}. Before you \
+         pass --yes:
 - Start the other nodes instead, if enough of them can still be started: a majority loses nothing.
-- Run this on every node that is left, and recover the one with the highest term, and of these the highest entry. Writes that only \
-         lost nodes had are gone. Writes that were never acknowledged may appear.
-- Check `pentad token list` afterwards: a token is valid again if only lost nodes knew that it was revoked.
-- Remove the directories of all other nodes. A majority of them that starts again is the old cluster, beside the new one",
+- Run this on every surviving node. Recover the one with the highest term; break a tie by the \
+         highest entry. Writes that only lost nodes had are gone. Writes that were never acknowledged may \
+         appear.
+- Check `pentad token list` afterwards: a token is valid again if only lost nodes knew that it \
+         was revoked.
+- Remove the directories of all other nodes. If a majority of them restarts, the old cluster runs \
+         beside the new one",
         counted(voters, "voter", "voters")
     )
 }

@@ -143,9 +143,9 @@ pub(super) fn status(
     let leader = match (answer.leader_id, leader_address) {
         (Some(id), Some(address)) => format!("{id} at {address}"),
         (Some(id), None) => id.to_string(),
-        (None, _) => "not known".to_owned(),
+        (None, _) => "unknown".to_owned(),
     };
-    let versions = versions().map(|(id, version)| format!("node {id}: {}", version.unwrap_or("not known")));
+    let versions = versions().map(|(id, version)| format!("node {id}: {}", version.unwrap_or("unknown")));
     let versions = Vec::from_iter(versions).join(", ");
     output.line(&writability.sentence())?;
     for (name, value) in [
@@ -169,10 +169,8 @@ pub(super) fn status(
         output.line(&format!("{name:<15} {value}"))?;
     }
     for node in &answer.differing {
-        output.line(&format!(
-            "{:<15} node {node} holds other entries than the majority: see its log",
-            "differing"
-        ))?;
+        output
+            .line(&format!("{:<15} node {node} has diverged from the majority: see its log", "differing"))?;
     }
     output.finish()
 }
@@ -186,7 +184,9 @@ pub(super) fn leader(global: &Global, leader: Option<&LeaderHint>) -> Result<()>
                 "address": leader.map(|leader| leader.address.clone()),
             }))?;
         }
-        (Some(leader), false) => output.line(&format!("node {} at {} leads", leader.id, leader.address))?,
+        (Some(leader), false) => {
+            output.line(&format!("node {} at {} is the leader", leader.id, leader.address))?
+        }
         (None, false) => output.line("no leader is known")?,
     }
     output.finish()
@@ -196,7 +196,7 @@ pub(super) fn snapshot(global: &Global, index: Option<u64>) -> Result<()> {
     let mut output = Output::new();
     match (index, global.json) {
         (index, true) => output.json(&json!({ "index": index }))?,
-        (Some(index), false) => output.line(&format!("the newest snapshot is of entry {index}"))?,
+        (Some(index), false) => output.line(&format!("the newest snapshot is at entry {index}"))?,
         (None, false) => output.line("there is nothing to take a snapshot of yet")?,
     }
     output.finish()

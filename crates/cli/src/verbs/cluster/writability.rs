@@ -20,7 +20,7 @@ impl Writability {
             Some(true) if self.warning.is_empty() => "the cluster accepts writes".to_owned(),
             Some(true) => format!("the cluster accepts writes; {}", self.warning),
             Some(false) => format!("the cluster accepts no writes: {}", self.why_not),
-            None => format!("whether the cluster accepts writes is not known: {}", self.why_not),
+            None => format!("it is unknown whether the cluster accepts writes: {}", self.why_not),
         }
     }
 }

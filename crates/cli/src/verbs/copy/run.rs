@@ -70,7 +70,7 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
     }
     output.finish()?;
     if has_changed {
-        warn(&format!("the source was written meanwhile; the target lacks its commits after {sequence}"));
+        warn(&format!("the source changed during the copy; the target lacks its commits after {sequence}"));
     }
     Ok(())
 }

@@ -101,10 +101,10 @@ impl Caveats {
         let mut warnings = Vec::new();
         if let Some(entries) = needed.iter().map(|(entries, _)| *entries).max().filter(|entries| *entries > 0)
         {
-            let entries = counted(entries, "entry comes", "entries come");
+            let entries = counted(entries, "entry is", "entries are");
             let at_least = if options.len() > 1 { "at least " } else { "" };
             warnings.push(format!(
-                "{at_least}{entries} back as written only with `import {}`",
+                "{at_least}{entries} imported unchanged only with `import {}`",
                 options.join(" ")
             ));
         }

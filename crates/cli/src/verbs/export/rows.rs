@@ -59,7 +59,7 @@ pub(super) fn write_rows(
         Err(failure) => {
             let mut state = export.target.abandon(export.exported.entries);
             if failure.is_damage() {
-                state.push_str("; --skip-damaged leaves out what is damaged and goes on");
+                state.push_str("; --skip-damaged skips damaged entries and continues");
             }
             return Err(failure.after(state));
         }
@@ -136,7 +136,8 @@ fn value_of(place: &Place, row: &Row, refused: &dyn Fn(&[u8], &str) -> Failure) 
         None => wait(view.info(lookup))?.map_or(0, |info| info.length),
     };
     if length > ROW_VALUE_BYTES_MAX {
-        let why = format!("its value has {length} bytes, and rows end at {ROW_VALUE_BYTES_MAX}; use dir");
+        let why =
+            format!("its value has {length} bytes, and the limit for rows is {ROW_VALUE_BYTES_MAX}; use dir");
         return Err(refused(&row.key, &why));
     }
     let value = if row.value.is_some() { row.value.clone() } else { wait(view.get(lookup))? };

@@ -27,7 +27,7 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
         Session::of(global)?.check_directory("--skip-damaged")?;
     }
     if arguments.all_namespaces && global.namespace().is_some() {
-        return Err(Failure::Usage("--all-namespaces and --namespace exclude each other".to_owned()));
+        return Err(Failure::Usage("--all-namespaces and --namespace cannot be used together".to_owned()));
     }
     if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::parse(&arguments.path)? {
         let target = Session { namespace: None, ..Session::new(global, address) };
@@ -94,7 +94,7 @@ fn losses(exported: &Unpacked) -> impl Iterator<Item = String> {
         ),
         (
             exported.unnamed,
-            "stored under a hash alone cannot be exported without a key; `pentad backup` takes everything",
+            "stored by hash only cannot be exported without a key; `pentad backup` includes everything",
         ),
     ]
     .into_iter()
@@ -156,7 +156,7 @@ fn format(arguments: &ExportArgs) -> Result<Format> {
         }
         Some(format) => format,
         None if standard => {
-            let text = "standard output has no extension to go by; name the form of the output with --format";
+            let text = "standard output has no file extension; name the output format with --format";
             return Err(Failure::Usage(text.to_owned()));
         }
         None => match Format::of_extension(&arguments.path) {
@@ -164,8 +164,8 @@ fn format(arguments: &ExportArgs) -> Result<Format> {
             None if is_other_file(&arguments.path) => {
                 let path = arguments.path.display();
                 return Err(Failure::Usage(format!(
-                    "cannot tell the form of {path}: --format lines, tsv, csv, jsonl or json writes a file, --format dir a \
-                     directory of that name"
+                    "cannot infer the format of {path}: --format lines, tsv, csv, jsonl or json writes a \
+                     file, --format dir a directory of that name"
                 )));
             }
             None => Format::Dir,
@@ -219,7 +219,7 @@ fn write_store(place: &Place, target: &Session<'_>, arguments: &ExportArgs) -> R
         ..
     } = arguments
     else {
-        return Err(Failure::Usage("a URL names a store, which takes no options of formats".to_owned()));
+        return Err(Failure::Usage("a URL names a store, so format options do not apply".to_owned()));
     };
     if arguments.skip_damaged {
         return Err(Failure::Usage("--skip-damaged is not available for an export to a URL".to_owned()));

@@ -73,7 +73,7 @@ impl Container {
         let unnamed = (contents.stored.len() - named) as u64;
         let mut skipped = Skipped { unnamed, ..Skipped::default() };
         for fault in contents.faults(|hash| names.shown(hash)) {
-            note(progress, &mut skipped.damaged, "damaged place", &fault);
+            note(progress, &mut skipped.damaged, "damaged region", &fault);
         }
         loader.begin();
         for stored in &contents.stored {
@@ -91,7 +91,7 @@ impl Container {
             names.len() - named - contents.damaged.iter().filter(|(hash, _)| is_named(*hash)).count();
         if unused > 0 {
             let keys = counted(unused as u64, "key", "keys");
-            progress.note(&format!("the container has no value for {keys} of the file with keys"));
+            progress.note(&format!("the container has no value for {keys} from the --keys file"));
         }
         Ok(skipped)
     }

@@ -110,7 +110,7 @@ pub(crate) fn feed_tree(
                 note(progress, &mut skipped.unreadable, "file that cannot be read", &why);
             }
             TreeEntry::Unclear(problem) => {
-                progress.note(&format!("passed over part of an ignore file: {problem}"))
+                progress.note(&format!("skipped part of an ignore file: {problem}"))
             }
         }
     }
@@ -123,7 +123,7 @@ pub(super) fn note(progress: &Progress, skipped: &mut u64, kind: &str, what: &st
     if *skipped <= NOTES_MAX {
         progress.note(&format!("skipped {what}"));
     } else if *skipped == NOTES_MAX + 1 {
-        progress.note(&format!("skipped more of the kind: {kind}"));
+        progress.note(&format!("skipped more of this kind: {kind}"));
     }
 }
 
@@ -133,11 +133,11 @@ pub(super) fn malformed(name: &Path, line: u64, what: &str) -> Failure {
 
 pub(super) fn check_lengths(key_bytes: usize, value_bytes: usize) -> Result<(), String> {
     if key_bytes > KEY_BYTES_MAX {
-        return Err(format!("the key has {key_bytes} bytes, and keys end at {KEY_BYTES_MAX}"));
+        return Err(format!("the key has {key_bytes} bytes, and the limit is {KEY_BYTES_MAX}"));
     }
     if value_bytes as u64 > ROW_VALUE_BYTES_MAX {
         return Err(format!(
-            "the value has {value_bytes} bytes, and rows end at {ROW_VALUE_BYTES_MAX}; use dir"
+            "the value has {value_bytes} bytes, and the limit for rows is {ROW_VALUE_BYTES_MAX}; use dir"
         ));
     }
     Ok(())

@@ -78,7 +78,7 @@ impl FirstEntry {
     pub(crate) fn below_header(&self) -> Option<String> {
         let row = self.describe().filter(|_| self.looks_like_names())?;
         Some(format!(
-            "{row} looks like a second header and went in as an entry; if it is one, remove that line"
+            "{row} looks like a second header and was imported as an entry; if it is one, remove that line"
         ))
     }
 
@@ -86,19 +86,20 @@ impl FirstEntry {
     pub(crate) fn without_header(&self, is_usual: bool) -> Option<String> {
         let (_, [key, value]) = self.first.as_ref()?;
         let row = self.describe()?;
-        let advice = "--header skips it, and --no-header keeps this note away";
+        let advice = "--header skips it, and --no-header suppresses this note";
         if self.rows > 1 && key.eq_ignore_ascii_case("value") && value.eq_ignore_ascii_case("key") {
             return Some(format!(
-                "{row} names the columns and went in as an entry, so keys and values are swapped; --header reads them by name"
+                "{row} names the columns and was imported as an entry, so keys and values are swapped; \
+                 --header reads them by name"
             ));
         }
         if self.rows > 1 && self.looks_like_names() {
-            return Some(format!("{row} looks like a header and went in as an entry; {advice}"));
+            return Some(format!("{row} looks like a header and was imported as an entry; {advice}"));
         }
         let is_word =
             |field: &str| !field.is_empty() && !is_number(field.as_bytes()) && !field.contains([':', '@']);
         (is_usual && (is_word(key) && is_word(value) || is_name(key) && self.rows > 1))
-            .then(|| format!("{row} went in as an entry; if it is a header, {advice}"))
+            .then(|| format!("{row} was imported as an entry; if it is a header, {advice}"))
     }
 
     fn describe(&self) -> Option<String> {

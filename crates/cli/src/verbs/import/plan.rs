@@ -166,7 +166,7 @@ impl Plan {
     /// The plan for tab-separated fields that a spreadsheet has quoted.
     fn enclosed(&self) -> Self {
         let dialect = Dialect { separator: b'\t', header: Some(false), ..self.dialect };
-        let note = "quotes around fields were taken off, as a spreadsheet writes them; --exact keeps them";
+        let note = "quotes around fields were removed, because spreadsheets add them; --exact keeps them";
         Self { format: Format::Csv, dialect, note: Some(note.to_owned()), ..self.clone() }
     }
 
@@ -174,7 +174,7 @@ impl Plan {
     fn exact(&self, line: u64) -> Self {
         let dialect = Dialect { text: false, ..self.dialect };
         let note = format!(
-            "the input holds bytes that are no text, the first on line {}, so all of it was taken as with --exact",
+            "the input contains binary data, first on line {}, so all of it was read as with --exact",
             count(line)
         );
         Self { dialect, coding: Coding::EXACT, note: Some(note), ..self.clone() }

@@ -143,7 +143,7 @@ impl Remarks {
         notes.extend(self.repeats.notes(self.is_table() && !self.are_columns_chosen));
         if let Some(line) = self.total {
             notes.push(format!(
-                "line {} looks like the total of the table and went in as an entry",
+                "line {} looks like the total of the table and was imported as an entry",
                 count(line)
             ));
         }
@@ -155,16 +155,16 @@ impl Remarks {
         }
         if self.rows > 1 && self.with_semicolons.count == self.rows {
             notes.push(
-                "every key holds a semicolon; if semicolons separate the columns, use --separator ';'"
+                "every key contains a semicolon; if semicolons separate the columns, use --separator ';'"
                     .to_owned(),
             );
         }
         if let Some(keys) = self.spaced.summary("key", "keys") {
-            notes.push(format!("{keys} began or ended with a space and went in so"));
+            notes.push(format!("{keys} began or ended with a space, which was kept"));
         }
         if let Some(values) = self.quoted.summary("value", "values") {
             notes.push(format!(
-                "{values} went in with the quotes around them; --format csv --separator tab takes such quotes off"
+                "{values} kept the quotes around them; --format csv --separator tab removes such quotes"
             ));
         }
         if self.rows > 0 && self.with_tabs.count == self.rows {
@@ -178,13 +178,13 @@ impl Remarks {
             && let Some(fields) = self.escaped.summary("field", "fields")
         {
             notes.push(format!(
-                "{fields} hold \\xNN or \\\\ and went in as they are; if `pentad scan` or `export --escaped` wrote them, \
-                 import them with --escaped"
+                "{fields} contain \\xNN or \\\\ and were imported unchanged; if `pentad scan` or `export \
+                 --escaped` wrote them, import them with --escaped"
             ));
         }
         if self.empty > 0 && self.rows > self.empty {
             let lines = counted(self.empty, "line", "lines");
-            notes.push(format!("the last {lines} had nothing in them and went in as entries all the same"));
+            notes.push(format!("the last {lines} had no content and became entries anyway"));
         }
         notes
     }
@@ -218,7 +218,7 @@ mod tests {
                 &[("a", "1"), (" b ", "2")][..],
                 "1 key, the first on line 2 (\" b \"), began or ended",
             ),
-            (Format::Tsv, &[("a", "\"b,c\"")], "went in with the quotes"),
+            (Format::Tsv, &[("a", "\"b,c\"")], "kept the quotes"),
             (Format::Tsv, &[("a", "1\t"), ("b", "2\t")], "more than two columns"),
             (Format::Tsv, &[("Key", "Value"), ("b", "2")], "looks like a header"),
             (Format::Tsv, &[("a", "b\\x09c")], "import them with --escaped"),

@@ -90,7 +90,7 @@ pub(crate) fn lines(
     }
     if skipped.ignored > 0 {
         let ignored = human::counted(skipped.ignored, "ignored file", "ignored files");
-        lines.push(format!("left out {ignored} (see .gitignore); --all takes them"));
+        lines.push(format!("left out {ignored} (see .gitignore); --all includes them"));
     }
     if skipped.unnamed > 0 {
         let unnamed = human::counted(skipped.unnamed, "entry is", "entries are");

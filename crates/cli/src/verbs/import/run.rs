@@ -81,7 +81,7 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
         ..
     } = arguments
     else {
-        return Err(Failure::Usage("a URL names a store, which takes no options of formats".to_owned()));
+        return Err(Failure::Usage("a URL names a store, so format options do not apply".to_owned()));
     };
     interrupt::watch()?;
     let begun = Instant::now();
@@ -125,12 +125,12 @@ fn conclude(
     match (skipped.damaged, skipped.unreadable) {
         (0, 0) => Ok(()),
         (1.., _) => {
-            let number = human::counted(skipped.damaged, "place", "places");
-            Err(Failure::Damage(format!("{number} of the input cannot be trusted; the rest is in")))
+            let number = human::counted(skipped.damaged, "region", "regions");
+            Err(Failure::Damage(format!("{number} of the input cannot be trusted; the rest was imported")))
         }
         (0, number) => {
             let number = human::counted(number, "file or directory", "files and directories");
-            Err(Failure::Incomplete(format!("{number} could not be read; the rest is in")))
+            Err(Failure::Incomplete(format!("{number} could not be read; the rest was imported")))
         }
     }
 }

@@ -73,16 +73,21 @@ impl Source {
     ) -> Result<Self> {
         let format = match arguments.format.or_else(|| Format::of_extension(&arguments.path)) {
             Some(Format::Dir) => {
-                return Err(Failure::Usage(format!("{} is not a directory, as dir needs", name.display())));
+                return Err(Failure::Usage(format!(
+                    "{} is not a directory, which the format dir requires",
+                    name.display()
+                )));
             }
             Some(Format::SimdRDrive) => {
-                let text = format!("{} is not a file, as simd-r-drive needs", name.display());
+                let text =
+                    format!("{} is not a file, which the format simd-r-drive requires", name.display());
                 return Err(Failure::Usage(text));
             }
             Some(format) => format,
             None => {
                 return Err(Failure::Usage(format!(
-                    "cannot tell the form of {} from its name; say it with --format lines, tsv, csv, jsonl or json",
+                    "cannot infer the format of {} from its name; use --format lines, tsv, csv, jsonl or \
+                     json",
                     name.display()
                 )));
             }

@@ -37,7 +37,7 @@ pub(super) fn list(place: &Place, scan: Scan, arguments: &ScanArgs, mut printer:
 
 fn parse(text: &str) -> Result<Vec<u8>> {
     let bytes = URL_SAFE_NO_PAD.decode(text).ok();
-    bytes.ok_or_else(|| Failure::Refused(format!("--resume {text} is no token of a page")))
+    bytes.ok_or_else(|| Failure::Refused(format!("--resume {text} is not a page token")))
 }
 
 /// Converts a token of `scan` that an older version printed for a directory or a bucket. Both end with the last key.

@@ -36,17 +36,17 @@ fn add_step(batch: &mut Batch, line: &[u8]) -> Result<(), String> {
         batch.delete_prefix(prefix);
     } else if let Some(key) = fields.bytes("increment")? {
         let by = fields.object.remove("by").map_or(Some(1), |by| by.as_i64());
-        batch.increment(key, by.ok_or("\"by\" must be a whole number of 64 bits")?);
+        batch.increment(key, by.ok_or("\"by\" must be a 64-bit integer")?);
     } else if let Some(from) = fields.bytes("rename")? {
         batch.rename(from, fields.needed("to")?);
     } else if let Some(key) = fields.bytes("expire")? {
         batch.set_expiry(key, fields.ttl()?);
     } else {
-        return Err("it says neither \"if\" nor what is to be done".to_owned());
+        return Err("it has neither \"if\" nor an operation".to_owned());
     }
     match fields.object.keys().next() {
         None => Ok(()),
-        Some(unknown) => Err(format!("the field {unknown:?} has no place here")),
+        Some(unknown) => Err(format!("the field {unknown:?} is not allowed here")),
     }
 }
 
@@ -87,7 +87,7 @@ impl Fields {
             expects.push(Expect::Value(value.into()));
         }
         if let Some(sequence) = self.object.remove("sequence") {
-            let sequence = sequence.as_u64().ok_or("\"sequence\" must be a whole number")?;
+            let sequence = sequence.as_u64().ok_or("\"sequence\" must be an integer")?;
             expects.push(Expect::Unmodified(sequence));
         }
         match (expects.pop(), expects.is_empty()) {
@@ -140,11 +140,11 @@ mod tests {
             ("{\"if\": \"a\", \"absent\": false}", "can only be true"),
             ("{\"put\": \"a\"}", "no \"value\""),
             ("{\"put\": \"a\", \"value\": 1}", "must be a string"),
-            ("{\"put\": \"a\", \"value\": \"1\", \"tll\": \"1s\"}", "\"tll\" has no place"),
+            ("{\"put\": \"a\", \"value\": \"1\", \"tll\": \"1s\"}", "\"tll\" is not allowed"),
             ("{\"put\": \"a\", \"value\": \"1\", \"ttl\": \"soon\"}", "write 90s"),
-            ("{\"delete\": \"a\", \"put\": \"b\", \"value\": \"1\"}", "\"delete\" has no place"),
+            ("{\"delete\": \"a\", \"put\": \"b\", \"value\": \"1\"}", "\"delete\" is not allowed"),
             ("{\"delete_base64\": \"*\"}", "not base64"),
-            ("{\"increment\": \"a\", \"by\": 1.5}", "whole number"),
+            ("{\"increment\": \"a\", \"by\": 1.5}", "64-bit integer"),
         ] {
             let (number, what) = batch_of(format!("\n{line}").as_bytes()).unwrap_err();
             assert!(number == 2 && what.contains(word), "{line}: line {number}: {what}");

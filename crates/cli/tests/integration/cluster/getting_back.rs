@@ -61,7 +61,8 @@ fn f23_a_survivor_of_a_lost_majority_is_a_new_cluster_with_all_that_it_had() {
     let survivor = processes.nodes.remove(furthest);
     let mut lost = std::mem::replace(&mut processes.nodes, vec![survivor]);
     assert!(
-        done(processes.nodes[0].pentad(&["cluster", "recover", "--yes"])).contains("a new cluster of one")
+        done(processes.nodes[0].pentad(&["cluster", "recover", "--yes"]))
+            .contains("a new single-node cluster")
     );
     processes.nodes[0].start(&settings);
     until("it leads", || active(&processes) == 1);

@@ -83,7 +83,7 @@ fn f03_verify_names_the_node_with_damage_and_goes_on_after_one_that_is_down() {
     let [down, damaged, good] = [0, 1, 2].map(|node| cluster.nodes[node].address.as_str());
     assert_eq!(ran.code, 3);
     assert!(ran.errors.contains(&format!("verify has failed on {down}, {damaged}\n")), "{}", ran.errors);
-    assert!(ran.errors.contains(&format!("{damaged}: the replica is damaged in 1 place")), "{}", ran.errors);
+    assert!(ran.errors.contains(&format!("{damaged}: the replica is damaged in 1 region")), "{}", ran.errors);
     let reports = ran.json();
     assert_eq!(reports.iter().map(|report| &report["node"]).collect::<Vec<_>>(), [damaged, good]);
     assert_eq!(
@@ -155,5 +155,5 @@ fn a_node_keeps_the_retention_of_its_settings() {
         node.start(&[]);
     }
     let refused = node.pentad(&["serve", "--retention", "some"]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("write `all` or a number of bytes"));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("expected `all` or a number of bytes"));
 }

@@ -208,7 +208,7 @@ fn every_address_answers_every_verb_of_entries() {
         .to_string();
     said(processes.pentad(&["cluster", "transfer", &id]));
     assert_eq!(processes.leader(), to);
-    assert!(said(processes.pentad(&["cluster", "snapshot"])).contains("snapshot is of entry"));
+    assert!(said(processes.pentad(&["cluster", "snapshot"])).contains("snapshot is at entry"));
     assert!(said(processes.pentad(&["cluster", "status"])).contains("committed"));
 }
 

@@ -72,7 +72,7 @@ fn reading_and_refused_verbs_leave_the_writer_alone() {
     assert_eq!(shell.done("--store URL get k").text(), "v");
     assert_eq!(shell.done("--store URL stats --json").json()[0]["keys"], 1);
     shell.ends("--store store export URL", 2, "--force");
-    shell.ends("--store store backup URL", 2, "holds other things");
+    shell.ends("--store store backup URL", 2, "contains other objects");
     shell.ends("copy store URL", 2, "--force");
     shell.ends("--store URL get k --at 1", 2, "--at");
     shell.ends("--store URL scan --resume AAAAAAAA", 2, "token");

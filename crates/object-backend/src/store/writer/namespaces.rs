@@ -35,7 +35,7 @@ impl Commit {
         let is_valid_anywhere =
             matches!(step, Step::DropNamespace(_) | Step::When { .. } | Step::WhenRange { .. });
         if self.dropped.contains(&space) && !is_valid_anywhere {
-            return Err(missing("the batch drops a namespace and then goes on in it"));
+            return Err(missing("the batch uses a namespace after dropping it"));
         }
         Ok(())
     }
@@ -63,7 +63,8 @@ impl Writer<'_> {
     pub(super) async fn count(&mut self, space: Space, added: i64) -> Result<()> {
         let Some(total) = reading::total(self.rows, &self.state, space).await? else { return Ok(()) };
         let total = total.checked_add_signed(added);
-        let total = total.ok_or_else(|| layout::damaged("a keyspace has more entries than it counts"))?;
+        let total =
+            total.ok_or_else(|| layout::damaged("a keyspace has more entries than its counter says"))?;
         if space == Space::OWN {
             self.state.entries = total;
             return Ok(());
@@ -75,8 +76,10 @@ impl Writer<'_> {
     pub(in crate::store) fn create_namespace(&mut self, name: &str) -> Result<Space> {
         if name.len() > NAME_BYTES_MAX {
             let (shown, length) = (escape_key(name.as_bytes()), name.len());
-            let text =
-                format!("the name of a namespace has 1 to {NAME_BYTES_MAX} bytes, and {shown} has {length}");
+            let text = format!(
+                "the name of a namespace must have 1 to {NAME_BYTES_MAX} bytes, but {shown} has \
+                     {length}"
+            );
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
         let number = self.ids.fetch_add(1, Ordering::Relaxed);
