@@ -1,6 +1,6 @@
 //! The verbs and options of the command line. The long texts of `--help` are in `help`.
 //!
-//! Global options can stand before or after the verb. Verbs read keys only through [`Global::bytes`], so
+//! Global options can appear before or after the verb. Verbs read keys only through [`Global::bytes`], so
 //! `\xNN` means the same in every key, and values only through [`Global::value`], which keeps them as they
 //! were typed.
 
@@ -358,7 +358,7 @@ impl Global {
             Failure::Usage(format!("{what} {:?}: {problem}; --raw turns escapes off", shown()))
         })?;
         if let Some(escape) = needless_escape(bytes) {
-            // Nobody is shown such an escape, so it can be part of a path.
+            // The output never shows such an escape, so it may be part of a path.
             warn(&format!(
                 "{escape} in {what} {} was read as one character; --raw turns escapes off",
                 shown()

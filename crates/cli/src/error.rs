@@ -1,6 +1,6 @@
-//! The errors of a command, sorted by who has to react to them, and how.
+//! The errors of a command, classified by who must react and how.
 //!
-//! `exit.rs` assigns each kind an exit code. A message gives an operator the failure, its place and, if
+//! `exit.rs` assigns each kind an exit code. A message gives an operator the failure, its location and, if
 //! known, the next step.
 
 use std::io;
@@ -31,7 +31,7 @@ pub(crate) enum Failure {
     /// A condition does not hold.
     #[error("{0}")]
     Unmet(String),
-    /// The store returned an error, in any place.
+    /// The store returned an error, in any backend.
     #[error("{}{}", .0, hint(.0))]
     Store(#[from] Error),
     /// A node of the cluster refused the request, or no node answered.
@@ -74,7 +74,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// An error of the operating system while `doing` something with a file.
+    /// An operating system error during the action `doing` on a file.
     pub(crate) fn io(doing: &str, path: &Path, error: io::Error) -> Self {
         Self::Io { doing: format!("cannot {doing} {}", path.display()), error }
     }
@@ -109,7 +109,7 @@ impl Failure {
         match self {
             Self::Remote(failure) => failure.outcome_unknown,
             Self::Store(error) => {
-                // The next open finds out what reached the disk.
+                // The next open determines which writes reached the disk.
                 error.is_outcome_unknown() || engine_kind(error) == Some(pentad_engine::ErrorKind::Poisoned)
             }
             Self::Partial { cause, .. } => cause.is_outcome_unknown(),
@@ -117,7 +117,7 @@ impl Failure {
         }
     }
 
-    /// Adds to the failure what was done before it.
+    /// Adds a description of the completed work to the failure.
     pub(crate) fn after(self, state: String) -> Self {
         Self::Partial { cause: Box::new(self), state }
     }

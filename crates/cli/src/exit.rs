@@ -47,7 +47,7 @@ fn code(failure: &Failure) -> u8 {
         | Failure::Incomplete(_) => STORE,
         Failure::Interrupted => INTERRUPTED,
         Failure::Partial { cause, .. } => match **cause {
-            // If nobody reads the acknowledgements of an import, it has not done what it was asked to.
+            // An import has failed if nobody reads its acknowledgements.
             Failure::ClosedPipe => STORE,
             ref cause => code(cause),
         },

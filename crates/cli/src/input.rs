@@ -1,4 +1,4 @@
-//! Reads the input of an import ahead: a file, a FIFO or standard input.
+//! Prefetches the input of an import: a file, a FIFO or standard input.
 //!
 //! A separate thread reads, for two reasons. Ctrl-C works while no input arrives, because a signal does not
 //! wake a blocked read. And reading continues while the store syncs. At most [`CHUNKS_AHEAD`] chunks are in

@@ -47,7 +47,7 @@ pub(crate) fn check() -> Result<()> {
     if requested() { Err(Failure::Interrupted) } else { Ok(()) }
 }
 
-/// Whether SIGHUP was already ignored when this process started, if the system tells.
+/// Whether SIGHUP was already ignored when this process started, if the system reports that.
 pub(crate) fn hangup_is_ignored() -> bool {
     const SIGHUP_BIT: u64 = 1;
     let Ok(status) = fs::read_to_string("/proc/self/status") else {

@@ -35,7 +35,7 @@ pub(crate) enum Position {
     Line(u64),
     /// In the file with this path inside the tree.
     File(Vec<u8>),
-    /// Behind so many bytes of a container.
+    /// After this many bytes of a container.
     Byte(u64),
     /// Under this key of another store.
     Key(bytes::Bytes),
@@ -187,8 +187,8 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// Ends the load with the result of feeding it. Makes the entries durable, also after a failure, and adds to the
-    /// failure which entries were imported.
+    /// Finishes the load, given the result of the source. Makes the entries durable, even after a failure. A
+    /// failure gains a description of the imported entries.
     pub(crate) fn finish<T>(mut self, fed: Result<T>) -> Result<(Loaded, T)> {
         let failure = match fed.and_then(|fed| self.settle().map(|()| fed)) {
             Ok(fed) => return Ok((self.durable, fed)),

@@ -1,7 +1,8 @@
 //! The running nodes that `--endpoints` names, for verbs that work on the files of each one.
 //!
-//! Invariants: a verb works on the named nodes and on no other, one after the other, so that the cluster is busy
-//! on one node at a time. A node that fails does not keep the verb from the next one, but fails the command.
+//! Invariants: a verb works on the named nodes and on no other, one after the other, so that the cluster is
+//! busy on one node at a time. If a node fails, the verb continues with the next one, and the command fails
+//! at the end.
 
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ impl<'e> Nodes<'e> {
                 Err(Failure::Interrupted) => {
                     return Err(Failure::Interrupted.after(format!("{verb} has not finished on {address}")));
                 }
-                // The exit code has to tell the result, also if nobody reads the output.
+                // The exit code must report the result, even if nobody reads the output.
                 Err(Failure::ClosedPipe) => {}
                 Err(failure) => {
                     warn(&format!("{address}: {failure}"));

@@ -9,7 +9,7 @@ use std::os::unix::net::UnixDatagram;
 ///
 /// # Errors
 ///
-/// When the message cannot be sent. The service manager would then wait in vain.
+/// When the message cannot be sent. The service manager would then wait until its timeout.
 pub(crate) fn notify(state: &str) -> io::Result<()> {
     match std::env::var_os("NOTIFY_SOCKET") {
         Some(socket) if !socket.is_empty() => tell(&socket, state),

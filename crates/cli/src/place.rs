@@ -48,7 +48,7 @@ impl Place {
     /// The namespace `name`, in the same view if one is held. `create` allows a new namespace.
     pub(crate) fn part(&self, name: &str, create: bool) -> Result<Self> {
         let absent = || self.lacks("namespace", name.as_bytes());
-        // To a keyspace, the empty name means the store's own.
+        // For a keyspace, the empty name means the main keyspace.
         match (name, create) {
             ("", true) => return Err(Failure::Usage("the name of a namespace cannot be empty".to_owned())),
             ("", false) => return Err(absent()),
@@ -82,7 +82,7 @@ impl Place {
         Ok(wait(self.held()?.pieces(lookup))?)
     }
 
-    /// The present extent, with the consistency that the user chose.
+    /// The current size of the keyspace, at the consistency level that the user chose.
     pub(crate) fn extent(&self) -> Result<Status> {
         let consistency = match self.at {
             At::Now(consistency) => consistency,

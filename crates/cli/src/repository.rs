@@ -1,4 +1,4 @@
-//! `Repository`: the place of backups, a directory or a bucket.
+//! `Repository`: the location of backups, a directory or a bucket.
 //!
 //! Invariant: a verb reports a change only after [`Repository::publish`].
 
@@ -11,7 +11,7 @@ use crate::args::Global;
 use crate::bucket::Mount;
 use crate::error::{Failure, Result};
 
-/// The place of backups.
+/// The location of backups.
 pub(crate) struct Repository<'a> {
     pub(crate) path: &'a Path,
     /// The engine reaches `path` with these options.

@@ -22,11 +22,11 @@ use crate::place::Place;
 /// The purpose for which a place is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Reading, beside other readers.
+    /// Reading, concurrently with other readers.
     Read,
     /// Reading, with all retained versions.
     History,
-    /// Reading the sound part of a damaged directory, after a warning.
+    /// Reading the intact data of a damaged directory, after a warning.
     Damaged,
     /// Writing to an existing store and namespace.
     Write,

@@ -1,4 +1,4 @@
-//! The arguments of the verbs that change or look at single entries.
+//! The arguments of the verbs that change or inspect single entries.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Leads from the verbs of other programs to ours.
+//! Suggests our verb when the user types the name that another program uses for it.
 //!
 //! Invariant: only the tip of an error changes. A synonym never runs a verb.
 
@@ -25,7 +25,7 @@ impl Arguments {
     pub(crate) fn parse_or_exit(line: &[OsString]) -> Self {
         Self::try_parse_from(line).unwrap_or_else(|mut error| {
             if let Some(verb) = meant(&error, line) {
-                // By spelling alone, clap takes `set` for `get`.
+                // By spelling alone, clap would suggest `get` for `set`.
                 error.insert(ContextKind::SuggestedSubcommand, ContextValue::String(verb.to_owned()));
             }
             error.exit()

@@ -1,4 +1,4 @@
-//! Refuses URLs in a build without object storage, and says how to get one with it.
+//! Rejects bucket URLs in a build without object storage, and explains how to enable it.
 
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
-//! `Mount`: shows an archive in a bucket to the engine as a directory of backups.
+//! `Mount`: presents an archive in a bucket to the engine as a directory of backups.
 //!
-//! So the same code takes, lists, removes and restores backups in both places. Paths below the URL lead
-//! into the archive, and all others to the real disk.
+//! The same code therefore takes, lists, removes and restores backups in directories and buckets. Paths below
+//! the URL map to the archive, and all others to the real disk.
 //!
 //! Invariant: the changes of the engine become durable together, in [`Mount::publish`]. That call also
-//! detects a second writer. So locks and syncs of directories have nothing to do here.
+//! detects a second writer. So locks and syncs of directories are no-ops here.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -20,7 +20,7 @@ use super::open::options;
 use crate::error::{Failure, Result};
 use crate::output::warn;
 
-/// The disk of this machine, with an archive at the path that its URL spells.
+/// The local disk, with an archive mounted at the path that equals its URL.
 #[derive(Clone, Debug)]
 pub(crate) struct Mount {
     root: PathBuf,

@@ -1,6 +1,6 @@
 //! Detects the encoding of an input from its first bytes.
 //!
-//! Invariant: only certain cases are detected: a byte-order mark, UTF-16, and lines that end in carriage
+//! Invariant: only unambiguous cases are detected: a byte-order mark, UTF-16, and lines that end in carriage
 //! returns. A code page is never guessed; the user names it.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
@@ -71,7 +71,7 @@ pub(crate) fn named(name: &str) -> Result<&'static Encoding, String> {
         .ok_or_else(|| "unknown encoding; use utf-8, utf-16le, windows-1252, shift_jis, gbk, …".to_owned())
 }
 
-/// UTF-16 if the bytes make no sense otherwise, else UTF-8.
+/// UTF-16 if only that decodes to plausible text, else UTF-8.
 fn unmarked(start: &[u8], is_whole: bool) -> &'static Encoding {
     let is_cut = start.len() > LOOK_BYTES || !is_whole;
     if !start.contains(&0) || !is_cut && start.len() % 2 == 1 {

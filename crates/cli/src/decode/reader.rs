@@ -63,7 +63,7 @@ impl<R: BufRead> Decoded<R> {
         let chunk = self.input.fill_buf()?;
         let is_last = chunk.is_empty();
         let piece = &chunk[..chunk.len().min(PIECE_BYTES)];
-        // Enough room for any piece, so that the decoder never stops because of the output.
+        // Large enough for any piece, so that the decoder never stops because of the output.
         let room = self.decoder.max_utf8_buffer_length_without_replacement(piece.len());
         self.text.resize(room.unwrap_or(4 * PIECE_BYTES), 0);
         let (result, read, written) = if self.coding.encoding == UTF_8 {

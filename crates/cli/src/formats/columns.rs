@@ -194,7 +194,7 @@ fn position(wanted: &str, names: &[String]) -> Option<usize> {
     wanted.parse::<usize>().ok()?.checked_sub(1).filter(|column| *column < names.len())
 }
 
-/// The column with this number or name. The letter case counts only if it decides.
+/// The column with this number or name. Letter case matters only to break a tie.
 fn find(wanted: &str, names: &[String], has_header: bool) -> Result<usize, String> {
     if let Some(column) = position(wanted, names) {
         return Ok(column);

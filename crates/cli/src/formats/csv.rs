@@ -18,7 +18,7 @@ use crate::formats::{Choice, Dialect, Entry, ReadRows, Row, RowError, WriteError
 use crate::human::count;
 
 const HEADER: [&str; 2] = ["key", "value"];
-/// A header is looked for in this many rows, because titles can stand above it.
+/// The search for a header covers this many rows, because titles can precede it.
 const HEADER_ROWS: u64 = 20;
 
 /// Reads a key and a value from each record.

@@ -39,7 +39,7 @@ impl Formulas {
         Cow::Owned(marked.flatten().copied().collect())
     }
 
-    /// Takes the apostrophe off each formula.
+    /// Removes the apostrophe from each formula.
     pub(crate) fn unmark(self, field: &[u8]) -> Vec<u8> {
         let cells = self.cells(field);
         let plain = cells.map(|cell| cell.strip_prefix(b"'").filter(|rest| needs_mark(rest)).unwrap_or(cell));
@@ -55,7 +55,7 @@ fn needs_mark(cell: &[u8]) -> bool {
     is_formula(&cell[cell.iter().take_while(|byte| **byte == b'\'').count()..])
 }
 
-/// Spreadsheets look behind spaces and quotes. A sign alone and a signed number are harmless.
+/// Spreadsheets skip leading spaces and quotes. A lone sign and a signed number are harmless.
 fn is_formula(cell: &[u8]) -> bool {
     let start = cell.iter().take_while(|byte| byte.is_ascii_whitespace() || **byte == b'"').count();
     match cell[start..].trim_ascii_end() {

@@ -34,7 +34,7 @@ enum Place {
     BeforeMembers,
     /// In that object.
     Members,
-    /// Behind that array or object.
+    /// After that array or object.
     End,
 }
 
@@ -47,7 +47,7 @@ struct Inside {
 }
 
 impl Inside {
-    /// Whether the byte that was just processed stands between two members of the outermost object.
+    /// Whether the byte that was just processed is between two members of the outermost object.
     fn separates(self, byte: u8) -> bool {
         byte == b',' && self.depth == 1 && !self.in_string
     }
@@ -105,7 +105,7 @@ impl<R: BufRead> Objects<R> {
         loop {
             let chunk = self.input.fill_buf().map_err(|error| undecodable(error, begun))?;
             if chunk.is_empty() {
-                // The object is incomplete. The parser will say what is missing.
+                // The object is incomplete. The parser reports the error.
                 return Ok(Some((begun, &self.object)));
             }
             let end =
@@ -131,7 +131,7 @@ impl<R: BufRead> Objects<R> {
     /// The beginning of the remaining input, for a message. Does not depend on how the input is buffered.
     fn excerpt(&mut self) -> String {
         let mut next = Vec::new();
-        // An unreadable rest is not shown; the message is about the text in front of it.
+        // An unreadable remainder is not shown; the message is about the text before it.
         while next.len() < EXCERPT_BYTES
             && let Ok(chunk) = self.input.fill_buf()
             && !chunk.is_empty()

@@ -50,7 +50,7 @@ enum State {
     Plain,
     /// In quotes that began on this line.
     Quoted(u64),
-    /// Behind a quote inside quotes: either the end of the field, or the first half of an escaped quote.
+    /// After a quote inside quotes: either the end of the field, or the first half of an escaped quote.
     Closing(u64),
 }
 

@@ -63,7 +63,7 @@ pub(crate) trait ReadRows {
     /// The next row; `None` after the last one.
     fn next_row(&mut self) -> Result<Option<Row>, RowError>;
 
-    /// A description of what was left out so far, for a note.
+    /// Describes the data that was skipped so far, for a note.
     fn left_out(&self) -> Option<String> {
         None
     }
@@ -145,7 +145,7 @@ pub(crate) struct Dialect {
     /// rows and empty columns are ignored, and bytes that are not UTF-8 are refused. Otherwise all bytes are
     /// taken unchanged.
     pub(crate) text: bool,
-    /// Formulas have an apostrophe in front, which a reader takes off.
+    /// Formulas have a leading apostrophe, which a reader removes.
     pub(crate) marked_formulas: Option<Formulas>,
     /// The JSON text is one object, whose members are the entries.
     pub(crate) members: bool,

@@ -22,7 +22,7 @@ pub(super) fn check_line(line: &[OsString]) -> Result<()> {
     let mut command = Arguments::command();
     match command.try_get_matches_from_mut(line) {
         Ok(matches) => check_matches(&command, &matches),
-        // Clap would print the secret itself. A failure loses it on its way to standard error.
+        // Clap would print the secret. A `Failure` is redacted before it reaches standard error.
         Err(error) if error.use_stderr() => {
             Err(Failure::Usage(error.to_string().trim_start_matches("error: ").trim_end().to_owned()))
         }

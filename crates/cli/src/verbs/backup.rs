@@ -73,7 +73,7 @@ pub(crate) fn list(global: &Global, arguments: &BackupsArgs) -> Result<()> {
     output.finish()
 }
 
-/// Sorts an error of backups by exit code: either the arguments are unusable, or the machine failed.
+/// Classifies a backup error by exit code: either the arguments are unusable, or the machine failed.
 pub(super) fn refusal(error: pentad_engine::Error) -> Failure {
     match error.kind() {
         ErrorKind::InvalidInput | ErrorKind::StoreNotFound | ErrorKind::NotAStore => {

@@ -32,7 +32,7 @@ const NODES_NAME: &str = "Pentad CA for nodes";
 /// Certificates are valid from this long before now, because a clock in the wrong time zone is hours behind.
 const BEFORE: Duration = Duration::from_secs(24 * 3_600);
 
-/// The names of the machine itself.
+/// The loopback names.
 const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Creates or checks certificates.
@@ -119,8 +119,8 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
     ])
 }
 
-/// Makes the file `trusted` hold the CAs in the file `ca`. Other CAs stay there, because other nodes still
-/// have their certificates during a change of the CA.
+/// Adds the CAs in the file `ca` to the file `trusted`. Other CAs stay there, because other nodes still have
+/// their certificates during a change of the CA.
 fn trust(ca: &Path, trusted: &Path) -> Result<()> {
     let new = fs::read_to_string(ca).map_err(|error| Failure::io("read", ca, error))?;
     let old = match fs::read_to_string(trusted) {

@@ -1,5 +1,5 @@
-//! A file for each verb, or for a family such as that of backups. The function of a verb takes the global
-//! options and its own arguments.
+//! One module for each verb or family of verbs. The function of a verb takes the global options and its own
+//! arguments.
 
 pub(crate) mod backup;
 pub(crate) mod bench;

@@ -1,6 +1,7 @@
-//! `repair`: copies the good entries of a damaged store into a new one.
+//! `repair`: copies the intact entries of a damaged store into a new one.
 //!
-//! The damaged store is only read. Everything that is missing from the new store is printed with its place.
+//! The damaged store is only read. Everything that is missing from the new store is printed with its
+//! location.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

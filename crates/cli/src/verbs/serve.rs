@@ -102,7 +102,7 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
     })
 }
 
-/// Takes all file descriptors that the system allows. The usual soft limit of 1,024 exists for programs that
+/// Raises the limit of open files to the hard limit. The usual soft limit of 1,024 exists for programs that
 /// use `select`.
 fn raise_descriptor_limit() {
     let limit = getrlimit(Resource::Nofile);
@@ -120,7 +120,7 @@ async fn next(signal: Option<&mut Result<tokio::signal::unix::Signal>>) {
     }
 }
 
-/// Tells systemd, which starts dependent services when the node is ready.
+/// Notifies systemd, which starts dependent services when the node is ready.
 fn say_to_manager(state: &str) {
     if let Err(error) = notify(state) {
         tracing::warn!(%error, "cannot notify the service manager");

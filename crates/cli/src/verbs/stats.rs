@@ -34,7 +34,7 @@ pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
     output.finish()
 }
 
-/// The figures that every place has.
+/// The statistics that every backend has.
 fn of_keyspace(place: &Place) -> Result<(Vec<String>, Value)> {
     let Status { sequence, oldest_commit, oldest_view, entries } = place.extent()?;
     let fault = match wait(place.namespaces()) {

@@ -34,7 +34,7 @@ pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {
         match &arguments.verb {
             TokenVerb::Create { name, scope, prefix, ttl, out } => {
                 let prefix = prefix.as_deref().map(|prefix| global.bytes("prefix", prefix)).transpose()?;
-                // A prefix belongs to a keyspace; the empty name stands for the store's own.
+                // A prefix belongs to a keyspace; the empty name stands for the main one.
                 let namespace = global.namespace().or(prefix.as_ref().map(|_| "")).map(str::to_owned);
                 let grant = Grant {
                     name: name.clone(),
@@ -72,7 +72,7 @@ async fn create(global: &Global, client: &Client, grant: Grant, out: Option<&Pat
     Ok(())
 }
 
-/// Creates the file first, so that a wrong path leaves no token behind that nobody has.
+/// Creates the file first, so that a wrong path cannot leave an orphaned token.
 async fn create_in_file(global: &Global, client: &Client, grant: Grant, path: &Path) -> Result<()> {
     let file = File::options().write(true).create_new(true).mode(0o600).open(path);
     let mut file = file.map_err(|error| match error.kind() {
@@ -103,7 +103,7 @@ async fn create_in_file(global: &Global, client: &Client, grant: Grant, path: &P
     output.finish()
 }
 
-/// A shell creates the file of `> FILE` readable for all. Takes that right away if the file is still empty,
+/// A shell creates the file of `> FILE` readable for all. Removes that permission if the file is still empty,
 /// and warns otherwise.
 fn protect_standard_output() {
     let Ok(file) = io::stdout().as_fd().try_clone_to_owned().map(File::from) else { return };

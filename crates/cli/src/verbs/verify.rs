@@ -111,7 +111,7 @@ fn print(global: &Global, node: Option<&str>, report: &VerifyReport, time: Durat
     output.finish()
 }
 
-/// Formats a damaged place as a line that begins with `label`.
+/// Formats a damaged region as a line that begins with `label`.
 pub(super) fn damage_line(label: &str, damage: &Damage) -> String {
     let mut line = format!("{label}: {} offset {}", damage.file.display(), damage.offset);
     if let Some(sequence) = damage.sequence {

@@ -33,7 +33,7 @@ pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
         {
             let commit = match event? {
                 Event::Commit(commit) => commit,
-                // An expiry is no commit, and lost commits are an error.
+                // An expiry is not a commit, and lost commits are an error.
                 Event::Expired { .. } | Event::Lost(_) | Event::Progress(_) => continue,
             };
             if global.json {

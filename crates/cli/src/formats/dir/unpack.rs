@@ -31,9 +31,9 @@ pub(crate) struct Unpacked {
     pub(crate) damaged: u64,
     /// Entries whose deadlines the format does not hold.
     pub(crate) lost_deadlines: u64,
-    /// Entries that were left out because they are stored under a hash alone.
+    /// Entries that were left out because they are stored by hash only.
     pub(crate) unnamed: u64,
-    /// Namespaces that were written beside the store's own keyspace.
+    /// Namespaces that were written in addition to the main keyspace.
     pub(crate) namespaces: u64,
     /// Warnings about reading the export.
     pub(crate) warnings: Vec<String>,
@@ -49,7 +49,8 @@ pub(crate) struct Policy {
 }
 
 impl Unpacked {
-    /// Counts the entries of `place` beyond the `listed` ones, which have keys. A commit after the view hides them.
+    /// Counts the entries of `place` that were not among the `listed` ones, which have keys. A commit after
+    /// the view hides them.
     pub(crate) fn count_unnamed(&mut self, place: &Place, listed: u64) -> Result<()> {
         let now = place.extent()?;
         if now.sequence == place.held()?.sequence() {

@@ -19,7 +19,7 @@ pub(crate) struct Tree {
     walk: Walk,
 }
 
-/// Something that the walk found.
+/// One result of the walk.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum TreeEntry {
     /// A file.

@@ -1,9 +1,9 @@
-//! The entries of a container in the order in which they were written, each checked.
+//! Iterates over the entries of a container in write order, and verifies each.
 //!
-//! Invariant: an entry is given as sound only if it begins where another one ends, says so itself, and its
-//! payload has its checksum. The links are followed from the end of the file to learn where entries end.
-//! Where that does not lead to a sound entry, the next one is searched for, byte by byte: after a write that
-//! was cut off, the links at the end of the file lead anywhere.
+//! Invariant: an entry counts as valid only if it begins where another one ends, links to that offset, and
+//! passes its checksum. The walk follows the links from the end of the file to find where entries end. If a
+//! link leads to no valid entry, the walk searches for the next one byte by byte, because the links after a
+//! torn write are arbitrary.
 
 use std::fs::File;
 use std::io;
@@ -13,29 +13,29 @@ use crc32fast::Hasher;
 use super::window::Window;
 use crate::progress::Progress;
 
-/// The bytes behind each payload.
+/// The length of the trailer after each payload.
 const TRAILER: usize = 20;
 const TRAILER_BYTES: u64 = TRAILER as u64;
 /// The payload alignments of all versions, the current one first.
 const ALIGNMENTS: [u64; 3] = [64, 16, 1];
-/// How many times the length of the file is searched without a result, before only the place of a damaged
-/// entry is searched.
+/// The budget for unsuccessful searches, in multiples of the file length. After that, only the range of a
+/// damaged entry is searched.
 const SEARCHES_MAX: u64 = 4;
 
-/// A stretch of the file.
+/// A contiguous range of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stretch {
-    /// A payload with its checksum.
+    /// A payload that passes its checksum.
     Sound(Payload),
     /// The deletion of the key with this hash.
     Deleted { hash: u64 },
-    /// An entry whose payload does not have its checksum.
+    /// An entry whose payload fails its checksum.
     Damaged { hash: u64, from: u64 },
-    /// No entry can be made out.
+    /// Bytes that contain no recognizable entry.
     Unclear { from: u64, to: u64 },
 }
 
-/// Where a value lies.
+/// The location of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Payload {
     pub(super) hash: u64,
@@ -48,7 +48,7 @@ pub(super) struct Payload {
 #[derive(Clone, Copy, Debug)]
 struct Trailer {
     hash: u64,
-    /// Where the entry before ends.
+    /// The end of the previous entry.
     previous: u64,
     checksum: u32,
 }
@@ -58,15 +58,14 @@ struct Trailer {
 pub(super) struct Chain<'f> {
     window: Window<'f>,
     length: u64,
-    /// The ends of entries as the links tell them, ascending. The first one has no entry before it that was
-    /// found.
+    /// The ends of entries according to the links, ascending. No entry was found before the first one.
     ends: Vec<u64>,
     /// Bytes that were searched without a result.
     searched: u64,
 }
 
 impl<'f> Chain<'f> {
-    /// Follows the links of a file that is so long.
+    /// Follows the links of a file of the given length.
     pub(super) fn new(file: &'f File, length: u64) -> io::Result<Self> {
         let window = Window::new(file, length, true);
         let mut chain = Self { window, length, ends: vec![length], searched: 0 };
@@ -79,7 +78,7 @@ impl<'f> Chain<'f> {
         Ok(Self { window: Window::new(file, length, false), ..chain })
     }
 
-    /// Reads the file from its first byte to its last, and gives `each` stretch.
+    /// Reads the whole file in order, and calls `each` with every range.
     pub(super) fn walk(
         mut self,
         progress: &Progress,
@@ -92,7 +91,7 @@ impl<'f> Chain<'f> {
             while self.ends[known] < at {
                 known += 1;
             }
-            // The end of the file is the last one known, so there is another behind `at`.
+            // The end of the file is the last known end, so another one follows `at`.
             let is_linked = self.ends[known] == at;
             let next = self.ends[known + usize::from(is_linked)];
             let linked = if is_linked { self.check(at, next)?.map(|sound| (sound, next)) } else { None };
@@ -107,7 +106,7 @@ impl<'f> Chain<'f> {
         Ok(())
     }
 
-    /// Classifies the bytes between `at` and `next`, where no sound entry begins.
+    /// Classifies the bytes between `at` and `next`, where no valid entry begins.
     fn fault(&mut self, at: u64, next: u64) -> io::Result<Stretch> {
         let trailer = self.trailer(next)?.filter(|trailer| trailer.previous == at);
         Ok(match trailer {
@@ -116,7 +115,7 @@ impl<'f> Chain<'f> {
         })
     }
 
-    /// The trailer that ends at `end`; `None` when it cannot be one.
+    /// The trailer that ends at `end`; `None` if those bytes cannot be a trailer.
     fn trailer(&mut self, end: u64) -> io::Result<Option<Trailer>> {
         if end <= TRAILER_BYTES {
             return Ok(None);
@@ -125,7 +124,7 @@ impl<'f> Chain<'f> {
         Ok(Some(trailer).filter(|trailer| trailer.previous < end - TRAILER_BYTES))
     }
 
-    /// The entry between `at` and `end`, if it is sound.
+    /// The entry between `at` and `end`, if it is valid.
     fn check(&mut self, at: u64, end: u64) -> io::Result<Option<Stretch>> {
         let Some(trailer) = self.trailer(end)?.filter(|trailer| trailer.previous == at) else {
             return Ok(None);
@@ -146,7 +145,7 @@ impl<'f> Chain<'f> {
         Ok(None)
     }
 
-    /// The next sound entry that begins at `at`, wherever it ends, and its end.
+    /// The next valid entry that begins at `at`, of any length, and its end.
     fn search(&mut self, at: u64, next: u64) -> io::Result<Option<(Stretch, u64)>> {
         let is_worth_it = self.searched < self.length.saturating_mul(SEARCHES_MAX);
         let until = if is_worth_it { self.length } else { next };
@@ -160,7 +159,7 @@ impl<'f> Chain<'f> {
         Ok(None)
     }
 
-    /// The shortest payload from `start` on that has its checksum behind it, and a link to `at`.
+    /// The shortest payload at `start` that is followed by its checksum and a link to `at`.
     fn search_payload(&mut self, at: u64, start: u64, until: u64) -> io::Result<Option<(u64, Trailer)>> {
         const LEAST: usize = TRAILER + 1;
         let link = at.to_le_bytes();
@@ -169,7 +168,7 @@ impl<'f> Chain<'f> {
             let bytes = self.window.at(offset, LEAST)?;
             let bytes = &bytes[..bytes.len().min(usize::try_from(until - offset).unwrap_or(usize::MAX))];
             let mut hashed = 0;
-            // A payload has one byte at least; its last byte is the one before `place`.
+            // A payload has at least one byte; its last byte is the one before `place`.
             for place in 1..=bytes.len() - TRAILER {
                 if bytes[place + 8..place + 16] != link {
                     continue;

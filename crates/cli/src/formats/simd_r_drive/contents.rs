@@ -1,4 +1,4 @@
-//! The contents of a container: the newest value of each key hash, and the places that cannot be trusted.
+//! The contents of a container: the newest value of each key hash, and the regions that cannot be trusted.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -16,9 +16,9 @@ use crate::progress::Progress;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stored {
     pub(crate) hash: u64,
-    /// Where it begins.
+    /// The offset of the value.
     pub(crate) offset: u64,
-    /// How many bytes it has.
+    /// The length in bytes.
     pub(crate) length: u64,
     checksum: u32,
 }
@@ -33,20 +33,20 @@ impl Stored {
 /// The live entries of a container.
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
-    /// In the order in which they were written.
+    /// In write order.
     pub(crate) stored: Vec<Stored>,
-    /// The hashes of keys whose newest value is damaged, and where it begins.
+    /// The key hashes whose newest value is damaged, each with the value's offset.
     pub(crate) damaged: Vec<(u64, u64)>,
-    /// Where no entry can be made out, from byte to byte.
+    /// The byte ranges that contain no recognizable entry.
     pub(crate) unclear: Vec<(u64, u64)>,
 }
 
 impl Contents {
-    /// Reads all of `file` and checks every checksum, those of replaced values too.
+    /// Reads all of `file` and checks every checksum, including those of overwritten values.
     ///
     /// # Errors
     ///
-    /// Those of the file, and [`io::ErrorKind::InvalidData`] when it holds something and no entry.
+    /// I/O errors, and [`io::ErrorKind::InvalidData`] if a non-empty file contains no entry.
     pub(crate) fn read(file: &File, length: u64, progress: &Progress) -> io::Result<Self> {
         let mut newest = HashMap::new();
         let mut unclear = Vec::new();
@@ -89,7 +89,7 @@ impl Contents {
         Ok(Self { stored, damaged, unclear })
     }
 
-    /// One line for each place that cannot be trusted. `name` shows the key of a hash.
+    /// One line for each region that cannot be trusted. `name` shows the key of a hash.
     pub(crate) fn faults(&self, name: impl Fn(u64) -> String) -> impl Iterator<Item = String> {
         let damaged = self.damaged.iter().map(move |&(hash, offset)| {
             format!("{}: its newest value, at byte {}, fails its checksum", name(hash), count(offset))
@@ -106,7 +106,7 @@ impl Contents {
     }
 }
 
-/// A value on its way out of the file.
+/// Reads one value from the file.
 struct Value<'f> {
     file: &'f File,
     stored: Stored,

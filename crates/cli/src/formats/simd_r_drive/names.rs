@@ -1,4 +1,4 @@
-//! The keys of hashes, from a file with a key on each line.
+//! Maps hashes to keys, given a file with one key per line.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -14,8 +14,8 @@ use crate::human::count;
 pub(crate) struct Names(HashMap<u64, Vec<u8>>);
 
 impl Names {
-    /// Takes the keys out of the lines of the file at `path`, whose contents are `text`. With `raw` a
-    /// backslash stands for itself.
+    /// Parses the keys in the lines of the file at `path`, whose contents are `text`. With `raw` a backslash
+    /// stands for itself.
     ///
     /// # Errors
     ///
@@ -43,7 +43,7 @@ impl Names {
         self.0.get(&hash).map(Vec::as_slice)
     }
 
-    /// How a message calls the key with this hash.
+    /// The name of the key with this hash in messages.
     pub(crate) fn shown(&self, hash: u64) -> String {
         self.get(hash).map_or_else(
             || format!("the key with the hash {hash:016x}"),
@@ -51,7 +51,7 @@ impl Names {
         )
     }
 
-    /// How many keys there are.
+    /// The number of keys.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }

@@ -1,4 +1,4 @@
-//! Containers that are whole, cut off and damaged.
+//! Tests with complete, truncated and damaged containers.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -40,7 +40,7 @@ fn key(number: u32) -> Vec<u8> {
     format!("key {number}").into_bytes()
 }
 
-/// A value of a length of its own, with many zeros.
+/// A value with a distinct length and many zeros.
 fn value(number: u32) -> Vec<u8> {
     (0..=number * 7 % 200).map(|at| if at % 3 == 0 { 1 + (number % 200) as u8 } else { 0 }).collect()
 }
@@ -97,7 +97,7 @@ fn f03_a_flipped_bit_costs_one_entry_and_is_reported() {
         let reported = contents.damaged.len() + contents.unclear.len();
         let start = ends[49].next_multiple_of(64);
         let hash = ends[50] - 20..ends[50] - 12;
-        // Nothing covers the hashes, and the padding means nothing.
+        // No checksum covers the hashes, and the padding is ignored.
         let expected = if at < start || hash.contains(&at) { (100, false) } else { (99, true) };
         assert_eq!((contents.stored.len(), reported > 0), expected, "byte {at}");
         if !hash.contains(&at) {

@@ -1,4 +1,4 @@
-//! Random reads of a file that lie close together, in few system calls.
+//! A read buffer that serves nearby random reads of a file with few system calls.
 
 use std::fs::File;
 use std::io;
@@ -16,22 +16,21 @@ pub(super) struct Window<'f> {
     block: Vec<u8>,
     /// Where the block begins in the file.
     offset: u64,
-    /// Whether what lies before is asked for next.
+    /// Whether the reads move backwards through the file.
     is_backward: bool,
 }
 
 impl<'f> Window<'f> {
-    /// For reads that go through the file from its beginning on, or from its end.
+    /// Creates a window for reads that move forwards or backwards.
     pub(super) fn new(file: &'f File, length: u64, is_backward: bool) -> Self {
         Self { file, length, block: Vec::new(), offset: 0, is_backward }
     }
 
-    /// The bytes from `from` on: at least `least`, and as many more as are at hand.
+    /// The bytes at `from`: at least `least`, and as many more as are buffered.
     ///
     /// # Errors
     ///
-    /// Those of the file. It is an error when the file has become shorter, or when it never had `least` bytes
-    /// there.
+    /// I/O errors. Also fails if the file has shrunk, or has fewer than `least` bytes at this offset.
     pub(super) fn at(&mut self, from: u64, least: usize) -> io::Result<&[u8]> {
         let end = from + least as u64;
         if from < self.offset || end > self.offset + self.block.len() as u64 {

@@ -2,7 +2,7 @@
 //! backups.
 //!
 //! Invariant: the replica from which the newest backup came is asked first. Replicas have equal contents but
-//! different files, so only that replica can send just the new parts.
+//! different files, so only that replica can send an incremental backup.
 
 use std::time::Duration;
 

@@ -92,7 +92,8 @@ impl Bench<'_> {
         for (operation, turn) in operations.zip(turns) {
             interrupt::check()?;
             let key = self.key(operation.row());
-            // At a fixed rate a stall also delays the operations that were due meanwhile, and they count it.
+            // At a fixed rate, a stall also delays the operations that were scheduled during it. Their
+            // latency includes the delay.
             let scheduled = rate.map(|rate| Duration::from_secs(turn) / rate);
             if let Some(due) = scheduled {
                 if due >= time {

@@ -87,7 +87,7 @@ pub(super) fn load(output: &mut Output, as_json: bool, rows: u64, time: Duration
     output.flush()
 }
 
-/// One bar for the rate of each workload.
+/// One throughput bar for each workload.
 pub(super) fn chart(results: &[Measured]) -> String {
     let highest = results.iter().map(Measured::rate).fold(1, u64::max);
     let mut text = String::from("\noperations/s");

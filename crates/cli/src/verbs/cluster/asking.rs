@@ -14,9 +14,9 @@ use super::{recovering, telling};
 use crate::args::{ClusterArgs, ClusterVerb, Global};
 use crate::error::{Failure, Result};
 
-/// The time limit of a question, for all nodes together.
+/// The timeout of a query, for all nodes together.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// The time limit of a change, which waits until a learner has caught up.
+/// The timeout of a membership change, which waits until a learner has caught up.
 const CHANGE_MAX: Duration = Duration::from_secs(90);
 
 /// Sends the request and prints the answer.
@@ -32,7 +32,7 @@ pub(crate) fn run(global: &Global, arguments: &ClusterArgs) -> Result<()> {
 
 async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
     if let ClusterVerb::Bootstrap { addresses } = verb {
-        // Only the first named node may found the cluster, so no other node is asked.
+        // Only the first named node may bootstrap the cluster, so no other node is asked.
         let client = global.client().connect([addresses[0].clone()]).await?.with_deadline(CHANGE_MAX);
         return changed(global, &client, client.cluster().bootstrap(addresses.clone()).await?).await;
     }
@@ -64,7 +64,7 @@ async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
     }
 }
 
-/// Prints the members after a change. Without an answer about its health, the cluster is judged by them.
+/// Prints the members after a change. If the cluster reports no health, it is derived from the members.
 async fn changed(global: &Global, client: &Client, members: wire::MembersResponse) -> Result<()> {
     let wire::MembersResponse { members, leader_id, cluster_id } = members;
     let health = health(&client.with_deadline(ANSWER_MAX)).await;
@@ -72,7 +72,7 @@ async fn changed(global: &Global, client: &Client, members: wire::MembersRespons
     telling::members(global, &MembersResponse { members, leader_id, cluster_id, ..health })
 }
 
-/// The members and their condition. An older node reports no versions, so the members are asked for them: during
+/// The members and their health. An older node reports no versions, so the members are asked for them: during
 /// an upgrade the leader is the last node to get the new version.
 async fn health(client: &Client) -> Result<MembersResponse, pentad_client::Failure> {
     let mut answer = client.cluster().complete_health().await?;

@@ -49,7 +49,7 @@ fn or_dash(number: Option<u64>) -> String {
     number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }
 
-/// The condition of a member. It is empty if it is unknown.
+/// The health of a member; empty if unknown.
 fn health_of(answer: &MembersResponse, id: u32) -> MemberHealth {
     answer.health.iter().find(|health| health.id == id).cloned().unwrap_or_default()
 }

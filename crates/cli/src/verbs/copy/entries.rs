@@ -23,7 +23,7 @@ pub(crate) fn copy_entries(
     see: &mut dyn FnMut(&[u8]),
 ) -> Result<u64> {
     let by_age = |values, limit| Ok::<_, Failure>(Blocking(from.held()?.newest_first(values, limit)));
-    // `newer` has the prehashed entries that hide a keyed one. The oldest of all is at `end`.
+    // `newer` has the prehashed entries that shadow a keyed one. The oldest entry is at `end`.
     let (mut prehashed, mut newer, mut end) = (HashSet::new(), HashSet::new(), 0);
     for (entry, rank) in by_age(Values::None, usize::MAX)?.zip(1..) {
         interrupt::check()?;
@@ -51,7 +51,8 @@ pub(crate) fn copy_entries(
         if hidden.contains(&hash) {
             newer.remove(&hash);
             if value.is_none() {
-                // No lookup finds an entry behind a keyed one, so this long value has to pass through memory.
+                // No lookup finds an entry that a keyed one shadows, so this long value must pass through
+                // memory.
                 let last =
                     by_age(Values::All, rank)?.try_fold(None, |_, entry| entry.map(|entry| entry.value))?;
                 value = Some(last.ok_or_else(|| unlisted(&Position::Hash(hash)))?);

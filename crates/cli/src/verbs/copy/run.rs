@@ -1,6 +1,7 @@
 //! The steps of a copy: check the target, copy one view of the source, count, report.
 //!
-//! Invariants: the source is only read. A refused copy writes nothing, and does not shut out the writer of a bucket.
+//! Invariants: the source is only read. A refused copy writes nothing, and does not fence off the writer of a
+//! bucket.
 
 use std::time::Instant;
 

@@ -54,7 +54,7 @@ impl Caveats {
             self.rows_bytes = self.start.len();
         }
         let is_changed = |field: &[u8]| escape(field).len() != field.len();
-        // Without --escaped, an import would also take these quotes off.
+        // Without --escaped, an import would also remove these quotes.
         let is_quoted = || self.format == Format::Tsv && is_enclosed(key, value);
         self.escaped +=
             u64::from(self.dialect.escaped && (is_changed(key) || is_changed(value) || is_quoted()));
@@ -67,7 +67,7 @@ impl Caveats {
         }
     }
 
-    /// Whether a reader of text would change this entry, wherever it stands.
+    /// Whether a reader of text would change this entry, at any position.
     fn needs_exact(&self, key: &[u8], value: &[u8]) -> bool {
         let is_text = |bytes| str::from_utf8(bytes).is_ok();
         let is_changed = |value: &[u8]| value.ends_with(b"\r") || str::from_utf8(value).is_err();
@@ -149,7 +149,7 @@ mod tests {
 
     type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
-    /// Fields of pieces that mean something to some reader.
+    /// Fields built from pieces that are special to some reader.
     fn field() -> impl Strategy<Value = Vec<u8>> {
         const PIECES: [&[u8]; 30] = [
             b"key",

@@ -102,7 +102,7 @@ fn losses(exported: &Unpacked) -> impl Iterator<Item = String> {
     .map(|(entries, loss)| format!("{} {loss}", human::counted(entries, "entry", "entries")))
 }
 
-/// Names the namespaces that are missing from an export of the store's own keyspace.
+/// Names the namespaces that are missing from an export of the main keyspace.
 fn namespaces_left_out(names: &[String]) -> Option<String> {
     const NAMES_SHOWN: usize = 3;
     let mut shown: Vec<_> =

@@ -1,7 +1,7 @@
-//! A container of simd-r-drive on its way into the store.
+//! Imports a simd-r-drive container.
 //!
-//! Invariant: a value is stored only if it has its checksum, and never in the place of a newer one that does
-//! not.
+//! Invariant: a value is stored only if it passes its checksum. An older value never replaces a damaged newer
+//! one.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::progress::Progress;
 use crate::verbs::import::feed::{Skipped, check_lengths, note};
 use crate::verbs::import::report::Examples;
 
-/// A container, and what is known of it.
+/// A container and the results of its examination.
 #[derive(Debug)]
 pub(crate) struct Container {
     name: PathBuf,
@@ -28,7 +28,7 @@ pub(crate) struct Container {
 }
 
 impl Container {
-    /// A file of so many bytes that nobody has looked at. `keys` is the file with the keys.
+    /// An unexamined file of the given length. `keys` is the file with the keys.
     pub(crate) fn new(name: PathBuf, file: File, length: u64, keys: Option<PathBuf>) -> Self {
         Self { name, file, length, keys, names: Names::default(), contents: Contents::default() }
     }
@@ -60,7 +60,7 @@ impl Container {
         Ok(())
     }
 
-    /// Feeds every entry, in the order in which they were written.
+    /// Passes every entry to the loader, in write order.
     pub(crate) fn feed(
         &self,
         loader: &mut Loader<'_>,

@@ -28,9 +28,9 @@ pub(crate) struct Skipped {
     pub(crate) ignored: u64,
     /// Files and directories that the operating system could not read.
     pub(crate) unreadable: u64,
-    /// Places of a container that cannot be trusted.
+    /// Regions of a container that cannot be trusted.
     pub(crate) damaged: u64,
-    /// Entries that were stored under the hash of their key. They are in.
+    /// Entries that were imported under the hash of their key.
     pub(crate) unnamed: u64,
 }
 

@@ -8,7 +8,7 @@ use crate::human::count;
 /// A longer field is not the name of a column.
 const NAME_BYTES_MAX: usize = 64;
 
-/// Words in which the names of columns and the rows of their types often end.
+/// Common last words of column names and of type rows.
 const NAMES: [&str; 32] = [
     "amount",
     "category",

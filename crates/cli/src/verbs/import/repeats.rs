@@ -11,7 +11,7 @@ use crate::formats::Row;
 use crate::human::count;
 use crate::verbs::import::remarks::Seen;
 
-/// So many hashes take 38 MB.
+/// This many hashes take 38 MB.
 const KEYS_MAX: usize = 3_500_000;
 /// The values of this many rows are examined for swapped columns.
 const VALUES_MAX: usize = 1_000;
@@ -25,7 +25,7 @@ pub(crate) struct Repeats {
     previous: Option<(Option<String>, Vec<u8>)>,
     /// In sorted rows, equal keys are neighbours.
     is_sorted: bool,
-    /// Keys that `keys` had no room for.
+    /// Keys that did not fit into `keys`.
     forgotten: u64,
     values: HashSet<u64>,
     has_equal_values: bool,
@@ -91,7 +91,7 @@ impl Repeats {
 mod tests {
     use super::*;
 
-    /// The notes on these keys, with room for two.
+    /// The notes on these keys, with a capacity of two.
     fn notes(keys: &str) -> String {
         let mut repeats = Repeats { keys_max: 2, ..Repeats::new() };
         for (key, line) in keys.bytes().zip(1..) {

@@ -13,7 +13,7 @@ use crate::real_path::real_path;
 use crate::verbs::import::container::Container;
 use crate::verbs::import::plan::Wanted;
 
-/// An input that looks importable from outside.
+/// An input that passed the first checks.
 #[derive(Debug)]
 pub(crate) enum Source {
     /// A directory, by its real path.

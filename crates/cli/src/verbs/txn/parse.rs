@@ -1,7 +1,6 @@
 //! Parses lines of JSON into conditions and changes.
 //!
-//! Invariant: a field that has no meaning in its line is refused, because the author must have meant
-//! something by it.
+//! Invariant: a field that has no meaning in its line is refused, because ignoring it would hide a mistake.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
