@@ -1,4 +1,4 @@
-//! Makes Rust of `proto/etcd.proto`, without a `protoc` on the machine.
+//! Generates Rust from `proto/etcd.proto`, without a `protoc` on the machine.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=proto");

@@ -42,7 +42,7 @@ impl Watch {
     }
 
     fn with<T: Send>(&self, py: Python<'_>, run: impl FnOnce(&mut dyn Events) -> T + Send) -> PyResult<T> {
-        // In a forked child, a thread of the parent may hold the lock for ever.
+        // In a forked child, a thread of the parent may hold the lock forever.
         let events = self.events.get()?;
         Ok(py.detach(|| run(&mut **events.lock().unwrap_or_else(PoisonError::into_inner))))
     }

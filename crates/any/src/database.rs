@@ -1,4 +1,4 @@
-//! `Database`: the five traits, beside the methods of a store.
+//! `Database`: implements the five traits, and dereferences to the methods of a store.
 //!
 //! Invariant: no inherent method has the name of a trait method, because it would shadow it.
 
@@ -9,7 +9,7 @@ use pentad_keyspace::{Interfaces, Keyspace};
 
 use crate::store::Store;
 
-/// An open store in any place. Clones share it, also between threads.
+/// An open store in a directory, a cluster or a bucket. Clones share it, also between threads.
 ///
 /// It implements the five traits, and dereferences to [`Store`]. Where a trait in scope has a method of the same
 /// name, such as `get`, the trait's method wins; [`Database::store`] then reaches the other one.

@@ -1,4 +1,5 @@
-//! Opens a store of Pentad by its address, so that a configuration file can choose the place.
+//! Opens a Pentad store by its address, so that a configuration file can choose a directory, a cluster or a
+//! bucket.
 //!
 //! ```
 //! # let dir = tempfile::tempdir()?;
@@ -23,8 +24,8 @@
 //! transactions, snapshots, watches, namespaces and, with the feature `tables`, typed tables. These methods block and
 //! need no runtime. Asynchronous code uses the traits, or [`Store::keyspace`].
 //!
-//! The places answer alike, with two exceptions that [`Store::capabilities`] reports: a bucket reads no older commits,
-//! and makes no estimates. A cluster and a bucket can also fail without an answer; see
+//! The backends behave alike, with two exceptions that [`Store::capabilities`] reports: a bucket reads no
+//! older commits, and makes no estimates. A cluster and a bucket can also fail without an answer; see
 //! [`Error::is_outcome_unknown`].
 //!
 //! A program that only ever opens a directory is faster with `pentad-engine`, which lends values without an

@@ -1,4 +1,4 @@
-//! From an address to an open store.
+//! Opens a store by its address, and holds the options for each backend.
 
 use std::ffi::OsStr;
 
@@ -6,8 +6,8 @@ use pentad_keyspace::{Address, Result};
 
 use crate::database::Database;
 
-/// Opens the store at `address` with the default [`Options`], and blocks meanwhile. Creates a missing directory or
-/// bucket store.
+/// Opens the store at `address` with the default [`Options`]. Blocks until it is open. Creates a missing
+/// directory or bucket store.
 ///
 /// # Errors
 ///
@@ -16,7 +16,7 @@ pub fn open(address: impl AsRef<OsStr>) -> Result<Database> {
     Options::new().open(address)
 }
 
-/// The settings for each kind of place. Only those of the address take effect.
+/// The settings for each backend. Only the settings for the backend of the address take effect.
 ///
 /// By default a cluster's certificates and token come from `PENTAD_CERTS` and `PENTAD_TOKEN`, and a bucket's endpoint
 /// and credentials from the usual variables of its service.
@@ -58,11 +58,11 @@ impl Options {
         self
     }
 
-    /// Opens the store at `address`, and blocks meanwhile.
+    /// Opens the store at `address`. Blocks until it is open.
     ///
     /// # Errors
     ///
-    /// Those of the place. [`ErrorKind::InvalidInput`](crate::ErrorKind) for a malformed address.
+    /// The errors of the backend. [`ErrorKind::InvalidInput`](crate::ErrorKind) for a malformed address.
     /// [`ErrorKind::Unsupported`](crate::ErrorKind) if the feature for the address is off.
     pub fn open(&self, address: impl AsRef<OsStr>) -> Result<Database> {
         match Address::parse(address)? {

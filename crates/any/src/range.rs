@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use pentad_keyspace::{Blocking, Bytes, Error, Items, KeyRange, Result, Row, Scan, Values, View};
 
-/// Keys and values in the order of the keys. A cluster sends them page by page, as they are taken.
+/// Keys and values in the order of the keys. A cluster sends them page by page, as the iterator advances.
 pub struct Range {
     /// `None` after the end. The error is the first item.
     view: Option<Result<Arc<dyn View>, Error>>,
@@ -23,7 +23,7 @@ impl Range {
         Self { view: Some(view), rest, values: Values::All, ends: [None, None] }
     }
 
-    /// The keys alone. Their values are not read.
+    /// Only the keys. Their values are not read.
     pub fn keys(self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
         Self { values: Values::None, ..self }.map(|row| Ok(row?.0))
     }

@@ -62,8 +62,8 @@ impl Snapshot {
         wait(self.0.estimate(KeyRange::new(bounds)))
     }
 
-    /// At most `scan.limit` rows behind the page whose token is `token`. A token works in any later snapshot, in any
-    /// process, for the same range and direction.
+    /// At most `scan.limit` rows after the page whose token is `token`. A token works in any later snapshot,
+    /// in any process, for the same range and direction.
     pub fn page(&self, scan: Scan, token: Option<&[u8]>) -> Result<Page> {
         wait(pentad_keyspace::page(&*self.0, scan, token))
     }

@@ -1,4 +1,5 @@
-//! `Store`: the blocking methods of a store in any place. They have the names of the engine's.
+//! `Store`: the blocking methods of a store, for every backend. They have the same names as the engine's
+//! methods.
 
 use std::ops::RangeBounds;
 use std::sync::Arc;
@@ -11,11 +12,11 @@ use pentad_keyspace::{
 
 use crate::{Database, Range, Snapshot, StreamWriter, Transaction, Watch};
 
-/// A store in any place, or one of its namespaces. Its methods block, and its reads are linearizable.
+/// A store in any backend, or one of its namespaces. Its methods block, and its reads are linearizable.
 ///
 /// # Errors
 ///
-/// Every method returns the errors of its place. A write that fails has changed nothing, unless
+/// Every method returns the errors of its backend. A write that fails has changed nothing, unless
 /// [`Error::is_outcome_unknown`] says otherwise.
 #[derive(Clone, Debug)]
 pub struct Store(pub(crate) Interfaces);
@@ -26,7 +27,7 @@ impl Store {
         &self.0.0
     }
 
-    /// The limits of the place.
+    /// The limits of the backend.
     pub fn capabilities(&self) -> Capabilities {
         self.keyspace().capabilities()
     }
@@ -36,7 +37,7 @@ impl Store {
         wait(self.keyspace().get(Lookup::Key(key.as_ref()), Linearizable))
     }
 
-    /// The values of `keys`, in their order and of one view.
+    /// The values of `keys`, in their order and from one view.
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Bytes>>> {
         let lookups: Vec<_> = keys.iter().map(|key| Lookup::Key(key.as_ref())).collect();
         wait(self.keyspace().get_many(&lookups, Linearizable))
@@ -185,7 +186,7 @@ impl Store {
         self.try_transact(run)
     }
 
-    /// As [`Store::transact`], with an error type of your own.
+    /// Like [`Store::transact`], with an error type of your own.
     pub fn try_transact<T, E: From<Error>>(
         &self,
         mut run: impl FnMut(&mut Transaction) -> Result<T, E>,
@@ -207,7 +208,7 @@ impl Store {
         self.watch_with(WatchRequest { filter, from: from.into(), ..WatchRequest::default() })
     }
 
-    /// As [`Store::watch`], with previous values, or past commits that are no longer retained.
+    /// Like [`Store::watch`], with previous values, or past commits that are no longer retained.
     pub fn watch_with(&self, request: WatchRequest) -> Result<Watch> {
         wait(self.keyspace().watch(request)).map(Watch)
     }
@@ -257,8 +258,8 @@ impl Store {
         Ok(self.commit_one(|batch| batch.drop_namespace(name))?.deleted > 0)
     }
 
-    /// Closes a directory or a bucket for all clones, and reports errors. Otherwise it closes with its last clone.
-    /// A cluster goes on.
+    /// Closes a directory or a bucket for all clones, and reports errors. Without this call, the store closes
+    /// with its last clone. A cluster keeps running.
     pub fn close(&self) -> Result<()> {
         self.keyspace().close()
     }

@@ -4,7 +4,7 @@ use std::{fmt, io};
 
 use pentad_keyspace::{Result, Staged, Upload};
 
-/// Takes a value piece by piece. A writer that is dropped leaves nothing behind.
+/// Writes a value piece by piece. A dropped writer leaves nothing behind.
 pub struct StreamWriter(pub(crate) Box<dyn Upload>);
 
 impl StreamWriter {

@@ -1,4 +1,4 @@
-//! Typed tables in any place. The engine defines their bytes, so both crates read the same rows.
+//! Typed tables for every backend. The engine defines their bytes, so both crates read the same rows.
 
 use std::borrow::Borrow;
 use std::ops::RangeBounds;

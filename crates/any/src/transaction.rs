@@ -20,7 +20,8 @@ impl Transaction {
         wait(self.0.get(key))
     }
 
-    /// The rows with keys in `bounds`, ascending. The commit depends on the whole range, however many rows are taken.
+    /// The rows with keys in `bounds`, ascending. The commit depends on the whole range, however many rows
+    /// are read.
     pub fn range<K: AsRef<[u8]>, B: RangeBounds<K>>(
         &mut self,
         bounds: B,

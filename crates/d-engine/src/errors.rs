@@ -1,7 +1,7 @@
-//! Converts failures so that the client of d-engine reports the fitting error.
+//! Converts failures so that the client of d-engine reports the matching error.
 //!
 //! That client understands a few status codes and keeps their message. It understands every code in a
-//! response, but drops the message. So a failure becomes a status wherever a fitting one exists.
+//! response, but drops the message. So a failure becomes a status wherever a matching one exists.
 //!
 //! Invariant: a write with an unknown outcome reaches the program as `ConnectionTimeout`, never as a refusal.
 

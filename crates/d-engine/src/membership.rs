@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::wire::{ClusterMembership, MembershipSnapshot, NodeMeta};
 
-/// How often a stream looks for a change.
+/// How often a stream checks for a change.
 const POLL: Duration = Duration::from_millis(500);
 /// How long the leader may take to confirm itself. By default a client has five seconds for all endpoints.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(1);
@@ -77,7 +77,7 @@ impl Membership {
         })
     }
 
-    /// The present snapshot, then one for each observed change, as long as the token is valid.
+    /// The current snapshot, then one for each observed change, as long as the token is valid.
     pub(crate) fn watch(
         self: Arc<Self>,
         gateway: Gateway,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::wire::{EventType, WatchRequest, WatchResponse};
 
-/// The least time between two `PROGRESS` events, as in d-engine.
+/// The minimum time between two `PROGRESS` events, as in d-engine.
 const HEARTBEAT: Duration = Duration::from_secs(30);
 
 /// Starts a watch. It reports every commit after this call has returned.

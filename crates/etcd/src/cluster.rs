@@ -1,4 +1,4 @@
-//! Members, the state of a node, and authentication.
+//! The Cluster, Maintenance and Auth services: members, node status and authentication.
 
 use pentad_client::Caller as _;
 use pentad_client::wire::{Consistency, ExtentRequest, Role, call};
@@ -13,7 +13,7 @@ use crate::wire::{
     cluster_server::Cluster, maintenance_server::Maintenance,
 };
 
-/// The version of etcd whose calls are answered.
+/// The etcd version that this server emulates.
 const ETCD_VERSION: &str = "3.5.0";
 
 #[tonic::async_trait]
@@ -29,7 +29,7 @@ impl Cluster for Session {
             name: format!("node-{}", member.id),
             is_learner: member.role() == Role::Learner,
             peer_ur_ls: vec![format!("http://{}", member.address)],
-            // Nodes do not tell each other where they speak this protocol.
+            // Nodes do not know each other's etcd addresses.
             client_ur_ls: Vec::new(),
         });
         Ok(Response::new(MemberListResponse { header: header_now(&guest), members: members.collect() }))
@@ -40,7 +40,7 @@ impl Cluster for Session {
 impl Maintenance for Session {
     type SnapshotStream = tokio_stream::Empty<Result<SnapshotResponse, Status>>;
 
-    /// A file of etcd could not hold what a node has.
+    /// An etcd snapshot file cannot represent a node's data.
     async fn snapshot(&self, _: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         Err(Status::unimplemented(
             "etcd snapshots are not supported: `pentad --endpoints … backup DIR` takes a backup of the \
@@ -75,7 +75,7 @@ impl Maintenance for Session {
         }))
     }
 
-    /// Compaction runs by itself.
+    /// Compaction runs automatically.
     async fn defragment(
         &self,
         request: Request<DefragmentRequest>,
@@ -87,7 +87,7 @@ impl Maintenance for Session {
 
 #[tonic::async_trait]
 impl Auth for Session {
-    /// The password is a token already; the name of the user says nothing.
+    /// The password is the token; the user name is ignored.
     async fn authenticate(
         &self,
         request: Request<AuthenticateRequest>,

@@ -1,4 +1,4 @@
-//! Errors in the words of etcd: its clients compare texts.
+//! Errors with the exact texts of etcd, because its clients compare the texts.
 
 use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::{Error, ErrorKind};
@@ -55,7 +55,7 @@ pub(crate) fn answer_lost(cause: Status) -> Status {
     ))
 }
 
-/// An error of the node.
+/// Converts an error of the node.
 pub(crate) fn of(error: impl Into<Error>) -> Status {
     let error = error.into();
     // The texts are fixed, so the reason goes to the log.

@@ -1,6 +1,6 @@
-//! Deletes the keys of leases that have ended.
+//! The lease reaper: a background task that deletes the keys of expired leases.
 //!
-//! Every node that speaks the protocol looks; the leader first, so that the others mostly find nothing left to do.
+//! Every node that serves etcd runs it. The leader acts first, so the followers usually find nothing to do.
 
 use std::time::Duration;
 
@@ -11,18 +11,18 @@ use pentad_keyspace::{Event, Result, WatchFilter, WatchRequest};
 
 use crate::leases::{end, orphans, records};
 
-/// How often all leases are looked at: one may have ended while nobody listened.
+/// The interval between full scans of the leases, which catch expiries that no watch reported.
 const ROUND: Duration = Duration::from_secs(10);
-/// How long a follower gives the leader.
+/// How long a follower waits for the leader to act.
 const AFTER_LEADER: Duration = Duration::from_secs(2);
-/// The pause while the leases cannot be watched, as before the first one is granted.
+/// The pause while the leases cannot be watched, for example before the first one is granted.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Runs as long as the node.
 pub(crate) async fn keep(gateway: Gateway) {
     let guest = gateway.trusted();
     loop {
-        // The watch begins before the round, so that no lease ends unnoticed between the two.
+        // The watch begins before the scan, so that no lease expires unnoticed between the two.
         let request = WatchRequest { filter: WatchFilter::prefix("l"), ..WatchRequest::default() };
         let watching = async { records(&guest).await.ok()??.watch(request).await.ok() };
         let Some(mut watching) = watching.await else {

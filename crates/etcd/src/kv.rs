@@ -1,4 +1,4 @@
-//! The service of keys.
+//! The KV service: ranges, puts, deletes, transactions and compaction.
 
 use std::sync::Arc;
 
@@ -83,7 +83,7 @@ impl Kv for Session {
 }
 
 impl Session {
-    /// Carries out one operation as a transaction.
+    /// Executes one operation as a transaction.
     async fn one<T>(&self, request: Request<T>, operation: impl FnOnce(T) -> Op) -> Result<Answer, Status> {
         let guest = self.guest(&request).await?;
         let operation = RequestOp { request: Some(operation(request.into_inner())) };
@@ -104,7 +104,7 @@ async fn answer(
     request: RangeRequest,
 ) -> Result<RangeResponse, Status> {
     let view = view_at(&*keyspace, &present, request.revision).await?;
-    // A limit can only be kept while reading if the rows stay in this order, and all of them.
+    // The scan can apply the limit only if the request neither reorders nor filters the rows.
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
     let limit = limit.filter(|_| is_in_order(&request) && !is_filtered(&request));
     let limit = if request.count_only { Some(0) } else { limit };
@@ -136,7 +136,7 @@ fn is_filtered(request: &RangeRequest) -> bool {
     .any(|revision| *revision != 0)
 }
 
-/// The rows that a request asks for, of those in its range. `count` is how many there are, where `rows` are fewer.
+/// Filters, sorts and limits the rows of a range. `count` is the total, if `rows` is incomplete.
 pub(crate) fn select(request: &RangeRequest, mut rows: Vec<KeyValue>, count: Option<u64>) -> RangeResponse {
     let within = |revision: i64, min: i64, max: i64| revision >= min && (max == 0 || revision <= max);
     let count = count.unwrap_or(rows.len() as u64);
@@ -154,7 +154,7 @@ pub(crate) fn select(request: &RangeRequest, mut rows: Vec<KeyValue>, count: Opt
             SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
             SortTarget::Value => a.value.cmp(&b.value),
         };
-        // Rows that are equal in this stay in the order of their keys, in both directions.
+        // Ties stay in key order, in both directions.
         match request.sort_order() {
             SortOrder::Descend => rows.sort_by(|a, b| order(b, a)),
             SortOrder::None | SortOrder::Ascend => rows.sort_by(order),

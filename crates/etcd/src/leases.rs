@@ -1,4 +1,4 @@
-//! Leases: a namespace of their own holds them, and notes which key has which.
+//! The Lease service. A separate namespace holds the leases, and one attachment record for each leased key.
 //!
 //! | key | value |
 //! | --- | --- |
@@ -6,8 +6,8 @@
 //! | `a`, an id and a key | empty: the key was written with the lease |
 //! | `k` and a key | the id of the lease |
 //!
-//! Invariant: a note counts only if the commit that wrote it also wrote the key. So a later write without a lease detaches the key, whatever
-//! interface it came by.
+//! Invariant: an attachment counts only if the commit that wrote it also wrote the key. So a later write
+//! without a lease detaches the key, through any interface.
 
 use std::ops::Bound;
 use std::pin::Pin;
@@ -33,17 +33,17 @@ pub(crate) const NAMESPACE: &str = "etcd-leases";
 /// Longest lease in seconds, as in etcd.
 const SECONDS_MAX: i64 = 9_000_000_000;
 
-/// The entry of a lease.
+/// The key of a lease's record.
 pub(crate) fn record(id: i64) -> Bytes {
     named(b'l', id, b"")
 }
 
-/// The entry that says which lease a key has.
+/// The key of the attachment record that names a key's lease.
 pub(crate) fn note(key: &[u8]) -> Bytes {
     [b"k", key].concat().into()
 }
 
-/// The id in such an entry.
+/// The lease id in an attachment record.
 pub(crate) fn id(value: &[u8]) -> Option<i64> {
     value.try_into().ok().map(i64::from_be_bytes)
 }
@@ -82,13 +82,13 @@ pub(crate) async fn records(guest: &Guest) -> Result<Option<Arc<dyn Keyspace>>> 
     guest.keyspace().namespace(NAMESPACE, false).await
 }
 
-/// The present state of the namespace; `None` before the first lease.
+/// The current state of the namespace; `None` before the first lease.
 async fn present(guest: &Guest) -> Result<Option<Arc<dyn View>>> {
     let Some(records) = records(guest).await? else { return Ok(None) };
     records.view(At::NOW).await.map(Some)
 }
 
-/// The ends of the keys with a prefix.
+/// The suffixes of the keys with a prefix.
 async fn suffixes(view: &dyn View, prefix: &[u8]) -> Result<Vec<Bytes>> {
     view.scan(Scan::keys(KeyRange::prefix(prefix)))
         .map_ok(|row| row.key.slice(prefix.len()..))
@@ -121,7 +121,7 @@ async fn written(view: &dyn View, key: &[u8]) -> Result<Option<u64>> {
     Ok(view.info(Lookup::Key(key)).await?.map(|info| info.sequence))
 }
 
-/// Deletes a lease, its keys and its notes. The keeper deletes a key that is attached meanwhile.
+/// Deletes a lease, its keys and its attachments. The reaper deletes a key that is attached concurrently.
 pub(crate) async fn end(guest: &Guest, id: i64) -> Result<()> {
     while let Some(leases) = present(guest).await? {
         let attachments = attachments(&*leases, id).await?;
@@ -171,7 +171,7 @@ impl Lease for Session {
         if ttl > SECONDS_MAX {
             return Err(fault::lease_too_long());
         }
-        // etcd grants no shorter ones either.
+        // etcd has the same minimum.
         let seconds = u64::try_from(ttl).unwrap_or(0).max(1);
         let keyspace = guest.keyspace();
         keyspace.namespace(NAMESPACE, true).await.map_err(fault::of)?;
@@ -220,7 +220,7 @@ impl Lease for Session {
             let guest = guest.clone();
             async move {
                 let id = asked?.id;
-                // 0 says that the lease is gone.
+                // 0 means that the lease is gone.
                 let ttl = keep(&guest, id).await?;
                 Ok(LeaseKeepAliveResponse { header: header_now(&guest), id, ttl })
             }
@@ -269,7 +269,7 @@ async fn granted(guest: &Guest, id: i64) -> Result<Option<(Arc<dyn View>, i64, i
     Ok(Some((leases, granted, i64::try_from(left_ns / 1_000_000_000).unwrap_or(i64::MAX))))
 }
 
-/// Begins the time of a lease again. Returns its seconds; 0 if there is none.
+/// Renews a lease. Returns its time to live in seconds; 0 if the lease does not exist.
 async fn keep(guest: &Guest, id: i64) -> Result<i64, Status> {
     let Some((_, granted, _)) = granted(guest, id).await? else { return Ok(0) };
     let time = Duration::from_secs(u64::try_from(granted).unwrap_or(0));

@@ -1,4 +1,4 @@
-//! The protocol of etcd v3 on a node of Pentad: clients of etcd read and write the same keys as all others.
+//! The etcd v3 protocol on a Pentad node. etcd clients read and write the same keys as all other clients.
 //!
 //! ```no_run
 //! use pentad_cluster_backend::Node;

@@ -1,6 +1,6 @@
-//! Checks a request against the token of its client, and counts it for the rate of the token.
+//! Checks a request against the token of its client, and counts it against the token's rate limit.
 //!
-//! Invariant: the check looks at no data, and covers both branches, as in etcd. So a refusal reveals nothing
+//! Invariant: the check reads no data, and covers both branches, as in etcd. So a refusal reveals nothing
 //! about any key.
 
 use pentad_cluster_backend::Guest;

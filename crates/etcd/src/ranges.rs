@@ -1,4 +1,4 @@
-//! The keys of a request, which etcd gives as a key and the end of a range.
+//! Converts etcd's `key` and `range_end` to key ranges and watch filters.
 
 use std::ops::Bound;
 

@@ -1,4 +1,4 @@
-//! Keys as clients of etcd see them: with the revisions that made and changed them, their versions and their leases.
+//! Builds etcd's `KeyValue` rows, with create revision, mod revision, version and lease.
 
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ async fn complete(
         Some(notes) => notes.entry(Lookup::Key(&leases::note(&key))).await.map_err(fault::of)?,
         None => None,
     };
-    // A later write without a lease leaves the note behind, which is then of another commit.
+    // A later write without a lease leaves a stale attachment, which has another sequence.
     let note = note.filter(|(_, note)| note.sequence == info.sequence);
     Ok(KeyValue {
         create_revision: revision(info.created.unwrap_or(info.sequence)),

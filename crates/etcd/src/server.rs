@@ -1,4 +1,4 @@
-//! The protocol as a node serves it: gRPC over one connection.
+//! Serves the etcd gRPC services on one connection.
 
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -23,7 +23,7 @@ const STREAMS_MAX: u32 = 1_024;
 pub struct Etcd {}
 
 impl Protocol for Etcd {
-    /// The beginning of HTTP/2, and its end for want of security.
+    /// Two HTTP/2 frames: empty SETTINGS, and GOAWAY with INADEQUATE_SECURITY.
     const PLAIN_REFUSAL: &'static [u8] =
         b"\0\0\0\x04\0\0\0\0\0\0\0\x32\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cthis node takes encrypted connections only";
 

@@ -1,4 +1,4 @@
-//! A connection: the identity of the client, and the header of every answer.
+//! The state of a connection: authenticates requests, and builds the header of every response.
 
 use std::sync::Arc;
 
@@ -8,20 +8,20 @@ use tonic::{Request, Status};
 
 use crate::wire::ResponseHeader;
 
-/// The metadata in which clients of etcd send their token.
+/// The metadata in which etcd clients send their token.
 const TOKEN: &str = "token";
 
 /// The shared state of the services of a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
     pub(crate) gateway: Gateway,
-    /// The keys without checks of a token: a row shows its lease, and a delete counts rows, also for a client that
-    /// may read neither. A request passes `permission` before it uses them.
+    /// Access to the keys without token checks: a row shows its lease, and a delete counts rows, also for a
+    /// client that may read neither. A request passes `permission` before it uses them.
     pub(crate) unchecked: Arc<dyn Keyspace>,
 }
 
 impl Session {
-    /// The client of a request.
+    /// The authenticated client of a request.
     pub(crate) async fn guest<T>(&self, request: &Request<T>) -> Result<Guest, Status> {
         let token = request.metadata().get(TOKEN).and_then(|token| token.to_str().ok());
         let admitted = self.gateway.admit(token).await;

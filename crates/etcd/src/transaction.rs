@@ -31,7 +31,7 @@ const OPERATIONS_MAX: usize = 128;
 /// The revision of this transaction, until it is known. It sorts after all others.
 const OWN: i64 = i64::MAX;
 
-/// Carries out a transaction.
+/// Executes a transaction.
 pub(crate) async fn perform(
     guest: &Guest,
     keyspace: &Arc<dyn Keyspace>,

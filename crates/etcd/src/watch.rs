@@ -1,7 +1,7 @@
 //! Watches: many on one stream, each with an id.
 //!
-//! Invariant: a watch sends every change of its keys from its first revision on, in order, and all changes of a revision in one message. If
-//! the history no longer has them, it is cancelled and says so.
+//! Invariant: a watch sends every change of its keys from its first revision on, in order, and all changes of
+//! a revision in one message. If the history no longer has them, it is cancelled and says so.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -27,7 +27,7 @@ use crate::wire::watch_create_request::FilterType;
 use crate::wire::watch_request::RequestUnion;
 use crate::wire::{Event, KeyValue, WatchCreateRequest, WatchRequest, WatchResponse, watch_server::Watch};
 
-/// Messages that wait for the client.
+/// The capacity of the queue of messages to the client.
 const WAITING_MAX: usize = 64;
 /// The id under which progress of a whole stream is sent.
 const ALL: i64 = -1;
@@ -115,7 +115,7 @@ async fn listen(
             }
             Some(RequestUnion::ProgressRequest(_)) => {
                 let sent = watches.values().map(|watch| watch.sent.load(Ordering::Acquire)).min();
-                // Silence where a watch has not begun: it may be about to send something older.
+                // Report no progress while a watch has not begun: it may be about to send an older event.
                 sent.filter(|sent| (1..i64::MAX).contains(sent)).map(|sent| WatchResponse {
                     header: header(&guest, sent),
                     watch_id: ALL,
@@ -174,7 +174,7 @@ async fn watch(
     }
 }
 
-/// One watch at work.
+/// A running watch.
 struct Watcher {
     guest: Guest,
     unchecked: Arc<dyn Keyspace>,
@@ -243,7 +243,7 @@ impl Watcher {
                 }
                 self.sent.fetch_max(at, Ordering::Release);
             }
-            // The node has put a new store in the place of its old one, or is about to end. The watch goes on where it was.
+            // The node has replaced its store, or is shutting down. The watch resumes at the same revision.
             wanted.from = Some(watching.resume_at());
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
@@ -261,7 +261,7 @@ impl Watcher {
         WatchResponse { created: true, ..self.response(at) }
     }
 
-    /// Reports that the history does not reach back to where the watch is.
+    /// Reports that the watch's revision has been compacted.
     async fn compacted(self) -> (Messages, WatchResponse) {
         let status = self.unchecked.status(Consistency::Eventual).await.ok();
         let now = self.guest.status().applied_sequence;
@@ -309,7 +309,7 @@ fn deleted(key: Bytes, at: i64, prev_kv: Option<KeyValue>) -> Event {
 
 /// The row of a key at a revision.
 async fn described(keyspace: &dyn Keyspace, at: i64, key: &Bytes, value: Bytes) -> Result<KeyValue, Status> {
-    // Mostly nothing has happened to it since.
+    // Usually the key has not changed since.
     let present = keyspace.view(At::Now(Consistency::Eventual)).await.map_err(fault::of)?;
     let row = match row(&*present, key).await? {
         Some(row) if row.mod_revision <= at => Some(row),

@@ -1,4 +1,4 @@
-//! The messages and services of etcd v3 that a node answers, as made from `proto/etcd.proto`, with clients for them.
+//! The etcd v3 messages, services and clients that the build generates from `proto/etcd.proto`.
 
 #![expect(
     clippy::all,

@@ -1,4 +1,4 @@
-//! `Address`: the place of a store, as users write it.
+//! `Address`: the location of a store, as users write it.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// The port of a node whose address names none.
 const PORT: u16 = 7420;
 
-/// The place of a store.
+/// The location of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Address {
     /// A path, such as `data.pentad`. A path that looks like a URL needs `./` in front.
@@ -20,11 +20,11 @@ pub enum Address {
 }
 
 impl Address {
-    /// Reads an address.
+    /// Parses an address.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`] if the address of a cluster has more or less than hosts and ports.
+    /// [`ErrorKind::InvalidInput`] if the address of a cluster is not a list of hosts and ports.
     pub fn parse(address: impl AsRef<OsStr>) -> Result<Self> {
         let address = address.as_ref();
         let is_scheme = |name: &str| name.len() > 1 && name.bytes().all(|byte| byte.is_ascii_alphanumeric());

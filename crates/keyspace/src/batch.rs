@@ -70,7 +70,7 @@ pub struct Staged {
 }
 
 impl Staged {
-    /// For implementations: a value of `length` bytes, which the place finds by `receipt`.
+    /// For implementations: a value of `length` bytes, which the backend finds by `receipt`.
     pub fn new(length: u64, receipt: impl Any + Send + Sync) -> Self {
         Self { length, receipt: Arc::new(receipt) }
     }
@@ -84,7 +84,7 @@ impl Staged {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`] if another kind of place has staged the value.
+    /// [`ErrorKind::InvalidInput`] if another backend has staged the value.
     pub fn receipt<T: Any>(&self) -> Result<&T> {
         let text = "a staged value can be put only into the store that it was written to";
         self.receipt.downcast_ref().ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
@@ -149,8 +149,8 @@ pub enum Step {
 
 /// Operations that are committed together: all of them become visible with one sequence, or none.
 ///
-/// All conditions are judged before the first operation. The operations apply in order, so the last one on a key
-/// wins. A batch that changes nothing takes no sequence.
+/// All conditions are evaluated before the first operation. The operations apply in order, so the last one on
+/// a key wins. A batch that changes nothing takes no sequence.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     /// The conditions and operations.
@@ -195,7 +195,7 @@ impl Batch {
         self
     }
 
-    /// Applies the following steps to the namespace `name`, which must exist. The empty name means the store's own
+    /// Applies the following steps to the namespace `name`, which must exist. The empty name means the main
     /// keyspace. Steps before the first call go to the keyspace that commits the batch.
     pub fn in_namespace(&mut self, name: &str) -> &mut Self {
         self.push(Step::InNamespace(name.to_owned()))
@@ -207,8 +207,8 @@ impl Batch {
         self.push(Step::When { key, expect })
     }
 
-    /// As [`Batch::when`], but the commit fails with [`ErrorKind::ConditionFailed`] if any condition of the batch
-    /// does not hold.
+    /// Like [`Batch::when`], but the commit fails with [`ErrorKind::ConditionFailed`] if any condition of the
+    /// batch does not hold.
     pub fn ensure(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
         self.is_ensured = true;
         self.when(key, expect)
@@ -236,7 +236,7 @@ impl Batch {
         self.put_content(key, value, expiry)
     }
 
-    /// As [`Batch::put_expiring`], for owned bytes or a staged value. The value is not copied.
+    /// Like [`Batch::put_expiring`], for owned bytes or a staged value. The value is not copied.
     pub fn put_content(
         &mut self,
         key: impl AsRef<[u8]>,
@@ -247,7 +247,8 @@ impl Batch {
         self.push(Step::Put { key, value: value.into(), expiry: expiry.into() })
     }
 
-    /// Stores `value` under the hash of a key alone. Ranges, watches and the batch log do not show such entries.
+    /// Stores `value` under a key hash, without the key. Ranges, watches and the batch log do not show such
+    /// entries.
     pub fn put_hashed(&mut self, hash: u64, value: impl Into<Content>) -> &mut Self {
         self.push(Step::PutHashed { hash, value: value.into() })
     }
@@ -258,7 +259,7 @@ impl Batch {
         self.push(Step::Delete { key })
     }
 
-    /// Deletes `key`, and the entry that was stored under its hash alone.
+    /// Deletes `key`, and the entry that was stored under its hash without a key.
     pub fn delete_with_hashed(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
         let key = self.copy(key);
         self.push(Step::DeleteWithHashed { key })

@@ -54,7 +54,7 @@ pub fn wait<F: Future>(future: F) -> F::Output {
     drive(future, pause).expect("the pause never gives up")
 }
 
-/// As [`wait`], but gives up after `time`. Pass a pinned reference to try again later.
+/// Like [`wait`], but gives up after `time`. Pass a pinned reference to try again later.
 pub fn wait_for<F: Future>(future: F, time: Duration) -> Option<F::Output> {
     let mut began = None;
     drive(future, || {

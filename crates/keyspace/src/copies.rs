@@ -1,4 +1,4 @@
-//! Moves entries between two keyspaces, in any two places.
+//! Moves entries between two keyspaces, in any two backends.
 //!
 //! Invariant: at every moment of a transfer at least one of the two has the entry. An overwrite between the copy and
 //! the delete is not lost, because the delete depends on the version that was copied.
@@ -14,15 +14,15 @@ use crate::view::{Info, Lookup, SHORT_BYTES_MAX, View};
 ///
 /// # Errors
 ///
-/// Those of both places. [`ErrorKind::KeyNotFound`] if the key is absent, and [`ErrorKind::InvalidInput`] if the
-/// target is the source.
+/// The errors of both backends. [`ErrorKind::KeyNotFound`] if the key is absent, and
+/// [`ErrorKind::InvalidInput`] if the target is the source.
 pub async fn copy(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> Result<u64> {
     let copy =
         async { Ok(put(source, key, target, Durability::Default).await?.ok_or_else(|| missing(source))?.0) };
     copy.await.map_err(attempted("copy", key, target))
 }
 
-/// As [`copy`], and deletes the entry from `source` when it is durable in `target`.
+/// Like [`copy`], and deletes the entry from `source` when it is durable in `target`.
 ///
 /// # Errors
 ///
@@ -48,7 +48,7 @@ pub async fn transfer(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) 
 ///
 /// # Errors
 ///
-/// Those of both places.
+/// The errors of both backends.
 pub async fn carry(
     view: &dyn View,
     lookup: Lookup<'_>,
@@ -72,7 +72,7 @@ pub async fn carry(
     Ok(Some((staged?.await??.into(), info)))
 }
 
-/// Writes the present entry into `target`. Returns the end of its log, and the version that was copied.
+/// Writes the current entry into `target`. Returns the end of its log, and the version that was copied.
 async fn put(
     source: &dyn Keyspace,
     key: &[u8],

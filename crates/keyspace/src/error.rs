@@ -1,4 +1,4 @@
-//! The error type of every place, and its conversions to the errors of the five traits.
+//! The error type of every backend, and its conversions to the errors of the five traits.
 //!
 //! Invariant: a write with an unknown outcome is never reported as not applied.
 
@@ -21,7 +21,7 @@ pub enum ErrorKind {
     KeyNotFound,
     /// There is no store at the address.
     StoreNotFound,
-    /// The address holds something else than a store, or a store that this version cannot read.
+    /// The address holds something other than a store, or a store that this version cannot read.
     NotAStore,
     /// Another handle or process has the store open.
     Locked,
@@ -49,13 +49,13 @@ pub enum ErrorKind {
     Unavailable,
     /// The token does not permit the call.
     PermissionDenied,
-    /// The place cannot do this, or a node is too old for it.
+    /// The backend does not support the operation, or a node is too old for it.
     Unsupported,
     /// None of the others. The message has the cause.
     Other,
 }
 
-/// An error of a place. Cheap to clone.
+/// An error of a backend. Cheap to clone.
 #[derive(Clone)]
 pub struct Error(Box<Inner>);
 
@@ -83,7 +83,7 @@ impl Error {
         }))
     }
 
-    /// For implementations: wraps the error of a place, and takes its message.
+    /// For implementations: wraps the error of a backend, and takes its message.
     pub fn wrap(kind: ErrorKind, cause: impl std::error::Error + Send + Sync + 'static) -> Self {
         let mut error = Self::new(kind, cause.to_string());
         error.0.cause = Some(Arc::new(cause));
@@ -104,7 +104,8 @@ impl Error {
         self
     }
 
-    /// For implementations: the error for `ClientApi`, if it has more than the kind tells, such as the leader.
+    /// For implementations: the error for `ClientApi`, if it carries more than the kind, such as a leader
+    /// hint.
     #[must_use]
     pub fn with_client_api_error(mut self, error: ClientApiError) -> Self {
         self.0.for_client_api = Some(error);
@@ -128,7 +129,7 @@ impl Error {
         self.0.is_outcome_unknown
     }
 
-    /// The error of the place, if it has the type `T`.
+    /// The backend's error, if it has the type `T`.
     pub fn cause<T: std::error::Error + 'static>(&self) -> Option<&T> {
         self.0.cause.as_ref()?.downcast_ref()
     }
@@ -218,7 +219,7 @@ impl From<Error> for ClientApiError {
         };
         match error.kind() {
             _ if error.is_outcome_unknown() => network(ErrorCode::ConnectionTimeout),
-            // The seed counts a store that shuts down among the errors of the network.
+            // d-engine reports a store that is shutting down as a network error.
             ErrorKind::Unavailable | ErrorKind::Closed => network(ErrorCode::ConnectionTimeout),
             ErrorKind::InvalidInput
             | ErrorKind::WrongType

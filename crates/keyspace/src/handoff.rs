@@ -16,7 +16,7 @@ pub struct Handoff<T> {
     name: &'static str,
 }
 
-/// Tells the work whether its caller still waits.
+/// Lets the work check whether its caller still waits.
 #[derive(Debug)]
 pub struct Caller<T> {
     shared: Arc<Shared<T>>,

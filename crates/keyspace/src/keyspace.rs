@@ -1,4 +1,4 @@
-//! `Keyspace`: the trait that every place implements.
+//! `Keyspace`: the trait that every backend implements.
 //!
 //! Invariants of every implementation:
 //! - Its futures and streams need no runtime of the caller. Any thread may poll them or [`wait`] for them, also
@@ -21,7 +21,7 @@ use crate::range::KeyRange;
 use crate::view::{Info, Items, Lookup, Row, Scan, View};
 use crate::watch::{Commit, Watch, WatchRequest};
 
-/// How recent a read must be. A place with one copy of the data always reads the newest commit.
+/// How recent a read must be. A backend with one copy of the data always reads the newest commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consistency {
     /// The read sees every commit that was acknowledged before it began.
@@ -36,18 +36,18 @@ pub enum Consistency {
 /// The state that a view shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum At {
-    /// The newest commit, at the present time.
+    /// The newest commit, at the current time.
     Now(Consistency),
     /// A retained commit, at the time of that commit.
     Commit(u64),
 }
 
 impl At {
-    /// The present state, linearizable.
+    /// The current state, linearizable.
     pub const NOW: Self = Self::Now(Consistency::Linearizable);
 }
 
-/// The limits of a place, and the calls that it refuses with [`ErrorKind::Unsupported`](crate::ErrorKind).
+/// The limits of a backend, and the calls that it refuses with [`ErrorKind::Unsupported`](crate::ErrorKind).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capabilities {
     /// Whether [`At::Commit`] reads older commits than the newest, and watches have previous values.
@@ -74,14 +74,14 @@ impl Default for Capabilities {
     }
 }
 
-/// The extent of a keyspace and of the batch log of its store.
+/// The key count of a keyspace, and the range of its store's batch log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// The newest commit; 0 in a new store.
     pub sequence: u64,
     /// The oldest commit in the batch log; `None` if the log is empty.
     pub oldest_commit: Option<u64>,
-    /// The oldest commit that [`At::Commit`] can read; `None` if the place does not tell.
+    /// The oldest commit that [`At::Commit`] can read; `None` if the backend does not report it.
     pub oldest_view: Option<u64>,
     /// The live entries of this keyspace, prehashed ones included.
     pub entries: u64,
@@ -96,7 +96,7 @@ pub struct Namespaces {
     pub fault: Option<String>,
 }
 
-/// The members of a cluster. The default describes a place with one copy: node 1, which leads.
+/// The members of a cluster. The default describes a backend with one copy: node 1 is the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {
     /// All members, learners included.
@@ -121,13 +121,13 @@ pub struct Turn {
     pub guard: Box<dyn Any + Send + Sync>,
 }
 
-/// A value of any length on its way into a store. Both methods block. A dropped upload leaves nothing behind.
+/// Streams a value of any length into a store. Both methods block. A dropped upload leaves nothing behind.
 pub trait Upload: Send {
     /// Appends a piece.
     ///
     /// # Errors
     ///
-    /// The store did not take it. The upload is over then.
+    /// The store rejected the piece, which ends the upload.
     fn write(&mut self, piece: &[u8]) -> Result<()>;
 
     /// Ends the value. A batch of the same store then puts it.
@@ -138,41 +138,42 @@ pub trait Upload: Send {
     fn finish(self: Box<Self>) -> Result<Staged>;
 }
 
-/// The keys of a store, or of one of its namespaces, in any place.
+/// The keys of a store, or of one of its namespaces, in any backend.
 #[async_trait]
 pub trait Keyspace: Debug + Send + Sync + 'static {
-    /// The place in messages: a path, the addresses of nodes, or a URL.
+    /// The location in messages: a path, the addresses of nodes, or a URL.
     fn place(&self) -> String;
 
     /// Bytes that are equal for two handles of one store, and only for them.
     fn store_id(&self) -> Vec<u8>;
 
-    /// The name of this namespace; empty for the store's own keyspace.
+    /// The name of this namespace; empty for the main keyspace.
     fn name(&self) -> &str;
 
-    /// The limits of the place.
+    /// The limits of the backend.
     fn capabilities(&self) -> Capabilities;
 
     /// Holds a view. It stays readable until it is dropped, whatever is written or pruned meanwhile. In a cluster it
     /// outlives the node that holds it only while the other nodes retain its commit.
     async fn view(&self, at: At) -> Result<Arc<dyn View>>;
 
-    /// The present value. This is cheaper than a view.
+    /// The current value. This is cheaper than a view.
     async fn get(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Bytes>> {
         self.view(At::Now(consistency)).await?.get(lookup).await
     }
 
-    /// The present values in the order of `lookups`, all of one view.
+    /// The current values in the order of `lookups`, all of one view.
     async fn get_many(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
         self.view(At::Now(consistency)).await?.get_many(lookups).await
     }
 
-    /// The present metadata of an entry. A client saves a round trip this way.
+    /// The current metadata of an entry. A client saves a round trip this way.
     async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
         self.view(At::Now(consistency)).await?.info(lookup).await
     }
 
-    /// The present rows, all of one view, and the sequence of that view. A client saves a round trip this way.
+    /// The current rows, all of one view, and the sequence of that view. A client saves a round trip this
+    /// way.
     async fn scan(&self, scan: Scan, consistency: Consistency) -> Result<(u64, Items<Row>)> {
         let view = self.view(At::Now(consistency)).await?;
         Ok((view.sequence(), view.scan(scan)))
@@ -193,9 +194,9 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         wait(self.commit(batch))
     }
 
-    /// Queues a transaction that has lost a conflict on `ranges`, and returns when it is its turn. Until its commit,
-    /// or for a short time, other writes to these keys wait. Conditions are judged as ever, so a lost turn costs only
-    /// another attempt. `None` if the place keeps no queue.
+    /// Queues a transaction that has lost a conflict on `ranges`, and returns when it is its turn. Until its
+    /// commit, or for a short time, other writes to these keys wait. Conditions are still checked, so a lost
+    /// turn costs only another attempt. `None` if the backend keeps no queue.
     async fn turn(&self, _ranges: &[KeyRange]) -> Result<Option<Turn>> {
         Ok(None)
     }
@@ -223,7 +224,7 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// Drops the commits before `before` from the batch log, and returns their number.
     async fn prune(&self, before: u64) -> Result<u64>;
 
-    /// The present extent.
+    /// The current key count and the range of the batch log.
     async fn status(&self, consistency: Consistency) -> Result<Status>;
 
     /// The highest sequence that this handle has seen. It never decreases, and the call never waits.
@@ -232,7 +233,7 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// The bytes that one copy of the whole store takes.
     async fn stored_bytes(&self) -> Result<u64>;
 
-    /// The namespace `name` of the same store, or the store's own keyspace if the name is empty. Creates a missing
+    /// The namespace `name` of the same store, or the main keyspace if the name is empty. Creates a missing
     /// namespace if `create` is set, which takes no sequence, and returns `None` for it otherwise.
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>>;
 
@@ -244,7 +245,8 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         Ok(Members::default())
     }
 
-    /// Closes a directory or a bucket for all its handles, and blocks meanwhile. A cluster goes on.
+    /// Closes a directory or a bucket for all its handles, and blocks until it is closed. A cluster keeps
+    /// running.
     ///
     /// # Errors
     ///

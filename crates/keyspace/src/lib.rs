@@ -26,8 +26,8 @@
 //! }
 //! ```
 //!
-//! Times are nanoseconds since 1970-01-01 UTC. The enums and structs are exhaustive on purpose: a new condition or
-//! operation does not compile until every place implements it.
+//! Times are nanoseconds since 1970-01-01 UTC. The enums and structs are exhaustive on purpose: a new
+//! condition or operation does not compile until every backend implements it.
 
 #![forbid(unsafe_code)]
 

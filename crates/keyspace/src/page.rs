@@ -30,12 +30,12 @@ pub struct Page {
     pub next: Option<Bytes>,
 }
 
-/// At most `scan.limit` rows of `view`, behind the page whose token is `token`. The pages of a listing may come
-/// from different views. Together they have every key that existed throughout, in order and once.
+/// At most `scan.limit` rows of `view`, after the page whose token is `token`. The pages of a listing may
+/// come from different views. Together they have every key that existed throughout, in order and once.
 ///
 /// # Errors
 ///
-/// Those of the view. [`ErrorKind::InvalidInput`] if the token is for another range or direction.
+/// The errors of the view. [`ErrorKind::InvalidInput`] if the token is for another range or direction.
 pub async fn page(view: &dyn View, mut scan: Scan, token: Option<&[u8]>) -> Result<Page> {
     let (listing, limit) = (listing_of(&scan), scan.limit);
     if let Some(token) = token {
@@ -64,7 +64,7 @@ pub struct PageToken {
 }
 
 impl PageToken {
-    /// The token with which [`page`] continues `scan` behind `key`.
+    /// The token with which [`page`] continues `scan` after `key`.
     pub fn behind(key: Bytes, scan: &Scan) -> Bytes {
         Self { key, view: None }.encode(&listing_of(scan))
     }
@@ -89,7 +89,7 @@ impl PageToken {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`] if the bytes are no token of that listing.
+    /// [`ErrorKind::InvalidInput`] if the bytes are not a token of that listing.
     pub fn decode(bytes: &[u8], listing: &[u8], range: &KeyRange) -> Result<Self> {
         let token =
             Self::parse(bytes).filter(|token| token.encode(listing) == bytes && range.holds(&token.key));

@@ -4,7 +4,7 @@ use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
 
-/// A range of keys. It is empty if its start lies behind its end.
+/// A range of keys. It is empty if its start is after its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
     /// The lower bound.

@@ -1,7 +1,7 @@
 //! Optimistic transactions: they read one view, buffer their writes, and commit only if their reads still hold.
 //!
-//! Invariant: a committed transaction has the same effect as if it had run alone at the moment of its commit. The
-//! place judges the conditions in the order of its log.
+//! Invariant: a committed transaction has the same effect as if it had run alone at the moment of its commit.
+//! The backend evaluates the conditions in the order of its log.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -82,7 +82,7 @@ pub struct Pending {
 }
 
 impl Transaction {
-    /// Begins a transaction on the present state.
+    /// Begins a transaction on the current state.
     ///
     /// # Errors
     ///
@@ -91,8 +91,8 @@ impl Transaction {
         Self::begin_with(keyspace, Consistency::Linearizable).await
     }
 
-    /// As [`Transaction::begin`], on a view that may lag behind. This saves a round trip if the transaction reads
-    /// nothing. A commit after a stale read is a conflict.
+    /// Like [`Transaction::begin`], on a view that may lag behind. This saves a round trip if the transaction
+    /// reads nothing. A commit after a stale read is a conflict.
     ///
     /// # Errors
     ///
@@ -169,7 +169,7 @@ impl Transaction {
         Ok(value)
     }
 
-    /// As [`Transaction::get`], but the commit does not depend on the value.
+    /// Like [`Transaction::get`], but the commit does not depend on the value.
     ///
     /// # Errors
     ///
@@ -189,7 +189,7 @@ impl Transaction {
         }
     }
 
-    /// As [`Transaction::get`], for the entry without its value.
+    /// Like [`Transaction::get`], for the entry without its value.
     ///
     /// # Errors
     ///
@@ -216,15 +216,15 @@ impl Transaction {
         Ok(self.keys[key].map(pending))
     }
 
-    /// The rows of the view, merged with the transaction's own writes. The commit depends on the whole range, however
-    /// many rows are taken.
+    /// The rows of the view, merged with the transaction's own writes. The commit depends on the whole range,
+    /// however many rows are read.
     pub fn scan(&mut self, scan: Scan) -> Items<Row> {
         self.ranges.push(scan.range.clone());
         self.peek_scan(scan)
     }
 
-    /// As [`Transaction::scan`], but the commit does not depend on the range. Rows that the transaction has put
-    /// have their values and no deadlines.
+    /// Like [`Transaction::scan`], but the commit does not depend on the range. Rows that the transaction has
+    /// put have their values and no deadlines.
     pub fn peek_scan(&self, scan: Scan) -> Items<Row> {
         let (reverse, limit) = (scan.reverse, scan.limit);
         let own = self.writes.keys().filter(|key| scan.range.holds(key));
@@ -299,8 +299,8 @@ impl Transaction {
         self.commit_with(Batch::new()).await
     }
 
-    /// As [`Transaction::commit`], with the steps of `more` behind the transaction's own. If one of their conditions
-    /// does not hold, that is a conflict too.
+    /// Like [`Transaction::commit`], with the steps of `more` after the transaction's own. If one of their
+    /// conditions does not hold, that is a conflict too.
     ///
     /// # Errors
     ///
@@ -311,7 +311,7 @@ impl Transaction {
         self.settle(outcome)
     }
 
-    /// As [`Transaction::commit`], with [`Keyspace::commit_blocking`].
+    /// Like [`Transaction::commit`], with [`Keyspace::commit_blocking`].
     ///
     /// # Errors
     ///

@@ -1,6 +1,6 @@
 //! `View`: one state of a keyspace, and the reads on it.
 //!
-//! Invariant: all reads of a view see the same commit, and judge deadlines at the same time.
+//! Invariant: all reads of a view see the same commit, and evaluate deadlines at the same time.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub type Items<T> = BoxStream<'static, Result<T>>;
 pub enum Lookup<'k> {
     /// The entry of a key.
     Key(&'k [u8]),
-    /// The entry of a key, or else the entry that was stored under its hash alone.
+    /// The entry of a key, or else the entry that was stored under its hash without a key.
     KeyOrHash(&'k [u8]),
     /// The newest entry with this hash, with or without a key.
     Hash(u64),
@@ -45,7 +45,7 @@ pub struct Info {
     pub checksum: u32,
     /// When the entry expires.
     pub deadline: Option<u64>,
-    /// Where the log stood before the entry.
+    /// The log offset before the entry.
     pub offset: u64,
 }
 
@@ -109,7 +109,7 @@ impl Row {
 /// An entry in a listing by age.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aged {
-    /// `None` if the entry was stored under a hash alone.
+    /// `None` if the entry was stored by hash only.
     pub key: Option<Bytes>,
     /// The hash of the key.
     pub hash: u64,
@@ -134,7 +134,7 @@ pub trait View: Debug + Send + Sync + 'static {
     /// The last commit that the view sees.
     fn sequence(&self) -> u64;
 
-    /// The time at which the view judges deadlines.
+    /// The time at which the view evaluates deadlines.
     fn time(&self) -> u64;
 
     /// The value of an entry.
@@ -163,7 +163,7 @@ pub trait View: Debug + Send + Sync + 'static {
         Ok(self.get(lookup).await?.map(|value| stream::iter([Ok(value)]).boxed()))
     }
 
-    /// Rows in the order of their keys. The place reads them as they are taken.
+    /// Rows in the order of their keys. The backend reads them lazily.
     fn scan(&self, scan: Scan) -> Items<Row>;
 
     /// The number of keys in `range`.
@@ -177,7 +177,7 @@ pub trait View: Debug + Send + Sync + 'static {
     /// At most `limit` entries, newest first, prehashed ones included.
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged>;
 
-    /// The same view of the namespace `name`, or of the store's own keyspace if the name is empty. `None` if there
+    /// The same view of the namespace `name`, or of the main keyspace if the name is empty. `None` if there
     /// is no such namespace.
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>>;
 }

@@ -49,8 +49,8 @@ pub struct WatchRequest {
     pub from: Option<u64>,
     /// Whether changes have their previous values.
     pub previous: bool,
-    /// Whether the watch goes on with [`Event::Lost`] when commits are no longer retained. Otherwise the call or
-    /// the stream fails with [`ErrorKind::NotRetained`](crate::ErrorKind).
+    /// Whether the watch continues with [`Event::Lost`] when commits are no longer retained. Otherwise the
+    /// call or the stream fails with [`ErrorKind::NotRetained`](crate::ErrorKind).
     pub skip_lost: bool,
 }
 
@@ -98,7 +98,7 @@ pub struct Change {
     pub previous: Option<Bytes>,
 }
 
-/// A stream of events. It ends after an error, when the store is closed, and behind the last commit of a store
+/// A stream of events. It ends after an error, when the store is closed, and after the last commit of a store
 /// that cannot change.
 pub trait Watch: Stream<Item = Result<Event>> + Send + Unpin {
     /// The commit at which another watch can resume: every earlier one was reported.

@@ -23,13 +23,13 @@ pub struct LocalBackend {
 }
 
 impl LocalBackend {
-    /// Opens the store in the directory `path` with default options. Creates it if nothing is there.
+    /// Opens the store in the directory `path` with default options. Creates it if it does not exist.
     ///
     /// Blocks while the store recovers.
     ///
     /// # Errors
     ///
-    /// Those of [`Options::open`](pentad_engine::Options::open).
+    /// The errors of [`Options::open`](pentad_engine::Options::open).
     pub fn open(path: impl AsRef<Path>) -> Result<Self> {
         Self::options().open(path)
     }
@@ -39,7 +39,7 @@ impl LocalBackend {
     ///
     /// # Errors
     ///
-    /// Those of [`Options::open_in_memory`](pentad_engine::Options::open_in_memory).
+    /// The errors of [`Options::open_in_memory`](pentad_engine::Options::open_in_memory).
     pub fn in_memory() -> Result<Self> {
         Self::options().open_in_memory()
     }
@@ -79,7 +79,7 @@ impl LocalBackend {
     ///
     /// # Errors
     ///
-    /// Those of [`Store::namespace`].
+    /// The errors of [`Store::namespace`].
     pub fn namespace(&self, name: &str) -> Result<Self> {
         Ok(Self { store: self.store.namespace(name)?, limits: self.limits })
     }
@@ -90,7 +90,7 @@ impl LocalBackend {
         &self.store
     }
 
-    /// The store as a [`Keyspace`], for code that runs in every place.
+    /// The store as a [`Keyspace`], for code that runs on every backend.
     pub fn keyspace(&self) -> Arc<dyn Keyspace> {
         Arc::new(self.directory())
     }

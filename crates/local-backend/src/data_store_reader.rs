@@ -59,7 +59,7 @@ impl AsyncDataStoreReader for LocalBackend {
     async fn batch_read(&self, keys: &[&[u8]]) -> io::Result<Vec<Option<Value>>> {
         let read = || {
             let snapshot = self.store.snapshot()?;
-            // Nearly every key has an entry of its own, and the joint lookup of these is much faster.
+            // Nearly every key has an entry of its own, and the batched lookup of these is much faster.
             let mut values = snapshot.get_many(keys)?;
             for (key, value) in keys.iter().zip(&mut values).filter(|(_, value)| value.is_none()) {
                 *value = snapshot.get_with_hashed(key)?;

@@ -1,7 +1,7 @@
 //! Converts the engine's errors to those of the keyspace and of the five traits.
 //!
 //! Invariant: the engine's message arrives whole, except in three variants of `KvError` that have a fixed
-//! text. `pentad-keyspace` maps its kinds to those of the traits, for every place alike.
+//! text. `pentad-keyspace` maps its kinds to those of the traits, in the same way for every backend.
 
 use std::fmt;
 use std::io;
@@ -10,7 +10,7 @@ use pentad_engine::{Error, ErrorKind};
 use pentad_keyspace as keyspace;
 use pentad_traits::{ClientApiError, KvError};
 
-/// An error of the engine as one of the keyspace. [`keyspace::Error::cause`] returns the original.
+/// Converts an engine error to a keyspace error. [`keyspace::Error::cause`] returns the original.
 pub fn keyspace_error(error: Error) -> keyspace::Error {
     use keyspace::ErrorKind as To;
     let kind = match error.kind() {

@@ -92,14 +92,14 @@ impl LocalOptions {
         self
     }
 
-    /// Opens the store in the directory `path`. Creates it if nothing is there, unless the engine's options
+    /// Opens the store in the directory `path`. Creates it if it does not exist, unless the engine's options
     /// forbid it.
     ///
     /// Blocks while the store recovers.
     ///
     /// # Errors
     ///
-    /// Those of [`Options::open`].
+    /// The errors of [`Options::open`].
     pub fn open(&self, path: impl AsRef<Path>) -> Result<LocalBackend> {
         Ok(LocalBackend { store: self.engine_with_limits().open(path)?, limits: self.limits() })
     }
@@ -108,7 +108,7 @@ impl LocalOptions {
     ///
     /// # Errors
     ///
-    /// Those of [`Options::open_in_memory`].
+    /// The errors of [`Options::open_in_memory`].
     pub fn open_in_memory(&self) -> Result<LocalBackend> {
         Ok(LocalBackend { store: self.engine_with_limits().open_in_memory()?, limits: self.limits() })
     }
@@ -117,7 +117,7 @@ impl LocalOptions {
     ///
     /// # Errors
     ///
-    /// Those of [`Options::open_read_only`].
+    /// The errors of [`Options::open_read_only`].
     pub fn open_read_only(&self, path: impl AsRef<Path>) -> Result<LocalBackend> {
         Ok(LocalBackend { store: self.engine_with_limits().open_read_only(path)?, limits: self.limits() })
     }

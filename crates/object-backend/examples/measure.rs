@@ -121,7 +121,7 @@ fn key(kind: &str, number: u64) -> Bytes {
     format!("{kind}-{number:012}").into()
 }
 
-/// Bytes that only `number` decides. They repeat, but the store compresses nothing.
+/// Bytes that depend only on `number`. They repeat, but the store compresses nothing.
 fn value(number: u64) -> Bytes {
     let page: Vec<u8> = (0..512).flat_map(|at| mixed(number << 20 | at).to_le_bytes()).collect();
     page.repeat(VALUE_BYTES / page.len()).into()

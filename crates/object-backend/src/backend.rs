@@ -33,7 +33,7 @@ impl ObjectBackend {
     ///
     /// # Errors
     ///
-    /// Those of [`ObjectOptions::open`].
+    /// The errors of [`ObjectOptions::open`].
     pub fn open(url: impl AsRef<str>) -> Result<Self> {
         Self::options().open(url)
     }
@@ -42,7 +42,7 @@ impl ObjectBackend {
     ///
     /// # Errors
     ///
-    /// Those of [`ObjectOptions::open_reader`].
+    /// The errors of [`ObjectOptions::open_reader`].
     pub fn open_reader(url: impl AsRef<str>) -> Result<Self> {
         Self::options().open_reader(url)
     }
@@ -57,7 +57,7 @@ impl ObjectBackend {
         &self.store
     }
 
-    /// The same store behind the trait that all places implement. It keeps the store open, like a clone.
+    /// The same store behind the trait that all backends implement. It keeps the store open, like a clone.
     ///
     /// A bucket keeps no older states and has no estimates; its capabilities say so.
     pub fn keyspace(&self) -> Arc<dyn Keyspace> {
@@ -68,7 +68,7 @@ impl ObjectBackend {
     ///
     /// # Errors
     ///
-    /// Those of [`Store::close`].
+    /// The errors of [`Store::close`].
     pub fn close(&self) -> Result<()> {
         self.store.close()
     }

@@ -12,7 +12,7 @@ use slatedb::CloseReason;
 /// A result of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// The kinds of errors. Each calls for one reaction.
+/// The kinds of errors. Each calls for a different reaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
@@ -22,7 +22,7 @@ pub enum ErrorKind {
     KeyNotFound,
     /// There is no store at the URL, and the options do not allow creating one.
     StoreNotFound,
-    /// The place holds other objects than a store, or a store that this version cannot read.
+    /// The location holds objects that are not a store, or a store that this version cannot read.
     NotAStore,
     /// The store was opened for reading only.
     ReadOnly,
@@ -170,11 +170,11 @@ impl From<Error> for pentad_keyspace::Error {
 }
 
 impl Error {
-    /// The error for `ClientApi`, where it differs from the error for the same kind in other places.
+    /// The error for `ClientApi`, where it differs from the error for the same kind in other backends.
     fn for_client_api(&self) -> Option<ClientApiError> {
         match self.kind {
             _ if self.is_outcome_unknown => None,
-            // A client repeats a call after an error of the network, and no repetition helps here.
+            // A client retries after a network error, but a retry cannot help here.
             ErrorKind::Fenced => Some(ClientApiError::General {
                 code: ErrorCode::General,
                 message: self.to_string(),

@@ -43,7 +43,7 @@ impl Bucket {
         Self { store, reads, name: String::new(), space: Space::OWN }
     }
 
-    /// A view of the store's own keyspace.
+    /// A view of the main keyspace.
     async fn root(&self, consistency: Consistency) -> crate::Result<View> {
         match (&self.reads, consistency) {
             (Reads::Fixed(view), _) => return self.store.check_open().map(|()| view.clone()),

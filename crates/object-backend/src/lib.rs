@@ -29,7 +29,7 @@
 //! ```
 //!
 //! [`ObjectBackend::store`] has more than the traits: conditional batches, snapshots, entries by age.
-//! [`ObjectBackend::keyspace`] has the API that all places share: namespaces, transactions, watches.
+//! [`ObjectBackend::keyspace`] has the API that all backends share: namespaces, transactions, watches.
 //! [`Archive`] keeps files in a bucket; the command stores backups with it.
 //!
 //! # One writer, any number of readers

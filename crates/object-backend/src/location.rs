@@ -1,4 +1,4 @@
-//! `Location`: finds the object store that a URL names, and the place in it.
+//! `Location`: resolves a URL to an object store and a prefix in it.
 //!
 //! Invariants: names in messages contain no secret. Only servers that the URL, the options or the environment name are
 //! contacted. The metadata service of the machine is contacted only if an option asks for it.
@@ -27,7 +27,7 @@ use crate::options::ObjectOptions;
 /// The schemes of buckets, and the features that they need.
 const FEATURES: [(&str, &str); 3] = [("s3", "s3"), ("gs", "gcs"), ("az", "azure")];
 
-/// The place of a store.
+/// The location of a store.
 #[derive(Clone, Debug)]
 pub(crate) struct Location {
     pub(crate) objects: Arc<dyn ObjectStore>,
@@ -40,7 +40,7 @@ pub(crate) struct Location {
 }
 
 impl Location {
-    /// The place below `prefix` of an object store.
+    /// The location below `prefix` of an object store.
     pub(crate) fn on(objects: Arc<dyn ObjectStore>, prefix: &str) -> Result<Self> {
         let name = format!("{prefix:?} of {objects}").into();
         let prefix = Path::parse(prefix)
@@ -48,11 +48,11 @@ impl Location {
         Ok(Self { objects, prefix, name, replaces_conditionally: true })
     }
 
-    /// The place that a URL names. Creates a missing directory if `create` is set.
+    /// The location that a URL names. Creates a missing directory if `create` is set.
     #[cfg_attr(not(feature = "cloud"), expect(unused_variables, reason = "only buckets have options"))]
     pub(crate) fn of_url(text: &str, options: &ObjectOptions, create: bool) -> Result<Self> {
         let known = "use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY";
-        // The text is not repeated before it is known to hold no secret.
+        // Do not show the text before it is known to contain no secret.
         let url = Url::parse(text)
             .map_err(|error| invalid(&format!("the location is not a URL ({error}); {known}")))?;
         check_no_secret(&url)?;

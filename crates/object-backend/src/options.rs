@@ -162,14 +162,14 @@ impl ObjectOptions {
         self
     }
 
-    /// Asks the metadata service of the machine for credentials if the environment has none. Off by default, because
-    /// only machines in a cloud have this service, and others would wait for it in vain.
+    /// Asks the metadata service of the machine for credentials if the environment has none. Off by default,
+    /// because only machines in a cloud have this service, and others would wait until a timeout.
     pub fn machine_credentials(mut self, ask: bool) -> Self {
         self.machine_credentials = ask;
         self
     }
 
-    /// How long a failing request is repeated, approximately. Default 30 seconds.
+    /// How long a failing request is retried, approximately. Default 30 seconds.
     ///
     /// After this time a read returns an error. A write returns an error too, and its outcome is unknown. The store then
     /// refuses all writes until it is opened again.
@@ -203,7 +203,7 @@ impl ObjectOptions {
         self
     }
 
-    /// How often a reader looks for new commits, and a writer for tables to compact. Each look costs
+    /// How often a reader polls for new commits, and a writer for tables to compact. Each poll costs
     /// requests. Default: every second; at least a millisecond.
     pub fn refresh(mut self, interval: Duration) -> Self {
         self.refresh = interval.max(Duration::from_millis(1));
@@ -255,8 +255,8 @@ impl ObjectOptions {
     ///
     /// # Errors
     ///
-    /// If the URL has another form, if the place holds something else than a store, or if the object store does not answer
-    /// or refuses the credentials.
+    /// If the URL has another form, if the location holds something other than a store, or if the object
+    /// store does not answer or refuses the credentials.
     pub fn open(&self, url: impl AsRef<str>) -> Result<ObjectBackend> {
         Ok(ObjectBackend::new(Store::open(url.as_ref(), None, self)?))
     }
@@ -265,19 +265,19 @@ impl ObjectOptions {
     ///
     /// # Errors
     ///
-    /// Those of [`ObjectOptions::open`].
+    /// The errors of [`ObjectOptions::open`].
     pub fn open_on(&self, objects: Arc<dyn ObjectStore>, prefix: &str) -> Result<ObjectBackend> {
         Ok(ObjectBackend::new(Store::open(prefix, Some(objects), self)?))
     }
 
     /// Opens the store at `url` for reading. The writer and other readers can be on any machine.
     ///
-    /// A reader looks for new durable commits at every [`refresh`](Self::refresh). It also does so before each
-    /// read of `ClientApi` or of its keyspace that is not eventual, which costs a few requests.
+    /// A reader polls for new durable commits at every [`refresh`](Self::refresh). It also does so before
+    /// each read of `ClientApi` or of its keyspace that is not eventual, which costs a few requests.
     ///
     /// # Errors
     ///
-    /// Those of [`ObjectOptions::open`], and if there is no store.
+    /// The errors of [`ObjectOptions::open`], and if there is no store.
     pub fn open_reader(&self, url: impl AsRef<str>) -> Result<ObjectBackend> {
         Ok(ObjectBackend::new(Store::open_reader(url.as_ref(), None, self)?))
     }
@@ -286,7 +286,7 @@ impl ObjectOptions {
     ///
     /// # Errors
     ///
-    /// Those of [`ObjectOptions::open_reader`].
+    /// The errors of [`ObjectOptions::open_reader`].
     pub fn open_reader_on(&self, objects: Arc<dyn ObjectStore>, prefix: &str) -> Result<ObjectBackend> {
         Ok(ObjectBackend::new(Store::open_reader(prefix, Some(objects), self)?))
     }
@@ -299,16 +299,16 @@ impl ObjectOptions {
     ///
     /// # Errors
     ///
-    /// Those of [`ObjectOptions::open_reader`].
+    /// The errors of [`ObjectOptions::open_reader`].
     pub fn open_snapshot(&self, url: impl AsRef<str>) -> Result<Snapshot> {
         Store::open_reader(url.as_ref(), None, &Self { follows: false, ..self.clone() })?.snapshot()
     }
 
-    /// Opens the files at `url`. An empty place is an archive without files.
+    /// Opens the files at `url`. An empty location is an archive without files.
     ///
     /// # Errors
     ///
-    /// If the place holds other objects, if its index is damaged, or if the object store fails.
+    /// If the location holds other objects, if its index is damaged, or if the object store fails.
     pub fn open_archive(&self, url: impl AsRef<str>) -> Result<Archive> {
         Archive::open(Location::of_url(url.as_ref(), self, self.create)?)
     }

@@ -1,4 +1,4 @@
-//! Arguments of commands: numbers, and options that stand behind them.
+//! Parses command arguments: numbers and expiry options.
 
 use std::time::Duration;
 
@@ -7,40 +7,40 @@ use pentad_keyspace::Expiry;
 
 use crate::refusal::{Refusal, wrong};
 
-/// A whole number.
+/// Parses an integer.
 pub(crate) fn integer(argument: &[u8]) -> Result<i64, Refusal> {
     let text = std::str::from_utf8(argument).ok();
-    // As Redis writes them: no plus, and no zeros in front.
+    // Redis accepts no plus sign and no leading zeros.
     let number = text.and_then(|text| text.parse::<i64>().ok().filter(|number| number.to_string() == text));
     number.map_or_else(|| wrong("value is not an integer or out of range"), Ok)
 }
 
-/// A number that may have a fraction.
+/// Parses a floating-point number.
 pub(crate) fn float(argument: &[u8]) -> Result<f64, Refusal> {
     let number = std::str::from_utf8(argument).ok().and_then(|text| text.parse::<f64>().ok());
     number.filter(|number| !number.is_nan()).map_or_else(|| wrong("value is not a valid float"), Ok)
 }
 
-/// Whether an argument is this word, in letters of any case.
+/// Whether an argument equals this word, ignoring case.
 pub(crate) fn is(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
 }
 
-/// Units of the numbers that say when a key ends.
+/// The unit of an expiry argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unit {
     Seconds,
     Milliseconds,
 }
 
-/// From when such a number counts.
+/// The origin of an expiry argument: relative or absolute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum From {
     Now,
     Epoch,
 }
 
-/// When a key ends. `None` if that moment has passed whatever the time is.
+/// Parses an expiry. `None` if it lies in the past, whatever the current time is.
 pub(crate) fn deadline(
     number: i64,
     unit: Unit,
@@ -63,7 +63,7 @@ pub(crate) fn deadline(
     })
 }
 
-/// The options EX, PX, EXAT and PXAT, with the number behind them.
+/// The options EX, PX, EXAT and PXAT, each followed by a number.
 pub(crate) fn expiry_option(option: &[u8]) -> Option<(Unit, From)> {
     [
         ("EX", Unit::Seconds, From::Now),
@@ -76,7 +76,7 @@ pub(crate) fn expiry_option(option: &[u8]) -> Option<(Unit, From)> {
     .map(|(_, unit, from)| (unit, from))
 }
 
-/// When a key ends by such an option; the moment has to be in the future.
+/// The expiry that such an option sets; it must be in the future.
 pub(crate) fn expiry_of(
     number: Option<&Bytes>,
     (unit, from): (Unit, From),

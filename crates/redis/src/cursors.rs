@@ -1,6 +1,7 @@
-//! Cursors of SCAN: numbers for clients, places among the keys here.
+//! SCAN cursors: maps the numbers that clients see to positions in the keyspace.
 //!
-//! Invariant: a cursor goes on where its page ended, on any connection of this node, as long as it is among the newest [`CURSORS_MAX`].
+//! Invariant: a cursor continues where its page ended, on any connection of this node, as long as it is among
+//! the newest [`CURSORS_MAX`].
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -9,15 +10,15 @@ use bytes::Bytes;
 
 use crate::random;
 
-/// Cursors that are remembered.
+/// The most cursors that a node remembers.
 const CURSORS_MAX: usize = 10_000;
 
-/// Where a scan goes on.
+/// The position at which a scan continues.
 #[derive(Clone, Debug)]
 pub(crate) struct Place {
-    /// The beginning of all keys that are scanned.
+    /// The common prefix of the scanned keys.
     pub(crate) prefix: Bytes,
-    /// The end of the page before.
+    /// The page token of the previous page.
     pub(crate) token: Bytes,
 }
 
@@ -28,9 +29,9 @@ pub(crate) struct Cursors {
 }
 
 impl Cursors {
-    /// A new cursor for a place.
+    /// A new cursor for a position.
     pub(crate) fn add(&self, place: Place) -> u64 {
-        // Clients keep them in signed numbers, and 0 is the end.
+        // Clients store cursors in signed integers, and 0 means the end.
         let cursor = (random::number() >> 1).max(1);
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         if newest.len() == CURSORS_MAX {
@@ -40,7 +41,7 @@ impl Cursors {
         cursor
     }
 
-    /// The place of a cursor; `None` if it is forgotten.
+    /// The position of a cursor; `None` if it was evicted.
     pub(crate) fn find(&self, cursor: u64) -> Option<Place> {
         let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         newest.iter().rev().find(|(known, _)| *known == cursor).map(|(_, place)| place.clone())

@@ -1,4 +1,4 @@
-//! The Redis protocol on a node of Pentad: Redis clients read and write the same keys as all others.
+//! The Redis protocol on a Pentad node: Redis clients read and write the same keys as all others.
 //!
 //! ```no_run
 //! use pentad_cluster_backend::Node;

@@ -1,6 +1,7 @@
 //! Keyspace notifications: changes of keys as messages on the channels `__keyspace@DB__:KEY` and `__keyevent@DB__:EVENT`.
 //!
-//! Invariant: a subscriber hears of every commit from its first subscription on, in order, also across changes of the leader.
+//! Invariant: a subscriber receives every commit from its first subscription on, in order, also across
+//! changes of the leader.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -16,9 +17,9 @@ use crate::pattern::fits;
 use crate::reply::Reply;
 use crate::session::selected;
 
-/// Messages that wait for a subscriber.
+/// The capacity of a subscriber's message queue.
 const WAITING_MAX: usize = 1_024;
-/// How long to wait before an interrupted watch goes on.
+/// How long to wait before an interrupted watch resumes.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Names of channels, and patterns of such names.
@@ -36,7 +37,7 @@ pub(crate) struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// How many there are.
+    /// The number of subscriptions.
     pub(crate) fn count(&self) -> usize {
         let channels = locked(&self.channels);
         channels.names.len() + channels.patterns.len()
@@ -75,7 +76,7 @@ impl Subscriptions {
         change(if is_pattern { &mut channels.patterns } else { &mut channels.names });
     }
 
-    /// The next message; `None` when there cannot be any more. Waits for ever without subscriptions.
+    /// The next message; `None` when there cannot be any more. Waits forever without subscriptions.
     pub(crate) async fn next(&mut self) -> Option<Reply> {
         match &mut self.watching {
             Some((waiting, _)) => waiting.recv().await,
@@ -100,7 +101,7 @@ fn locked(channels: &Mutex<Channels>) -> MutexGuard<'_, Channels> {
     channels.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether there are channels of this name, or of such names.
+/// Whether this name or pattern can refer to a supported channel.
 pub(crate) fn is_channel(name: &[u8], is_pattern: bool) -> bool {
     name.starts_with(b"__key") || (is_pattern && matches!(name.first(), Some(b'*' | b'?' | b'[' | b'_')))
 }
@@ -152,7 +153,7 @@ async fn watch(
     }
 }
 
-/// The messages about one event, as many as there are subscriptions that fit.
+/// The messages about one event, one for each matching subscription.
 fn messages_of(channels: &Mutex<Channels>, database: &str, key: &Bytes, event: &'static str) -> Vec<Reply> {
     let channel = |kind: &str, end: &[u8]| {
         let mut name = format!("__{kind}@{database}__:").into_bytes();

@@ -1,11 +1,11 @@
-//! Patterns of keys: `*`, `?`, `[a-z]`, `[^a]` and `\` for a plain character.
+//! Glob patterns for keys: `*`, `?`, `[a-z]`, `[^a]`, and `\` as the escape character.
 
 use bytes::Bytes;
 
-/// Whether `text` fits `pattern`. Takes time in proportion to their product at most.
+/// Whether `text` matches `pattern`. The time is at most proportional to the product of their lengths.
 pub(crate) fn fits(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut place) = (0, 0);
-    // The last star, and how much of the text it stands for.
+    // The last star, and how much of the text it matches.
     let mut star: Option<(usize, usize)> = None;
     while place < text.len() {
         if pattern.get(at) == Some(&b'*') {
@@ -27,7 +27,7 @@ pub(crate) fn fits(pattern: &[u8], text: &[u8]) -> bool {
     pattern[at..].iter().all(|byte| *byte == b'*')
 }
 
-/// The length of the first part of the pattern if it fits one character.
+/// The length of the first part of the pattern if it matches one character.
 fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,
@@ -41,7 +41,7 @@ fn one(pattern: &[u8], byte: u8) -> Option<usize> {
             let mut is_in = false;
             loop {
                 rest = match rest {
-                    // A set without an end reaches to the end of the pattern.
+                    // An unclosed set extends to the end of the pattern.
                     [] => break,
                     [b']', rest @ ..] => {
                         let length = pattern.len() - rest.len();
@@ -67,7 +67,7 @@ fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// The beginning that all texts have which fit the pattern.
+/// The literal prefix of every text that matches the pattern.
 pub(crate) fn prefix(pattern: &[u8]) -> Bytes {
     let end = pattern.iter().position(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\'));
     Bytes::copy_from_slice(&pattern[..end.unwrap_or(pattern.len())])

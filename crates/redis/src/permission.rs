@@ -1,7 +1,7 @@
 //! Checks commands on keys against the token of their client.
 //!
-//! Invariant: the check looks at no data, so a refusal reveals nothing about any key. A refused command fails
-//! alone, and never enters a round.
+//! Invariant: the check reads no data, so a refusal reveals nothing about any key. A refused command fails
+//! alone, and never enters a batch.
 
 use pentad_cluster_backend::Guest;
 use pentad_keyspace::{KeyRange, Result};

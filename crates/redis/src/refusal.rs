@@ -1,4 +1,5 @@
-//! Errors of commands: in the words of Redis where clients look for them, and in the node's own words otherwise.
+//! Converts errors to replies. They use the Redis texts where clients match those, and otherwise the node's
+//! message.
 
 use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::{Error, ErrorKind};
@@ -8,7 +9,7 @@ use crate::reply::Reply;
 /// Why a command did nothing.
 #[derive(Clone, Debug)]
 pub(crate) enum Refusal {
-    /// The command is wrong. The commands around it are not affected.
+    /// The command is invalid. Other commands are not affected.
     Command(String),
     /// The store did not answer.
     Store(Error),
@@ -23,7 +24,7 @@ impl From<Error> for Refusal {
     }
 }
 
-/// The command is wrong, for this reason.
+/// An invalid command, with the reason.
 pub(crate) fn wrong<T>(text: impl AsRef<str>) -> Result<T, Refusal> {
     Err(Refusal::Command(format!("ERR {}", text.as_ref())))
 }
@@ -37,7 +38,7 @@ impl From<Refusal> for Reply {
     }
 }
 
-/// The error behind the first word that clients expect for its kind.
+/// The error message, prefixed with the error code that clients expect for its kind.
 pub(crate) fn text_of(error: &Error) -> String {
     let failure = error.cause::<Failure>();
     let is_slow =

@@ -1,4 +1,4 @@
-//! Replies, and their bytes in both versions of the protocol.
+//! Replies, and their encoding in RESP2 and RESP3.
 //!
 //! Invariant: text that came from a client stays text; it cannot end a line of the protocol.
 
@@ -22,19 +22,19 @@ pub(crate) enum Reply {
     Integer(i64),
     Bulk(Bytes),
     Null,
-    /// An array that is not there, which is null in version 3.
+    /// The null array of RESP2, which is a plain null in RESP3.
     NullArray,
     Array(Vec<Reply>),
-    /// Names and values in turn in version 2.
+    /// A map; RESP2 encodes it as alternating names and values.
     Map(Vec<(Reply, Reply)>),
-    /// Sent without having been asked for; an array in version 2.
+    /// A push message; RESP2 encodes it as an array.
     Push(Vec<Reply>),
 }
 
 impl Reply {
     pub(crate) const OK: Self = Self::Simple(Cow::Borrowed("OK"));
 
-    /// An error of the ordinary kind.
+    /// An error with the code ERR.
     pub(crate) fn error(text: impl AsRef<str>) -> Self {
         Self::Error(format!("ERR {}", text.as_ref()))
     }
@@ -53,17 +53,17 @@ impl Reply {
         }
     }
 
-    /// A value that may not be there.
+    /// A bulk string, or null.
     pub(crate) fn value(value: Option<Bytes>) -> Self {
         value.map_or(Self::Null, Self::Bulk)
     }
 
-    /// A number of things.
+    /// A count.
     pub(crate) fn count(count: impl TryInto<i64>) -> Self {
         Self::Integer(count.try_into().unwrap_or(i64::MAX))
     }
 
-    /// 1 for yes.
+    /// A boolean as 1 or 0.
     pub(crate) fn yes(is: bool) -> Self {
         Self::Integer(i64::from(is))
     }

@@ -1,18 +1,18 @@
-//! Requests of clients, cut out of the bytes that arrive.
+//! Parses requests incrementally from the bytes of a connection.
 //!
-//! Invariants: no byte is looked at twice, however slowly a request arrives. A request has a limited number of arguments and bytes, and
-//! memory is allocated for arguments only when they are there.
+//! Invariants: no byte is examined twice, however slowly a request arrives. A request has a limited number of
+//! arguments and bytes, and memory is allocated for arguments only when they have arrived.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use pentad_client::MESSAGE_BYTES_MAX;
 
-/// Arguments of a request.
+/// The most arguments in a request.
 const ARGUMENTS_MAX: usize = 1 << 20;
-/// Bytes of a request, without what stands around its arguments.
+/// The most bytes in the arguments of a request, without framing.
 const BYTES_MAX: usize = MESSAGE_BYTES_MAX;
-/// Bytes of a line: a length, or a whole request as people type it.
+/// The most bytes in a line: a length, or an inline command.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// The same limits for a client that has not shown its token.
+/// The same limits for an unauthenticated client.
 const STRANGER_ARGUMENTS_MAX: usize = 10;
 const STRANGER_BYTES_MAX: usize = 16 << 10;
 
@@ -23,7 +23,7 @@ pub(crate) const HTTP_REFUSAL: &str = "Protocol error: this port takes commands 
 /// The name of a command, and its arguments.
 pub(crate) type Request = Vec<Bytes>;
 
-/// Finds requests; holds the one that has arrived in part.
+/// The request parser. It holds a partly received request.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     arguments: Request,
@@ -42,7 +42,7 @@ impl Requests {
     ///
     /// # Errors
     ///
-    /// The text of a protocol error, after which the connection cannot go on.
+    /// The text of a protocol error, after which the connection must be closed.
     pub(crate) fn next(
         &mut self,
         buffer: &mut BytesMut,
@@ -144,14 +144,14 @@ fn is_http(line: &[u8]) -> bool {
 
 fn number(digits: &[u8]) -> Option<usize> {
     match digits {
-        // A request without arguments is none; clients use it to keep a connection open.
+        // An empty request is ignored; clients send it to keep a connection open.
         b"-1" => Some(0),
         digits if digits.len() <= 9 => std::str::from_utf8(digits).ok()?.parse().ok(),
         _ => None,
     }
 }
 
-/// A request as people type it: words between blanks, or in quotes.
+/// Splits an inline command into words, which are separated by spaces or quoted.
 fn words(line: &[u8]) -> Result<Request, String> {
     let unbalanced = || "Protocol error: unbalanced quotes in request".to_owned();
     let (mut words, mut rest) = (Vec::new(), line);

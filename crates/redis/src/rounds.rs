@@ -1,8 +1,8 @@
-//! Rounds: commands of many connections that are carried out together.
+//! Batches the commands of many connections into one transaction.
 //!
-//! Commands that depend on what is there, such as INCR, would get into each other's way, and each would wait for a sync of its own. So those
-//! of all connections with the same token and namespace queue up, and everything that waits goes into one transaction. Invariant: the
-//! commands of a connection take effect in their order.
+//! Read-modify-write commands such as INCR would conflict with each other, and each would wait for its own
+//! sync. So the connections with the same token and namespace share a queue, and all queued commands run in
+//! one transaction. Invariant: the commands of a connection take effect in their order.
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ use crate::commands::{Command, Needs, perform, set_depends};
 use crate::refusal::{Refusal, text_of};
 use crate::reply::Reply;
 
-/// Jobs that wait; further connections wait to be let in.
+/// The capacity of the job queue; further connections wait.
 const WAITING_MAX: usize = 1_024;
-/// Words and bytes of one round, if it has more than one job.
+/// The limits on words and bytes of a batch with more than one job.
 const ROUND_WORDS_MAX: usize = 10_000;
 const ROUND_BYTES_MAX: usize = 4 << 20;
-/// Bytes of values that a round reads and writes before its other commands have to wait for the next one.
+/// The bytes of values that a batch reads and writes before its remaining commands move to the next batch.
 const VALUE_BYTES_MAX: u64 = 16 << 20;
-/// The same for one block of MULTI, which cannot be divided.
+/// The same limit for one MULTI block, which cannot be split.
 const BLOCK_BYTES_MAX: u64 = 256 << 20;
 
 /// A command and its arguments.
@@ -32,21 +32,22 @@ pub(crate) struct Asked {
 }
 
 impl Asked {
-    /// Whether the command writes depending on the present state.
+    /// Whether the command writes depending on the current state.
     pub(crate) fn is_update(&self) -> bool {
         self.command.needs == Needs::Updates && (self.command.name != "set" || set_depends(&self.arguments))
     }
 }
 
-/// A key of WATCH, with the commit that had written it; `None` if it was not there.
+/// A key of WATCH, with the commit that had written it; `None` if it did not exist.
 pub(crate) type Watched = (Bytes, Option<u64>);
 
 /// Commands of one connection.
 #[derive(Clone, Debug)]
 pub(crate) enum Job {
-    /// Each has a reply of its own, and fails alone. There may be fewer replies than commands; the other commands were not carried out.
+    /// Each has a reply of its own, and fails alone. There may be fewer replies than commands; the other
+    /// commands were not executed.
     Each(Vec<Asked>),
-    /// A block of MULTI: one reply, and no other command in between.
+    /// A MULTI block: one reply, and no other command in between.
     Block { watched: Vec<Watched>, commands: Vec<Asked> },
 }
 
@@ -101,7 +102,7 @@ impl Rounds {
         Self { waiting, keyspace }
     }
 
-    /// The replies to a job that may depend on what is there.
+    /// Queues a job that may depend on the current state, and returns its replies.
     pub(crate) async fn queue(&self, job: Job) -> Vec<Reply> {
         let replies = job.replies();
         let (done, answer) = oneshot::channel();
@@ -114,7 +115,7 @@ impl Rounds {
         vec![Reply::Error(text_of(&error)); replies]
     }
 
-    /// The replies to a job at once: it only reads, or writes whatever is there.
+    /// Runs a job at once, and returns its replies. The job only reads, or writes unconditionally.
     pub(crate) async fn answer(&self, job: Job) -> Vec<Reply> {
         carry_out(&self.keyspace, std::slice::from_ref(&job)).await.pop().unwrap_or_default()
     }
@@ -154,7 +155,7 @@ async fn work(mut jobs: mpsc::Receiver<Waiting>, keyspace: Arc<dyn Keyspace>) {
 async fn carry_out(keyspace: &Arc<dyn Keyspace>, jobs: &[Job]) -> Vec<Vec<Reply>> {
     match together(keyspace, jobs).await {
         Ok(replies) => replies,
-        // One job may be to blame, as by the length of a key.
+        // One job may have caused the failure, for example with a key that is too long.
         Err(error) if jobs.len() > 1 && !error.is_outcome_unknown() => {
             let mut replies = Vec::with_capacity(jobs.len());
             for job in jobs {
@@ -187,7 +188,7 @@ async fn run(keys: &mut Transaction, job: &Job, reply_bytes: &mut u64) -> Result
     let is_block = matches!(job, Job::Block { .. });
     if let Job::Block { watched, .. } = job {
         for (key, version) in watched {
-            // An entry without stored metadata was written by an earlier command of this round.
+            // An entry without stored metadata was written by an earlier command of this batch.
             let found = keys.info(key).await?.map(|entry| entry.stored.map(|info| info.sequence));
             if found != version.map(Some) {
                 return Ok(vec![Reply::NullArray]);

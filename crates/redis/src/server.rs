@@ -1,4 +1,4 @@
-//! The protocol as a node serves it, with all that its connections share.
+//! The Redis server of a node, and the state that its connections share.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,7 +55,7 @@ impl Shared {
         rounds
     }
 
-    /// A number for a connection.
+    /// A new connection id.
     pub(crate) fn next_connection(&self) -> u64 {
         self.connections.fetch_add(1, Ordering::Relaxed) + 1
     }

@@ -1,7 +1,7 @@
-//! A connection: its requests in, its replies out, in their order.
+//! A connection: reads its requests, and writes the replies in the same order.
 //!
-//! Invariants: a client that does not read its replies holds those to one group of requests. Requests that arrive together and need keys
-//! go to the store together.
+//! Invariants: for a client that does not read, the server buffers the replies to at most one group of
+//! requests. Key commands that arrive together go to the store together.
 
 use std::sync::Arc;
 
@@ -21,11 +21,11 @@ use crate::server::Shared;
 
 mod connection;
 
-/// Requests that are answered together.
+/// The most requests that are answered as one group.
 const GROUP_MAX: usize = 1_000;
-/// The least room for one read from the connection.
+/// The minimum free buffer space for one read from the connection.
 const READ_BYTES: usize = 16 << 10;
-/// Bytes of replies after which they are sent.
+/// Buffered replies are flushed at this many bytes.
 const OUT_BYTES_MAX: usize = 1 << 20;
 
 /// Commands between MULTI and EXEC.
@@ -55,7 +55,7 @@ pub(crate) struct Session {
     name: Bytes,
     version: Version,
     token: String,
-    /// `None` until the client has shown a good token.
+    /// `None` until the client has authenticated.
     guest: Option<Guest>,
     namespace: Arc<str>,
     rounds: Option<Arc<Rounds>>,
@@ -147,7 +147,7 @@ impl Session {
         requests: Vec<Request>,
         sink: &mut Sink<'_, W>,
     ) -> Sent {
-        // Commands on keys that were not carried out yet.
+        // Commands on keys that were not executed yet.
         let mut group = Vec::new();
         for request in requests {
             let asked = match self.understand(request) {
@@ -190,7 +190,7 @@ impl Session {
         self.settle(&mut group, sink).await
     }
 
-    /// The command of a request, if there is such a one and the client may use it.
+    /// The command of a request, if it exists and the client may use it.
     fn understand(&self, request: Request) -> Result<Asked, String> {
         let mut words = request.into_iter();
         let name = words.next().unwrap_or_default();
@@ -228,7 +228,7 @@ impl Session {
         Ok(asked)
     }
 
-    /// Carries out the commands that wait, and adds their replies.
+    /// Executes the commands that wait, and adds their replies.
     async fn settle<W: AsyncWrite + Unpin>(
         &mut self,
         group: &mut Vec<Asked>,
@@ -293,7 +293,7 @@ impl Session {
         Ok(Reply::OK)
     }
 
-    /// Admits the client with a token.
+    /// Authenticates the client with a token.
     async fn log_in(&mut self, token: &[u8]) -> Result<(), Reply> {
         let text = String::from_utf8_lossy(token);
         match self.gateway.admit(Some(&text)).await {
@@ -330,7 +330,7 @@ pub(crate) async fn selected(guest: &Guest, namespace: &str) -> Result<Arc<dyn K
 /// Whether the client still takes replies.
 type Sent = std::io::Result<()>;
 
-/// Replies on their way.
+/// Buffers replies and writes them to the connection.
 struct Sink<'a, W> {
     out: &'a mut BytesMut,
     output: &'a mut W,

@@ -100,7 +100,7 @@ pub trait ClientApi: Send + Sync {
         Err(not_implemented::<Self>("batch"))
     }
 
-    /// Stores `new_value` under `key` without a deadline if the present value is `expected_value`. Returns
+    /// Stores `new_value` under `key` without a deadline if the current value is `expected_value`. Returns
     /// whether it did.
     ///
     /// `None` as `expected_value` requires the key to be absent or expired. On a mismatch the result is
@@ -118,7 +118,7 @@ pub trait ClientApi: Send + Sync {
     /// The id of the leader, or `None` while there is no leader.
     async fn get_leader_id(&self) -> ClientApiResult<Option<u32>>;
 
-    /// As [`get_multi`](Self::get_multi), with a chosen consistency; `None` means
+    /// Like [`get_multi`](Self::get_multi), with a chosen consistency; `None` means
     /// [`ReadConsistencyPolicy::LinearizableRead`].
     ///
     /// Under every policy the result is one consistent view. Only

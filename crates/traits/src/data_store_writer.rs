@@ -128,7 +128,7 @@ pub trait AsyncDataStoreWriter {
     ///
     /// # Errors
     ///
-    /// Those of [`write_stream`](Self::write_stream).
+    /// The errors of [`write_stream`](Self::write_stream).
     fn write_stream_with_key_hash<'life0, 'life1, 'async_trait, R>(
         &'life0 self,
         key_hash: u64,
@@ -218,7 +218,7 @@ pub trait AsyncDataStoreWriter {
     ///
     /// # Errors
     ///
-    /// Those of [`copy`](Self::copy).
+    /// The errors of [`copy`](Self::copy).
     async fn transfer(&self, key: &[u8], target: &Self::DataStoreType) -> Result<u64>;
 
     /// Deletes the entry of `key` and the entry without a key under its hash, if they exist.

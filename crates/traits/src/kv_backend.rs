@@ -96,7 +96,7 @@ pub trait KvBackend: Send + Sync + Debug {
     /// value then stays unchanged. [`KvError::QuotaExceeded`] for a new key.
     async fn increment(&self, key: &str, delta: i64) -> Result<i64, KvError>;
 
-    /// Stores `new` under `key` without a deadline if the present value is `expected`. Returns whether it
+    /// Stores `new` under `key` without a deadline if the current value is `expected`. Returns whether it
     /// did.
     ///
     /// `None` as `expected` requires the key to be absent or expired. On a mismatch the value and its

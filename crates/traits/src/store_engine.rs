@@ -120,7 +120,7 @@ pub trait StoreEngine: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// As [`put_batch`](Self::put_batch), except for the limits.
+    /// Like [`put_batch`](Self::put_batch), except for the limits.
     fn prune_batch_log(&self, cutoff_exclusive: u64) -> Result<u64, String>;
 
     /// Each of `keys` with its value or `None`, in one consistent view. The result keeps the order and the

@@ -19,7 +19,7 @@ pub enum Operation {
     Update(u64),
     /// Adds the row.
     Insert(u64),
-    /// Reads at most so many rows in key order, from this one on.
+    /// Reads at most this many rows in key order, starting at this row.
     Scan(u64, u8),
     /// Reads the row, then replaces its value. The two steps are not atomic.
     ReadModifyWrite(u64),

@@ -1,6 +1,6 @@
 //! Random numbers that are the same in every run: the splitmix64 generator of Steele, Lea and Flood (2014).
 
-/// A generator; its whole state is the seed and how often it was asked.
+/// A generator; its whole state is the seed and the number of draws.
 #[derive(Clone, Debug)]
 pub struct Random {
     state: u64,

@@ -1,4 +1,4 @@
-//! Behaviour that needs more than one place, or an address.
+//! Behaviour that needs more than one backend, or an address.
 
 use std::io::Read as _;
 use std::process::Command;

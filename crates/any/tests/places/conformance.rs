@@ -1,6 +1,6 @@
 //! The suites of the five traits, on a store that is in some state already.
 //!
-//! Each store of a suite is a new namespace. The crates of the places run the same suites on whole stores, which
+//! Each store of a suite is a new namespace. The backend crates run the same suites on whole stores, which
 //! they really reopen and damage, and with lower limits.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,7 +37,8 @@ const BEYOND_THE_LIMITS: [&str; 4] =
     ["a_delete_of_too_many", "a_payload_beyond", "a_value_beyond", "a_batch_of_too_many"];
 /// This rule expects the log of the target to stand still after a transfer, but two namespaces share one log.
 const NEEDS_TWO_STORES: &str = "the_entry_moves_to_the_target";
-/// This rule compares two durations, and here the other states load the machine. Each place's crate runs it.
+/// This rule compares two durations, and here the other states load the machine. Each backend's crate runs
+/// it.
 const NEEDS_A_QUIET_MACHINE: &str = "cost_follows_the_rows_answered";
 
 fn judge(report: &Report) {

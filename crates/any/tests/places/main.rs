@@ -1,4 +1,4 @@
-//! One suite of behaviour for every place, in every state.
+//! One suite of behaviour for every backend, in every state.
 //!
 //! | file | what is in it |
 //! | --- | --- |
@@ -39,11 +39,12 @@ fn check(place: Place, states: &[State]) {
     assert!(failed.is_empty(), "{failed:#?}");
 }
 
-/// The conformance suites take most of the time. So the states share them out, unless `PENTAD_EVERY_STATE` is set.
+/// The conformance suites take most of the time. So the states divide them among themselves, unless
+/// `PENTAD_EVERY_STATE` is set.
 fn failures(place: Place, state: State, states: &[State]) -> Vec<String> {
     let is_whole = std::env::var_os("PENTAD_EVERY_STATE").is_some();
     let turn = states.iter().position(|other| *other == state).unwrap();
-    // A cluster of one has no other leader.
+    // A single-node cluster has no other leader.
     let place = if (place, state) == (Place::Node, State::NewLeader) { Place::NodeOfThree } else { place };
     let mut site = Site::start(place);
     let mut program = program::Program::begin(&site.database());

@@ -1,4 +1,4 @@
-//! A running store in each kind of place.
+//! A running store in each backend.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
     Directory,
-    /// A cluster of one, in this process.
+    /// A single-node cluster, in this process.
     Node,
     /// The second of three nodes in this process.
     NodeOfThree,
@@ -106,7 +106,7 @@ impl Site {
         self.database.clone().expect("the store is open")
     }
 
-    /// Closes the handle, so that another process can open the store. Nodes go on.
+    /// Closes the handle, so that another process can open the store. Nodes keep running.
     pub(crate) fn close(&mut self) {
         self.database.take().expect("the store is open").close().unwrap();
     }
@@ -129,7 +129,7 @@ impl Site {
         self.open();
     }
 
-    /// Stops the leader for good. The handle stays the same, unless it belonged to that node.
+    /// Stops the leader permanently. The handle stays the same, unless it belonged to that node.
     pub(crate) fn lose_leader(&mut self) {
         let leader = |database: &Database| wait(database.keyspace().members()).ok()?.leader;
         let mut old = None;

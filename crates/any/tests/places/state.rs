@@ -7,7 +7,7 @@ use pentad_any::{Batch, Database, Expiry, key_hash};
 
 use crate::site::{Site, until};
 
-/// The live keys of the store's own keyspace. Each has its name in capitals as its value, except `long`.
+/// The live keys of the main keyspace. Each has its name in capitals as its value, except `long`.
 pub(crate) const KEYS: [&str; 7] = ["a", "b/1", "b/2", "b/3", "c", "lease", "long"];
 /// The deadline of `lease`, in the year 2096.
 pub(crate) const DEADLINE: u64 = 4_000_000_000_000_000_000;

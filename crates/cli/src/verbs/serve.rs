@@ -107,7 +107,7 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
 fn raise_descriptor_limit() {
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        // The node warns if the present limit is too low.
+        // The node warns if the current limit is too low.
         tracing::debug!(%error, "cannot raise the limit of open files");
     }
 }

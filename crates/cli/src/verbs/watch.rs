@@ -2,7 +2,7 @@
 //!
 //! Invariant: a commit is printed once, and only with changes to watched keys. A store in a directory is open
 //! for reading only, so its stream ends with the last commit. The stream of a cluster continues until the
-//! limit, or for ever.
+//! limit, or forever.
 
 use pentad_engine::Timestamp;
 use pentad_keyspace::{Blocking, Change, Commit, Event, WatchFilter, WatchRequest, wait};

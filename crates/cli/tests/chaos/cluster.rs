@@ -20,7 +20,7 @@ const NODES: usize = 4;
 
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
-    /// The places in `nodes` of those that should run.
+    /// The indexes in `nodes` of the nodes that should run.
     pub(crate) members: Vec<usize>,
     security: Security,
 }

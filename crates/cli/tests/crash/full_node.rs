@@ -21,7 +21,8 @@ fn f09_a_node_on_a_full_disk_goes_on_and_starts_again() {
     on_a_small_disk("full_node::full", "full_node::fill_a_node");
 }
 
-/// The snapshot that would have freed the log needed room for a copy of a segment, so such a node stayed full.
+/// The snapshot that would have freed the log needed space for a copy of a segment, so such a node stayed
+/// full.
 #[test]
 fn f09_a_node_without_a_free_block_purges_its_log() {
     on_a_small_disk("full_node::purge", "full_node::purge_on_a_full_disk");

@@ -10,7 +10,8 @@ fn restore(sandbox: &Sandbox, store: &str, arguments: &[&str]) -> Ran {
     sandbox.pentad_on(store, &arguments).output().unwrap().into()
 }
 
-/// The output without times and sizes, which vary between runs: the store writes marks at varying moments.
+/// The output without times and sizes, which vary between runs: the store writes sync markers at varying
+/// moments.
 fn shown(ran: &Ran) -> String {
     let text = sizeless(&ran.all());
     let lines = text.lines().map(|line| {

@@ -67,7 +67,7 @@ impl Both {
             .replace(&self.address, "store")
     }
 
-    /// Runs a verb on both places, checks that the results are equal, and returns one.
+    /// Runs a verb on both backends, checks that the results are equal, and returns one.
     pub(crate) fn same(&self, arguments: &[&str]) -> Ran {
         self.same_with(arguments, b"")
     }

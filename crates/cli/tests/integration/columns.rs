@@ -133,7 +133,7 @@ fn a_json_object_of_keys_and_values_imports_and_so_do_nested_values() {
     assert_eq!(import("in.json", &format!("{{{}}}", members.join(",")), &[]).0.lines().count(), 30_000);
 }
 
-/// Headers became entries, and later rows replaced earlier ones, without a word.
+/// Headers became entries, and later rows replaced earlier ones, without a warning.
 #[test]
 fn every_guess_gets_a_note_and_changes_no_entry() {
     for (name, contents, options, entries, note) in [

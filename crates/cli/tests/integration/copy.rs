@@ -75,7 +75,7 @@ fn a_store_comes_back_whole_from_a_cluster() {
     }
     assert_equal(&path("source"), &path("back"));
 
-    // A repeated copy mends an incomplete one.
+    // A repeated copy completes an incomplete one.
     ends(&both, "--store back del --prefix row:1", 0, "");
     assert!(ends(&both, "copy source back --force", 0, "").text().contains("the target has 2,511 entries"));
     assert_equal(&path("source"), &path("back"));

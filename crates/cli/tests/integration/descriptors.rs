@@ -18,7 +18,7 @@ fn run_with_files(sandbox: &Sandbox, files: u32, arguments: &[&str]) -> Ran {
 }
 
 /// However few descriptors there are, and wherever they run out: acknowledged entries are in the store,
-/// others are refused with a message, and the store is sound.
+/// others are refused with a message, and the store is intact.
 #[test]
 fn f25_running_out_of_descriptors_refuses_and_corrupts_nothing() {
     let sandbox = Sandbox::new();

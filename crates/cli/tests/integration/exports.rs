@@ -1,4 +1,4 @@
-//! An export comes back through import, with all namespaces if asked, or it names the loss.
+//! An export round-trips through import, with all namespaces if requested, or it reports what is lost.
 
 use crate::both::Both;
 use crate::run::Ran;
@@ -21,7 +21,7 @@ fn a_tsv_export_names_the_option_that_restores_it() {
     }
 }
 
-/// Deadlines, entries under a hash alone, and files that git ignores were lost in silence.
+/// Deadlines, entries stored by hash only, and files that git ignores were silently lost.
 #[test]
 fn an_export_names_every_loss() {
     let sandbox = Sandbox::new();
@@ -65,7 +65,7 @@ fn formulas_get_a_warning_and_an_option_keeps_them_text() {
     }
 }
 
-/// The export that rescues the last node of a cluster held only the store's own keyspace.
+/// The export that rescues the last node of a cluster held only the main keyspace.
 #[test]
 fn a_rescue_export_carries_all_namespaces_and_comes_back() {
     const ROWS: &str = r#"{"key":"first","value":"1"}

@@ -1,4 +1,5 @@
-//! The same random calls to a real etcd, where there is one: every answer has to be the same, revisions included.
+//! Sends the same random calls to a real etcd, if one is installed. Every response must be equal, revisions
+//! included.
 
 #[path = "../../../traits/tests/support/skip.rs"]
 mod skip;
@@ -59,7 +60,7 @@ impl Drop for Etcd {
     }
 }
 
-/// Numbers that look random, the same in each run.
+/// Reproducible pseudorandom numbers.
 struct Numbers(u64);
 
 impl Numbers {
@@ -165,7 +166,7 @@ impl Numbers {
     }
 }
 
-/// Both answer for clusters and members of their own.
+/// Each server reports its own cluster and member ids.
 fn plain(header: &mut Option<ResponseHeader>) {
     *header =
         header.take().map(|header| ResponseHeader { revision: header.revision, ..ResponseHeader::default() });

@@ -1,4 +1,4 @@
-//! The protocol as clients of etcd see it, on a node of one.
+//! Tests the protocol as etcd clients see it, on a single node.
 
 mod beside_etcd;
 mod calls;

@@ -8,7 +8,7 @@ use pentad_etcd::wire::kv_client::KvClient;
 use pentad_etcd::wire::{DeleteRangeRequest, PutRequest, RangeRequest};
 use tonic::transport::{Channel, Endpoint};
 
-/// A node of one in a directory of its own.
+/// A single node in its own directory.
 pub(crate) struct Served {
     pub(crate) node: Node,
     pub(crate) channel: Channel,
@@ -49,7 +49,7 @@ pub(crate) fn delete(key: &str) -> DeleteRangeRequest {
     DeleteRangeRequest { key: key.to_owned().into(), ..DeleteRangeRequest::default() }
 }
 
-/// The first key behind all that begin with `prefix`.
+/// The first key after all keys that begin with `prefix`.
 pub(crate) fn end_of(prefix: &str) -> bytes::Bytes {
     let mut end = prefix.as_bytes().to_vec();
     *end.last_mut().unwrap() += 1;

@@ -23,7 +23,7 @@ impl StoreEngine for Interfaces {
     fn put_batch(&self, kvs: &[(Bytes, Bytes)]) -> Result<u64, String> {
         let mut batch = Batch::new();
         for (key, value) in kvs {
-            // A copy, because a place may keep the bytes, and with them the caller's whole buffer.
+            // A copy, because a backend may keep the bytes, and with them the caller's whole buffer.
             batch.put(key, value);
         }
         self.commit_numbered(batch)
@@ -54,7 +54,7 @@ impl StoreEngine for Interfaces {
     }
 
     fn current_sequence(&self) -> u64 {
-        // The method cannot fail. If the place does not answer, the highest sequence so far is still true.
+        // The method cannot fail. If the backend does not answer, the highest sequence so far is still true.
         let now = wait(self.0.view(At::NOW)).map_or(0, |view| view.sequence());
         now.max(self.0.sequence_seen())
     }

@@ -43,7 +43,7 @@ fn read_piece(reader: &mut impl Read, piece: &mut [u8]) -> io::Result<usize> {
     }
 }
 
-/// Puts what was `attempted` in front of the message of the operating system.
+/// Prefixes the operating system's message with the `attempted` action.
 fn in_words(attempted: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{attempted}: {error}"))
 }

@@ -1,4 +1,4 @@
-//! Converts a batch to one of the engine, and its outcome back.
+//! Converts a keyspace batch to an engine batch, and the outcome back.
 
 use pentad_engine::{self as engine, Payload, Sequence, StagedStream, Store, Timestamp};
 use pentad_keyspace::{
@@ -7,7 +7,7 @@ use pentad_keyspace::{
 
 use crate::errors::keyspace_error;
 
-/// The namespace `name` of the store. The empty name is the store's own keyspace.
+/// The namespace `name` of the store. The empty name is the main keyspace.
 pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
     if name.is_empty() {
         Ok(Some(store.own_keyspace()))

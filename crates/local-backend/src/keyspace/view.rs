@@ -61,7 +61,7 @@ impl View for DirectoryView {
     }
 
     async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
-        // The joint lookup of keys is much faster than single ones.
+        // A batched lookup of keys is much faster than single ones.
         let keys: Vec<&[u8]> = lookups.iter().filter_map(key_of).collect();
         let mut found = self.0.get_many(&keys).map_err(keyspace_error)?.into_iter();
         let mut values = Vec::with_capacity(lookups.len());

@@ -1,4 +1,4 @@
-//! A watch of the engine as a watch of the keyspace.
+//! Adapts an engine watch to the keyspace's watch.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -13,7 +13,7 @@ pub(super) struct DirectoryWatch {
     store: Store,
     watch: engine::Watch,
     skip_lost: bool,
-    /// Whether the first commit that was asked for is gone, and the caller has not heard of it yet.
+    /// Whether the first requested commit is no longer retained, and the watch has not reported that yet.
     began_late: bool,
 }
 

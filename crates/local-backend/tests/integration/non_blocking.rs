@@ -2,7 +2,7 @@
 //!
 //! The runtimes here have one thread. While the gate holds every sync, that thread polls each method: reads
 //! must complete, writes must be pending, and each poll must return. A method that blocks would occupy the
-//! only thread for ever, so a watchdog opens the gate after a while and fails the test.
+//! only thread forever, so a watchdog opens the gate after a while and fails the test.
 
 mod gated_disk;
 

@@ -129,7 +129,7 @@ impl ArchiveFile {
     ///
     /// # Errors
     ///
-    /// If an object is missing or cut, or if the object store fails.
+    /// If an object is missing or truncated, or if the object store fails.
     pub fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> Result<usize> {
         let state = self.archive.state();
         let chunks = &state.index.files[self.number];
@@ -179,7 +179,7 @@ impl ArchiveFile {
         Ok(())
     }
 
-    /// Cuts the file back to a length that it had at a flush.
+    /// Truncates the file to a length that it had at a flush.
     ///
     /// # Errors
     ///

@@ -1,6 +1,6 @@
 //! `Index`: the names and chunks of the files of an archive.
 //!
-//! The index is text, so that a person can put a file together without this program:
+//! The index is text, so that a person can reassemble a file without this program:
 //!
 //! ```text
 //! Pentad archive, format 1

@@ -31,7 +31,7 @@ struct Listing {
     indexes: BTreeSet<u64>,
     /// The generation and the length of each chunk.
     chunks: BTreeMap<String, (u64, u64)>,
-    /// One of the objects that no archive has.
+    /// One object that is not part of an archive.
     foreign: Option<Path>,
 }
 

@@ -82,7 +82,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// The next event; `None` behind the last commit of a snapshot.
+    /// The next event; `None` after the last commit of a snapshot.
     async fn event(&mut self) -> Result<Option<Event>> {
         loop {
             let next = self.next.load(Ordering::Relaxed);

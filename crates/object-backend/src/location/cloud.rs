@@ -13,10 +13,10 @@ use crate::options::ObjectOptions;
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
-/// The client of a bucket, or the reason why the settings make none.
+/// The client of a bucket, or the reason why the settings are invalid.
 pub(super) type Connected = Result<Arc<dyn ObjectStore>, Box<dyn std::error::Error>>;
 
-/// The place that the URL of a bucket names.
+/// The location that the URL of a bucket names.
 pub(super) fn locate(
     text: &str,
     url: &Url,
@@ -60,7 +60,7 @@ pub(super) fn client_settings(
 }
 
 pub(super) fn retry(options: &ObjectOptions) -> RetryConfig {
-    // The time ends the retries, not their number.
+    // The timeout ends the retries, not their number.
     RetryConfig { retry_timeout: options.patience, max_retries: 1_000, ..RetryConfig::default() }
 }
 
@@ -69,7 +69,7 @@ pub(super) fn is_set(value: Option<String>) -> bool {
     value.is_some_and(|value| !["", "0", "false", "off", "no", "n"].contains(&&*value.to_lowercase()))
 }
 
-/// Refuses to go on without credentials, because `object_store` would ask the metadata service.
+/// Refuses to continue without credentials, because `object_store` would ask the metadata service.
 pub(super) fn check_credentials(are_set: bool, options: &ObjectOptions, variables: &str) -> Result<()> {
     if are_set || options.credentials.is_some() || options.machine_credentials {
         return Ok(());

@@ -9,7 +9,7 @@ use lru::LruCache;
 use slatedb::Error;
 use slatedb::db_cache::{CachedEntry, CachedKey, DbCache};
 
-/// Removes the block that was not used for the longest time first.
+/// Evicts the least recently used block first.
 pub(super) struct BlockCache {
     capacity_bytes: usize,
     held: Mutex<Held>,

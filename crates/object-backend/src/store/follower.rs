@@ -1,8 +1,8 @@
-//! The follower: the task that keeps a reader up to date.
+//! The refresher: the task that keeps a reader up to date.
 //!
-//! Invariants: a replica is refreshed only while no view refers to it, so a view stays at one state. The follower
-//! refreshes a spare replica and then makes it the visible one, so reads never wait for a periodic refresh. A request to
-//! catch up is answered by a refresh that began after it.
+//! Invariants: a replica is refreshed only while no view refers to it, so a view stays at one state. This
+//! task refreshes a spare replica and then makes it the visible one, so reads never wait for a periodic
+//! refresh. A request to catch up is answered by a refresh that began after it.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(super) fn checkpoint_lifetime(interval: Duration) -> Duration {
     interval.saturating_mul(10).max(10 * VISIBLE_MAX)
 }
 
-/// A request to the follower.
+/// A request to the refresher.
 pub(super) enum Request {
     CatchUp(Answer<()>),
     Close(Answer<()>),

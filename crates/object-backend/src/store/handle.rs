@@ -87,7 +87,7 @@ impl Store {
         &self.shared.location.name
     }
 
-    /// A text that is equal for the writer and the readers of one store.
+    /// An identifier that is equal for the writer and the readers of one store.
     pub(crate) fn id(&self) -> &str {
         &self.shared.id
     }
@@ -122,7 +122,7 @@ impl Store {
         if self.shared.is_closed.load(Ordering::Acquire) { Err(self.closed()) } else { Ok(()) }
     }
 
-    /// The store's own keyspace at the last visible commit.
+    /// The main keyspace at the last visible commit.
     pub(crate) fn view(&self) -> Result<View> {
         self.check_open()?;
         let Published { rows, state, failure } = self.shared.published.borrow().clone();
@@ -158,7 +158,7 @@ impl Store {
         self.around(async move { answered.await.unwrap_or(Err(closed)) })
     }
 
-    /// Sends a job to the leader immediately. The future returns the answer.
+    /// Sends a job to the committer immediately. The future returns the answer.
     fn order<T, F: FnOnce(Answer<T>) -> Job>(&self, job: F) -> impl Future<Output = Result<T>> + use<T, F> {
         let sent = match &self.shared.side {
             Side::Writer { requests, .. } => Ok(self.ask(requests, |answer| Request::Job(job(answer)))),
@@ -174,7 +174,7 @@ impl Store {
         async move { outcome.await.map(Outcome::of) }
     }
 
-    /// As [`Store::submit`], for a batch that begins in `space`.
+    /// Like [`Store::submit`], for a batch that begins in `space`.
     pub(crate) fn submit_in(
         &self,
         space: Space,
@@ -213,8 +213,8 @@ impl Store {
 
     /// A view of the store at this moment.
     ///
-    /// A snapshot of a reader shows its last [refresh](crate::ObjectOptions::refresh), and stays there. The reader keeps
-    /// up to 32 such states. Beside a busy writer, reads of a state can fail after 15 minutes.
+    /// A snapshot of a reader shows its last [refresh](crate::ObjectOptions::refresh), and stays there. The
+    /// reader keeps up to 32 such states. With a busy writer, reads of a state can fail after 15 minutes.
     ///
     /// # Errors
     ///

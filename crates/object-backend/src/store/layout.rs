@@ -67,7 +67,7 @@ pub(super) fn numbered(kind: u8, number: u64) -> Vec<u8> {
 pub(crate) struct Space(pub(super) u64);
 
 impl Space {
-    /// The store's own keyspace.
+    /// The main keyspace.
     pub(crate) const OWN: Self = Self(0);
     /// A namespace without rows. Views read it in place of a dropped one.
     pub(super) const DROPPED: Self = Self(u64::MAX);

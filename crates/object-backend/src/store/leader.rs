@@ -1,8 +1,9 @@
-//! The leader: the only task that writes. It commits all waiting batches as one group.
+//! The committer: the only task that writes. It commits all waiting batches as one group.
 //!
-//! Invariants: sequences follow the order of the queue, and a failed commit takes none. A commit is acknowledged and
-//! visible only when it is as durable as requested. A refusal waits as well, because it can depend on an earlier commit
-//! of the group. After a write with an unknown outcome the leader writes nothing more. The next open finds out.
+//! Invariants: sequences follow the order of the queue, and a failed commit takes none. A commit is
+//! acknowledged and visible only when it is as durable as requested. A refusal waits as well, because it can
+//! depend on an earlier commit of the group. After a write with an unknown outcome the committer writes
+//! nothing more. The next open determines the outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -43,7 +44,7 @@ pub(super) struct Leader {
     pub(super) published: watch::Sender<Published>,
     /// `None` if no dropped namespace has rows left.
     pub(super) purge: Option<Purge>,
-    /// The error after which the leader writes nothing more.
+    /// The error after which the committer writes nothing more.
     pub(super) failed: Option<Error>,
 }
 
@@ -210,7 +211,7 @@ impl Leader {
         let space = writer.create_namespace(name)?;
         let state = writer.seal()?;
         if self.state.format != state.format {
-            // An older program reads the marker first, so it gives up before it shuts out this writer.
+            // An older program reads the marker first, so it gives up before it fences off this writer.
             open::raise_marker(&self.location, FORMAT_WITH_NAMESPACES).await?;
         }
         self.settle(rows, state, self.durability).await?;

@@ -2,10 +2,11 @@
 //!
 //! Invariant: the rows of a commit are written in the same atomic write as its entries, and are removed together.
 //!
-//! The first row of a commit begins with its time and with the length of the log behind it, 8 bytes each. Then, in every
-//! row, come changes: a byte (0 delete, 1 put), the length of the key (4 bytes) and the key; a put goes on with its
-//! deadline (8 bytes), a byte that says where the value is, and its length and bytes (0) or its id and length (1).
-//! A byte 2 and the number of a namespace (8 bytes) put the following changes of the commit into that namespace.
+//! The first row of a commit begins with its time and with the length of the log after it, 8 bytes each.
+//! Then, in every row, come changes: a byte (0 delete, 1 put), the length of the key (4 bytes) and the key; a
+//! put continues with its deadline (8 bytes), a byte that says where the value is, and its length and bytes
+//! (0) or its id and length (1). A byte 2 and the number of a namespace (8 bytes) put the following changes
+//! of the commit into that namespace.
 
 use bytes::{BufMut as _, Bytes};
 
@@ -39,7 +40,7 @@ pub(crate) struct LoggedChange {
     pub(crate) put: Option<(Stored, u64)>,
 }
 
-/// The rows of a commit that is being put together.
+/// The rows of a commit under construction.
 #[derive(Debug)]
 pub(super) struct LogWriter {
     parts: Vec<Vec<u8>>,

@@ -1,4 +1,4 @@
-//! A store of Pentad in the rows of SlateDB.
+//! A Pentad store in the rows of SlateDB: the layout, the write path and the read path.
 //!
 //! | file | what is in it |
 //! | --- | --- |

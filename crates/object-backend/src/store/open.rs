@@ -1,7 +1,7 @@
 //! Opens a store, as its writer or as a reader.
 //!
-//! Invariant: a place with other objects is refused before anything is written there. A separate object, the marker,
-//! distinguishes a store of Pentad from other databases of SlateDB.
+//! Invariant: a location with other objects is refused before anything is written there. A separate object,
+//! the marker, distinguishes a store of Pentad from other databases of SlateDB.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ const TABLE_BYTES: usize = 16 << 20;
 const UNWRITTEN_BYTES_MAX: usize = 40 << 20;
 /// The size of a table that compaction writes.
 const COMPACTED_TABLE_BYTES: usize = 32 << 20;
-/// With two compactions, a long one does not hold up new tables. Each more costs memory.
+/// With two compactions, a long one does not hold up new tables. Each further one costs memory.
 const COMPACTIONS_MAX: usize = 2;
 
 impl Store {
@@ -70,7 +70,7 @@ impl Store {
     }
 }
 
-/// The location of a store, and a text that identifies it however its URL is spelled.
+/// The location of a store, and an identifier that does not depend on the form of its URL.
 fn locate(
     place: &str,
     objects: Option<Arc<dyn ObjectStore>>,
@@ -209,7 +209,7 @@ fn disk_cache(cache: Option<&(PathBuf, usize)>) -> ObjectStoreCacheOptions {
     }
 }
 
-/// Checks the marker, or creates it in an empty place.
+/// Checks the marker, or creates it in an empty location.
 async fn mark(location: &Location, create: bool) -> Result<()> {
     let Location { objects, prefix, name, .. } = location;
     let marker = prefix.clone().join(MARKER);

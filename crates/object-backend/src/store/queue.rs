@@ -1,8 +1,8 @@
-//! `Queue`: the jobs that wait for the leader, and the turns of transactions.
+//! `Queue`: the jobs that wait for the committer, and the turns of transactions.
 //!
-//! Invariants: jobs leave the queue in their order. Only the commit that ends a turn goes ahead. A commit that writes to
-//! the keys of a turn waits until the turn ends, and so do the jobs behind it. Between two turns on one key the leader
-//! takes the next jobs, so neither transactions nor plain writes starve.
+//! Invariants: jobs leave the queue in their order. Only the commit that ends a turn goes ahead. A commit
+//! that writes to the keys of a turn waits until the turn ends, and so do the jobs behind it. Between two
+//! turns on one key the committer takes the next jobs, so neither transactions nor plain writes starve.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -30,14 +30,14 @@ pub(super) fn reply<T>(answer: Answer<T>, result: Result<T>) {
     let _nobody_waits = answer.send(result);
 }
 
-/// A request to the leader.
+/// A request to the committer.
 pub(super) enum Request {
     Job(Job),
     BeginTurn { id: u64, ranges: Vec<KeyRange>, answer: Answer<()> },
     EndTurn(u64),
 }
 
-/// Work for the leader.
+/// Work for the committer.
 pub(super) enum Job {
     Commit(Submitted),
     CreateNamespace(String, Answer<Space>),

@@ -60,7 +60,7 @@ pub(super) async fn state<R: DbReadOps + Sync>(rows: &R) -> Result<State> {
     get(rows, &[layout::STATE]).await?.map_or_else(|| Ok(State::empty()), State::from_bytes)
 }
 
-/// The namespace `name`. The empty name is the store's own keyspace.
+/// The namespace `name`. The empty name is the main keyspace.
 pub(super) async fn namespace<R: DbReadOps + Sync>(rows: &R, name: &str) -> Result<Option<Space>> {
     if name.is_empty() {
         return Ok(Some(Space::OWN));

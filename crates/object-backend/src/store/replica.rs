@@ -1,4 +1,4 @@
-//! `Replica`: a reader of SlateDB that looks for new commits only on request.
+//! `Replica`: a reader of SlateDB that polls for new commits only on request.
 //!
 //! Invariant: its rows change only during [`Replica::refresh`].
 //!
@@ -104,7 +104,7 @@ impl Replica {
         self.rows.close().await.map_err(|error| Error::slate(format!("cannot close {}", self.name), &error))
     }
 
-    /// As [`Replica::close`]. After a failure the mark expires by itself.
+    /// As [`Replica::close`]. After a failure the checkpoint expires by itself.
     pub(super) async fn discard(self) {
         if let Err(error) = self.close().await {
             tracing::debug!("{error}");

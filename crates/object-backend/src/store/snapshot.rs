@@ -48,7 +48,7 @@ pub struct Row {
     pub key: Bytes,
     /// The value; empty if the range was read without values.
     pub value: Bytes,
-    /// The other facts about the entry.
+    /// The metadata of the entry.
     pub info: EntryInfo,
 }
 
@@ -90,8 +90,8 @@ impl From<&Entry> for EntryInfo {
 }
 
 impl Snapshot {
-    /// The snapshot as a keyspace that refuses writes. All its views show this commit at the time of the snapshot,
-    /// and its watches end behind this commit.
+    /// The snapshot as a keyspace that refuses writes. All its views show this commit at the time of the
+    /// snapshot, and its watches end after this commit.
     pub fn keyspace(&self) -> Arc<dyn Keyspace> {
         Arc::new(Bucket::new(self.store.clone(), Reads::Fixed(self.view.clone())))
     }

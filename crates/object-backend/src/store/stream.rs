@@ -202,7 +202,7 @@ async fn remove(db: &Db, id: u64) -> Result<()> {
             db.write(std::mem::take(&mut batch)).await.map_err(failed)?;
         }
     }
-    // The mark is deleted last, so that the next open continues after a crash.
+    // The marker row is deleted last, so that the next open continues after a crash.
     batch.delete(layout::numbered(layout::UNFINISHED, id));
     db.write(batch).await.map_err(failed)?;
     Ok(())

@@ -38,7 +38,7 @@ impl View {
         self.space == Space::DROPPED
     }
 
-    /// The namespace `name`. The empty name is the store's own keyspace.
+    /// The namespace `name`. The empty name is the main keyspace.
     pub(crate) async fn namespace(&self, name: &str) -> Result<Option<Space>> {
         reading::namespace(&self.rows, name).await
     }

@@ -48,7 +48,7 @@ fn a_server_that_is_killed_amid_commits_loses_nothing_that_was_acknowledged() {
     }
     assert_eq!(put(&backend, present + 1), Ok(present + 1));
 
-    // A second writer shuts out the first one, also in a bucket.
+    // A second writer fences off the first one, also in a bucket.
     let second = open(&server);
     assert_eq!(put(&second, present + 2), Ok(present + 2));
     let mut batch = pentad_object_backend::Batch::new();

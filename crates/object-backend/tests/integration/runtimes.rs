@@ -12,7 +12,7 @@ async fn a_failed_open_inside_a_runtime_is_an_error() {
     assert_eq!(ObjectBackend::open_reader("memory:///").unwrap_err().kind(), ErrorKind::StoreNotFound);
 }
 
-/// Blocking calls used up the budget of the caller's task, and then slept for ever.
+/// Blocking calls used up the budget of the caller's task, and then slept forever.
 #[tokio::test]
 async fn a_task_can_make_many_blocking_calls_without_yielding() {
     let backend = ObjectBackend::open("memory:///").unwrap();

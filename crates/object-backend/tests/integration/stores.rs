@@ -18,7 +18,7 @@ const VALUE_BYTES_MAX: usize = 4 << 20;
 /// A day in 2026, in nanoseconds since 1970.
 const START_NS: u64 = 1_780_000_000_000_000_000;
 
-/// The place of the stores.
+/// The location of the stores.
 #[derive(Debug)]
 enum Ground {
     /// One object store in memory, with a prefix for each store. It outlives the stores.
@@ -66,7 +66,7 @@ impl Stores {
         options.value_bytes_max(VALUE_BYTES_MAX as u64).clock(move || now_ns.load(Ordering::Relaxed))
     }
 
-    /// An unused place.
+    /// An unused location.
     pub(crate) fn new_place(&self) -> String {
         let number = self.made.fetch_add(1, Ordering::Relaxed);
         match &self.ground {

@@ -69,7 +69,7 @@ fn readers_follow_the_writer_and_cannot_write() {
         assert_eq!(readers[1].get_batch(2).unwrap(), Some(vec![("k".into(), "2".into())]));
         let error = put(&readers[0], "k", "4").unwrap_err();
         assert!(error.contains("was opened for reading only"), "{error}");
-        // The readers have not shut out the writer.
+        // The readers have not fenced off the writer.
         assert_eq!(put(&writer, "k", "4"), Ok(4));
     }
 }

@@ -1,4 +1,4 @@
-//! When keys end.
+//! The commands that set, read and clear a key's expiry: EXPIRE, TTL, PERSIST and their variants.
 
 use bytes::Bytes;
 use pentad_keyspace::{Expiry, Transaction};
@@ -34,7 +34,7 @@ pub(super) async fn set(keys: &mut Transaction, arguments: &[Bytes], name: &str)
     let new = deadline(integer(&arguments[1])?, unit, from, name)?;
     let Some(entry) = keys.info(&arguments[0]).await? else { return Ok(Reply::yes(false)) };
     let now_ns = keys.view().time();
-    // A key without a deadline ends later than all others.
+    // A key without a deadline counts as expiring after all others.
     let end = |deadline| end_ns(deadline, now_ns).unwrap_or(u64::MAX);
     let (old_end, new_end) = (end(entry.expiry), new.map_or(0, end));
     let is_refused = (if_none && entry.expiry != Expiry::Never)

@@ -1,4 +1,4 @@
-//! Keys, whatever their values are.
+//! The commands that ignore a key's value: DEL, EXISTS, TYPE, RENAME and COPY.
 
 use bytes::Bytes;
 use pentad_keyspace::{Expiry, Transaction};

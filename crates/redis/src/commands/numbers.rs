@@ -1,4 +1,4 @@
-//! Values as numbers.
+//! The commands that treat values as numbers: INCR, DECR and their variants.
 
 use bytes::Bytes;
 use pentad_keyspace::Transaction;

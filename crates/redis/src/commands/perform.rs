@@ -1,4 +1,4 @@
-//! Which function carries out which command.
+//! Dispatches each key command to its function.
 
 use bytes::Bytes;
 use pentad_keyspace::Transaction;
@@ -7,7 +7,7 @@ use super::table::Command;
 use super::{deadlines, keys, numbers, strings};
 use crate::refusal::{Outcome, wrong};
 
-/// Carries out a command on keys. Its name and the number of its arguments were checked.
+/// Executes a command on keys. Its name and the number of its arguments were checked.
 pub(crate) async fn perform(
     command: &Command,
     arguments: &[Bytes],

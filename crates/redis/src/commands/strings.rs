@@ -1,4 +1,4 @@
-//! Values as strings of bytes.
+//! The string commands: GET, SET, APPEND and their variants.
 
 use bytes::{Bytes, BytesMut};
 use pentad_keyspace::{Expiry, Lookup, Transaction};
@@ -29,7 +29,7 @@ pub(super) async fn get_many(keys: &mut Transaction, arguments: &[Bytes]) -> Out
 struct SetOptions {
     deadline: Option<Expiry>,
     keeps_deadline: bool,
-    /// Whether the key has to be there, or must not.
+    /// Whether the key must exist (XX) or must not exist (NX).
     needs: Option<bool>,
     gets: bool,
 }
@@ -57,7 +57,7 @@ impl SetOptions {
     }
 }
 
-/// Whether SET with these arguments depends on what is there.
+/// Whether SET with these arguments depends on the current value.
 pub(crate) fn set_depends(arguments: &[Bytes]) -> bool {
     arguments[2..].iter().any(|option| ["NX", "XX", "GET", "KEEPTTL"].iter().any(|word| is(option, word)))
 }
@@ -182,7 +182,7 @@ pub(super) async fn get_range(keys: &mut Transaction, arguments: &[Bytes]) -> Ou
     let (first, last) = (integer(&arguments[1])?, integer(&arguments[2])?);
     let value = keys.peek(&arguments[0]).await?.unwrap_or_default();
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
-    // Negative places count from the end.
+    // Negative offsets count from the end.
     let place = |at: i64| if at < 0 { length.saturating_add(at) } else { at };
     let (first, last) = (place(first).max(0), place(last).min(length - 1));
     let part = match (usize::try_from(first), usize::try_from(last)) {
@@ -211,7 +211,7 @@ pub(super) async fn set_range(keys: &mut Transaction, arguments: &[Bytes]) -> Ou
     Ok(Reply::count(length))
 }
 
-/// Stores a changed value, which ends when the one before would have.
+/// Stores a changed value, and keeps the key's expiry.
 pub(super) async fn write_back(keys: &mut Transaction, key: &Bytes, value: Bytes) -> Result<(), Refusal> {
     let deadline = keys.info(key).await?.map_or(Expiry::Never, |entry| entry.expiry);
     keys.put(key, value, deadline);

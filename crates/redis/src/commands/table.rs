@@ -1,21 +1,21 @@
-//! Every command that a client may send.
+//! The command table: the name, arity, access and key positions of every supported command.
 
 use bytes::Bytes;
 
 use crate::arguments::is;
 
-/// The needs of a command, which decide how it runs together with others.
+/// The access that a command needs, which decides how it is batched with others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Needs {
     /// Only the connection.
     Connection,
     /// Keys to read.
     Reads,
-    /// Keys to write, whatever is there.
+    /// Keys to write unconditionally.
     Writes,
-    /// Keys to write depending on what is there.
+    /// Keys to write depending on their current state.
     Updates,
-    /// All keys of a namespace. It runs alone, and not in a block of MULTI.
+    /// All keys of a namespace. It runs alone, and not in a MULTI block.
     Whole,
 }
 
@@ -23,15 +23,16 @@ pub(crate) enum Needs {
 #[derive(Debug)]
 pub(crate) struct Command {
     pub(crate) name: &'static str,
-    /// Number of words, the name included; if it is negative, that is the least.
+    /// The number of words, including the name. A negative number means a minimum.
     pub(crate) arity: i64,
     pub(crate) needs: Needs,
-    /// Places of the first and the last key, and the step between keys; a negative last one counts from the end.
+    /// Positions of the first and the last key, and the step between keys; a negative last one counts from
+    /// the end.
     pub(crate) keys: [i64; 3],
 }
 
 impl Command {
-    /// Whether a request with so many words has a right number of them.
+    /// Whether this number of words is valid for the command.
     pub(crate) fn takes(&self, words: usize) -> bool {
         let words = i64::try_from(words).unwrap_or(i64::MAX);
         if self.arity < 0 { words >= -self.arity } else { words == self.arity }
@@ -39,13 +40,13 @@ impl Command {
 
     /// The keys among the arguments, which follow the name.
     pub(crate) fn keys_in<'a>(&self, arguments: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> {
-        // Keys always begin with the first argument. A negative place is that of the last one.
+        // Keys always begin with the first argument. A negative position counts from the end.
         let [_, last, step] = self.keys.map(|place| usize::try_from(place).unwrap_or(usize::MAX));
         arguments.iter().take(last).step_by(step.max(1))
     }
 }
 
-/// The command of that name, in letters of any case.
+/// The command with this name, ignoring case.
 pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| is(name, command.name))
 }
@@ -60,7 +61,7 @@ const TWO: [i64; 3] = [1, 2, 1];
 const ALL: [i64; 3] = [1, -1, 1];
 const PAIRS: [i64; 3] = [1, -1, 2];
 
-/// All of them. The most frequent ones come first, because they are looked for in this order.
+/// All commands. The most frequent ones come first, because the search is linear.
 pub(crate) const COMMANDS: &[Command] = &[
     command("get", 2, Needs::Reads, ONE),
     command("set", -3, Needs::Updates, ONE),

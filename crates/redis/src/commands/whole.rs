@@ -1,4 +1,4 @@
-//! Commands about all keys of a namespace.
+//! The commands on a whole namespace, such as KEYS, SCAN and FLUSHDB.
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -12,14 +12,14 @@ use crate::random;
 use crate::refusal::{Outcome, wrong};
 use crate::reply::Reply;
 
-/// The most keys that one SCAN looks at.
+/// The most keys that one SCAN examines.
 const SCAN_ROWS_MAX: usize = 10_000;
-/// Keys that KEYS lists.
+/// The most keys that KEYS lists.
 const LISTED_MAX: usize = 1_000_000;
-/// Keys that SCAN looks at if it is not told how many.
+/// The default COUNT of SCAN.
 const SCAN_ROWS: usize = 10;
 
-/// Carries out a command that needs a whole namespace.
+/// Executes a command that needs a whole namespace.
 pub(crate) async fn answer(
     command: &Command,
     arguments: &[Bytes],
@@ -72,7 +72,7 @@ async fn any(keys: &dyn Keyspace) -> Outcome {
     };
     let (low, high) = (first(KeyRange::ALL, false).await?, first(KeyRange::ALL, true).await?);
     let (Some(low), Some(high)) = (low, high) else { return Ok(Reply::Null) };
-    // A random place between both ends, behind what they begin with alike.
+    // A random key between the first and the last key, after their common prefix.
     let alike = low.iter().zip(&high).take_while(|(low, high)| low == high).count();
     let number = |key: &Bytes| {
         let mut bytes = [0; 8];
@@ -109,11 +109,13 @@ async fn scan(keys: &dyn Keyspace, arguments: &[Bytes], cursors: &Cursors) -> Ou
         cursor => match cursors.find(cursor) {
             Some(place) => Some(place),
             None => {
-                return wrong("invalid cursor: it belongs to another node or has expired; start again with 0");
+                return wrong(
+                    "invalid cursor: it belongs to another node or has expired; start again with 0",
+                );
             }
         },
     };
-    // A scan keeps the bounds that it began with, because its place is only valid within them.
+    // A scan keeps the bounds that it began with, because its position is only valid within them.
     let (prefix, token) = match place {
         Some(Place { prefix, token }) => (prefix, Some(token)),
         None => (prefix(&pattern), None),

@@ -13,11 +13,11 @@ use crate::refusal::{Outcome, text_of};
 use crate::reply::{Reply, Version};
 use crate::rounds::Asked;
 
-/// The version of Redis whose commands clients may take for granted, as far as there are any here.
+/// The Redis version that the server reports. The supported commands follow this version.
 const REDIS_VERSION: &str = "7.2.0";
 
 impl Session {
-    /// Carries out a command. Subscriptions have a reply for each channel.
+    /// Executes a command. Subscriptions have a reply for each channel.
     pub(super) async fn connection_command(&mut self, asked: &Asked) -> Vec<Reply> {
         let arguments = &asked.arguments[..];
         let name = asked.command.name;
@@ -75,7 +75,7 @@ impl Session {
     }
 
     async fn auth(&mut self, arguments: &[Bytes]) -> Reply {
-        // The name of a user, which stands before a password, says nothing here.
+        // The user name before the password is ignored.
         let [.., token] = arguments else { return Reply::error("syntax error") };
         if arguments.len() > 2 {
             return Reply::error("syntax error");
@@ -159,7 +159,7 @@ impl Session {
                 self.name = name.clone();
                 Reply::OK
             }
-            // Names and versions of client libraries, which nobody asks for here.
+            // The names and versions of client libraries are ignored.
             [verb, _, _] if is(verb, "SETINFO") => Reply::OK,
             [verb] if is(verb, "INFO") => {
                 let name = String::from_utf8_lossy(&self.name);
@@ -246,7 +246,7 @@ fn command(arguments: &[Bytes]) -> Reply {
         [verb, names @ ..] if is(verb, "INFO") => {
             Reply::Array(names.iter().map(|name| find(name).map_or(Reply::NullArray, description)).collect())
         }
-        // Texts for people, who find them in the manual.
+        // Command documentation is in the manual, not here.
         [verb, ..] if is(verb, "DOCS") => Reply::Map(Vec::new()),
         [verb, ..] => unknown_verb("COMMAND", verb),
     }

@@ -1,4 +1,4 @@
-//! The same random commands on a real Redis, where there is one: every reply has to be the same.
+//! Sends the same random commands to a real Redis, if one is installed. Every reply must be equal.
 
 #[path = "../../../traits/tests/support/skip.rs"]
 mod skip;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::support::{Client, Served};
 
-/// A server of Redis on a free port, which keeps nothing.
+/// A Redis server on a free port, without persistence.
 struct Redis {
     process: Child,
     address: String,
@@ -41,7 +41,7 @@ impl Drop for Redis {
     }
 }
 
-/// Numbers that look random, the same in each run.
+/// Reproducible pseudorandom numbers.
 struct Numbers(u64);
 
 impl Numbers {
@@ -63,7 +63,8 @@ fn command(numbers: &mut Numbers) -> String {
     let (first, second) = (key(), key());
     let value = numbers.one(VALUES);
     let (from, to) = (numbers.one(PLACES), numbers.one(PLACES));
-    // No key ends during the test, and no two times are so near that the speed of a server could decide which is later.
+    // No key expires during the test, and no two times are so near that the speed of a server could decide
+    // which is later.
     let distant = ((1 + numbers.below(1_000)) * 1_000_000).to_string();
     let time = numbers.one(&[&distant, &distant, "0", "-1", "x", "9223372036854775807"]);
     let option =
@@ -101,7 +102,7 @@ fn command(numbers: &mut Numbers) -> String {
     }
 }
 
-/// A time that is left, in parts of 1,000 seconds: two servers are not asked at the same moment.
+/// A remaining time, in units of 1,000 seconds, because the two servers are not asked at the same moment.
 fn rounded(reply: &str) -> String {
     let seconds: i64 = reply.trim_matches(['(', ')']).parse().unwrap();
     if seconds < 0 { reply.to_owned() } else { ((seconds + 500) / 1_000).to_string() }

@@ -1,4 +1,4 @@
-//! The protocol as clients see it, on a node of one.
+//! Tests the protocol as clients see it, on a single node.
 
 mod beside_redis;
 mod commands;

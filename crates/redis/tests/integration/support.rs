@@ -8,7 +8,7 @@ use pentad_redis::Redis;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-/// A node of one in a directory of its own.
+/// A single node in its own directory.
 pub(crate) struct Served {
     pub(crate) node: Node,
     pub(crate) address: String,
@@ -39,7 +39,7 @@ impl Client {
         Self { stream: BufReader::new(TcpStream::connect(address).await.unwrap()) }
     }
 
-    /// Sends a command, the words of which stand between blanks; `_` in a word stands for a blank.
+    /// Sends a command whose words are separated by spaces; `_` in a word means a space.
     pub(crate) async fn ask(&mut self, command: &str) -> String {
         self.send(command).await;
         self.reply().await

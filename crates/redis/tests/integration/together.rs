@@ -91,7 +91,7 @@ async fn subscribers_hear_of_changes() {
     assert_eq!(listener.reply().await, "[\"subscribe\" \"__keyspace@0__:k\" (1)]");
     assert!(listener.ask("SUBSCRIBE news").await.starts_with("!ERR no channel 'news'"));
     assert!(listener.ask("GET k").await.starts_with("!ERR Can't execute 'get'"));
-    // The subscription begins with the commits after its reply, as soon as the watch stands.
+    // The subscription begins with the commits after its reply, as soon as the watch is running.
     let mut heard = None;
     for _ in 0..100 {
         client.ask("SET k v").await;

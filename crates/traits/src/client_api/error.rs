@@ -34,7 +34,7 @@ pub enum ClientApiError {
         /// The versions that the other side speaks, if it gave them.
         supported_versions: Option<Vec<String>>,
     },
-    /// The disk is full or failed, or stored bytes are damaged. An operator has to look.
+    /// The disk is full or failed, or stored bytes are damaged. An operator must intervene.
     Storage {
         /// The cause, for programs.
         code: ErrorCode,

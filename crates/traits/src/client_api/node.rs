@@ -42,7 +42,7 @@ pub enum NodeRole {
     Learner = 4,
 }
 
-/// The function that a node may have.
+/// The membership status of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(i32)]
 pub enum NodeStatus {

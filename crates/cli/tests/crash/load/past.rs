@@ -107,8 +107,8 @@ impl Past {
         self.count = found;
     }
 
-    /// The retained commits must be consecutive, from a requested floor to the last commit, and contain the
-    /// reported steps.
+    /// The retained commits must be consecutive, from a requested retention watermark to the last commit, and
+    /// contain the reported steps.
     fn check_batch_log(&mut self, store: &Store, round: u64, told: &Reports, context: &str) {
         let last = store.sequence().0;
         let highest = told.steps.iter().flatten().copied().max().unwrap_or(0).max(self.sequence);

@@ -20,7 +20,7 @@ use crate::random::Random;
 const DIR: &str = "PENTAD_CRASH_CHILD_DIR";
 const ROUND: &str = "PENTAD_CRASH_CHILD_ROUND";
 const CHILD: &str = "load::process::child_process_that_does_the_load";
-/// How many commits the housekeeping thread leaves in the batch log.
+/// How many commits the maintenance thread leaves in the batch log.
 const COMMITS_KEPT: u64 = 300;
 const KILLED: i32 = 9;
 /// A child that takes this long for a few steps hangs.
@@ -102,7 +102,7 @@ pub(crate) struct Reports {
     pub(crate) opened: bool,
     /// The sequences of the steps of each thread; 0 for a step that changed nothing.
     pub(crate) steps: Vec<Vec<u64>>,
-    /// The least and the greatest beginning of the batch log that are possible.
+    /// The lowest and the highest start of the batch log that are possible.
     pub(crate) floors: (u64, u64),
     /// Compactions that found something to compact.
     pub(crate) compactions: u64,

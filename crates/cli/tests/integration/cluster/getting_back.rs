@@ -147,8 +147,8 @@ fn f25_a_new_cluster_is_made_of_a_backup_of_a_node_and_of_one_of_a_store() {
     }
 }
 
-/// Regression: after `cluster recover` every backup failed, because its directory held "the backups of another
-/// cluster". A restore revived revoked tokens without a word.
+/// Regression: after `cluster recover` every backup failed, because its directory held "the backups of
+/// another cluster". A restore revived revoked tokens without a warning.
 #[test]
 fn f25_f28_backups_go_on_after_a_recovery_and_a_restore_warns_of_revoked_tokens() {
     let mut processes = Processes::new();

@@ -24,7 +24,7 @@ pub(crate) struct Stores {
     made: AtomicU32,
     pub(crate) clock: SimClock,
     pub(super) alignment: Alignment,
-    /// The namespace that the tests work on; `None` for the store's own keyspace.
+    /// The namespace that the tests work on; `None` for the main keyspace.
     pub(crate) namespace: Option<&'static str>,
 }
 

@@ -1,4 +1,4 @@
-//! Judges the conditions and the quota of a batch.
+//! Evaluates the conditions and the quota of a batch.
 //!
 //! Invariant: a condition sees the earlier commits of its group, and no operation of its own batch.
 

@@ -1,7 +1,8 @@
 //! Creates and drops namespaces, counts their entries, and removes the rows of dropped ones.
 //!
-//! Invariants: a drop changes three rows, however large the namespace is. No entry is written to a namespace after its
-//! drop. The mark of a dropped namespace stays until its last row is gone, so the next writer continues the removal.
+//! Invariants: a drop changes three rows, however large the namespace is. No entry is written to a namespace
+//! after its drop. The marker row of a dropped namespace stays until its last row is gone, so the next writer
+//! continues the removal.
 
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
@@ -29,7 +30,7 @@ fn missing(cause: impl std::fmt::Display) -> Error {
 }
 
 impl Commit {
-    /// Goes on in `space`. Refuses an operation there after the batch has dropped it.
+    /// Switches to `space`. Refuses an operation there after the batch has dropped it.
     pub(super) fn enter(&mut self, space: Space, step: &Step) -> Result<()> {
         self.space = space;
         let is_valid_anywhere =

@@ -38,7 +38,7 @@ fn depends_on_change(next: &Operation, before: Option<Value>) -> bool {
     }
 }
 
-/// Whether the operation has returned and changes nothing. If it fits now, no later place is better.
+/// Whether the operation has returned and changes nothing. If it fits now, no later position is better.
 fn is_read(operation: &Operation) -> bool {
     operation.returned_ns.is_some()
         && matches!(operation.action, Action::Get(_) | Action::Swap { swapped: Some(false), .. })
@@ -159,7 +159,7 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
                 let read = list.first_call(|next| fits_as_read(next, state));
                 at = if list.events[read].is_call { read } else { list.events[0].after };
             } else if fits_as_read(operation, state) {
-                // The search has failed behind this read before.
+                // The search has failed after this read before.
                 at = list.first_call(|_| false);
             } else {
                 at = event.after;

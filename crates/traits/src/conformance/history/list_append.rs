@@ -32,7 +32,8 @@ pub enum Anomaly {
     Unwritten(u64, Value),
     /// This list holds this value twice.
     Duplicate(u64, Value),
-    /// Each of the transactions at these places must follow the next one, and the last must follow the first.
+    /// Each of the transactions at these positions must follow the next one, and the last must follow the
+    /// first.
     Cycle(Vec<usize>),
 }
 

@@ -1,4 +1,4 @@
-//! Histories as text, so that a run can be checked again: one operation a line.
+//! Histories as text, so that a run can be checked again: one operation per line.
 //!
 //! A line has the time of the call, the time of the return or `-`, and the action: `put 7`, `delete`, `get 7`,
 //! `get -`, `swap 7 8 yes`. A `-` stands for an absent key or an unknown answer.
@@ -7,7 +7,7 @@ use std::fmt::{self, Write as _};
 
 use super::{Action, Operation, Value};
 
-/// A line that is no operation.
+/// A line that is not an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryError {
     /// The number of the line, counted from 1.

@@ -17,7 +17,7 @@ use tonic::{Request, Status};
 use super::certs::{Certs, done};
 use crate::cluster::processes::{Processes, SOON, free_address};
 
-/// A cluster of one.
+/// A single-node cluster.
 pub(super) struct Served {
     pub(super) cluster: Processes,
     pub(super) certs: Certs,

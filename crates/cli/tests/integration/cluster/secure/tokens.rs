@@ -180,7 +180,7 @@ async fn ask_all(served: &Served, tokens: &[String]) -> Vec<String> {
     answers.0
 }
 
-/// Regression: a read-only token for one prefix spelled out foreign keys by deletes in a `Txn` of etcd. It
+/// Regression: a read-only token for one prefix revealed foreign keys by deletes in a `Txn` of etcd. It
 /// counted them by `stats`, `DBSIZE`, `INFO`, the status, estimates and a limit of keys, and it found foreign
 /// namespaces and leases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -171,7 +171,7 @@ impl StoreEngine for Store {
     }
 
     fn current_sequence(&self) -> u64 {
-        // The flag announces a commit that the state does not have yet, so lock the state first.
+        // The flag signals a commit that the state does not have yet, so lock the state first.
         let state = self.lock();
         state.sequence + u64::from(self.inner.told_early.load(Ordering::SeqCst))
     }
