@@ -5,7 +5,7 @@
 //!
 //! Sanitizers are an unstable option of rustc, but the stable toolchain has their run-time libraries, so
 //! `RUSTC_BOOTSTRAP=1` is enough. The standard library itself is not instrumented.
-//! `crates/engine/src/env/watched.rs` explains the consequence for locks, and `sanitize/thread.supp` the
+//! `crates/engine/src/env/threads/watched.rs` explains the consequence for locks, and `sanitize/thread.supp` the
 //! others.
 
 use clap::{Args, ValueEnum};
@@ -192,7 +192,7 @@ fn miri(workspace: &Workspace) -> Result<String> {
         "--lib",
         "--target-dir",
         target,
-        "seams::sim",
+        "env::sim",
     ];
     let tests = Task::program("cargo", &line)
         .directory(workspace.root())
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn the_planted_tests_are_where_the_sanitizers_look_for_them() {
-        let module = include_str!("../../../crates/engine/src/env/mapping.rs");
+        let module = include_str!("../../../crates/engine/src/env/memory/mapping.rs");
         for sanitizer in [THREAD, ADDRESS] {
             let (test, _) = sanitizer.planted;
             assert!(module.contains(&format!("fn {test}_")), "{test} was renamed or removed");

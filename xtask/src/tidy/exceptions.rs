@@ -17,42 +17,42 @@ pub(crate) struct Exception {
 pub(crate) const EXCEPTIONS: &[Exception] = &[
     Exception {
         rule: "unsafe",
-        path: "crates/engine/src/env/mapping.rs",
+        path: "crates/engine/src/env/memory/mapping.rs",
         reason: "maps files into memory; every block is behind the safe interface of this one file",
     },
     Exception {
         rule: "unsafe",
-        path: "crates/engine/src/env/private_map.rs",
+        path: "crates/engine/src/env/memory/private_map.rs",
         reason: "maps checkpoints into memory, copy on write; every block is behind the safe interface of this one file",
     },
     Exception {
         rule: "unsafe",
-        path: "crates/engine/src/env/store_file.rs",
+        path: "crates/engine/src/env/fs/store_file.rs",
         reason: "promises for the files of a store what the maps of the two files above ask for, and says why it holds",
     },
     Exception {
         rule: "unsafe",
-        path: "crates/engine/src/env/bus_error.rs",
+        path: "crates/engine/src/env/memory/bus_error.rs",
         reason: "installs a signal handler; every block is behind the safe interface of this one file",
     },
     Exception {
         rule: "unsafe",
-        path: "crates/engine/src/env/allocator.rs",
+        path: "crates/engine/src/env/memory/allocator.rs",
         reason: "sets two numbers of the C library's allocator; one block",
     },
     Exception {
         rule: "unsafe",
-        path: "crates/engine/src/env/page_cache.rs",
+        path: "crates/engine/src/env/memory/page_cache.rs",
         reason: "gives advice to the page cache; no call changes a byte",
     },
     Exception {
         rule: "unsafe",
-        path: "crates/engine/src/env/fields.rs",
+        path: "crates/engine/src/env/memory/simd.rs",
         reason: "vector instructions, which the language lets be called in such blocks alone; one block",
     },
     Exception {
         rule: "unsafe",
-        path: "crates/engine/src/env/file_lock.rs",
+        path: "crates/engine/src/env/fs/file_lock.rs",
         reason: "registers handlers for `fork`; one block",
     },
     Exception {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Clock, Disk, OsRandom, Random, RealDisk, SystemClock};
+use super::{Clock, Disk, Helpers, OsRandom, Random, RealDisk, SystemClock};
 
 /// The disk, clock and randomness of a store, and whether it has its own threads.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ impl Environment {
         }
     }
 
-    pub(crate) fn helpers(&self) -> crate::env::Helpers {
-        crate::env::Helpers { are_allowed: self.background }
+    pub(crate) fn helpers(&self) -> Helpers {
+        Helpers { are_allowed: self.background }
     }
 }

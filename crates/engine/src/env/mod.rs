@@ -1,69 +1,45 @@
-//! The interfaces to the outside world: disk, clock, randomness and synchronisation primitives.
+//! The environment of a store: the file system, memory maps, threads, clocks and randomness.
 //!
-//! Clippy bans opening files, reading clocks, drawing random numbers and creating maps everywhere else in the
-//! engine. So a test that replaces these interfaces controls everything that can go wrong.
+//! Clippy bans opening files, reading clocks and drawing random numbers everywhere else in the engine. So a
+//! test that replaces the [`Environment`] controls everything that can go wrong. All unsafe code of the engine
+//! is here, and so is all code that depends on the platform (`docs/reference/platforms.md`).
 
-mod allocator;
-mod bus_error;
 mod clock;
-mod copies;
-mod disk;
 mod environment;
-#[cfg(not(loom))]
-mod fields;
-mod file_lock;
-mod growing;
-mod held_disk;
-pub(crate) mod lock;
-mod mapping;
-mod memory_disk;
-mod memory_limit;
-mod owner;
-mod page_cache;
-mod parallel;
-mod private_map;
+mod fs;
+mod memory;
 mod random;
-mod read_ahead;
-mod real_disk;
-mod real_file;
-mod region;
-mod remembering_disk;
-mod scratch;
-mod scratch_map;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
-mod store_file;
-pub(crate) mod sync;
-#[cfg(watched)]
-mod watched;
-mod writeback;
+mod threads;
 
-pub use allocator::give_back_freed_memory;
-pub use bus_error::report_bus_errors;
 pub use clock::{Clock, StoppedClock, SystemClock};
-pub(crate) use disk::uninterrupted;
-pub use disk::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental};
 pub use environment::Environment;
-#[cfg(not(loom))]
-pub(crate) use fields::agreeing;
-pub(crate) use file_lock::Process;
-pub(crate) use growing::Growing;
-pub(crate) use mapping::{
+pub(crate) use fs::disk::uninterrupted;
+pub use fs::disk::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental};
+pub(crate) use fs::file_lock::Process;
+pub(crate) use fs::memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
+pub(crate) use fs::poisoning_disk::RememberingDisk;
+pub use fs::real_disk::RealDisk;
+pub use memory::allocator::give_back_freed_memory;
+pub use memory::bus_error::report_bus_errors;
+pub(crate) use memory::limit::memory_limit;
+pub(crate) use memory::mapping::{
     BURST, StoreMap, WeakStoreMap, prefetch, prefetch_all, prefetch_bytes, zeroed_words,
 };
-pub use mapping::{Map, WeakMap};
-pub(crate) use memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
-pub(crate) use memory_limit::memory_limit;
-pub(crate) use page_cache::{EXTENT_BYTES, Pages, blocks_read, extents};
-pub(crate) use parallel::Helpers;
-pub use private_map::PrivateMap;
-pub(crate) use private_map::Slab;
+pub use memory::mapping::{Map, WeakMap};
+pub(crate) use memory::page_cache::{EXTENT_BYTES, Pages, blocks_read, extents};
+pub use memory::private_map::PrivateMap;
+pub(crate) use memory::private_map::Slab;
 #[cfg(not(loom))]
-pub(crate) use private_map::Zeros;
+pub(crate) use memory::private_map::Zeros;
+pub(crate) use memory::read_ahead::{will_read, will_read_entry, will_read_now, will_read_value};
+pub use memory::region::Region;
+pub(crate) use memory::scratch::Scratch;
+pub use memory::scratch::ScratchMap;
+#[cfg(not(loom))]
+pub(crate) use memory::simd::agreeing;
+pub(crate) use memory::spill_vec::Growing;
 pub use random::{OsRandom, Random};
-pub(crate) use read_ahead::{will_read, will_read_entry, will_read_now, will_read_value};
-pub use real_disk::RealDisk;
-pub use region::Region;
-pub(crate) use remembering_disk::RememberingDisk;
-pub(crate) use scratch::Scratch;
-pub use scratch_map::ScratchMap;
+pub(crate) use threads::parallel::Helpers;
+pub(crate) use threads::{lock, sync};

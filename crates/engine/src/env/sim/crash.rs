@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::content::{pieces, size};
+use super::crash_policy::Fate;
 use super::directory::{DirNode, NameChange, NodeId};
-use super::fate::Fate;
 use super::file::{Change, FileNode, Pending};
 use super::random::Rng;
 use super::state::{Node, ROOT, State};

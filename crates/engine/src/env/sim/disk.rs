@@ -11,8 +11,8 @@ use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap};
 
 use super::content::{Content, size};
 use super::crash::{PendingPart, survive};
+use super::crash_policy::{Asked, Random};
 use super::directory::DirNode;
-use super::fate::{Asked, Random};
 use super::fault::{Fault, Op};
 use super::file::FileNode;
 use super::handle::{SimFile, SimLock};

@@ -8,9 +8,9 @@
 mod clock;
 mod content;
 mod crash;
+mod crash_policy;
 mod directory;
 mod disk;
-mod fate;
 mod fault;
 mod file;
 mod handle;

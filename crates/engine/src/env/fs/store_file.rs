@@ -16,7 +16,7 @@
 use std::fs;
 use std::io;
 
-use super::{File, Map, PrivateMap, StoreMap};
+use crate::env::{File, Map, PrivateMap, StoreMap};
 
 /// Maps the first `length` bytes of a store's file.
 pub(super) fn map(file: &fs::File, length: u64) -> io::Result<Map> {
@@ -34,7 +34,7 @@ pub(super) fn map_private(file: &fs::File, length: u64) -> io::Result<PrivateMap
 
 /// Maps a whole file that never had a name, for reading and writing.
 #[cfg(target_os = "linux")]
-pub(super) fn map_unnamed(file: fs::File) -> io::Result<memmap2::MmapMut> {
+pub(in crate::env) fn map_unnamed(file: fs::File) -> io::Result<memmap2::MmapMut> {
     // SAFETY: `map_mut` requires that the file changes only through the map. Nobody can open the file, and
     // its only descriptor is closed here.
     unsafe { memmap2::MmapMut::map_mut(&file) }

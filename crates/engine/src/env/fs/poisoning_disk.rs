@@ -13,8 +13,8 @@ use std::sync::{Arc, PoisonError};
 
 use rustix::io::Errno;
 
-use super::lock::{Mutex, OnceLock};
-use super::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap};
+use crate::env::lock::{Mutex, OnceLock};
+use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap};
 use crate::error::Error;
 
 /// Wraps another disk and remembers failed syncs of directories.

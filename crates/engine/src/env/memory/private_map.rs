@@ -20,8 +20,8 @@ use std::sync::{Arc, PoisonError};
 
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
 
-use super::lock::Mutex;
 use super::scratch::Share;
+use crate::env::lock::Mutex;
 
 /// A private, writable map of the beginning of a file that is no longer written. Clones share it.
 #[derive(Clone, Debug)]
@@ -352,7 +352,7 @@ mod tests {
     #[cfg(not(loom))]
     #[test]
     fn zeros_are_given_away_once_and_aligned() {
-        let zeros = crate::env::private_map::Zeros::new(4096).unwrap();
+        let zeros = super::Zeros::new(4096).unwrap();
         let bytes = zeros.take::<u8>(3).unwrap();
         let words = zeros.take::<u64>(510).unwrap();
         assert_eq!((bytes.len(), words.len()), (3, 510));

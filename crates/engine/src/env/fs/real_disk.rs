@@ -1,16 +1,15 @@
-//! The file system of the operating system, with directories that are held open.
+//! The file system of the operating system. It can hold directories open.
 //!
 //! Invariant: a path below a held directory leads into that directory, even after the directory was moved or
 //! another one took its path. All other paths are resolved as usual.
 
 use std::ffi::{OsStr, OsString};
-use std::fs;
-use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
@@ -18,11 +17,77 @@ use rustix::io::Errno;
 use super::file_lock::FileLock;
 use super::owner::Owner;
 use super::real_file::RealFile;
-use super::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap, uninterrupted};
+use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap, uninterrupted};
 
-/// Implements [`RealDisk`](crate::env::RealDisk), which is this disk without a held directory.
+/// Uses `pread`, `pwrite`, `fallocate`, `fdatasync` and `mmap` for files, and `flock` for locks.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RealDisk;
+
+impl Disk for RealDisk {
+    fn hold(&self, dir: &Path, marker: &str) -> io::Result<Option<Arc<dyn Disk>>> {
+        HeldDisk::default().hold(dir, marker)
+    }
+
+    fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
+        HeldDisk::default().kind(path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        HeldDisk::default().list(dir)
+    }
+
+    fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
+        HeldDisk::default().canonicalize(path)
+    }
+
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        HeldDisk::default().create_dir(dir)
+    }
+
+    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
+        HeldDisk::default().open(path, access)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        HeldDisk::default().rename(from, to)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        HeldDisk::default().link(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        HeldDisk::default().remove_file(path)
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        HeldDisk::default().remove_dir(dir)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        HeldDisk::default().sync_dir(dir)
+    }
+
+    fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
+        HeldDisk::default().free_bytes(dir)
+    }
+
+    fn scratch(&self, dir: &Path, length: u64) -> io::Result<ScratchMap> {
+        HeldDisk::default().scratch(dir, length)
+    }
+
+    fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
+        HeldDisk::default().lock(path, mode)
+    }
+
+    fn lock_dir(&self, dir: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
+        HeldDisk::default().lock_dir(dir, mode)
+    }
+}
+
+/// Implements [`RealDisk`], which is this disk without a held directory.
 #[derive(Debug, Default)]
-pub(super) struct HeldDisk {
+struct HeldDisk {
     /// The directory that was held last comes last, and takes precedence.
     held: Vec<Arc<HeldDirectory>>,
 }

@@ -14,7 +14,7 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use super::{Lock, LockMode};
+use crate::env::{Lock, LockMode};
 
 /// The locked files of this process.
 #[derive(Debug)]

@@ -51,7 +51,7 @@ mod tests {
 
     fn limit(groups: &str, files: &[(&str, &str)]) -> u64 {
         let system = [("/proc/self/cgroup", groups)];
-        crate::env::memory_limit::limit(8192, |path| {
+        super::limit(8192, |path| {
             let found =
                 system.iter().chain(files).find(|(name, _)| Path::new("/sys/fs/cgroup").join(name) == path);
             found.map(|(_, text)| (*text).to_owned())
@@ -64,6 +64,6 @@ mod tests {
         assert_eq!(limit("0::/a/b\n", &[("a/b/memory.max", "7000\n"), ("a/memory.high", "5000\n")]), 5000);
         let container = [("memory/memory.limit_in_bytes", "4096\n")];
         assert_eq!(limit("5:cpu:/x\n4:memory:/docker/abc\n0::/\n", &container), 4096);
-        assert_eq!(crate::env::memory_limit::limit(8192, |_| None), 8192);
+        assert_eq!(super::limit(8192, |_| None), 8192);
     }
 }

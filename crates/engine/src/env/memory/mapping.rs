@@ -22,9 +22,10 @@ use std::sync::{Arc, Weak};
 
 use memmap2::{Advice, MmapOptions, MmapRaw};
 
-use super::Region;
 use super::copies::Copies;
-use super::page_cache::Pages;
+use super::page_cache::{self, Pages};
+use super::read_ahead;
+use crate::env::Region;
 
 /// A read-only map of the beginning of a file. Clones share it, and the memory is released with the last one.
 #[derive(Clone, Debug)]
@@ -126,7 +127,7 @@ impl Map {
             && length > 0
         {
             let start = map.as_ptr().addr() + start;
-            crate::env::page_cache::request(start..start + length);
+            page_cache::request(start..start + length);
         }
     }
 
@@ -217,7 +218,7 @@ impl StoreMap {
             && offset < self.map.lent
         {
             let start = self.map.start.addr().get();
-            crate::env::read_ahead::entry(start..start + self.map.lent, offset, lane);
+            read_ahead::entry(start..start + self.map.lent, offset, lane);
         }
     }
 
@@ -234,18 +235,18 @@ impl StoreMap {
     /// Tells the system that these pages are the first to evict when it needs memory.
     pub(crate) fn evict_first(&self) {
         if let Source::StoreFile(map) | Source::File(map) = &self.map.mapped.source {
-            crate::env::page_cache::deactivate(map.as_ptr().addr()..map.as_ptr().addr() + map.len());
+            page_cache::deactivate(map.as_ptr().addr()..map.as_ptr().addr() + map.len());
         }
     }
 
     /// Maps an extent, or its beginning, if it is cached. Otherwise reads it, into a huge page if possible.
     pub(crate) fn load(&self, extent: Range<u64>) {
-        self.addresses(extent).into_iter().for_each(crate::env::page_cache::load);
+        self.addresses(extent).into_iter().for_each(page_cache::load);
     }
 
     /// Maps an extent if it is cached, and returns whether it did.
     pub(crate) fn map_cached(&self, extent: Range<u64>, pages: Pages) -> bool {
-        self.addresses(extent).is_some_and(|addresses| crate::env::page_cache::map_cached(addresses, pages))
+        self.addresses(extent).is_some_and(|addresses| page_cache::map_cached(addresses, pages))
     }
 
     /// The addresses of these bytes, if they are in the map of a store's file.

@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError};
 
 use memmap2::MmapMut;
 
-use super::lock::{Mutex, MutexGuard};
+use crate::env::lock::{Mutex, MutexGuard};
 
 /// Regions up to this length are on the heap, which saves two system calls. Longer ones are mapped, so only
 /// their written pages take memory.

@@ -14,10 +14,9 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
-use super::lock::{Mutex, MutexGuard};
-use super::{
-    Access, Disk, File, Lock, LockMode, Map, OsRandom, PathKind, PrivateMap, Random, RealDisk, store_file,
-};
+use super::store_file;
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::env::{Access, Disk, File, Lock, LockMode, Map, OsRandom, PathKind, PrivateMap, Random, RealDisk};
 
 /// The directory of the store, as shown in messages.
 pub(crate) const DIRECTORY: &str = "(in memory)";

@@ -9,8 +9,8 @@ use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
 use std::{fs, io};
 
-use super::lock::Mutex;
-use super::page_cache::start_writeback;
+use crate::env::lock::Mutex;
+use crate::env::memory::page_cache::start_writeback;
 
 /// The unit of writeback. It is a multiple of every page size, so no later append meets a page in flight.
 const STEP_BYTES: u64 = 2 << 20;

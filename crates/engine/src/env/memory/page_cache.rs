@@ -61,7 +61,7 @@ mod linux {
     use std::ptr::without_provenance_mut;
 
     use super::{EXTENT_BYTES, Pages, page_bytes, request};
-    use crate::env::memory_limit::allows_huge_pages;
+    use crate::env::memory::limit::allows_huge_pages;
 
     /// `libc` has the name only for the GNU C library.
     const MADV_COLLAPSE: libc::c_int = 25;
@@ -177,7 +177,7 @@ pub(crate) fn blocks_read() -> u64 {
 
 /// Starts to write these bytes of a file to the disk. Does not wait.
 #[cfg(target_os = "linux")]
-pub(super) fn start_writeback(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
+pub(in crate::env) fn start_writeback(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
     use std::os::fd::AsRawFd;
 
     let (offset, length) = (bytes.start.cast_signed(), (bytes.end - bytes.start).cast_signed());
@@ -192,6 +192,6 @@ pub(super) fn start_writeback(file: &fs::File, bytes: Range<u64>) -> io::Result<
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn start_writeback(_file: &fs::File, _bytes: Range<u64>) -> io::Result<()> {
+pub(in crate::env) fn start_writeback(_file: &fs::File, _bytes: Range<u64>) -> io::Result<()> {
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::fmt;
 use bytemuck::{Pod, Zeroable};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::lock::OnceLock;
+use crate::env::lock::OnceLock;
 
 /// The greatest alignment in a store.
 const ALIGN: usize = 64;

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 use super::store_file;
 use super::writeback::Writeback;
-use super::{File, Map, PrivateMap};
+use crate::env::{File, Map, PrivateMap};
 
 #[derive(Debug)]
 pub(super) struct RealFile {

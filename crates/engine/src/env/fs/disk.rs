@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Map, PrivateMap, ScratchMap};
+use crate::env::{Map, PrivateMap, ScratchMap};
 
 /// The kind of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ const ITEMS_MIN: usize = 2;
 /// Whether other threads may help the caller.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Helpers {
-    pub(super) are_allowed: bool,
+    pub(in crate::env) are_allowed: bool,
 }
 
 impl Helpers {
