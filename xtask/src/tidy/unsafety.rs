@@ -9,7 +9,8 @@ pub(crate) fn findings(file: &File) -> Vec<Finding> {
     let mut found = Vec::new();
     if let Some(source) = &file.source {
         for place in source.places_of("unsafe") {
-            let mend = "write it safely, or behind the safe interface of crates/engine/src/env/memory/mapping.rs";
+            let mend =
+                "write it safely, or behind the safe interface of crates/engine/src/env/memory/mapping.rs";
             found.push(Finding::new("unsafe", &file.path, source.line_of(place), "unsafe code", mend));
         }
     }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pentad_engine::Options;
-use pentad_engine::seams::{Access, Disk, Environment, File, Lock, LockMode, Map, PathKind, RealDisk};
+use pentad_engine::env::{Access, Disk, Environment, File, Lock, LockMode, Map, PathKind, RealDisk};
 use pentad_object_backend::{self as object, Archive, ArchiveFile};
 
 use super::open::options;

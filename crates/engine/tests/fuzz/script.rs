@@ -1,7 +1,7 @@
 //! A fuzz target whose input determines a whole program: the operations, their order, and where the process
 //! or the machine stops. The simulation draws these at random; here the fuzzer controls them.
 
-use pentad_engine::seams::sim::Rng;
+use pentad_engine::env::sim::Rng;
 
 use crate::harness::program::{Mix, step};
 use crate::harness::scenarios::{finish, shape, work_on_a_failing_disk};

@@ -10,8 +10,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 use std::time::Duration;
 
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{Fault, Op, SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{Fault, Op, SimClock, SimDisk, SimRandom};
 use pentad_engine::{Batch, CommitFuture, ErrorKind, Options, Outcome, Result, Sequence, Store};
 
 /// Everything here takes moments, so a thread that waits this long waits for ever.
@@ -268,7 +268,7 @@ struct Trap {
     armed: std::sync::atomic::AtomicBool,
 }
 
-impl pentad_engine::seams::Clock for Trap {
+impl pentad_engine::env::Clock for Trap {
     fn wall_ns(&self) -> u64 {
         self.clock.wall_ns()
     }

@@ -2,7 +2,7 @@
 
 use std::io::Read as _;
 
-use pentad_engine::seams::sim::Rng;
+use pentad_engine::env::sim::Rng;
 use pentad_engine::{Alignment, Batch, Compression, Expect, Options, Retention, Sequence, key_hash};
 
 fn text(length: usize) -> Vec<u8> {

@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{Fault, Op, SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{Fault, Op, SimClock, SimDisk, SimRandom};
 use pentad_engine::{ErrorKind, Options, Store, repair, verify};
 
 const STORE: &str = "/store";

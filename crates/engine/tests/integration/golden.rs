@@ -22,7 +22,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use histories::{HISTORIES, History, START_NS, STORE, environment};
-use pentad_engine::seams::sim::{SimClock, SimDisk};
+use pentad_engine::env::sim::{SimClock, SimDisk};
 use pentad_engine::{EntryInfo, ErrorKind, Options, Sequence, Store, key_hash};
 
 type Image = BTreeMap<PathBuf, Vec<u8>>;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pentad_engine::{Backups, Batch, ErrorKind, Expect, Options, Sequence, Store, WatchFilter};
 
-#[expect(clippy::disallowed_methods, reason = "it looks for what a store has left outside of its seams")]
+#[expect(clippy::disallowed_methods, reason = "the test searches the real disk for files of the store")]
 /// The names of files that a store may have left in the temporary and the current directory.
 fn names_around() -> Vec<String> {
     let dirs = [std::env::temp_dir(), std::env::current_dir().unwrap()];

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_engine::seams::sim::{Fault, Op, Repeat, SimDisk};
-use pentad_engine::seams::{Access, Disk, Environment, RealDisk, StoppedClock};
+use pentad_engine::env::sim::{Fault, Op, Repeat, SimDisk};
+use pentad_engine::env::{Access, Disk, Environment, RealDisk, StoppedClock};
 use pentad_engine::{Batch, Durability, Expiry, Options, Retention, Store, Timestamp};
 
 const ROWS: u64 = 20_000;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{Fault, Op, Rng, SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{Fault, Op, Rng, SimClock, SimDisk, SimRandom};
 use pentad_engine::{
     Alignment, Batch, Compression, Durability, ErrorKind, Expect, Options, RecordLog, RecordLogOptions,
     Retention, Sequence, Store, VerifyReads,

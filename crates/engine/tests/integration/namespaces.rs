@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_engine::seams::sim::{Rng, SimClock};
-use pentad_engine::seams::{Clock as _, Environment};
+use pentad_engine::env::sim::{Rng, SimClock};
+use pentad_engine::env::{Clock as _, Environment};
 use pentad_engine::{
     Batch, Durability, ErrorKind, Expect, Expiry, Options, Order, Retention, Sequence, Store, WatchEvent,
     WatchFilter, key_hash,

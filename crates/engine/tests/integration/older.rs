@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{SimClock, SimDisk, SimRandom};
 use pentad_engine::{Batch, ErrorKind, Expiry, Options, Retention, Sequence, Store};
 
 const START_NS: u64 = 1_700_000_000_000_000_000;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{SimClock, SimDisk, SimRandom};
 use pentad_engine::{
     Batch, ErrorKind, Expiry, Options, Retention, Sequence, Store, WatchEvent, WatchFilter, key_hash, repair,
 };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use pentad_engine::seams::sim::Rng;
+use pentad_engine::env::sim::Rng;
 use pentad_engine::{Batch, Compression, Durability, Options, Retention, Store};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use pentad_engine::seams::sim::{HookedDisk, Op, SimClock, SimDisk, SimRandom};
-use pentad_engine::seams::{Access, Disk, Environment, RealDisk};
+use pentad_engine::env::sim::{HookedDisk, Op, SimClock, SimDisk, SimRandom};
+use pentad_engine::env::{Access, Disk, Environment, RealDisk};
 use pentad_engine::{Batch, ErrorKind, Expiry, Options, Retention, StagedStream, Store};
 
 const STORE: &str = "/store";

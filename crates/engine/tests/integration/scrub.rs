@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use pentad_engine::seams::sim::{HookedDisk, Op};
-use pentad_engine::seams::{Environment, RealDisk};
+use pentad_engine::env::sim::{HookedDisk, Op};
+use pentad_engine::env::{Environment, RealDisk};
 use pentad_engine::{Batch, Durability, Options, Retention, Store};
 
 /// Waits until `what` holds, and panics after a long time.

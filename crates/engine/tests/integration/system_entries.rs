@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_engine::seams::{Environment, StoppedClock};
+use pentad_engine::env::{Environment, StoppedClock};
 use pentad_engine::{
     Batch, Durability, ErrorKind, Expect, Expiry, Options, Outcome, Retention, Sequence, Store, Timestamp,
     WatchEvent, WatchFilter,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::stores::Stores;
 use bytes::Bytes;
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{Fault, Op, SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{Fault, Op, SimClock, SimDisk, SimRandom};
 use pentad_local_backend::{
     AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, ClientApiError, ErrorCode, KvBackend, KvError,
     LocalBackend, Options, StoreEngine,

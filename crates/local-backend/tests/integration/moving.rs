@@ -12,8 +12,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::stores::Stores;
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{SimClock, SimDisk, SimRandom};
 use pentad_local_backend::{
     AsyncDataStoreReader, AsyncDataStoreWriter, Durability, KvBackend, LocalBackend, Options,
 };

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gated_disk::Gate;
-use pentad_engine::seams::Environment;
+use pentad_engine::env::Environment;
 use pentad_local_backend::{
     AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, KvBackend, LocalBackend, Options, StoreEngine,
     key_hash,

@@ -5,8 +5,8 @@
 use std::io;
 
 use pentad_engine::ErrorKind;
-use pentad_engine::seams::Clock;
-use pentad_engine::seams::sim::{Effect, Fault, Op, Repeat, SimDisk};
+use pentad_engine::env::Clock;
+use pentad_engine::env::sim::{Effect, Fault, Op, Repeat, SimDisk};
 
 use super::seeds::is_long;
 use crate::harness::scenarios::{after_failure, excuse_fault, finish};

@@ -2,7 +2,7 @@
 //! prefix of the commits with all acknowledged ones, even if the recovery is interrupted too.
 
 use pentad_engine::Durability;
-use pentad_engine::seams::sim::SimDisk;
+use pentad_engine::env::sim::SimDisk;
 
 use super::seeds::each_seed;
 use crate::harness::history::History;

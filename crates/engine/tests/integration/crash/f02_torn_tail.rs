@@ -2,7 +2,7 @@
 //! and everything before it must exist. After a proper close, or with a later frame, the same truncation is
 //! damage and is refused.
 
-use pentad_engine::seams::sim::Rng;
+use pentad_engine::env::sim::Rng;
 use pentad_engine::{Durability, ErrorKind};
 
 use super::seeds::each_seed;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use pentad_engine::ErrorKind;
-use pentad_engine::seams::sim::SimDisk;
+use pentad_engine::env::sim::SimDisk;
 
 use super::seeds::each_seed;
 use crate::harness::images::edited;

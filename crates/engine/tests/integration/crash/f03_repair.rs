@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use pentad_engine::seams::sim::{Part, SimDisk};
+use pentad_engine::env::sim::{Part, SimDisk};
 use pentad_engine::{Durability, ErrorKind, RepairReport, Sequence, Store, key_hash, repair};
 
 use crate::harness::history::History;

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use pentad_engine::seams::sim::{Rng, SimDisk};
+use pentad_engine::env::sim::{Rng, SimDisk};
 use pentad_engine::{Durability, ErrorKind};
 
 use super::seeds::each_seed;

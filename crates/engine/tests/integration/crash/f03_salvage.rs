@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use pentad_engine::Durability;
-use pentad_engine::seams::sim::{Part, Rng};
+use pentad_engine::env::sim::{Part, Rng};
 
 use super::f03_repair::{open_new, repaired};
 use super::seeds::each_seed;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use pentad_engine::seams::sim::{Fault, Op};
+use pentad_engine::env::sim::{Fault, Op};
 use pentad_engine::{Batch, Durability, Retention, ScrubStats, Sequence, Store};
 use std::io::Write as _;
 
@@ -115,7 +115,7 @@ fn f04_a_copy_of_the_catalog_that_is_gone_is_found_by_scrub_and_verify() {
     drop(kept);
     world.close().unwrap();
     let copy = Path::new(STORE).join("catalog.0");
-    use pentad_engine::seams::Disk as _;
+    use pentad_engine::env::Disk as _;
     world.disk.remove_file(&copy).unwrap();
     let options = world.options_on(&world.disk).auto_compact(false).scrub(1 << 20).create(false);
     let report = pentad_engine::verify(Path::new(STORE), &options, &mut |_| {}).unwrap();
@@ -130,7 +130,7 @@ fn f04_a_copy_of_the_catalog_that_is_gone_is_found_by_scrub_and_verify() {
 
 #[test]
 fn f10_a_segment_that_is_gone_or_cannot_be_read_is_a_finding_of_the_scrub() {
-    use pentad_engine::seams::Disk as _;
+    use pentad_engine::env::Disk as _;
     let world = World::new(1);
     let store = store(&world);
     world.disk.inject(Fault::error(Op::Read, 8, std::io::ErrorKind::InvalidInput));

@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use pentad_engine::seams::sim::SimDisk;
+use pentad_engine::env::sim::SimDisk;
 use pentad_engine::{Durability, ErrorKind, Progress, Result, VerifyReport, repair, verify};
 
 use crate::harness::request::{Change, Request};

@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use pentad_engine::seams::Clock;
-use pentad_engine::seams::sim::{Rng, SimDisk};
+use pentad_engine::env::Clock;
+use pentad_engine::env::sim::{Rng, SimDisk};
 use pentad_engine::{Durability, ErrorKind, verify};
 
 use super::seeds::each_seed;

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use pentad_engine::seams::sim::SimDisk;
+use pentad_engine::env::sim::SimDisk;
 use pentad_engine::{Durability, ErrorKind, verify};
 
 use crate::harness::images::{edited, refused};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use pentad_engine::seams::sim::{Op, SimDisk};
+use pentad_engine::env::sim::{Op, SimDisk};
 use pentad_engine::{ErrorKind, Options, Store};
 
 use crate::harness::images::Image;

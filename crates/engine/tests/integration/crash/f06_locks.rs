@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pentad_engine::seams::sim::{SimClock, SimDisk};
-use pentad_engine::seams::{Clock, Environment};
+use pentad_engine::env::sim::{SimClock, SimDisk};
+use pentad_engine::env::{Clock, Environment};
 use pentad_engine::{Durability, ErrorKind, Options, Store, verify};
 
 use crate::harness::request::Request;

@@ -4,7 +4,7 @@
 
 use std::io;
 
-use pentad_engine::seams::sim::{Fault, Op};
+use pentad_engine::env::sim::{Fault, Op};
 use pentad_engine::{Durability, ErrorKind};
 
 use super::seeds::each_seed;

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use pentad_engine::seams::sim::{Effect, Fault, Op, Repeat};
+use pentad_engine::env::sim::{Effect, Fault, Op, Repeat};
 use pentad_engine::{Durability, ErrorKind};
 
 use crate::harness::request::{Change, End, Request};

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use pentad_engine::seams::sim::{Fault, Op};
+use pentad_engine::env::sim::{Fault, Op};
 use pentad_engine::{Batch, Durability, ErrorKind, Store};
 
 use crate::harness::request::{Change, Request};

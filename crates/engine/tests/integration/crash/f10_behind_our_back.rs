@@ -9,7 +9,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use pentad_engine::seams::sim::{Fault, Op};
+use pentad_engine::env::sim::{Fault, Op};
 use pentad_engine::{Durability, ErrorKind, Options, Store, VerifyReads, verify};
 
 use crate::harness::request::Request;

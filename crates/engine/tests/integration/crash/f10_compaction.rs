@@ -4,7 +4,7 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use pentad_engine::seams::Disk as _;
+use pentad_engine::env::Disk as _;
 use pentad_engine::{ErrorKind, Retention, Store};
 
 use crate::harness::world::{STORE, World};

@@ -3,7 +3,7 @@
 //! removed.
 
 use pentad_engine::Durability;
-use pentad_engine::seams::sim::Rng;
+use pentad_engine::env::sim::Rng;
 
 use super::seeds::each_seed;
 use crate::harness::program::{Mix, step};

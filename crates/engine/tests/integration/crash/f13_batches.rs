@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{SimClock, SimDisk, SimRandom};
 use pentad_engine::{Batch, Durability, Options, Retention, Sequence, Store};
 
 use super::seeds::each_seed;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use pentad_engine::seams::sim::SimClock;
+use pentad_engine::env::sim::SimClock;
 use pentad_engine::{Batch, Expiry, Store, Timestamp};
 
 use crate::harness::world::{Cut, STORE, World};
@@ -37,7 +37,7 @@ fn new_store() -> (World, Store) {
 }
 
 fn wall_ns(clock: &SimClock) -> u64 {
-    pentad_engine::seams::Clock::wall_ns(clock)
+    pentad_engine::env::Clock::wall_ns(clock)
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use pentad_engine::ErrorKind;
-use pentad_engine::seams::sim::{Effect, Fault, Op, Repeat, SimDisk};
+use pentad_engine::env::sim::{Effect, Fault, Op, Repeat, SimDisk};
 
 use super::seeds::each_seed;
 use crate::harness::record_log_faults::{failing_disk, rot};

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{SimClock, SimDisk, SimRandom};
 use pentad_engine::{Alignment, Batch, Durability, Expiry, Options, Retention, Sequence, Store, key_hash};
 
 pub(crate) const STORE: &str = "/store";

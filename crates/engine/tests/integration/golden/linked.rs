@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use pentad_engine::seams::sim::SimClock;
+use pentad_engine::env::sim::SimClock;
 use pentad_engine::{Options, RecordLogOptions};
 
 use super::histories::{START_NS, STORE, create, environment, files};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use pentad_engine::seams::sim::{SimClock, SimDisk};
+use pentad_engine::env::sim::{SimClock, SimDisk};
 use pentad_engine::{RecordLog, RecordLogOptions};
 
 use super::histories::{START_NS, STORE, environment};

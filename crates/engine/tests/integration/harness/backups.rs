@@ -1,8 +1,8 @@
 //! Tests backups on the simulated disk: interrupts them at every operation, restores them, and compares the
 //! result with the store at the moment of the backup.
 
-use pentad_engine::seams::sim::{Rng, SimDisk};
-use pentad_engine::seams::{Clock as _, Disk as _};
+use pentad_engine::env::sim::{Rng, SimDisk};
+use pentad_engine::env::{Clock as _, Disk as _};
 use pentad_engine::{Backups, ErrorKind};
 
 use super::history::History;

@@ -4,7 +4,7 @@
 
 use std::ops::Bound;
 
-use pentad_engine::seams::sim::Rng;
+use pentad_engine::env::sim::Rng;
 use pentad_engine::{Sequence, Store, Timestamp, key_hash};
 
 use super::history::History;

@@ -2,8 +2,8 @@
 //! earlier epoch, and with an old copy of the catalog. Each part is valid in itself, but does not belong to
 //! the store.
 
-use pentad_engine::seams::Clock;
-use pentad_engine::seams::sim::SimDisk;
+use pentad_engine::env::Clock;
+use pentad_engine::env::sim::SimDisk;
 use pentad_engine::{Durability, Sequence};
 
 use super::images::{Image, Written, commit_and_find, edited};

@@ -8,7 +8,7 @@ use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use pentad_engine::seams::sim::SimDisk;
+use pentad_engine::env::sim::SimDisk;
 use pentad_engine::{Error, ErrorKind, Store, Value};
 
 use super::history::History;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{Rng, SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom};
 use pentad_engine::{Batch, Durability, Options, RecordLog, RecordLogOptions, Result, Retention, Store};
 
 use super::scenarios::random_fault;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{Rng, SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom};
 use pentad_engine::{Batch, ErrorKind, Options, Retention, Store, repair};
 
 use super::images::{Image, edited};

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{Rng, SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom};
 use pentad_engine::{Batch, Durability, Error, Options, Retention, Snapshot, Store};
 
 use super::world::STORE;

@@ -1,7 +1,7 @@
 //! Random programs: the operations of a store's users, in any order, determined by one seed.
 
-use pentad_engine::seams::Clock;
-use pentad_engine::seams::sim::Rng;
+use pentad_engine::env::Clock;
+use pentad_engine::env::sim::Rng;
 use pentad_engine::{Durability, Store, key_hash};
 
 use super::check::check_some_range;

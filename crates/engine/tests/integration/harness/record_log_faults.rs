@@ -2,7 +2,7 @@
 
 use std::io;
 
-use pentad_engine::seams::sim::{Effect, Fault, Op, Repeat, SimDisk};
+use pentad_engine::env::sim::{Effect, Fault, Op, Repeat, SimDisk};
 use pentad_engine::{ErrorKind, RecordLog};
 
 use super::record_logs::{Call, LOG, LogWorld, shown};

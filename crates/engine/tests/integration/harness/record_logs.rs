@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{Rng, SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom};
 use pentad_engine::{Error, RecordLog, RecordLogOptions};
 
 /// The directory of the log.

@@ -1,8 +1,8 @@
 //! Scenarios determined by one seed. Each panics when the store breaks a promise. The tests run them over
 //! many seeds, and use them to find planted bugs.
 
-use pentad_engine::seams::Clock;
-use pentad_engine::seams::sim::{Effect, Fault, Op, Part, Repeat, Rng, SimDisk};
+use pentad_engine::env::Clock;
+use pentad_engine::env::sim::{Effect, Fault, Op, Part, Repeat, Rng, SimDisk};
 use pentad_engine::{Durability, ErrorKind, Store};
 
 use super::check::check_points;

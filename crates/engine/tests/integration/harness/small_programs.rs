@@ -5,7 +5,7 @@
 
 use pentad_engine::Durability::{self, Disk, Os};
 use pentad_engine::Store;
-use pentad_engine::seams::Clock;
+use pentad_engine::env::Clock;
 
 use super::request::{Change, Condition, End, Request};
 use super::stop::Stop;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use pentad_engine::seams::sim::{Part, PendingPart, Rng, SimClock, SimDisk, SimRandom};
-use pentad_engine::seams::{Environment, StoppedClock};
+use pentad_engine::env::sim::{Part, PendingPart, Rng, SimClock, SimDisk, SimRandom};
+use pentad_engine::env::{Environment, StoppedClock};
 use pentad_engine::{Batch, Durability, Options, Outcome, Retention, Store, Timestamp};
 
 use super::world::STORE;

@@ -1,7 +1,7 @@
 //! Transactions that stay open during commits, compactions and expiries. The model decides from their reads
 //! whether they may commit.
 
-use pentad_engine::seams::sim::Rng;
+use pentad_engine::env::sim::Rng;
 use pentad_engine::{Durability, ErrorKind, Transaction};
 
 use super::history::History;

@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{Rng, SimClock, SimDisk, SimRandom, Traced};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom, Traced};
 use pentad_engine::{Compression, Durability, Error, Options, Outcome, Retention, Sequence, Store};
 
 use super::check::{check_all, check_announced, check_sound, check_touched};

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use pentad_engine::seams::sim::steps;
-use pentad_engine::seams::{Clock, Environment, SystemClock};
+use pentad_engine::env::sim::steps;
+use pentad_engine::env::{Clock, Environment, SystemClock};
 use pentad_engine::{Batch, Durability, Options, Retention, Stats, Store};
 
 /// The number of minutes to run. `cargo xtask over-time` sets it.

@@ -1,7 +1,7 @@
 //! A queue: jobs are added at one end and removed one by one at the other.
 
 use pentad_engine::Store;
-use pentad_engine::seams::sim::steps;
+use pentad_engine::env::sim::steps;
 
 use super::course;
 

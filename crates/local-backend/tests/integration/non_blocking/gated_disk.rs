@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Condvar, Mutex};
 
-use pentad_engine::seams::RealDisk;
-use pentad_engine::seams::sim::{HookedDisk, Op};
+use pentad_engine::env::RealDisk;
+use pentad_engine::env::sim::{HookedDisk, Op};
 
 /// The gate. Clones share it.
 #[derive(Clone, Debug, Default)]

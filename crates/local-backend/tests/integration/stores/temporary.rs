@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::SimClock;
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::SimClock;
 use pentad_engine::{Batch, Expiry};
 use pentad_local_backend::{Alignment, LocalBackend, LocalOptions, Options};
 use tempfile::TempDir;
