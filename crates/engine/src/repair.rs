@@ -28,11 +28,10 @@ use crate::log::directory::free_parent;
 use crate::log::payload::PayloadRef;
 use crate::log::recovery::policy::Skipped;
 use crate::options::{Durability, Options, VerifyReads};
-use crate::progress::Answer;
-use crate::progress::Progress;
-use crate::state::store_state::Core;
+use crate::progress::{Answer, Progress};
+use crate::read::system_entries::is_setting;
+use crate::state::store_state::StoreState;
 use crate::write::batch::{Batch, Expiry, Payload, StoreKeyspace};
-use crate::write::settings::is_setting;
 
 /// The name of the directory in which the new store is built, before a random suffix.
 const REPAIRING_SIBLING: &str = ".pentad-repairing-";
@@ -124,12 +123,12 @@ fn fill(
     options: &Options,
     progress: &mut OnProgress<'_>,
 ) -> Result<RepairReport> {
-    let (mut options, recorded) = (options.clone(), source.core().settings());
+    let (mut options, recorded) = (options.clone(), source.committer().settings());
     options.retention = options.retention.or(recorded.retention());
     options.history_bytes = options.history_bytes.or(recorded.history_bytes());
     let options = options
         .create(true)
-        .alignment(source.core().identity.alignment)
+        .alignment(source.state().log.identity.alignment)
         .key_bytes_max(KEY_BYTES_MAX)
         .value_bytes_max(VALUE_BYTES_MAX)
         // Closing the store syncs everything, and nobody uses it before.
@@ -137,7 +136,7 @@ fn fill(
     let target = options.open(path)?;
     if !source.clock_offset().is_zero() {
         // The deadlines are in the time of the source.
-        target.core().time.raise(source.now());
+        target.state().time.raise(source.now());
     }
     let mut copy = Copy::new(source, &target, progress);
     let copied = copy.run();
@@ -192,15 +191,19 @@ impl Item for Place {
 }
 
 /// Shows the entries at sorted places, with their reads of the disk overlapped.
-fn each_entry(core: &Core, places: Sorter<Place>, mut show: impl FnMut(Entry) -> Result<()>) -> Result<()> {
-    let mut look = core.index.look();
+fn each_entry(
+    state: &StoreState,
+    places: Sorter<Place>,
+    mut show: impl FnMut(Entry) -> Result<()>,
+) -> Result<()> {
+    let mut look = state.index.look();
     let read = |Place { space, address }| {
         let entry = |entry: &index::Entry<'_>| Entry {
             space,
             key: entry.key.into(),
             version: Version::of(address, entry),
         };
-        core.index.show(address, entry).map_or(Ok(()), &mut show)
+        state.index.show(address, entry).map_or(Ok(()), &mut show)
     };
     places.finish().merge_ahead(
         |_, place| {
@@ -213,20 +216,20 @@ fn each_entry(core: &Core, places: Sorter<Place>, mut show: impl FnMut(Entry) ->
 
 impl<'a> Copy<'a> {
     fn new(source: &'a Store, target: &'a Store, progress: &'a mut OnProgress<'a>) -> Self {
-        let segments = source.core().segments.all();
+        let segments = source.state().log.segments.all();
         let streams = segments.iter().filter(|segment| segment.kind == SegmentKind::Stream);
-        let total_bytes = source.core().live_bytes() + streams.map(|segment| segment.end()).sum::<u64>();
+        let total_bytes = source.state().live_bytes() + streams.map(|segment| segment.end()).sum::<u64>();
         let report = RepairReport { skipped: source.skipped().to_vec(), ..RepairReport::default() };
         let (batch, batch_bytes, done_bytes) = (Batch::new(), 0, 0);
         Self { source, target, progress, total_bytes, done_bytes, batch, batch_bytes, report }
     }
 
     fn run(&mut self) -> Result<()> {
-        let (core, mut has_namespaces) = (self.source.core(), false);
-        each_entry(core, self.live_places()?, |entry| {
+        let (state, mut has_namespaces) = (self.source.state(), false);
+        each_entry(state, self.live_places()?, |entry| {
             if entry.space != Space::System && !std::mem::replace(&mut has_namespaces, true) {
                 self.commit()?;
-                self.target.core().load_namespaces()?;
+                self.target.state().load_namespaces()?;
             }
             self.entry(&entry)
         })?;
@@ -236,10 +239,10 @@ impl<'a> Copy<'a> {
     /// The places of all versions: first those that say which commit wrote them, then the log in its order.
     /// The lists may be larger than memory, and so may the log, which is therefore never read in key order.
     fn all_places(&self) -> Sorter<Place> {
-        let core = self.source.core();
-        let (table, mut places) = (core.segments.now(), Sorter::new(0, &core.scratch));
+        let state = self.source.state();
+        let (table, mut places) = (state.log.segments.now(), Sorter::new(0, &state.scratch));
         for space in Space::ALL {
-            core.index.each_address(space, |address| {
+            state.index.each_address(space, |address| {
                 let log = table.in_slot(address.slot()).filter(|segment| segment.kind == SegmentKind::Log);
                 let in_log = log.map(|segment| 1 << 63 | segment.log_offset(address.offset()).0);
                 places.push(&in_log.unwrap_or(address.get()).to_be_bytes(), Place { space, address });
@@ -252,13 +255,13 @@ impl<'a> Copy<'a> {
     /// the oldest comes first, so that the copy preserves which of two entries is newer. Reads by hash depend
     /// on it.
     fn live_places(&self) -> Result<Sorter<Place>> {
-        let core = self.source.core();
-        let (view, hidden, mut ranker) = (core.view(), core.index.hidden(), core.index.entries.ranker());
-        let (mut live, mut count, mut before) = (Sorter::new(0, &core.scratch), 0, Rank::default());
-        each_entry(core, self.all_places(), |Entry { space, key, version }| {
+        let state = self.source.state();
+        let (view, hidden, mut ranker) = (state.view(), state.index.hidden(), state.index.entries.ranker());
+        let (mut live, mut count, mut before) = (Sorter::new(0, &state.scratch), 0, Rank::default());
+        each_entry(state, self.all_places(), |Entry { space, key, version }| {
             let is_live = || {
-                core.index.is_newest(space, &key, space.hash(&key), version.address)
-                    && core.namespaces.wants(space, &key, view)
+                state.index.is_newest(space, &key, space.hash(&key), version.address)
+                    && state.namespaces.wants(space, &key, view)
                     && version.is_live_at(view.time)
                     && !hidden.hides_version(space, &key, &version, view)
             };
@@ -286,9 +289,9 @@ impl<'a> Copy<'a> {
             // The new store records its settings itself.
             return Ok(());
         }
-        let core = self.source.core();
+        let state = self.source.state();
         let subject = entry.space.draft_subject(&entry.key);
-        let payload = match core.payload_at(&entry.version, &subject) {
+        let payload = match state.payload_at(&entry.version, &subject) {
             Ok(payload) => payload,
             Err(error) => {
                 let file = self.file_of(entry);
@@ -308,10 +311,10 @@ impl<'a> Copy<'a> {
         };
         let keyspace = entry.space.keyspace(&entry.key);
         if entry.space != Space::System {
-            if !self.target.core().namespaces.is_there(keyspace) {
+            if !self.target.state().namespaces.is_there(keyspace) {
                 self.name_anew(keyspace, entry)?;
             }
-            let incarnation = self.target.core().identity.incarnation;
+            let incarnation = self.target.state().log.identity.incarnation;
             self.batch.contents.enter(StoreKeyspace { incarnation, keyspace });
         }
         match entry.space {
@@ -336,7 +339,7 @@ impl<'a> Copy<'a> {
     /// Registers a namespace whose name is lost under a new name, so that its keys are not lost too.
     fn name_anew(&mut self, keyspace: Keyspace, entry: &Entry) -> Result<()> {
         let number = keyspace.number();
-        let namespaces = &self.target.core().namespaces;
+        let namespaces = &self.target.state().namespaces;
         let mut name = format!("{RECOVERED}{number}");
         while namespaces.find(&name)?.is_some() {
             name.push('\'');
@@ -400,8 +403,8 @@ impl<'a> Copy<'a> {
 
     /// The file that contains an entry.
     fn file_of(&self, entry: &Entry) -> PathBuf {
-        let core = self.source.core();
-        core.segment_of(&entry.version).map_or_else(|| core.dir.clone(), |segment| segment.path.clone())
+        let state = self.source.state();
+        state.segment_of(&entry.version).map_or_else(|| state.dir.clone(), |segment| segment.path.clone())
     }
 
     fn leave_out(&mut self, entry: &Entry, file: PathBuf, offset: u64, error: Error) -> Result<()> {
@@ -415,7 +418,7 @@ impl<'a> Copy<'a> {
             }
             _ => None,
         };
-        let sequence = Some(self.source.core().sequence_of(&entry.version));
+        let sequence = Some(self.source.state().sequence_of(&entry.version));
         // The report has fields for file and offset, so the text need not repeat them.
         let text = error.to_string();
         let place = format!("{} is damaged at offset {offset}: ", file.display());

@@ -11,7 +11,6 @@ use crate::options::Retention;
 use crate::read::commits::{CommitRecord, Commits};
 use crate::read::snapshot::{PinnedView, Snapshot};
 use crate::read::watch::{Watch, WatchFilter};
-use crate::state::store_state::Core;
 use crate::value::Value;
 use crate::write::future::CommitFuture;
 use crate::write::job::Job;
@@ -43,22 +42,22 @@ impl Store {
     /// oldest or the newest readable sequence. [`ErrorKind::LimitExceeded`] as [`Store::snapshot`].
     /// [`ErrorKind::Closed`].
     pub fn at(&self, sequence: Sequence) -> Result<Snapshot> {
-        let core = self.core();
-        core.check_open()?;
-        core.check_snapshots()?;
-        Ok(Snapshot { pinned: PinnedView::at(core, self.keyspace(), sequence)? })
+        let state = self.state();
+        state.lifecycle.check_open()?;
+        state.check_snapshots()?;
+        Ok(Snapshot { pinned: PinnedView::at(state, self.keyspace(), sequence)? })
     }
 
     /// The first commit of the history; `None` if the history is empty. From this commit on, [`Store::at`] reads
     /// every commit at its own time, and a watch can report previous values.
     pub fn oldest_readable(&self) -> Option<Sequence> {
-        self.core().oldest_readable()
+        self.state().oldest_readable()
     }
 
     /// The oldest sequence that [`Store::at`] accepts: [`Store::oldest_readable`], or the commit that was the
     /// newest one before the history began. Sequence 0 is the empty store.
     pub fn oldest_view(&self) -> Sequence {
-        self.core().oldest_view()
+        self.state().oldest_view()
     }
 
     /// Gives up the older sequences, so that compaction can free the entries that only they see. The newest commit
@@ -75,7 +74,7 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn forget_history(&self) {
-        self.core().end_history();
+        self.state().end_history();
     }
 
     /// A stream of the changes to the keys that match `filter`, beginning with the commit `from`: first the
@@ -110,10 +109,10 @@ impl Store {
     /// [`ErrorKind::NotRetained`], with the oldest retained commit, when `from` is no longer retained.
     /// [`ErrorKind::InvalidInput`] when `from` is beyond the next commit. [`ErrorKind::Closed`].
     pub fn watch(&self, filter: WatchFilter, from: impl Into<Option<Sequence>>) -> Result<Watch> {
-        let core = self.core();
-        core.check_open()?;
-        self.serve_watches()?;
-        Watch::start(core, self.keyspace(), filter, from.into())
+        let state = self.state();
+        state.lifecycle.check_open()?;
+        self.handle.serve_watches()?;
+        Watch::start(state, self.keyspace(), filter, from.into())
     }
 
     /// The key-value pairs that the commit `sequence` put into the keyspace of this handle, in the caller's
@@ -123,7 +122,7 @@ impl Store {
     ///
     /// As [`Store::get`].
     pub fn batch(&self, sequence: Sequence) -> Result<Option<Vec<(Bytes, Value)>>> {
-        let record = self.core().commit_record(self.keyspace, sequence)?;
+        let record = self.state().commit_record(self.keyspace, sequence)?;
         Ok(record.map(|CommitRecord { changes, .. }| {
             changes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
         }))
@@ -136,15 +135,15 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn commits(&self, from: Sequence) -> Result<Commits> {
-        self.core().check_open()?;
+        self.state().lifecycle.check_open()?;
         let last = self.sequence();
-        let next = from.max(self.core().batches.oldest_or_next());
-        Ok(Commits::new(Arc::clone(self.core()), self.keyspace, next, last))
+        let next = from.max(self.state().batches.oldest_or_next());
+        Ok(Commits::new(Arc::clone(self.state()), self.keyspace, next, last))
     }
 
     /// The oldest commit in the batch log; `None` if it is empty.
     pub fn oldest_batch(&self) -> Option<Sequence> {
-        self.core().batches.oldest(self.sequence())
+        self.state().batches.oldest(self.sequence())
     }
 
     /// Drops the commits before `before` from the batch log, durably, and returns how many they were. The
@@ -159,13 +158,16 @@ impl Store {
 
     /// [`Store::prune`] without blocking. [`Outcome::deleted`] is the number of dropped commits.
     pub fn submit_prune(&self, before: Sequence) -> CommitFuture {
-        let job = self.writable().and_then(Core::check_writable).map(|()| Job::Prune(before));
-        CommitFuture::new(Arc::clone(self.core()), job)
+        let job = self
+            .writable()
+            .and_then(|committer| committer.state.lifecycle.check_writable())
+            .map(|()| Job::Prune(before));
+        CommitFuture::new(Arc::clone(self.committer()), job)
     }
 
     /// The retention of the batch log: that of [`Store::set_retention`], of the options, or of an earlier open.
     pub fn retention(&self) -> Retention {
-        *self.core().retention.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.state().retention.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes the retention of the batch log until the store is closed, and returns how many commits this
@@ -190,12 +192,12 @@ impl Store {
     /// See [`Store::commit`]. After an error the new setting still applies, but dropped commits may return at
     /// the next open.
     pub fn set_retention(&self, retention: Retention) -> Result<u64> {
-        let core = self.writable()?;
-        core.check_writable()?;
-        let before = core.batches.oldest_or_next();
-        *core.retention.lock().unwrap_or_else(PoisonError::into_inner) = retention;
-        core.retain(core.published.tail());
-        let floor = core.batches.oldest_or_next();
+        let committer = self.writable()?;
+        committer.state.lifecycle.check_writable()?;
+        let before = committer.state.batches.oldest_or_next();
+        *committer.state.retention.lock().unwrap_or_else(PoisonError::into_inner) = retention;
+        committer.state.retain(committer.state.published.tail());
+        let floor = committer.state.batches.oldest_or_next();
         self.prune(floor)?;
         Ok(floor.0.saturating_sub(before.0))
     }

@@ -26,10 +26,10 @@ impl Store {
     /// As [`Store::compact`]; [`ErrorKind::Cancelled`] when `progress` answered
     /// [`ControlFlow::Break`](std::ops::ControlFlow::Break), and then nothing has changed.
     pub fn compact_with<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<CompactReport> {
-        let core = self.core();
+        let maintenance = self.maintenance();
         let mut tell = |done| progress(done).flow();
-        let pace = Pace::told(core, &mut tell);
-        core.poison_on_panic("compacting", || core.compact(&pace))
+        let pace = Pace::told(self.state(), &mut tell);
+        maintenance.state.lifecycle.poison_on_panic("compacting", || maintenance.compact(&pace))
     }
 
     /// Writes a checkpoint of the indexes now, so that the next open reads only later frames. The store also
@@ -40,8 +40,8 @@ impl Store {
     ///
     /// When the disk is full or fails. The store and the previous checkpoint are then unchanged.
     pub fn checkpoint(&self) -> Result<()> {
-        let core = self.core();
-        core.poison_on_panic("writing a checkpoint", || core.checkpoint())
+        let maintenance = self.maintenance();
+        maintenance.state.lifecycle.poison_on_panic("writing a checkpoint", || maintenance.checkpoint())
     }
 
     /// Reads the whole store and verifies its checksums. Reads and writes continue meanwhile; compaction
@@ -52,7 +52,7 @@ impl Store {
     /// When a file cannot be read at all; damage that is found is in the report. [`ErrorKind::Cancelled`]
     /// when `progress` stopped the work.
     pub fn verify<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<VerifyReport> {
-        self.core().verify(&mut |done| progress(done).flow())
+        self.state().verify(&mut |done| progress(done).flow())
     }
 
     /// Does the work of the background threads on the calling thread, for stores that run without threads:
@@ -63,6 +63,6 @@ impl Store {
     ///
     /// See [`Store::commit`].
     pub fn maintain(&self) -> Result<()> {
-        self.core().maintain()
+        self.maintenance().maintain()
     }
 }

@@ -43,15 +43,15 @@ impl Store {
         if let Some(found) = self.find_namespace(name)? {
             return Ok(found);
         }
-        let core = self.core();
-        let _registering = core.namespaces.lock_registration();
+        let state = self.state();
+        let _registering = state.namespaces.lock_registration();
         if let Some(found) = self.find_namespace(name)? {
             return Ok(found);
         }
-        let last = core.namespaces.last();
+        let last = state.namespaces.last();
         let Some(keyspace) = last.number().checked_add(1).and_then(Keyspace::numbered) else {
             let text =
-                format!("{} has had 2^32 namespaces, as many as its format can count", core.dir.display());
+                format!("{} has had 2^32 namespaces, as many as its format can count", state.dir.display());
             return Err(Error::new(ErrorKind::LimitExceeded, text));
         };
         self.register_namespace(name, keyspace)?;
@@ -63,7 +63,7 @@ impl Store {
         let mut batch = Batch::new();
         batch.contents.put_system(&name_entry(name), (&keyspace.number().to_le_bytes()[..]).into());
         self.commit(batch)?;
-        self.core().namespaces.register(name, keyspace);
+        self.state().namespaces.register(name, keyspace);
         Ok(())
     }
 
@@ -74,20 +74,20 @@ impl Store {
     /// [`ErrorKind::Closed`]. [`ErrorKind::Damaged`] if the name is unknown and the registration of some
     /// namespace is damaged.
     pub fn find_namespace(&self, name: &str) -> Result<Option<Self>> {
-        self.core().check_open()?;
-        Ok(self.core().namespaces.find(name)?.map(|keyspace| self.in_keyspace(keyspace)))
+        self.state().lifecycle.check_open()?;
+        Ok(self.state().namespaces.find(name)?.map(|keyspace| self.in_keyspace(keyspace)))
     }
 
     /// The names of all namespaces, sorted. Names whose registration is damaged are missing;
     /// [`Stats::namespaces_fault`](crate::Stats::namespaces_fault) reports this.
     pub fn namespaces(&self) -> Vec<String> {
-        self.core().namespaces.names()
+        self.state().namespaces.names()
     }
 
     /// The name of this handle's namespace; `None` for the store's own keyspace, and after the namespace was
     /// dropped.
     pub fn namespace_name(&self) -> Option<String> {
-        self.core().namespaces.name_of(self.keyspace())
+        self.state().namespaces.name_of(self.keyspace())
     }
 
     /// A handle of the store's own keyspace.
@@ -139,7 +139,7 @@ impl Batch {
     /// to another store, and with [`ErrorKind::KeyNotFound`](crate::ErrorKind::KeyNotFound) if the namespace
     /// was dropped.
     pub fn in_namespace(&mut self, handle: &Store) -> &mut Self {
-        let incarnation = handle.core().identity.incarnation;
+        let incarnation = handle.state().log.identity.incarnation;
         self.contents.enter(StoreKeyspace { incarnation, keyspace: handle.keyspace() });
         self
     }

@@ -7,8 +7,8 @@ use super::store::Store;
 use crate::env::{MEMORY_DIRECTORY, MemoryDisk};
 use crate::error::Result;
 use crate::log::recovery::policy::Skipped;
+use crate::open::open_store::OpenStore;
 use crate::options::Options;
-use crate::state::store_state::Core;
 
 impl Options {
     /// Opens the store in the directory `path` for reading and writing. Creates the store if the directory is
@@ -27,7 +27,7 @@ impl Options {
     /// None of these changes anything on disk.
     pub fn open(&self, path: impl AsRef<Path>) -> Result<Store> {
         self.check()?;
-        self.while_locked(|| Store::new(Core::open(path.as_ref(), self, false)?))
+        self.while_locked(|| OpenStore::open(path.as_ref(), self, false).map(Store::new))
     }
 
     /// Creates a store in memory, for tests and caches. Its contents are gone when it is closed. It can do
@@ -47,7 +47,7 @@ impl Options {
         let mut options = self.clone();
         options.create = true;
         options.environment.disk = Arc::new(MemoryDisk::default());
-        Store::new(Core::open(Path::new(MEMORY_DIRECTORY), &options, false)?)
+        OpenStore::open(Path::new(MEMORY_DIRECTORY), &options, false).map(Store::new)
     }
 
     /// Opens an existing store for reading. Any number of processes can do so at the same time, but none of
@@ -58,7 +58,7 @@ impl Options {
     /// As [`Options::open`], and [`ErrorKind::StoreNotFound`].
     pub fn open_read_only(&self, path: impl AsRef<Path>) -> Result<Store> {
         self.check()?;
-        self.while_locked(|| Store::new(Core::open(path.as_ref(), self, true)?))
+        self.while_locked(|| OpenStore::open(path.as_ref(), self, true).map(Store::new))
     }
 
     /// Opens a store that may be damaged, for reading, under the same lock as [`Options::open_read_only`].
@@ -77,7 +77,7 @@ impl Options {
     /// cannot be distinguished from foreign ones.
     pub fn open_damaged(&self, path: impl AsRef<Path>) -> Result<Store> {
         self.check()?;
-        self.while_locked(|| Store::new(Core::open_damaged(path.as_ref(), self)?))
+        self.while_locked(|| OpenStore::open_damaged(path.as_ref(), self).map(Store::new))
     }
 }
 
@@ -141,6 +141,6 @@ impl Store {
 
     /// The parts that [`Options::open_damaged`] has skipped. Empty after any other open.
     pub fn skipped(&self) -> &[Skipped] {
-        &self.core().skipped
+        &self.state().log.skipped
     }
 }

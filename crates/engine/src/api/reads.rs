@@ -24,7 +24,7 @@ impl Store {
     /// is never returned.
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        self.core().get(self.keyspace, key.as_ref())
+        self.state().get(self.keyspace, key.as_ref())
     }
 
     /// Calls `read` with the value of `key`, in place, and returns its result; `None` if the key is absent or
@@ -46,7 +46,7 @@ impl Store {
     /// As [`Store::get`].
     #[inline]
     pub fn with_value<R>(&self, key: impl AsRef<[u8]>, read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
-        self.core().with_value(self.keyspace, key.as_ref(), read)
+        self.state().with_value(self.keyspace, key.as_ref(), read)
     }
 
     /// The values of `keys`, in their order, all from one consistent view.
@@ -55,7 +55,7 @@ impl Store {
     ///
     /// As [`Store::get`], for the first value that fails.
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Value>>> {
-        self.core().get_many(keys, &self.pinned())
+        self.state().get_many(keys, &self.pinned())
     }
 
     /// Calls `read` with the value of each key, in place and in their order, all from one consistent view;
@@ -67,7 +67,7 @@ impl Store {
     /// As [`Store::get`], for the first value that fails. `read` has then been called for the values before
     /// it.
     pub fn with_values<K: AsRef<[u8]>>(&self, keys: &[K], read: impl FnMut(Option<&[u8]>)) -> Result<()> {
-        self.core().with_values(keys, &self.pinned(), read)
+        self.state().with_values(keys, &self.pinned(), read)
     }
 
     /// Whether `key` exists.
@@ -76,7 +76,7 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        self.core().contains(self.keyspace, key.as_ref())
+        self.state().contains(self.keyspace, key.as_ref())
     }
 
     /// A reader of the value of `key` that verifies piece by piece, for values of any length.
@@ -86,8 +86,8 @@ impl Store {
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when the entry cannot be read. Damage in the value
     /// is reported when the reader comes to it.
     pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
-        self.core().read_now(self.keyspace, Target::Key(key.as_ref()), |hit| {
-            Ok(ValueReader::new(self.core().payload_of(hit)?))
+        self.state().read_now(self.keyspace, Target::Key(key.as_ref()), |hit| {
+            Ok(ValueReader::new(self.state().payload_of(hit)?))
         })
     }
 
@@ -97,7 +97,7 @@ impl Store {
     ///
     /// As [`Store::reader`].
     pub fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
-        self.core().read_now(self.keyspace, Target::Key(key.as_ref()), |hit| self.core().info_of(hit))
+        self.state().read_now(self.keyspace, Target::Key(key.as_ref()), |hit| self.state().info_of(hit))
     }
 
     /// The value of the newest entry with this XXH3-64 key hash, whether it was stored with its key or under
@@ -107,7 +107,7 @@ impl Store {
     ///
     /// As [`Store::get`].
     pub fn get_hashed(&self, hash: u64) -> Result<Option<Value>> {
-        self.core().read_now(self.keyspace, Target::Hash(hash), |hit| self.core().value_of(hit))
+        self.state().read_now(self.keyspace, Target::Hash(hash), |hit| self.state().value_of(hit))
     }
 
     /// Whether there is an entry whose key has this hash.
@@ -116,7 +116,7 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn contains_hash(&self, hash: u64) -> Result<bool> {
-        Ok(self.core().read_now(self.keyspace, Target::Hash(hash), |_| Ok(()))?.is_some())
+        Ok(self.state().read_now(self.keyspace, Target::Hash(hash), |_| Ok(()))?.is_some())
     }
 
     /// The value of `key`; if the key has no entry, the value stored under its hash alone.
@@ -131,7 +131,7 @@ impl Store {
         match self.get(key)? {
             Some(value) => Ok(Some(value)),
             None => {
-                self.core().read_now(self.keyspace, Target::KeyOrHash(key), |hit| self.core().value_of(hit))
+                self.state().read_now(self.keyspace, Target::KeyOrHash(key), |hit| self.state().value_of(hit))
             }
         }
     }
@@ -142,7 +142,7 @@ impl Store {
     ///
     /// As [`Store::reader`].
     pub fn entry_info_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
-        self.core().read_now(self.keyspace, Target::KeyOrHash(key.as_ref()), |hit| self.core().info_of(hit))
+        self.state().read_now(self.keyspace, Target::KeyOrHash(key.as_ref()), |hit| self.state().info_of(hit))
     }
 
     /// The value of the live entry with the highest sequence. If its commit wrote several, the last of them.
@@ -151,19 +151,19 @@ impl Store {
     ///
     /// As [`Store::get`].
     pub fn last_entry(&self) -> Result<Option<Value>> {
-        let core = self.core();
-        core.check_open()?;
+        let state = self.state();
+        state.lifecycle.check_open()?;
         let pinned = self.pinned();
-        core.read_again(|| core.newest_hit(pinned.keyspace, pinned.view), |hit| core.value_of(hit))
+        state.read_again(|| state.newest_hit(pinned.keyspace, pinned.view), |hit| state.value_of(hit))
     }
 
     /// The exact number of live entries, hash-only ones included. Expired entries do not count.
     pub fn len(&self) -> u64 {
         if self.keyspace.is_own() {
-            return self.core().len_at(self.now());
+            return self.state().len_at(self.now());
         }
         let pinned = self.pinned();
-        self.core().count_live(pinned.keyspace, pinned.view)
+        self.state().count_live(pinned.keyspace, pinned.view)
     }
 
     /// Whether there is no live entry.
@@ -239,7 +239,7 @@ impl Store {
         limit: usize,
         token: Option<&PageToken>,
     ) -> Result<Page> {
-        Page::read(self.core(), self.keyspace(), &bounds_of(&bounds), order, limit, token)
+        Page::read(self.state(), self.keyspace(), &bounds_of(&bounds), order, limit, token)
     }
 
     /// A consistent view of the current state. Taking it costs the same for a store of any size. It keeps the
@@ -252,6 +252,6 @@ impl Store {
     /// [`Options::snapshots_max`](crate::Options::snapshots_max) snapshots are open, and
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn snapshot(&self) -> Result<Snapshot> {
-        Snapshot::now(self.core(), self.keyspace)
+        Snapshot::now(self.state(), self.keyspace)
     }
 }

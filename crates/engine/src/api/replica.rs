@@ -43,7 +43,7 @@ impl Store {
     ///
     /// As [`Store::get`].
     pub fn get_system(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        self.core().system_value(key.as_ref())
+        self.state().system_value(key.as_ref())
     }
 
     /// The system entries whose keys start with `prefix`, sorted by key; all of them for an empty prefix.
@@ -54,17 +54,17 @@ impl Store {
     /// As [`Store::get`], and [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when a damaged entry could be
     /// one of them.
     pub fn system_entries(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<(Bytes, Bytes)>> {
-        self.core().system_pairs(prefix.as_ref())
+        self.state().system_pairs(prefix.as_ref())
     }
 
     /// Sixteen random bytes that distinguish this store from every other one, including a restored copy of
     /// it.
     pub fn incarnation(&self) -> [u8; 16] {
-        self.core().identity.incarnation
+        self.state().log.identity.incarnation
     }
 
     /// The end of the log as of the last visible commit.
     pub fn tail(&self) -> LogOffset {
-        self.core().published.tail()
+        self.state().published.tail()
     }
 }

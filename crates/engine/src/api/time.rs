@@ -8,7 +8,7 @@ use crate::numbers::Timestamp;
 impl Store {
     /// The current store time: the wall clock plus [`Store::clock_offset`]. It never runs backwards.
     pub fn now(&self) -> Timestamp {
-        self.core().time.now()
+        self.state().time.now()
     }
 
     /// The next store time at which an entry of any keyspace expires; `None` if no entry has a deadline. It
@@ -16,22 +16,22 @@ impl Store {
     /// once, and forgotten when it has passed. The call takes time in proportion to the deadlines that have
     /// passed since the last call.
     pub fn next_deadline(&self) -> Option<Timestamp> {
-        self.core().index.next_deadline(self.now())
+        self.state().index.next_deadline(self.now())
     }
 
     /// How far [store time](Store::now) is ahead of the wall clock. It is zero unless the wall clock is at
     /// least ten seconds behind a time that the store has seen. Times to live still end on time then.
     pub fn clock_offset(&self) -> Duration {
-        Duration::from_nanos(self.core().follow_wall_clock().ns)
+        Duration::from_nanos(self.state().follow_wall_clock().ns)
     }
 
     /// Converts a deadline of this store to nanoseconds since 1970 on the wall clock.
     pub fn to_wall_time(&self, deadline: Timestamp) -> Timestamp {
-        self.core().to_wall_time(deadline)
+        self.state().to_wall_time(deadline)
     }
 
     /// Converts nanoseconds since 1970 on the wall clock to a deadline for [`Expiry::At`](crate::Expiry::At).
     pub fn to_store_time(&self, wall: Timestamp) -> Timestamp {
-        Timestamp(wall.0.saturating_add(self.core().follow_wall_clock().ns))
+        Timestamp(wall.0.saturating_add(self.state().follow_wall_clock().ns))
     }
 }

@@ -9,7 +9,6 @@ use bytes::Bytes;
 
 use super::store::Store;
 use crate::error::{Error, Result};
-use crate::state::store_state::Core;
 use crate::write::batch::{Batch, Expiry, Outcome, Payload};
 use crate::write::future::CommitFuture;
 use crate::write::job::{Job, check_limits};
@@ -52,10 +51,10 @@ impl Store {
     /// [`ErrorKind::ConditionFailed`](crate::ErrorKind::ConditionFailed) is the kind for a condition of
     /// [`Batch::ensure`].
     pub fn commit(&self, mut batch: Batch) -> Result<Outcome> {
-        let core = self.writable()?;
+        let committer = self.writable()?;
         batch.keyspace = self.keyspace;
-        check_limits(&batch, &core.options)?;
-        core.run(Job::Commit(Box::new(batch)))
+        check_limits(&batch, &committer.state.options)?;
+        committer.run(Job::Commit(Box::new(batch)))
     }
 
     /// Commits batches in order, as one call of [`Store::commit`] for each would, but with one write and one
@@ -66,20 +65,20 @@ impl Store {
     ///
     /// As [`Store::commit`], for all batches together, when the store accepts no writes.
     pub fn commit_all(&self, batches: Vec<Batch>) -> Result<Vec<Result<Outcome>>> {
-        let core = self.writable()?;
+        let committer = self.writable()?;
         let (mut refused, mut jobs) = (Vec::with_capacity(batches.len()), Vec::with_capacity(batches.len()));
         for mut batch in batches {
             batch.keyspace = self.keyspace;
-            let checked = check_limits(&batch, &core.options);
+            let checked = check_limits(&batch, &committer.state.options);
             if checked.is_ok() {
                 jobs.push(Job::Commit(Box::new(batch)));
             }
             refused.push(checked.err());
         }
-        let mut done = core.run_all(jobs)?.into_iter();
+        let mut done = committer.run_all(jobs)?.into_iter();
         let result = |refused: Option<Error>| match refused {
             Some(error) => Err(error),
-            None => done.next().unwrap_or_else(|| Err(core.closed_error())),
+            None => done.next().unwrap_or_else(|| Err(committer.state.lifecycle.closed_error())),
         };
         Ok(refused.into_iter().map(result).collect())
     }
@@ -90,19 +89,19 @@ impl Store {
     ///
     /// [`ErrorKind::Poisoned`](crate::ErrorKind::Poisoned) when the sync fails.
     pub fn sync(&self) -> Result<()> {
-        self.core().run(Job::Sync).map(drop)
+        self.committer().run(Job::Sync).map(drop)
     }
 
     /// Commits a batch without blocking. The work begins at the first poll, on the store's commit thread.
     pub fn submit(&self, mut batch: Batch) -> CommitFuture {
         batch.keyspace = self.keyspace;
-        let core = self.core();
+        let state = self.state();
         let job = self
             .writable()
-            .and_then(Core::check_writable)
-            .and_then(|()| check_limits(&batch, &core.options))
+            .and_then(|committer| committer.state.lifecycle.check_writable())
+            .and_then(|()| check_limits(&batch, &state.options))
             .map(|()| Job::Commit(Box::new(batch)));
-        CommitFuture::new(Arc::clone(core), job)
+        CommitFuture::new(Arc::clone(self.committer()), job)
     }
 
     /// A writer for a value of any length. A batch of this store then puts the finished value.
@@ -111,8 +110,8 @@ impl Store {
     ///
     /// When the file cannot be created.
     pub fn stream(&self) -> Result<StreamWriter> {
-        self.writable()?.check_writable()?;
-        let shared = self.core().shared.as_ref().ok_or_else(|| self.core().closed_error())?;
+        self.writable()?.state.lifecycle.check_writable()?;
+        let shared = self.committer().shared.as_ref().ok_or_else(|| self.state().lifecycle.closed_error())?;
         StreamWriter::create(shared)
     }
 

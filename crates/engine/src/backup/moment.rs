@@ -5,11 +5,12 @@
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::{Catalog, Sealed};
-use crate::format::segment_header::{self, SegmentKind};
+use crate::format::segment_header;
+use crate::format::segment_header::SegmentKind;
 use crate::log::scan::Frames;
 use crate::log::segment::Segment;
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
-use crate::state::store_state::Core;
+use crate::write::committer::Committer;
 
 /// The state of a store at one moment.
 #[derive(Debug)]
@@ -20,11 +21,11 @@ pub(super) struct Moment {
     pub(super) active: Option<SegmentId>,
 }
 
-impl Core {
+impl Committer {
     /// The current moment, in which `note` is called. The caller holds `compacting`, so that no file is
     /// removed.
     pub(super) fn moment(&self, note: impl FnOnce()) -> Result<Moment> {
-        let mut moment = if self.read_only {
+        let mut moment = if self.state.lifecycle.read_only {
             // Nothing is written to a store that is open for reading only.
             let moment = self.moment_of_reader()?;
             note();
@@ -42,10 +43,10 @@ impl Core {
         self.at_log_end(|writer| {
             writer.sync()?;
             note();
-            let mut catalog = self.catalog.current().clone();
+            let mut catalog = self.state.log.catalog.current().clone();
             writer.stamp(&mut catalog);
             // Read the floor now, before later commits can move it beyond the end of this moment.
-            catalog.floor = catalog.floor.max(self.batches.oldest_or_next());
+            catalog.floor = catalog.floor.max(self.state.batches.oldest_or_next());
             let active = &writer.active;
             let sealed = Sealed {
                 length: active.tail,
@@ -61,29 +62,30 @@ impl Core {
     }
 
     fn moment_of_reader(&self) -> Result<Moment> {
-        self.check_open()?;
-        if !self.skipped.is_empty() {
+        self.state.lifecycle.check_open()?;
+        if !self.state.log.skipped.is_empty() {
             let text = format!(
                 "{} is damaged and was opened as far as it can be read; a backup would hide that. Repair it into a new \
                  store first",
-                self.dir.display()
+                self.state.dir.display()
             );
             return Err(Error::new(ErrorKind::Damaged, text));
         }
-        let mut catalog = self.catalog.current().clone();
+        let mut catalog = self.state.log.catalog.current().clone();
         let record = catalog.segments.iter_mut().find(|record| record.sealed.is_none());
         let active = record.as_ref().map(|record| record.id);
         if let Some(record) = record {
-            let segment = self.segments.get(record.id).ok_or_else(|| self.closed_error())?;
+            let segment =
+                self.state.log.segments.get(record.id).ok_or_else(|| self.state.lifecycle.closed_error())?;
             let last = self.last_frame_of(&segment, FrameNumber(record.first_frame.0 - 1))?;
             let last_sequence = Sequence(segment.last_sequence());
             record.sealed = Some(Sealed { length: segment.end(), last_frame: last, last_sequence });
             catalog.last_frame = last;
             catalog.mark = last;
         }
-        catalog.floor = catalog.floor.max(self.batches.oldest_or_next());
-        catalog.last_sequence = self.published.sequence();
-        catalog.time = catalog.time.max(self.time.now());
+        catalog.floor = catalog.floor.max(self.state.batches.oldest_or_next());
+        catalog.last_sequence = self.state.published.sequence();
+        catalog.time = catalog.time.max(self.state.time.now());
         self.measure_linked(&mut catalog);
         Ok(Moment { catalog, active })
     }
@@ -91,7 +93,7 @@ impl Core {
     /// Ends each linked segment after its last value. The record log has synced these bytes, and never changes
     /// them.
     fn measure_linked(&self, catalog: &mut Catalog) {
-        let table = self.segments.held();
+        let table = self.state.log.segments.held();
         for log in table.logs().iter().filter(|log| log.linked_end() > 0) {
             let record = table.linked_by(log).and_then(|linked| catalog.record_mut(linked.id));
             if let Some(sealed) = record.and_then(|record| record.sealed.as_mut()) {
@@ -104,7 +106,7 @@ impl Core {
     fn last_frame_of(&self, segment: &Segment, before: FrameNumber) -> Result<FrameNumber> {
         debug_assert_eq!(segment.kind, SegmentKind::Log, "the active segment is one of the log");
         let map = segment.map()?;
-        let (end, alignment) = (segment.end(), self.identity.alignment.bytes());
+        let (end, alignment) = (segment.end(), self.state.log.identity.alignment.bytes());
         let mut frames = Frames::up_to(segment, &map, alignment, end);
         let (mut last, mut offset) = (before, segment_header::LENGTH);
         while offset < end {

@@ -4,7 +4,6 @@
 //! Commits continue meanwhile. Compaction waits, because it removes files.
 
 use std::path::Path;
-use std::sync::PoisonError;
 
 use super::moment::Moment;
 use super::report::BackupReport;
@@ -21,7 +20,8 @@ use crate::log::catalog_file::write_file;
 use crate::log::writer::Purpose;
 use crate::planted::{Bug, planted};
 use crate::progress::{Answer, Progress};
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
+use crate::write::committer::Committer;
 
 /// [`Store::seal_segment`] ends only a longer segment.
 const SEALED_ABOVE_BYTES: u64 = 64 << 10;
@@ -80,24 +80,24 @@ impl Store {
         note: impl FnOnce(),
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<BackupReport> {
-        let core = self.core();
-        core.check_open()?;
+        let state = self.state();
+        state.lifecycle.check_open()?;
         // Not the store's own disk, because a failed sync of a directory elsewhere must not poison the store.
-        let backups = open_outside(core, to.as_ref())?;
+        let backups = open_outside(state, to.as_ref())?;
         let _lock = backups.lock(LockMode::Exclusive)?;
         let mut flow = |done| progress(done).flow();
-        take(core, &backups, note, &mut flow)
+        take(self.committer(), &backups, note, &mut flow)
     }
 }
 
 /// The repository at `to`, which must be outside the store.
-fn open_outside(core: &Core, to: &Path) -> Result<Backups> {
-    let disk = &core.options.environment.disk;
+fn open_outside(state: &StoreState, to: &Path) -> Result<Backups> {
+    let disk = &state.options.environment.disk;
     let mut around = Some(to);
     while let Some(path) = around {
         let here = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         if disk.kind(here).map_err(|e| Error::io("look at", here, &e))?.is_some() {
-            if disk.canonicalize(here).map_err(|e| Error::io("resolve", here, &e))?.starts_with(&core.dir) {
+            if disk.canonicalize(here).map_err(|e| Error::io("resolve", here, &e))?.starts_with(&state.dir) {
                 let text = format!("{} is inside the store; backups go elsewhere", to.display());
                 return Err(Error::new(ErrorKind::InvalidInput, text));
             }
@@ -105,19 +105,19 @@ fn open_outside(core: &Core, to: &Path) -> Result<Backups> {
         }
         around = path.parent();
     }
-    Backups::open_or_create(to, Owner::Store(core.identity.store_id), &core.options)
+    Backups::open_or_create(to, Owner::Store(state.log.identity.store_id), &state.options)
 }
 
 fn take(
-    core: &Core,
+    committer: &Committer,
     backups: &Backups,
     note: impl FnOnce(),
     progress: &mut dyn FnMut(Progress) -> std::ops::ControlFlow<()>,
 ) -> Result<BackupReport> {
-    let _compacting = core.compacting.lock().unwrap_or_else(PoisonError::into_inner);
+    let _compacting = committer.state.exclude_compaction();
     let number = backups.next_number()?;
-    let Moment { catalog, active } = core.moment(note)?;
-    let taken_ns = core.environment.clock.wall_ns();
+    let Moment { catalog, active } = committer.moment(note)?;
+    let taken_ns = committer.state.environment.clock.wall_ns();
     let record = BackupRecord { number, taken_ns, catalog };
     let disk = backups.disk();
     let mut transfer = Transfer {
@@ -125,11 +125,11 @@ fn take(
         progress,
         done_bytes: 0,
         total_bytes: record.bytes(),
-        doing: format!("the backup of {}", core.dir.display()),
+        doing: format!("the backup of {}", committer.state.dir.display()),
     };
     let mut report = BackupReport { backup: info(&record), copied: 0, copied_bytes: 0, linked: 0, reused: 0 };
     for segment in &record.catalog.segments {
-        let from = core.dir.join(names::segment(segment.id, segment.kind));
+        let from = committer.state.dir.join(names::segment(segment.id, segment.kind));
         let linkable = match segment.kind {
             // The active segment is still written to, so the backup must not share its blocks.
             _ if Some(segment.id) == active => Linkable::Never,

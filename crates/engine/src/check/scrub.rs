@@ -22,7 +22,7 @@ use crate::log::scan::Gate;
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Timestamp};
 use crate::progress::Wait;
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 
 /// The most findings that are kept with file, offset and key. Further ones are only counted.
 const FINDINGS_MAX: usize = 100;
@@ -52,16 +52,17 @@ pub struct ScrubStats {
 }
 
 /// The state of the scrub.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Scrub {
-    state: Mutex<State>,
+    state: Arc<StoreState>,
+    passes: Mutex<Passes>,
     done_bytes: AtomicU64,
     /// The monotonic time at which the next read is due.
     due_ns: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct Passes {
     /// The running pass.
     pass: Option<Pass>,
     /// The monotonic time at which the next pass is due.
@@ -88,12 +89,16 @@ struct PlaceDamage {
 }
 
 impl Scrub {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn new(state: Arc<StoreState>) -> Self {
+        Self { state, passes: Mutex::default(), done_bytes: AtomicU64::new(0), due_ns: AtomicU64::new(0) }
+    }
+
+    fn passes(&self) -> MutexGuard<'_, Passes> {
+        self.passes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl Passes {
     /// Replaces the findings of one place.
     fn replace(&mut self, place: Option<SegmentId>, mut damage: Vec<Damage>) {
         self.found.remove(&place);
@@ -109,7 +114,7 @@ impl State {
 
 /// Delays reads to the configured speed.
 struct Pace<'a> {
-    core: &'a Core,
+    scrub: &'a Scrub,
     wait: Option<&'a Wait<'a>>,
 }
 
@@ -122,8 +127,8 @@ impl std::fmt::Debug for Pace<'_> {
 impl Pace<'_> {
     /// The time until the next read is due.
     fn left(&self) -> Duration {
-        let due = self.core.scrub.due_ns.load(Ordering::Relaxed);
-        Duration::from_nanos(due.saturating_sub(self.core.environment.clock.monotonic_ns()))
+        let due = self.scrub.due_ns.load(Ordering::Relaxed);
+        Duration::from_nanos(due.saturating_sub(self.scrub.state.environment.clock.monotonic_ns()))
     }
 }
 
@@ -131,13 +136,14 @@ impl Gate for Pace<'_> {
     fn admit(&self, bytes: u64) -> io::Result<()> {
         let left = self.left();
         let goes_on = left.is_zero() || self.wait.is_none_or(|wait| wait(left));
-        if !goes_on || self.core.closing.load(Ordering::Acquire) {
+        if !goes_on || self.scrub.state.lifecycle.closing.load(Ordering::Acquire) {
             return Err(io::Error::other("the store is being closed"));
         }
-        let scrub = &self.core.scrub;
-        let rate = self.core.options.scrub_bytes_per_second.max(1);
+        let scrub = self.scrub;
+        let rate = self.scrub.state.options.scrub_bytes_per_second.max(1);
         let taken = u128::from(bytes) * 1_000_000_000 / u128::from(rate);
-        let from = scrub.due_ns.load(Ordering::Relaxed).max(self.core.environment.clock.monotonic_ns());
+        let from =
+            scrub.due_ns.load(Ordering::Relaxed).max(self.scrub.state.environment.clock.monotonic_ns());
         let due = from.saturating_add(u64::try_from(taken).unwrap_or(u64::MAX));
         scrub.due_ns.store(due, Ordering::Relaxed);
         scrub.done_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -146,23 +152,23 @@ impl Gate for Pace<'_> {
 
     fn piece_bytes(&self) -> u64 {
         // Small pieces at a low speed, so that the reads are spread evenly over time.
-        PIECE_BYTES.min(self.core.options.scrub_bytes_per_second / 4).max(4096)
+        PIECE_BYTES.min(self.scrub.state.options.scrub_bytes_per_second / 4).max(4096)
     }
 }
 
-impl Core {
+impl Scrub {
     /// Continues the scrub, if the option is set. With `wait`, it runs until the pass has finished or the
     /// store is closed; without, it reads one segment if a read is due.
     pub(crate) fn scrub(&self, wait: Option<&Wait<'_>>) {
-        if self.options.scrub_bytes_per_second == 0 {
+        if self.state.options.scrub_bytes_per_second == 0 {
             return;
         }
-        let pace = Pace { core: self, wait };
-        while !self.closing.load(Ordering::Acquire) {
+        let pace = Pace { scrub: self, wait };
+        while !self.state.lifecycle.closing.load(Ordering::Acquire) {
             if !pace.left().is_zero() && wait.is_none() {
                 return;
             }
-            let pass = self.scrub.state().pass;
+            let pass = self.passes().pass;
             let Some(pass) = pass else {
                 if !self.begin_pass() {
                     return;
@@ -172,19 +178,19 @@ impl Core {
             match self.next_segment(pass) {
                 Some(segment) => {
                     let damage = self.read_segment(&segment, &pace);
-                    let mut state = self.scrub.state();
+                    let mut state = self.passes();
                     // An interrupted read proves nothing, and neither does one of a removed file.
-                    if self.closing.load(Ordering::Acquire) {
+                    if self.state.lifecycle.closing.load(Ordering::Acquire) {
                         return;
                     }
                     state.replace(Some(segment.id), damage.unwrap_or_default());
                     state.pass = Some(Pass { next: segment.id.next(), ..pass });
                 }
                 None => {
-                    let mut state = self.scrub.state();
+                    let mut state = self.passes();
                     state.pass = None;
                     state.passes += 1;
-                    state.last_pass = Some(self.time.now());
+                    state.last_pass = Some(self.state.time.now());
                 }
             }
         }
@@ -192,15 +198,16 @@ impl Core {
 
     /// Begins a pass with the small files, if one is due.
     fn begin_pass(&self) -> bool {
-        let now = self.environment.clock.monotonic_ns();
-        if now < self.scrub.state().next_pass_ns {
+        let now = self.state.environment.clock.monotonic_ns();
+        if now < self.passes().next_pass_ns {
             return false;
         }
-        let segments = self.segments.all();
-        let damage = self.metadata_damage().unwrap_or_else(|error| vec![unreadable(&self.dir, &error)]);
+        let segments = self.state.log.segments.all();
+        let damage =
+            self.state.metadata_damage().unwrap_or_else(|error| vec![unreadable(&self.state.dir, &error)]);
         let end = segments.last().map_or(SegmentId(0), |last| last.id.next());
-        self.scrub.done_bytes.store(0, Ordering::Relaxed);
-        let mut state = self.scrub.state();
+        self.done_bytes.store(0, Ordering::Relaxed);
+        let mut state = self.passes();
         state.replace(None, damage);
         state.pass = Some(Pass { next: SegmentId(0), end });
         state.total_bytes = segments.iter().map(|segment| segment.end()).sum();
@@ -210,7 +217,7 @@ impl Core {
     }
 
     fn next_segment(&self, pass: Pass) -> Option<Arc<Segment>> {
-        let mut segments = self.segments.all().into_iter();
+        let mut segments = self.state.log.segments.all().into_iter();
         segments.find(|segment| (pass.next..pass.end).contains(&segment.id))
     }
 
@@ -219,34 +226,34 @@ impl Core {
         let published = HashMap::from([(segment.id, segment.end())]);
         // Read after the end of the segment, so that it lists every stream to which an entry before that end
         // refers.
-        let catalog = self.catalog.current().clone();
+        let catalog = self.state.log.catalog.current().clone();
         let record: SegmentRecord = catalog.segments.iter().find(|record| record.id == segment.id)?.clone();
         let subject = Subject {
-            disk: &*self.environment.disk,
-            dir: &self.dir,
-            store_id: self.identity.store_id,
-            alignment: self.identity.alignment.bytes(),
+            disk: &*self.state.environment.disk,
+            dir: &self.state.dir,
+            store_id: self.state.log.identity.store_id,
+            alignment: self.state.log.identity.alignment.bytes(),
             catalog,
             published: Some(published),
             gate: Some(pace),
         };
         let read = Verification::new(subject, &mut |_| ControlFlow::Continue(())).one(&record);
-        self.segments.get(segment.id)?;
+        self.state.log.segments.get(segment.id)?;
         Some(read.map_or_else(|error| vec![unreadable(&segment.path, &error)], |report| report.damage))
     }
 
     /// Progress and findings; `None` if the store is not scrubbed.
     pub(crate) fn scrub_stats(&self) -> Option<ScrubStats> {
-        let bytes_per_second = self.options.scrub_bytes_per_second;
-        if bytes_per_second == 0 || self.read_only {
+        let bytes_per_second = self.state.options.scrub_bytes_per_second;
+        if bytes_per_second == 0 || self.state.lifecycle.read_only {
             return None;
         }
-        let mut state = self.scrub.state();
+        let mut state = self.passes();
         // Damage in removed files no longer matters.
-        state.found.retain(|place, _| place.is_none_or(|id| self.segments.get(id).is_some()));
+        state.found.retain(|place, _| place.is_none_or(|id| self.state.log.segments.get(id).is_some()));
         Some(ScrubStats {
             bytes_per_second,
-            done_bytes: self.scrub.done_bytes.load(Ordering::Relaxed).min(state.total_bytes),
+            done_bytes: self.done_bytes.load(Ordering::Relaxed).min(state.total_bytes),
             total_bytes: state.total_bytes,
             passes: state.passes,
             last_pass: state.last_pass,
@@ -266,7 +273,7 @@ fn unreadable(file: &std::path::Path, error: &crate::error::Error) -> Damage {
 mod tests {
     use std::path::PathBuf;
 
-    use super::{FINDINGS_MAX, State};
+    use super::{FINDINGS_MAX, Passes};
     use crate::check::report::Damage;
     use crate::numbers::SegmentId;
 
@@ -283,9 +290,9 @@ mod tests {
 
     #[test]
     fn findings_are_counted_beyond_those_that_are_kept() {
-        let mut state = State::default();
-        let kept = |state: &State| state.found.values().map(|found| found.kept.len()).sum::<usize>();
-        let counted = |state: &State| state.found.values().map(|found| found.count).sum::<u64>();
+        let mut state = Passes::default();
+        let kept = |state: &Passes| state.found.values().map(|found| found.kept.len()).sum::<usize>();
+        let counted = |state: &Passes| state.found.values().map(|found| found.count).sum::<u64>();
         state.replace(Some(SegmentId(1)), damage(70));
         state.replace(Some(SegmentId(2)), damage(1000));
         assert_eq!((kept(&state), counted(&state)), (FINDINGS_MAX, 1070));

@@ -23,7 +23,7 @@ use crate::log::scan::{Depth, Frames, Verdict, chunk_holds};
 use crate::log::scan::{FileSource, Gate, Source};
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
 use crate::progress::Progress;
-use crate::write::settings::is_setting;
+use crate::read::system_entries::is_setting;
 
 mod linked;
 

@@ -3,7 +3,6 @@
 //! Changes nothing, and also works on a store that refuses to open.
 
 use std::path::Path;
-use std::sync::PoisonError;
 
 use super::inspect::Inspected;
 use super::report::{Damage, VerifyReport};
@@ -15,23 +14,23 @@ use crate::log::catalog_file::read_file;
 use crate::log::{catalog_file, checkpoint};
 use crate::options::Options;
 use crate::progress::{Answer, Progress};
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 
-impl Core {
+impl StoreState {
     /// Verifies an open store up to its published end.
     pub(crate) fn verify(&self, progress: &mut OnProgress<'_>) -> Result<VerifyReport> {
-        self.check_open()?;
-        let _compacting = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
-        let ends = self.segments.all();
+        self.lifecycle.check_open()?;
+        let _compacting = self.exclude_compaction();
+        let ends = self.log.segments.all();
         let ends = ends.iter().map(|segment| (segment.id, segment.end())).collect();
         let subject = Subject {
             disk: &*self.environment.disk,
             dir: &self.dir,
-            store_id: self.identity.store_id,
-            alignment: self.identity.alignment.bytes(),
+            store_id: self.log.identity.store_id,
+            alignment: self.log.identity.alignment.bytes(),
             // Read after the ends of the segments, so that it lists every stream to which an entry before
             // these ends refers.
-            catalog: self.catalog.current().clone(),
+            catalog: self.log.catalog.current().clone(),
             published: Some(ends),
             gate: None,
         };
@@ -56,10 +55,10 @@ impl Core {
                 // The version and the features can have been raised since.
                 Ok(identity)
                     if Identity {
-                        version: self.identity.version,
-                        features: self.identity.features,
+                        version: self.log.identity.version,
+                        features: self.log.identity.features,
                         ..identity
-                    } == self.identity => {}
+                    } == self.log.identity => {}
                 Ok(_) => found(path, "the identity is another store's"),
                 Err(_) => found(path, "the identity cannot be read; the copy in the catalog says the same"),
             },
@@ -68,11 +67,11 @@ impl Core {
         if !loaded.is_whole() {
             // They may have been replaced between two reads. Holding the catalog prevents this for the second
             // attempt.
-            let _still = self.catalog.current();
+            let _still = self.log.catalog.current();
             loaded = catalog_file::load(disk, &self.dir)?;
         }
         loaded.faults().for_each(|(path, what)| found(path, what));
-        for (file, offset, what) in checkpoint::reader::faults(disk, &self.dir, self.identity.store_id)? {
+        for (file, offset, what) in checkpoint::reader::faults(disk, &self.dir, self.log.identity.store_id)? {
             damage.push(Damage { file, offset, sequence: None, key: None, what: what.to_owned() });
         }
         Ok(damage)

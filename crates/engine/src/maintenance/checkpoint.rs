@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use super::compaction::Limit;
+use super::tasks::Maintenance;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::checkpoint::{CoveredSegment, Head, SectionKind};
@@ -24,7 +25,6 @@ use crate::log::segment_table::SegmentTable;
 use crate::log::writer::LogWriter;
 use crate::numbers::LogOffset;
 use crate::planted::{Bug, planted};
-use crate::state::store_state::Core;
 use crate::write::job::Job;
 
 /// At close, after a compaction and in an idle store, a checkpoint is written if an open would have to read
@@ -117,14 +117,16 @@ impl Checkpoints {
     }
 }
 
-impl Core {
+impl Maintenance {
     /// How many bytes of the log an open would have to read.
     pub(crate) fn uncovered_bytes(&self, tail: LogOffset) -> u64 {
         match self.checkpoints.current() {
             Some((_, covered)) => tail.0.saturating_sub(covered.0),
             None => {
                 let framed = |segment: &Arc<Segment>| segment.kind.has_frames();
-                self.segments
+                self.state
+                    .log
+                    .segments
                     .all()
                     .iter()
                     .filter(|segment| framed(segment))
@@ -138,9 +140,9 @@ impl Core {
     /// length of that checkpoint, so that checkpoints cost no more than the log itself. In an idle store, a
     /// checkpoint is also due when there is none, or when it would be much shorter than the last one.
     pub(crate) fn checkpoint_is_due(&self, limit: Limit) -> bool {
-        let tail = self.published.tail();
+        let tail = self.state.published.tail();
         let last = self.checkpoints.last_written();
-        let wanted = self.options.checkpoint_bytes;
+        let wanted = self.state.options.checkpoint_bytes;
         let has_grown = tail.0.saturating_sub(last.tail.0) >= wanted.max(last.bytes).max(1);
         let is_void = self.checkpoints.current().is_none();
         let is_worth_it = (has_grown || (limit == Limit::Idle && is_void)) && self.checkpoint_is_wanted(tail);
@@ -150,29 +152,29 @@ impl Core {
     /// Whether the next open would read an index that is much larger than necessary.
     fn index_has_shrunk(&self) -> bool {
         let last = self.checkpoints.last_written().records;
-        last >= SHRUNK_MIN && self.index.present_records() < last / 2
+        last >= SHRUNK_MIN && self.state.index.present_records() < last / 2
     }
 
     /// Whether a checkpoint pays at an opportune moment.
     fn checkpoint_is_wanted(&self, tail: LogOffset) -> bool {
-        let wanted = self.options.checkpoint_bytes;
+        let wanted = self.state.options.checkpoint_bytes;
         wanted < u64::MAX && self.uncovered_bytes(tail) >= (wanted / WORTH).max(1)
     }
 
     /// Writes a checkpoint of the current state.
     pub(crate) fn checkpoint(&self) -> Result<()> {
-        let _compacting = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _compacting = self.state.exclude_compaction();
         self.checkpoint_excluded()
     }
 
     /// The same for a caller that already excludes compactions.
     pub(crate) fn checkpoint_excluded(&self) -> Result<()> {
-        self.check_writable()?;
-        self.index.set_past_apart(self.view());
-        let frozen = self.at_log_end(|writer| Ok(self.freeze(writer)))?;
+        self.state.lifecycle.check_writable()?;
+        self.state.index.set_past_apart(self.state.view());
+        let frozen = self.committer.at_log_end(|writer| Ok(self.freeze(writer)))?;
         let durable = || {
             if !planted(Bug::CheckpointAboveMark) {
-                self.run(Job::Sync)?;
+                self.committer.run(Job::Sync)?;
             }
             Ok(())
         };
@@ -181,15 +183,15 @@ impl Core {
 
     /// Writes a checkpoint while the store is being closed, if that pays. The whole log is durable.
     pub(crate) fn checkpoint_at_close(&self, writer: &LogWriter) {
-        if self.options.checkpoint_bytes == u64::MAX {
+        if self.state.options.checkpoint_bytes == u64::MAX {
             return;
         }
         // Otherwise the next open would find recently dead versions among the present ones.
-        self.index.set_past_apart(self.view());
+        self.state.index.set_past_apart(self.state.view());
         if self.checkpoint_is_wanted(writer.tail()) || self.index_has_shrunk() {
             // The next open does not need the versions that only older views see.
-            self.end_history();
-            self.index.collect(self.horizon(), &mut |version| self.count_dead(version));
+            self.state.end_history();
+            self.state.index.collect(self.state.horizon(), &mut |version| self.state.count_dead(version));
             // The store can be closed properly without a checkpoint. The statistics report the failure.
             drop(self.note_checkpoint(self.freeze(writer), false, || Ok(())));
         }
@@ -207,15 +209,15 @@ impl Core {
 
     /// Writes a new checkpoint after a requested compaction, if that pays. The statistics report a failure.
     pub(crate) fn checkpoint_after_compaction(&self) {
-        if self.checkpoints.current().is_none() && self.checkpoint_is_wanted(self.published.tail()) {
+        if self.checkpoints.current().is_none() && self.checkpoint_is_wanted(self.state.published.tail()) {
             drop(self.checkpoint_excluded());
         }
     }
 
     /// The state of the store between two groups.
     fn freeze(&self, writer: &LogWriter) -> Frozen {
-        let image = self.index.freeze();
-        let mut segments = self.segments.all();
+        let image = self.state.index.freeze();
+        let mut segments = self.state.log.segments.all();
         segments.retain(|segment| segment.kind.has_frames());
         let covered = |segment: Arc<Segment>| {
             let is_active = segment.id == writer.active.segment.id;
@@ -237,20 +239,20 @@ impl Core {
         };
         let state = writer.state;
         let head = Head {
-            generation: self.catalog.current().generation,
+            generation: self.state.log.catalog.current().generation,
             frame: state.last_frame,
             sequence: state.last_sequence,
             // At least the time up to which the index has counted expiries. Otherwise the next open would
             // count them twice.
-            time: state.time.max(self.time.now()),
+            time: state.time.max(self.state.time.now()),
             epoch: writer.epoch,
             floor: state.floor,
             end: (writer.active.segment.id, writer.active.tail),
             mark: state.last_frame,
             slots: image.slots(),
             live: image.accounts.live,
-            next_slot: self.segments.next_slot(),
-            ..Head::new(self.identity.store_id, writer.shared.take_segment_id())
+            next_slot: self.state.log.segments.next_slot(),
+            ..Head::new(self.state.log.identity.store_id, writer.shared.take_segment_id())
         };
         let segments = segments.into_iter().map(covered).collect();
         Frozen { head, image, segments, tail: writer.tail() }
@@ -265,7 +267,7 @@ impl Core {
         durable: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
         let written = self.write_checkpoint(&frozen, ends_with_store, durable);
-        self.index.thaw();
+        self.state.index.thaw();
         let mut state = self.checkpoints.state();
         match written {
             Ok((path, bytes)) => {
@@ -288,13 +290,13 @@ impl Core {
         ends_with_store: bool,
         durable: impl FnOnce() -> Result<()>,
     ) -> Result<(PathBuf, u64)> {
-        let disk = &self.environment.disk;
-        let mut writer = CheckpointWriter::new(disk, &self.dir)?;
+        let disk = &self.state.environment.disk;
+        let mut writer = CheckpointWriter::new(disk, &self.state.dir)?;
         let written = self
             .write_sections(frozen, ends_with_store, &mut writer)
             .and_then(|()| durable())
             .and_then(|()| writer.finish(frozen.head.clone()))
-            .inspect_err(|_| discard_unfinished(&**disk, &self.dir))?;
+            .inspect_err(|_| discard_unfinished(&**disk, &self.state.dir))?;
         let path = writer.name(&frozen.head)?;
         self.remove_checkpoints(Some(&path))?;
         Ok((path, written))
@@ -307,14 +309,14 @@ impl Core {
         writer: &mut CheckpointWriter,
     ) -> Result<()> {
         let go_on = || {
-            let is_over = ends_with_store && self.closing.load(Ordering::Acquire);
-            if is_over { Err(self.closed_error()) } else { Ok(()) }
+            let is_over = ends_with_store && self.state.lifecycle.closing.load(Ordering::Acquire);
+            if is_over { Err(self.state.lifecycle.closed_error()) } else { Ok(()) }
         };
         let Frozen { image, segments, .. } = frozen;
         writer.begin(SectionKind::Slots, [0; 3]);
         for group in 0..image.groups() {
             go_on()?;
-            writer.chunk(|out| self.index.take_group(group, out))?;
+            writer.chunk(|out| self.state.index.take_group(group, out))?;
         }
         let runs = [
             (SectionKind::KeyRun, &image.keys),
@@ -375,8 +377,8 @@ impl Core {
 
     /// Removes all checkpoints but `kept`.
     pub(crate) fn remove_checkpoints(&self, kept: Option<&PathBuf>) -> Result<()> {
-        let disk = &*self.environment.disk;
-        for (_, path) in checkpoint::reader::list(disk, &self.dir)? {
+        let disk = &*self.state.environment.disk;
+        for (_, path) in checkpoint::reader::list(disk, &self.state.dir)? {
             if Some(&path) != kept {
                 match disk.remove_file(&path) {
                     Err(e) if e.kind() != std::io::ErrorKind::NotFound => {

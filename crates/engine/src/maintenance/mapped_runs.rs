@@ -5,14 +5,14 @@
 //! equal.
 
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
+use super::tasks::Maintenance;
 use crate::error::Result;
 use crate::format::checkpoint::SectionKind;
 use crate::format::space::Space;
 use crate::index::{Run, RunShape};
 use crate::log::checkpoint::reader::CheckpointFile;
-use crate::state::store_state::Core;
 
 /// The spaces that can be large.
 const SPACES: [(Space, SectionKind); 4] = [
@@ -22,27 +22,29 @@ const SPACES: [(Space, SectionKind); 4] = [
     (Space::NamedHashes, SectionKind::NamedHashRun),
 ];
 
-impl Core {
+impl Maintenance {
     /// Maps the runs of the last checkpoint, once. Runs that were merged since stay in memory. A failure only
     /// costs memory: the statistics report it, and the next call tries again.
     pub(crate) fn map_runs(&self) {
-        let _compacting = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
-        let path = self.checkpoints.unmapped().filter(|_| self.check_writable().is_ok());
+        let _compacting = self.state.exclude_compaction();
+        let path = self.checkpoints.unmapped().filter(|_| self.state.lifecycle.check_writable().is_ok());
         let mapped = path.map_or(Ok(()), |path| self.map_runs_of(&path));
-        self.upkeep.note("mapping the checkpoint", mapped.map(|()| self.checkpoints.note_mapped()));
+        self.state.upkeep.note("mapping the checkpoint", mapped.map(|()| self.checkpoints.note_mapped()));
     }
 
     fn map_runs_of(&self, path: &Path) -> Result<()> {
-        if !SPACES.iter().any(|(space, _)| self.index.has_runs_to_map(*space)) {
+        if !SPACES.iter().any(|(space, _)| self.state.index.has_runs_to_map(*space)) {
             return Ok(());
         }
         // A damaged checkpoint loses nothing. `verify` reports it, and the next open ignores it.
-        let Some(file) = CheckpointFile::open(&*self.environment.disk, path, self.identity.store_id)? else {
+        let Some(file) =
+            CheckpointFile::open(&*self.state.environment.disk, path, self.state.log.identity.store_id)?
+        else {
             return Ok(());
         };
         let file = Arc::new(file);
         for (space, kind) in SPACES {
-            self.index.map_runs(space, runs_of_checkpoint(&file, kind).unwrap_or_default());
+            self.state.index.map_runs(space, runs_of_checkpoint(&file, kind).unwrap_or_default());
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::progress::{Progress, Wait};
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 
 /// The length of a slice in nanoseconds.
 const SLICE_NS: u64 = 2_000_000;
@@ -26,7 +26,7 @@ type Tell<'a> = dyn FnMut(Progress) -> ControlFlow<()> + 'a;
 
 /// The pace of one compaction.
 pub(crate) struct Pace<'a> {
-    core: &'a Core,
+    state: &'a StoreState,
     /// `None`: no pauses.
     wait: Option<&'a Wait<'a>>,
     tell: Option<RefCell<&'a mut Tell<'a>>>,
@@ -46,15 +46,15 @@ impl fmt::Debug for Pace<'_> {
 
 impl<'a> Pace<'a> {
     /// With pauses, if `wait` is given.
-    pub(crate) fn new(core: &'a Core, wait: Option<&'a Wait<'a>>) -> Self {
-        let since_ns = Cell::new(core.environment.clock.monotonic_ns());
+    pub(crate) fn new(state: &'a StoreState, wait: Option<&'a Wait<'a>>) -> Self {
+        let since_ns = Cell::new(state.environment.clock.monotonic_ns());
         let (hurries, unseen_bytes) = (Cell::new(false), Cell::new(0));
-        Self { core, wait, tell: None, hurries, since_ns, unseen_bytes }
+        Self { state, wait, tell: None, hurries, since_ns, unseen_bytes }
     }
 
     /// Without pauses, for a caller that waits for the result.
-    pub(crate) fn told(core: &'a Core, tell: &'a mut Tell<'a>) -> Self {
-        Self { tell: Some(RefCell::new(tell)), ..Self::new(core, None) }
+    pub(crate) fn told(state: &'a StoreState, tell: &'a mut Tell<'a>) -> Self {
+        Self { tell: Some(RefCell::new(tell)), ..Self::new(state, None) }
     }
 
     /// Skips the pauses, or stops skipping them.
@@ -73,22 +73,22 @@ impl<'a> Pace<'a> {
             return Ok(());
         }
         if let Some(tell) = &self.tell
-            && (tell.borrow_mut())(self.core.counters.compaction_progress()).is_break()
+            && (tell.borrow_mut())(self.state.counters.compaction_progress()).is_break()
         {
             return Err(Error::new(
                 ErrorKind::Cancelled,
                 "the compaction was cancelled; nothing has changed",
             ));
         }
-        if self.core.closing.load(Ordering::Acquire) || !self.pause() {
-            return Err(self.core.closed_error());
+        if self.state.lifecycle.closing.load(Ordering::Acquire) || !self.pause() {
+            return Err(self.state.lifecycle.closed_error());
         }
         Ok(())
     }
 
     /// The same at a point where the work can no longer be stopped.
     pub(crate) fn rest(&self, bytes: u64) {
-        if self.is_due(bytes) && !self.core.closing.load(Ordering::Acquire) {
+        if self.is_due(bytes) && !self.state.lifecycle.closing.load(Ordering::Acquire) {
             self.pause();
         }
     }
@@ -102,7 +102,7 @@ impl<'a> Pace<'a> {
     /// Waits as long as the slice lasted, if it is over. Returns `false` when it is time to stop.
     fn pause(&self) -> bool {
         let Some(wait) = self.wait else { return true };
-        let clock = &self.core.environment.clock;
+        let clock = &self.state.environment.clock;
         let worked = clock.monotonic_ns().saturating_sub(self.since_ns.get());
         if worked < SLICE_NS {
             return true;
@@ -134,7 +134,7 @@ mod tests {
             pauses.borrow_mut().push(time.as_millis());
             true
         };
-        let pace = Pace::new(store.core(), Some(&wait));
+        let pace = Pace::new(store.state(), Some(&wait));
         for millis in [1, 2, 12_000] {
             clock.advance(millis * 1_000_000);
             pace.step(LOOK_BYTES).unwrap();

@@ -9,15 +9,15 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::rate_limiter::Pace;
+use super::tasks::Maintenance;
 use crate::env::{EXTENT_BYTES, Pages, StoreMap, extents};
 use crate::format::segment_header::SegmentKind;
 use crate::log::segment::Segment;
 use crate::log::segment::preload::Preload;
-use crate::numbers::SegmentId;
+use crate::numbers::{LogOffset, SegmentId};
 use crate::progress::Wait;
-use crate::state::store_state::Core;
 
-/// [`Core::map_written`] returns after this many extents, because compactions wait for it.
+/// [`Maintenance::map_written`] returns after this many extents, because compactions wait for it.
 const EXTENTS_MAX: usize = 256;
 
 /// The steps of a preload, the most urgent one first.
@@ -30,14 +30,14 @@ enum Step {
     Wait,
 }
 
-/// How far [`Core::map_written`] has come in each segment.
+/// How far [`Maintenance::map_written`] has come in each segment.
 #[derive(Debug, Default)]
 pub(crate) struct Mapped(BTreeMap<(SegmentId, Pages), u64>);
 
-impl Core {
+impl Maintenance {
     /// The segments whose preload is worth a thread. Readers load a single extent themselves.
     pub(crate) fn preloadable(&self) -> Vec<SegmentId> {
-        let table = self.segments.now();
+        let table = self.state.log.segments.now();
         let long = table.all().filter(|segment| segment.preload().is_some() && segment.end() > EXTENT_BYTES);
         long.map(|segment| segment.id).collect()
     }
@@ -46,10 +46,16 @@ impl Core {
     pub(crate) fn preload(&self, park: &dyn Fn() -> bool, wait: &Wait<'_>) {
         // Only ids are kept, so that compaction can free the segments.
         let mut steps: Vec<_> = self.preloadable().into_iter().map(|id| (Step::Wait, id)).collect();
-        self.segments.now().all().filter_map(|segment| segment.preload()).for_each(Preload::expect_helper);
+        self.state
+            .log
+            .segments
+            .now()
+            .all()
+            .filter_map(|segment| segment.preload())
+            .for_each(Preload::expect_helper);
         loop {
             for (step, id) in steps.iter_mut().filter(|(step, _)| *step == Step::Wait) {
-                let segment = self.segments.get(*id);
+                let segment = self.state.log.segments.get(*id);
                 if segment.as_deref().and_then(Segment::preload).is_none_or(Preload::is_in_demand) {
                     *step = Step::Load;
                 }
@@ -74,7 +80,7 @@ impl Core {
                     next.0 = Step::Enlarge;
                 }
                 (Step::Enlarge, id) => {
-                    let pace = Pace::new(self, Some(wait));
+                    let pace = Pace::new(&self.state, Some(wait));
                     if self.is_sealed(id) {
                         self.each_extent(id, |_, map, extent| {
                             map.map_cached(extent, Pages::Huge);
@@ -89,7 +95,9 @@ impl Core {
 
     /// Stops when the store is closed or compaction has removed the segment.
     fn each_extent(&self, id: SegmentId, work: impl Fn(&Segment, &StoreMap, Range<u64>)) {
-        let segment = || self.segments.get(id).filter(|_| !self.closing.load(Ordering::Acquire));
+        let segment = || {
+            self.state.log.segments.get(id).filter(|_| !self.state.lifecycle.closing.load(Ordering::Acquire))
+        };
         for extent in extents(segment().map_or(0, |segment| segment.end())) {
             let Some(segment) = segment() else { return };
             segment.kept_map().into_iter().for_each(|map| work(&segment, map, extent.clone()));
@@ -98,15 +106,15 @@ impl Core {
 
     /// Whether nobody writes to the file of a segment any more. A record log may still write to a linked one.
     fn is_sealed(&self, id: SegmentId) -> bool {
-        self.segments.get(id).is_some_and(|segment| match segment.kind {
-            SegmentKind::Log => self.segments.now().logs().last().is_some_and(|last| last.id != id),
+        self.state.log.segments.get(id).is_some_and(|segment| match segment.kind {
+            SegmentKind::Log => self.state.log.segments.now().logs().last().is_some_and(|last| last.id != id),
             kind => kind == SegmentKind::Compacted,
         })
     }
 
     /// Maps the cached pages of a segment that compaction has just written.
     pub(crate) fn map_output(&self, segment: &Segment) {
-        if let Some(map) = segment.kept_map().filter(|_| self.segments.now().fits_in_memory()) {
+        if let Some(map) = segment.kept_map().filter(|_| self.state.log.segments.now().fits_in_memory()) {
             for extent in extents(segment.end()) {
                 map.map_cached(extent, Pages::AsCached);
             }
@@ -116,12 +124,12 @@ impl Core {
     /// Maps the cached pages of the segments that no checkpoint covered at the open, because a write does not
     /// map its page. Stops when the writes are no longer few.
     pub(crate) fn map_written(&self, mapped: &mut Mapped, wait: &Wait<'_>) {
-        let table = self.segments.held();
-        mapped.0.retain(|(id, _), _| self.segments.get(*id).is_some());
+        let table = self.state.log.segments.held();
+        mapped.0.retain(|(id, _), _| self.state.log.segments.get(*id).is_some());
         if !table.fits_in_memory() {
             return;
         }
-        let (pace, tail) = (Pace::new(self, Some(wait)), self.published.tail());
+        let (pace, tail) = (Pace::new(&self.state, Some(wait)), self.state.published.tail());
         let mut left = 0..EXTENTS_MAX;
         // Mapping all pages takes less time than moving a tenth of them, so it comes first.
         for pages in [Pages::AsCached, Pages::Huge] {
@@ -139,5 +147,10 @@ impl Core {
                 }
             }
         }
+    }
+
+    /// Whether little was written since the log ended at `tail`.
+    pub(crate) fn is_calm_since(&self, tail: LogOffset) -> bool {
+        self.state.published.tail().0.saturating_sub(tail.0) <= self.state.options.segment_bytes / 64
     }
 }

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use super::checkpoint;
 use super::checkpoint::{FoundCheckpoint, Read};
 use super::end_check::check_end;
+use super::open_store::OpenStore;
 use super::ranges::Ranges;
 use crate::check::inspect::Inspected;
-use crate::check::scrub::Scrub;
 use crate::env::lock::{Mutex, OnceLock};
 use crate::env::{Lock, LockMode, Process, RememberingDisk, Scratch};
 use crate::error::{Error, ErrorKind, Result};
@@ -31,21 +31,24 @@ use crate::log::reserve::Reserve;
 use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{PAGE_BYTES, Shared};
 use crate::maintenance::checkpoint::Checkpoints;
+use crate::maintenance::tasks::Maintenance;
 use crate::numbers::{SegmentId, Sequence};
 use crate::options::{Options, Retention};
 use crate::state::background_errors::Upkeep;
 use crate::state::batch_log::BatchLog;
 use crate::state::counters::Counters;
+use crate::state::lifecycle::Lifecycle;
 use crate::state::namespaces::Namespaces;
 use crate::state::pins::Pins;
 use crate::state::published::Published;
-use crate::state::store_state::Core;
+use crate::state::store_state::{LogFiles, StoreState};
 use crate::state::time::StoreTime;
 use crate::state::wakeups::Wakeups;
+use crate::write::committer::Committer;
 use crate::write::queue::Queue;
 use crate::write::settings::RECORDING;
 
-impl Core {
+impl OpenStore {
     /// Opens the store at `path`.
     pub(crate) fn open(path: &Path, options: &Options, read_only: bool) -> Result<Self> {
         let may_create = !read_only && options.create;
@@ -67,7 +70,7 @@ impl Core {
         if !read_only {
             sync_name(&**disk, &dir)?;
         }
-        load(dir, *identity, options, read_only, Policy::Refuse, lock)
+        Self::start(load(dir, *identity, options, read_only, Policy::Refuse, lock)?)
     }
 }
 
@@ -97,7 +100,7 @@ fn load(
     read_only: bool,
     mut policy: Policy,
     lock: Box<dyn Lock>,
-) -> Result<Core> {
+) -> Result<Maintenance> {
     let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
     let mut environment = options.environment.clone();
     let poisoned = Arc::new(OnceLock::new());
@@ -127,12 +130,12 @@ fn load(
     let segment_bytes = align_up(options.segment_bytes, PAGE_BYTES);
     let reserve = Arc::new(Reserve::find(&environment.disk, &dir, segment_bytes, &segments));
     let torn_bytes = recovered.active.as_ref().map_or(0, |active| active.torn_bytes);
-    let mut state = recovered.state;
+    let mut log_state = recovered.state;
     let history = recovered.catalog.history;
     let (shared, writer, tail) = if read_only {
         let tail = match &recovered.active {
             Some(active) => {
-                replay_undecided(active, &identity, &mut state, &mut policy, &mut builder)?;
+                replay_undecided(active, &identity, &mut log_state, &mut policy, &mut builder)?;
                 active.segment.log_offset(active.end)
             }
             None => {
@@ -152,7 +155,7 @@ fn load(
             reserve: Arc::clone(&reserve),
         };
         let writer = resume(shared.clone(), recovered, &mut builder)?;
-        state = writer.state;
+        log_state = writer.state;
         let tail = writer.tail();
         // The open may have survived a failed sync. It is better to report that now than at the first commit.
         if let Some(error) = poisoned.get() {
@@ -164,12 +167,12 @@ fn load(
         // Moved entries can be newer than everything that is left of the log, and every view must include
         // them.
         let newest = segments.all().iter().map(|segment| segment.last_sequence()).max().unwrap_or(0);
-        state.last_sequence = state.last_sequence.max(Sequence(newest));
-        state.floor = state.last_sequence.next();
+        log_state.last_sequence = log_state.last_sequence.max(Sequence(newest));
+        log_state.floor = log_state.last_sequence.next();
     }
     segments.now().assign_linked();
-    let time = StoreTime::new(Arc::clone(&environment.clock), state.time);
-    let batches = batches_of(&segments, state.floor.max(Sequence(1)), state.last_sequence.next());
+    let time = StoreTime::new(Arc::clone(&environment.clock), log_state.time);
+    let batches = batches_of(&segments, log_state.floor.max(Sequence(1)), log_state.last_sequence.next());
     if let Some(Retention::Commits(count)) = options.retention {
         batches.keep_newest(count);
     }
@@ -177,11 +180,11 @@ fn load(
     let is_whole = held.is_none() && history.0 > 0 && !policy.skips();
     let keeps_history = is_whole && options.history_bytes != Some(0);
     let begin =
-        if keeps_history { history.max(batches.oldest_or_next()) } else { state.last_sequence.next() };
+        if keeps_history { history.max(batches.oldest_or_next()) } else { log_state.last_sequence.next() };
     // The versions that the first commit of the history replaced belong to the history.
     let oldest = Sequence(begin.0 - 1);
     // At the recorded time. Entries that have expired since are handled below.
-    let now = View { sequence: state.last_sequence, tail, time: state.time };
+    let now = View { sequence: log_state.last_sequence, tail, time: log_state.time };
     // The index reads single entries. The pages around them are worth reading only if they stay in memory.
     let fits_in_memory = segments.now().fits_in_memory();
     if !fits_in_memory {
@@ -191,79 +194,76 @@ fn load(
         ranges.restore(index, &segments)?;
     }
     let index = builder.finish(held, (oldest, now), &segments, identity.alignment.bytes());
-    index.resume_after(state.last_sequence);
-    let standing_ranges = ranges.recall(&dir, &index, &segments, state.last_sequence)?;
-    let announced = Announced::by(&identity, &catalog);
+    index.resume_after(log_state.last_sequence);
+    let standing_ranges = ranges.recall(&dir, &index, &segments, log_state.last_sequence)?;
     let counters = Counters::default();
     counters.torn_bytes.store(torn_bytes, std::sync::atomic::Ordering::Relaxed);
     counters.opened(tail);
-    let mut core = Core {
-        environment,
-        dir,
-        identity,
-        announced,
-        namespaces: Namespaces::default(),
-        standing_ranges,
-        options: options.clone(),
-        read_only,
-        skipped: policy.into_skipped(),
-        catalog,
-        segments: Arc::clone(&segments),
-        reserve,
-        shared,
-        index,
-        scratch,
-        batches,
-        // `load_settings` decides these four.
-        retention: Mutex::new(Retention::All),
-        history_bytes: None,
-        settings: Mutex::default(),
-        clock_offset: Mutex::default(),
-        time,
-        published: Published::new(state.last_sequence, tail),
-        pins: Pins::new(begin),
-        wakeups: Wakeups::default(),
-        queue: Queue::new(options.queue_bytes_max),
-        writer: Mutex::new(writer),
-        poisoned,
-        closing: AtomicBool::new(false),
-        closed: AtomicBool::new(false),
-        release_is_due: AtomicBool::new(false),
-        lock: Mutex::new(Some(lock)),
-        process,
-        expiry_seen: AtomicBool::new(false),
-        counters,
-        upkeep: Upkeep::default(),
-        scrub: Scrub::default(),
-        compacting: Mutex::default(),
-        checkpoints: Checkpoints::new(checkpoint.as_deref(), unread, &segments),
-    };
     if fits_in_memory {
-        for segment in core.segments.now().all() {
+        for segment in segments.now().all() {
             segment.read_here_and_there();
             segment.allow_preload();
         }
     }
-    if !read_only {
-        core.remove_checkpoints(checkpoint.as_ref().map(|file| &file.path))?;
-    }
-    core.load_namespaces()?;
-    core.load_settings();
+    let checkpoints = Checkpoints::new(checkpoint.as_deref(), unread, &segments);
+    let announced = Announced::by(&identity, &catalog);
+    let mut state = StoreState {
+        lifecycle: Lifecycle::new(dir.clone(), read_only, poisoned, lock, process),
+        log: LogFiles { identity, announced, catalog, segments, reserve, skipped: policy.into_skipped() },
+        environment,
+        dir,
+        options: options.clone(),
+        index,
+        scratch,
+        namespaces: Namespaces::default(),
+        published: Published::new(log_state.last_sequence, tail),
+        pins: Pins::new(begin),
+        batches,
+        time,
+        // `load_settings` decides these three.
+        retention: Mutex::new(Retention::All),
+        history_bytes: None,
+        clock_offset: Mutex::default(),
+        expiry_seen: AtomicBool::new(false),
+        wakeups: Wakeups::default(),
+        counters,
+        upkeep: Upkeep::default(),
+        compaction_lock: Mutex::default(),
+    };
+    state.load_namespaces()?;
+    let settings = Mutex::new(state.load_settings());
+    let committer = Committer {
+        state: Arc::new(state),
+        queue: Queue::new(options.queue_bytes_max),
+        writer: Mutex::new(writer),
+        shared,
+        standing_ranges,
+        settings,
+    };
+    let maintenance = Maintenance::new(Arc::new(committer), checkpoints);
     if read_only {
         // A reader frees nothing, and a short-lived one should not wait until all expired entries have been
         // counted.
-        core.retain(tail);
-        return Ok(core);
+        maintenance.state.retain(tail);
+    } else {
+        maintenance.remove_checkpoints(checkpoint.as_ref().map(|file| &file.path))?;
+        catch_up(&maintenance.committer)?;
     }
-    core.note_expiries();
-    core.retain(tail);
-    core.index.collect(core.horizon(), &mut |version| core.count_dead(version));
+    Ok(maintenance)
+}
+
+/// Drops the entries that expired or left the retention while the store was closed, and records its settings.
+fn catch_up(committer: &Committer) -> Result<()> {
+    let state = &committer.state;
+    state.note_expiries();
+    state.retain(state.published.tail());
+    state.index.collect(state.horizon(), &mut |version| state.count_dead(version));
     // A full disk must not prevent an open, so the maintenance tries again.
-    match core.record_settings() {
+    match committer.record_settings() {
         Err(error) if error.kind() != ErrorKind::DiskFull => return Err(error),
-        recorded => core.upkeep.note(RECORDING, recorded),
+        recorded => state.upkeep.note(RECORDING, recorded),
     }
-    Ok(core)
+    Ok(())
 }
 
 /// The home of long arrays. A reader creates no files unless the options ask for a limit.
@@ -286,11 +286,11 @@ fn batches_of(segments: &SegmentTable, floor: Sequence, next: Sequence) -> Batch
     BatchLog::new(floor.max(first), next)
 }
 
-impl Core {
+impl OpenStore {
     /// Opens the store at `path` for reading, whatever is missing.
     pub(crate) fn open_damaged(path: &Path, options: &Options) -> Result<Self> {
         let Inspected { dir, options, identity, policy, lock } = Inspected::at(path, options)?;
-        load(dir, identity, &options, true, policy, lock)
+        Self::start(load(dir, identity, &options, true, policy, lock)?)
     }
 }
 

@@ -6,19 +6,16 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::format::identity::{FormatVersion, Identity};
-use crate::format::range::RangeId;
-use crate::format::range::RangeKey;
+use crate::format::range::{RangeId, RangeKey};
 use crate::index::{Index, RangeTombstone, View};
 use crate::log::commit_search::CommitSearch;
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::planted::{NewerBug, planted};
 use crate::state::log_entries::LogEntries;
-use crate::state::store_state::Core;
-use crate::write::range_tombstones::Standing;
-use crate::write::range_tombstones::{Rest, StandingRanges, ranges_told};
+use crate::write::range_tombstones::{Rest, Standing, StandingRanges, ranges_told};
 
 /// The known range tombstones during an open.
 #[derive(Debug, Default)]
@@ -58,7 +55,7 @@ impl Ranges {
             return Ok(Vec::new());
         }
         let (told, is_lost) = ranges_told(index);
-        if is_lost && !self.skips { Err(Core::lost_range(dir)) } else { Ok(told) }
+        if is_lost && !self.skips { Err(lost_range(dir)) } else { Ok(told) }
     }
 
     /// Restores the hiding tombstones in the index of a checkpoint, before anything is applied to it.
@@ -104,4 +101,10 @@ impl Ranges {
         let before = View { sequence: Sequence(sequence.0.saturating_sub(1)), tail, time: Timestamp(0) };
         Ok(RangeTombstone { id: range.id, span: range.span, before, bytes: 0, is_swept: false })
     }
+}
+
+/// The error for a store in which a range tombstone may be lost.
+fn lost_range(dir: &std::path::Path) -> Error {
+    let text = "an entry that may say which range of keys was deleted cannot be read any more, so deleted keys could come back";
+    Error::damaged(dir, 0, text)
 }

@@ -8,9 +8,9 @@ use crate::format::keyspace::Keyspace;
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
 use crate::state::namespaces::{DROPPED, NAMES};
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 
-impl Core {
+impl StoreState {
     /// Reads the registrations of all namespaces.
     ///
     /// # Errors
@@ -28,7 +28,7 @@ impl Core {
                 }
             }
         }
-        if fault.is_none() && !self.skipped.is_empty() {
+        if fault.is_none() && !self.log.skipped.is_empty() {
             fault = self.nameless();
         }
         let fault = fault.filter(|_| !planted(Bug::RegistrationPassedOver));

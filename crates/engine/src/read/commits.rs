@@ -11,7 +11,7 @@ use crate::log::commit_search::CommitPlace;
 use crate::log::scan::Frames;
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 use crate::value::Value;
 
 /// A retained commit.
@@ -26,7 +26,7 @@ pub struct CommitRecord {
     pub changes: Vec<(Bytes, Option<Value>)>,
 }
 
-impl Core {
+impl StoreState {
     /// Reads a retained commit, without the keys that range tombstones deleted. `None` if it is not retained
     /// or does not exist yet.
     pub(crate) fn commit_record(
@@ -45,12 +45,12 @@ impl Core {
         sequence: Sequence,
         near: Option<(SegmentId, u64)>,
     ) -> Result<Option<(CommitRecord, (SegmentId, u64))>> {
-        self.check_open()?;
+        self.lifecycle.check_open()?;
         if sequence > self.published.sequence() {
             return Ok(None);
         }
         let Some(place) = self.find_commit(sequence, near)? else { return Ok(None) };
-        let Some(segment) = self.segments.get(place.segment) else {
+        let Some(segment) = self.log.segments.get(place.segment) else {
             // The commit was dropped and compacted since it was found.
             return Ok(None);
         };
@@ -67,7 +67,7 @@ impl Core {
     ) -> Result<Option<CommitRecord>> {
         match self.read_commit(of, segment, place) {
             // A stream segment is removed together with the last segment that refers to it.
-            Err(_) if self.segments.get(segment.id).is_none() => Ok(None),
+            Err(_) if self.log.segments.get(segment.id).is_none() => Ok(None),
             read => read.map(Some),
         }
     }
@@ -80,8 +80,8 @@ impl Core {
     ) -> Result<CommitRecord> {
         let map = segment.map()?;
         let end = segment.end();
-        let mut frames = Frames::up_to(segment, &map, self.identity.alignment.bytes(), end);
-        place.check(segment, self.identity.alignment.bytes())?;
+        let mut frames = Frames::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
+        place.check(segment, self.log.identity.alignment.bytes())?;
         let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), Lists::default());
         frames
             .entries(place.offset, &place.header, &mut |head, layout| {
@@ -114,7 +114,7 @@ impl Core {
 /// Retained commits in order; see [`Store::commits`](crate::Store::commits).
 #[derive(Debug)]
 pub struct Commits {
-    core: Arc<Core>,
+    state: Arc<StoreState>,
     keyspace: Keyspace,
     next: Sequence,
     last: Sequence,
@@ -123,8 +123,8 @@ pub struct Commits {
 }
 
 impl Commits {
-    pub(crate) fn new(core: Arc<Core>, keyspace: Keyspace, next: Sequence, last: Sequence) -> Self {
-        Self { core, keyspace, next, last, near: None }
+    pub(crate) fn new(state: Arc<StoreState>, keyspace: Keyspace, next: Sequence, last: Sequence) -> Self {
+        Self { state, keyspace, next, last, near: None }
     }
 }
 
@@ -137,10 +137,10 @@ impl Iterator for Commits {
         }
         let sequence = self.next;
         self.next = sequence.next();
-        Some(self.core.commit_record_near((self.keyspace, true), sequence, self.near.take()).and_then(
+        Some(self.state.commit_record_near((self.keyspace, true), sequence, self.near.take()).and_then(
             |found| {
                 let (record, near) = found.ok_or_else(|| {
-                    let oldest = self.core.batches.oldest_or_next();
+                    let oldest = self.state.batches.oldest_or_next();
                     Error::new(
                         ErrorKind::NotRetained,
                         format!("commit {sequence} was pruned; the oldest is {oldest}"),
@@ -171,21 +171,23 @@ mod tests {
         stream.write_all(b"streamed").unwrap();
         store.put("key", stream.finish().unwrap()).unwrap();
         store.delete("key").unwrap();
-        let core = store.core();
-        let place = core.find_commit(Sequence(1), None).unwrap().unwrap();
-        let segment = core.segments.get(place.segment).unwrap();
+        let state = store.state();
+        let place = state.find_commit(Sequence(1), None).unwrap().unwrap();
+        let segment = state.log.segments.get(place.segment).unwrap();
         assert!(
-            core.read_retained((crate::format::keyspace::Keyspace::OWN, true), &segment, &place)
+            state
+                .read_retained((crate::format::keyspace::Keyspace::OWN, true), &segment, &place)
                 .unwrap()
                 .is_some()
         );
         store.prune(Sequence(3)).unwrap();
         store.compact().unwrap();
         assert!(
-            core.read_retained((crate::format::keyspace::Keyspace::OWN, true), &segment, &place)
+            state
+                .read_retained((crate::format::keyspace::Keyspace::OWN, true), &segment, &place)
                 .unwrap()
                 .is_none()
         );
-        assert!(core.find_commit(Sequence(1), None).unwrap().is_none());
+        assert!(state.find_commit(Sequence(1), None).unwrap().is_none());
     }
 }

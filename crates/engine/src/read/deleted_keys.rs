@@ -15,7 +15,7 @@ use crate::log::frame_writer::DraftSubject;
 use crate::log::payload::PayloadRef;
 use crate::log::segment::Segment;
 use crate::options::VerifyReads;
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 
 /// The lists of deleted keys among the entries of a frame.
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ impl Lists {
     /// `window`, and returns whether there are more after it.
     pub(crate) fn add_to<T>(
         &self,
-        (core, segment, keyspace): (&Core, &Arc<Segment>, Keyspace),
+        (state, segment, keyspace): (&StoreState, &Arc<Segment>, Keyspace),
         changes: &mut Vec<T>,
         numbers: &[u32],
         window: &Range<usize>,
@@ -60,7 +60,7 @@ impl Lists {
         };
         for &place in &self.places {
             let subject = DraftSubject::System(Bytes::from_static(DELETED_KEYS));
-            let payload = core.payload_in(segment, place, &subject)?;
+            let payload = state.payload_in(segment, place, &subject)?;
             let value = PayloadRef { policy: VerifyReads::Always, ..payload }.value()?;
             let strange = || {
                 let text = "the list of the keys that a commit deleted is not what was written";

@@ -15,7 +15,7 @@ use crate::log::frame_writer::{DraftSubject, DraftValue, PayloadBytes};
 use crate::log::payload::{Form, PayloadRef};
 use crate::log::segment::Segment;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 
 /// The metadata of an entry, without its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,18 +49,18 @@ fn name_of(subject: &DraftSubject) -> Vec<u8> {
     }
 }
 
-impl Core {
+impl StoreState {
     /// The commit that wrote a version; 0 if its frame is no longer readable. Costs a short walk over the
     /// log.
     pub(crate) fn sequence_of(&self, version: &Version) -> Sequence {
-        let (alignment, offset) = (self.identity.alignment.bytes(), version.address.offset());
+        let (alignment, offset) = (self.log.identity.alignment.bytes(), version.address.offset());
         let sequence = self.segment_of(version).and_then(|segment| sequence_at(&segment, alignment, offset));
         sequence.unwrap_or_default()
     }
 
     /// The segment that contains a version; `None` if compaction has moved the entry since.
     pub(crate) fn segment_of(&self, version: &Version) -> Option<Arc<Segment>> {
-        self.segments.now().in_slot(version.address.slot()).cloned()
+        self.log.segments.now().in_slot(version.address.slot()).cloned()
     }
 
     fn segment_is_gone(&self, version: &Version, subject: &DraftSubject) -> Error {
@@ -101,7 +101,7 @@ impl Core {
             table: layout.table,
             mark: layout.start,
             policy: self.options.verify_reads,
-            alignment: self.identity.alignment.bytes(),
+            alignment: self.log.identity.alignment.bytes(),
             sequence: None,
             name: name_of(subject),
             table_holds: OnceLock::new(),
@@ -124,13 +124,13 @@ impl Core {
             Place::Linked(LinkedPlace { segment: id, start, length, checksum }) => {
                 // A reader may still hold a segment that compaction has taken out of the table.
                 let held = segment.linked().filter(|linked| linked.id == id).cloned();
-                let linked = held.or_else(|| self.segments.get(id));
+                let linked = held.or_else(|| self.log.segments.get(id));
                 let linked = linked.ok_or_else(|| is_gone(SegmentKind::Linked, id))?;
                 let payload = payload(linked.map()?, length.into(), checksum);
                 Ok(PayloadRef { start: start.into(), linked: Some(linked), ..payload })
             }
             Place::External { segment: stream, length, checksum } => {
-                let sequence = sequence_at(segment, self.identity.alignment.bytes(), offset);
+                let sequence = sequence_at(segment, self.log.identity.alignment.bytes(), offset);
                 self.external_payload(stream, length, checksum, sequence, subject)?
                     .ok_or_else(|| is_gone(SegmentKind::Stream, stream))
             }
@@ -153,7 +153,7 @@ impl Core {
         sequence: Option<Sequence>,
         subject: &DraftSubject,
     ) -> Result<Option<PayloadRef>> {
-        let Some(segment) = self.segments.get(stream) else { return Ok(None) };
+        let Some(segment) = self.log.segments.get(stream) else { return Ok(None) };
         if (segment.payload_length, segment.payload_checksum) != (length, checksum) {
             let text =
                 format!("the stream is not the one that {} was written with", escape_key(&name_of(subject)));
@@ -168,7 +168,7 @@ impl Core {
             table: Some(segment.stream_table()),
             mark: segment_header::LENGTH,
             policy: self.options.verify_reads,
-            alignment: self.identity.alignment.bytes(),
+            alignment: self.log.identity.alignment.bytes(),
             sequence,
             name: name_of(subject),
             table_holds: OnceLock::new(),
@@ -185,8 +185,9 @@ impl Core {
         map: &'a StoreMap,
         offset: u64,
     ) -> Result<Subject<'a>> {
-        let is_believed = segment.holds(offset, self.identity.alignment.bytes());
-        let decoded = segment.head_at(map, offset, self.identity.alignment.bytes()).filter(|_| is_believed);
+        let is_believed = segment.holds(offset, self.log.identity.alignment.bytes());
+        let decoded =
+            segment.head_at(map, offset, self.log.identity.alignment.bytes()).filter(|_| is_believed);
         let (head, _) = decoded
             .ok_or_else(|| Error::damaged(&segment.path, offset, "the entry cannot be read any more"))?;
         Ok(head.subject)
@@ -200,13 +201,13 @@ impl Core {
         offset: u64,
         subject: &DraftSubject,
     ) -> Result<(EntryHead<'a>, Layout)> {
-        let is_believed = segment.holds(offset, self.identity.alignment.bytes());
+        let is_believed = segment.holds(offset, self.log.identity.alignment.bytes());
         let decoded = segment
-            .head_at(map, offset, self.identity.alignment.bytes())
+            .head_at(map, offset, self.log.identity.alignment.bytes())
             .filter(|_| is_believed)
             .filter(|(head, layout)| head.subject == subject.as_subject() && layout.end <= segment.end());
         decoded.ok_or_else(|| {
-            let sequence = sequence_around(segment, self.identity.alignment.bytes(), offset);
+            let sequence = sequence_around(segment, self.log.identity.alignment.bytes(), offset);
             let sequence = sequence.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());
             let name = escape_key(&name_of(subject));
             let text = format!("the entry of {name} (sequence {sequence}) cannot be read any more");

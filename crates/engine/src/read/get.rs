@@ -11,13 +11,12 @@ use super::snapshot::PinnedView;
 use crate::env::will_read_entry;
 use crate::error::Result;
 use crate::format::address::Address;
-use crate::format::keyspace::Keyspace;
-use crate::format::keyspace::key_hash;
+use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::space::Space;
 use crate::index::{Begun, Entry, Hidden, Look, Newest, VersionKind, View};
 use crate::log::payload::InPlace;
 use crate::numbers::Timestamp;
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 use crate::value::Value;
 
 /// A value that was read.
@@ -61,7 +60,7 @@ enum Sight<'a> {
 /// How many keys to look up together: a few more than the cache misses that a processor can overlap.
 const TOGETHER: usize = 32;
 
-impl Core {
+impl StoreState {
     /// The values of `keys` in a view that is in use.
     pub(crate) fn get_many<K: AsRef<[u8]>>(
         &self,
@@ -91,7 +90,7 @@ impl Core {
         pinned: &PinnedView,
         mut each: impl FnMut(Option<Read<'_>>),
     ) -> Result<()> {
-        self.check_open()?;
+        self.lifecycle.check_open()?;
         let view = pinned.view;
         if !pinned.keyspace.is_own() {
             for key in keys {
@@ -157,7 +156,7 @@ impl Core {
     pub(crate) fn contains(&self, keyspace: Keyspace, key: &[u8]) -> Result<bool> {
         let is_found = self.is_found(keyspace, key);
         // Checked last, because a close may have released the index meanwhile.
-        self.check_open().map(|()| is_found)
+        self.lifecycle.check_open().map(|()| is_found)
     }
 
     fn is_found(&self, keyspace: Keyspace, key: &[u8]) -> bool {
@@ -192,12 +191,12 @@ impl Core {
         look: &impl Look,
         read: impl FnOnce(Read<'_>) -> R,
     ) -> Result<Option<R>> {
-        self.check_open()?;
+        self.lifecycle.check_open()?;
         let hash = key_hash(key);
         let hidden = self.index.hidden();
         match self.index.newest_announced(key, hash, look, |address| self.ask_disk_for(address)) {
             // A close may have released the index meanwhile.
-            Newest::Absent => return self.check_open().map(|()| None),
+            Newest::Absent => return self.lifecycle.check_open().map(|()| None),
             Newest::Plain(_, entry) => {
                 // The published state is read only after the entry was found. If it includes the entry, the
                 // entry was published and the newest of its key when it was found.
@@ -216,7 +215,7 @@ impl Core {
     #[inline(always)]
     fn ask_disk_for(&self, address: Address) {
         will_read_entry(|length| {
-            let table = self.segments.now();
+            let table = self.log.segments.now();
             let segment = table.in_slot(address.slot())?;
             // Small pages would keep the preload from using a huge one.
             if segment.preload().is_some_and(|preload| preload.is_pending(address.offset())) {
@@ -246,7 +245,7 @@ impl Core {
             }
         });
         match seen {
-            None => self.check_open().map(|()| None),
+            None => self.lifecycle.check_open().map(|()| None),
             Some(ControlFlow::Break(read)) => Ok(read),
             Some(ControlFlow::Continue(())) => {
                 let value = self.read_now(Keyspace::OWN, Target::Key(key), |hit| self.value_of(hit))?;

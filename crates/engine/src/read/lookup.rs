@@ -6,14 +6,13 @@ use super::entry::EntryInfo;
 use super::snapshot::PinnedView;
 use super::unpinned::{look_up_unpinned, read_unmoved};
 use crate::error::Result;
-use crate::format::keyspace::Keyspace;
-use crate::format::keyspace::key_hash;
+use crate::format::keyspace::{Keyspace, key_hash};
 use crate::index::{Name, Spelled, Version, View};
 use crate::log::frame_writer::DraftSubject;
 use crate::log::payload::PayloadRef;
 use crate::log::scan::Frames;
 use crate::numbers::Sequence;
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 use crate::value::Value;
 
 /// The target of a point read.
@@ -36,7 +35,7 @@ pub(crate) struct Hit {
     pub(crate) hash: u64,
 }
 
-impl Core {
+impl StoreState {
     /// Looks up a target in a view that is in use.
     pub(crate) fn look_up(&self, keyspace: Keyspace, target: Target<'_>, view: View) -> Option<Hit> {
         if !self.namespaces.shows(keyspace, view) {
@@ -103,10 +102,10 @@ impl Core {
         look_up: impl Fn() -> Result<Option<Hit>>,
         read: impl Fn(&Hit) -> Result<T>,
     ) -> Result<Option<T>> {
-        self.check_open()?;
+        self.lifecycle.check_open()?;
         match read_unmoved(look_up, |hit| self.try_read(hit, &read), &read) {
             // A close may have released the index and the segments meanwhile.
-            missed @ (Ok(None) | Err(_)) => self.check_open().and(missed),
+            missed @ (Ok(None) | Err(_)) => self.lifecycle.check_open().and(missed),
             found => found,
         }
     }
@@ -144,11 +143,11 @@ impl Core {
                 break;
             }
             let Ok(Some(place)) = self.find_commit(sequence, None) else { break };
-            let Some(segment) = self.segments.get(place.segment) else { break };
+            let Some(segment) = self.log.segments.get(place.segment) else { break };
             let map = segment.map()?;
             let end = segment.end();
-            let mut frames = Frames::up_to(&segment, &map, self.identity.alignment.bytes(), end);
-            if place.check(&segment, self.identity.alignment.bytes()).is_err() {
+            let mut frames = Frames::up_to(&segment, &map, self.log.identity.alignment.bytes(), end);
+            if place.check(&segment, self.log.identity.alignment.bytes()).is_err() {
                 break;
             }
             let io = |e| crate::Error::io("read", &segment.path, &e);

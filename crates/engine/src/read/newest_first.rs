@@ -5,7 +5,7 @@
 //! old addresses.
 
 use std::ops::{Bound, ControlFlow};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -21,7 +21,7 @@ use crate::log::scan::Frames;
 use crate::log::segment::Segment;
 use crate::log::segment_table::Table;
 use crate::numbers::Sequence;
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 use crate::value::Value;
 
 /// An entry, as returned by [`Snapshot::newest_first`].
@@ -60,11 +60,11 @@ impl Snapshot {
     /// when the commit of an entry can no longer be determined. A value that fails its checksum is an error
     /// of its own entry.
     pub fn newest_first(&self) -> Result<Entries> {
-        let core = &self.pinned.core;
-        core.check_open()?;
+        let state = &self.pinned.state;
+        state.lifecycle.check_open()?;
         // Keeps entries from moving while their addresses are collected.
-        let _compacting = core.compacting.lock().unwrap_or_else(PoisonError::into_inner);
-        let table = core.segments.held();
+        let _compacting = state.exclude_compaction();
+        let table = state.log.segments.held();
         let mut left = self.addresses();
         // By address, because the segments are read one after the other.
         left.sort_unstable_by_key(|(_, address)| *address);
@@ -73,8 +73,8 @@ impl Snapshot {
             let slot = first.slot();
             let count = rest.partition_point(|(_, address)| address.slot() == slot);
             let (of_segment, others) = rest.split_at_mut(count);
-            let segment = table.in_slot(slot).ok_or_else(|| core.closed_error())?;
-            rank(core, segment, of_segment)?;
+            let segment = table.in_slot(slot).ok_or_else(|| state.lifecycle.closed_error())?;
+            rank(state, segment, of_segment)?;
             rest = others;
         }
         left.sort_unstable();
@@ -83,27 +83,27 @@ impl Snapshot {
 
     /// The addresses of all live entries, keyed and hash-only.
     fn addresses(&self) -> Vec<(Rank, Address)> {
-        let core = &self.pinned.core;
+        let state = &self.pinned.state;
         let (keyspace, view) = (self.pinned.keyspace, self.pinned.view);
         let mut found = Vec::new();
-        if !core.namespaces.shows(keyspace, view) {
+        if !state.namespaces.shows(keyspace, view) {
             return found;
         }
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
         let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
-        core.index.scan(keyspace.keys(), bounds, view, Direction::Forward, |address, _| {
+        state.index.scan(keyspace.keys(), bounds, view, Direction::Forward, |address, _| {
             found.push((Rank::default(), address));
             ControlFlow::Continue(())
         });
-        core.index.scan_hash_only(keyspace, view, |version| found.push((Rank::default(), version.address)));
+        state.index.scan_hash_only(keyspace, view, |version| found.push((Rank::default(), version.address)));
         found
     }
 }
 
 /// Finds the rank of each of these entries of one segment. `places` is sorted by address.
-fn rank(core: &Core, segment: &Segment, places: &mut [(Rank, Address)]) -> Result<()> {
+fn rank(state: &StoreState, segment: &Segment, places: &mut [(Rank, Address)]) -> Result<()> {
     let map = segment.map()?;
-    let (end, alignment) = (segment.end(), core.identity.alignment.bytes());
+    let (end, alignment) = (segment.end(), state.log.identity.alignment.bytes());
     let mut frames = Frames::up_to(segment, &map, alignment, end);
     let io = |e| Error::io("read", &segment.path, &e);
     let mut left = places.iter_mut().peekable();
@@ -145,11 +145,11 @@ fn rank(core: &Core, segment: &Segment, places: &mut [(Rank, Address)]) -> Resul
 
 impl Entries {
     fn read(&self, rank: Rank, address: Address) -> Result<Entry> {
-        let core = &self.pinned.core;
-        core.check_open()?;
-        let segment = self.table.in_slot(address.slot()).ok_or_else(|| core.closed_error())?;
+        let state = &self.pinned.state;
+        state.lifecycle.check_open()?;
+        let segment = self.table.in_slot(address.slot()).ok_or_else(|| state.lifecycle.closed_error())?;
         let map = segment.map()?;
-        let subject = core.subject_in(segment, &map, address.offset())?;
+        let subject = state.subject_in(segment, &map, address.offset())?;
         let (key, key_hash) = match subject {
             Subject::Key(key) => (Some(key), key_hash(key)),
             Subject::Hash(hash) | Subject::NamedHash(_, hash) => (None, hash),
@@ -164,7 +164,7 @@ impl Entries {
         };
         let key = key.map(Bytes::copy_from_slice);
         let subject = DraftSubject::from(subject);
-        let value = core.payload_in(segment, address.offset(), &subject)?.value()?;
+        let value = state.payload_in(segment, address.offset(), &subject)?.value()?;
         Ok(Entry { sequence: rank.0, key, key_hash, value })
     }
 }

@@ -90,7 +90,7 @@ impl Range {
     pub(crate) fn new(pinned: PinnedView, bounds: Bounds) -> Self {
         let (front, back, keys) = Default::default();
         let (lower, upper) = pinned.keyspace.bounds(bounds);
-        let exhausted = !pinned.core.namespaces.shows(pinned.keyspace, pinned.view);
+        let exhausted = !pinned.state.namespaces.shows(pinned.keyspace, pinned.view);
         Self { pinned, lower, upper, front, back, quick: None, keys, page: PAGE_FIRST, exhausted }
     }
 
@@ -113,7 +113,7 @@ impl Range {
         Rows {
             range: self,
             read: |range: &Range, row: Row| {
-                range.read(row, |hit| Ok(ValueReader::new(range.pinned.core.payload_of(hit)?)))
+                range.read(row, |hit| Ok(ValueReader::new(range.pinned.state.payload_of(hit)?)))
             },
         }
     }
@@ -123,7 +123,7 @@ impl Range {
             return None;
         }
         let bounds = (self.lower.as_ref().map(Vec::as_slice), self.upper.as_ref().map(Vec::as_slice));
-        self.pinned.core.index.newest_versions(
+        self.pinned.state.index.newest_versions(
             self.pinned.keyspace.keys(),
             bounds,
             self.pinned.view,
@@ -150,7 +150,7 @@ impl Range {
         }
         if let Some(quick) = &mut self.quick
             && quick.direction == direction
-            && self.pinned.core.check_open().is_ok()
+            && self.pinned.state.lifecycle.check_open().is_ok()
             && let Some(table) = quick.table.upgrade()
         {
             match next_row(&mut quick.versions, &self.pinned, &table) {
@@ -171,7 +171,7 @@ impl Range {
             && self.back.is_empty()
             && let Some(versions) = self.newest_versions(direction)
         {
-            let table = Arc::downgrade(&self.pinned.core.segments.now());
+            let table = Arc::downgrade(&self.pinned.state.log.segments.now());
             self.quick = Some(Quick { direction, versions, table });
         }
     }
@@ -181,7 +181,7 @@ impl Range {
         self.quick = None;
         // A closed store may have released its index, which must not look like the end of the range.
         if !self.exhausted
-            && let Err(closed) = self.pinned.core.check_open()
+            && let Err(closed) = self.pinned.state.lifecycle.check_open()
         {
             self.exhausted = true;
             return Some(Err(closed));
@@ -202,7 +202,7 @@ impl Range {
             return;
         }
         rows.reserve(self.page);
-        self.pinned.core.index.page_in(
+        self.pinned.state.index.page_in(
             self.pinned.keyspace.keys(),
             (self.lower.as_ref().map(Vec::as_slice), self.upper.as_ref().map(Vec::as_slice)),
             self.pinned.view,
@@ -223,19 +223,19 @@ impl Range {
     }
 
     fn checked<T>(&self, item: T) -> Result<T> {
-        self.pinned.core.check_open().map(|()| item)
+        self.pinned.state.lifecycle.check_open().map(|()| item)
     }
 
     fn read<T>(&self, Row { key, version }: Row, read: impl Fn(&Hit) -> Result<T>) -> Result<(Bytes, T)> {
-        let core = &self.pinned.core;
-        core.check_open()?;
+        let state = &self.pinned.state;
+        state.lifecycle.check_open()?;
         let keyspace = self.pinned.keyspace;
         let own = keyspace.strip(&key);
         let hit = Hit { version, subject: keyspace.keys().draft_subject(&key), hash: key_hash(own) };
-        let item = match core.try_read(&hit, &read) {
+        let item = match state.try_read(&hit, &read) {
             ControlFlow::Break(result) => result?,
             // Compaction has moved the entry since the page was fetched. The view still sees it.
-            ControlFlow::Continue(()) => match core.read_at(Target::Key(own), &self.pinned, &read)? {
+            ControlFlow::Continue(()) => match state.read_at(Target::Key(own), &self.pinned, &read)? {
                 Some(item) => item,
                 None => unreachable!("a pinned view keeps the rows that it sees"),
             },
@@ -252,17 +252,17 @@ impl Range {
     }
 
     fn row(&self, row: Row) -> Result<(Bytes, Value)> {
-        let core = &self.pinned.core;
-        core.check_open()?;
-        let in_place = core.index.show(row.version.address, |entry| {
+        let state = &self.pinned.state;
+        state.lifecycle.check_open()?;
+        let in_place = state.index.show(row.version.address, |entry| {
             let place = entry.value.filter(|_| *entry.key == *row.key)?;
-            place.verified(core.options.verify_reads)?;
+            place.verified(state.options.verify_reads)?;
             Some(Value::new(place.map.clone(), place.start, place.length))
         });
         match in_place.flatten() {
             Some(value) => Ok((self.own_key(row.key), value)),
             // The value is large, damaged, or has moved.
-            None => self.read(row, |hit| core.value_of(hit)),
+            None => self.read(row, |hit| state.value_of(hit)),
         }
     }
 }

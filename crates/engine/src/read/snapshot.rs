@@ -11,13 +11,13 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::keyspace::{Keyspace, bounds_of, prefix_bounds};
 use crate::index::View;
 use crate::numbers::{Sequence, Timestamp};
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 use crate::value::Value;
 
 /// A view in use. The versions that it sees are kept until it is dropped.
 #[derive(Debug)]
 pub(crate) struct PinnedView {
-    pub(crate) core: Arc<Core>,
+    pub(crate) state: Arc<StoreState>,
     pub(crate) view: View,
     /// The keyspace that the view reads.
     pub(crate) keyspace: Keyspace,
@@ -25,27 +25,27 @@ pub(crate) struct PinnedView {
 
 impl PinnedView {
     /// Pins the current view.
-    pub(crate) fn now(core: &Arc<Core>, keyspace: Keyspace) -> Self {
-        let view = core.pins.pin(|| core.view());
-        Self { core: Arc::clone(core), view, keyspace }
+    pub(crate) fn now(state: &Arc<StoreState>, keyspace: Keyspace) -> Self {
+        let view = state.pins.pin(|| state.view());
+        Self { state: Arc::clone(state), view, keyspace }
     }
 }
 
 impl Clone for PinnedView {
     fn clone(&self) -> Self {
-        self.core.pins.repeat(self.view);
-        Self { core: Arc::clone(&self.core), view: self.view, keyspace: self.keyspace }
+        self.state.pins.repeat(self.view);
+        Self { state: Arc::clone(&self.state), view: self.view, keyspace: self.keyspace }
     }
 }
 
 impl Drop for PinnedView {
     fn drop(&mut self) {
-        self.core.pins.unpin(self.view);
-        self.core.release_files_if_due();
+        self.state.pins.unpin(self.view);
+        self.state.release_files_if_due();
     }
 }
 
-impl Core {
+impl StoreState {
     /// Fails if the limit on open snapshots is reached.
     pub(crate) fn check_snapshots(&self) -> Result<()> {
         let (held, max) = (self.pins.count(), self.options.snapshots_max);
@@ -71,10 +71,10 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// A snapshot of the published state.
-    pub(crate) fn now(core: &Arc<Core>, keyspace: Keyspace) -> Result<Self> {
-        core.check_open()?;
-        core.check_snapshots()?;
-        Ok(Self { pinned: PinnedView::now(core, keyspace) })
+    pub(crate) fn now(state: &Arc<StoreState>, keyspace: Keyspace) -> Result<Self> {
+        state.lifecycle.check_open()?;
+        state.check_snapshots()?;
+        Ok(Self { pinned: PinnedView::now(state, keyspace) })
     }
 
     /// The last commit that the snapshot sees.
@@ -91,10 +91,10 @@ impl Snapshot {
     /// than that of the snapshot changes nothing.
     #[must_use]
     pub fn later(&self, time: Timestamp) -> Self {
-        let PinnedView { core, view, keyspace } = &self.pinned;
+        let PinnedView { state, view, keyspace } = &self.pinned;
         let view = View { time: time.max(view.time), ..*view };
-        core.pins.repeat(view);
-        Self { pinned: PinnedView { core: Arc::clone(core), view, keyspace: *keyspace } }
+        state.pins.repeat(view);
+        Self { pinned: PinnedView { state: Arc::clone(state), view, keyspace: *keyspace } }
     }
 
     /// The same view of the namespace `name`, or of the store's own keyspace if the name is empty. `None` if there
@@ -105,7 +105,7 @@ impl Snapshot {
     /// As [`Store::find_namespace`](crate::Store::find_namespace).
     pub fn in_namespace(&self, name: &str) -> Result<Option<Self>> {
         let found =
-            if name.is_empty() { Some(Keyspace::OWN) } else { self.pinned.core.namespaces.find(name)? };
+            if name.is_empty() { Some(Keyspace::OWN) } else { self.pinned.state.namespaces.find(name)? };
         Ok(found.map(|keyspace| {
             let mut pinned = self.pinned.clone();
             pinned.keyspace = keyspace;
@@ -120,8 +120,8 @@ impl Snapshot {
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when the value fails its checksum,
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed) after the store was closed.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        let core = &self.pinned.core;
-        core.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| core.value_of(hit))
+        let state = &self.pinned.state;
+        state.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| state.value_of(hit))
     }
 
     /// The values of `keys`, in their order.
@@ -130,7 +130,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`], for the first value that fails.
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Value>>> {
-        self.pinned.core.get_many(keys, &self.pinned)
+        self.pinned.state.get_many(keys, &self.pinned)
     }
 
     /// The value of the newest entry with this XXH3-64 key hash, whether it was stored with its key or under
@@ -140,8 +140,8 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn get_hashed(&self, hash: u64) -> Result<Option<Value>> {
-        let core = &self.pinned.core;
-        core.read_at(Target::Hash(hash), &self.pinned, |hit| core.value_of(hit))
+        let state = &self.pinned.state;
+        state.read_at(Target::Hash(hash), &self.pinned, |hit| state.value_of(hit))
     }
 
     /// The value of `key`; if the key has no entry, the value stored under its hash alone.
@@ -150,8 +150,8 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn get_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        let core = &self.pinned.core;
-        core.read_at(Target::KeyOrHash(key.as_ref()), &self.pinned, |hit| core.value_of(hit))
+        let state = &self.pinned.state;
+        state.read_at(Target::KeyOrHash(key.as_ref()), &self.pinned, |hit| state.value_of(hit))
     }
 
     /// A reader of the value of `key` that verifies piece by piece.
@@ -160,9 +160,9 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`]. Damage in the value is reported when the reader comes to it.
     pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
-        let core = &self.pinned.core;
-        core.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| {
-            Ok(ValueReader::new(core.payload_of(hit)?))
+        let state = &self.pinned.state;
+        state.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| {
+            Ok(ValueReader::new(state.payload_of(hit)?))
         })
     }
 
@@ -172,8 +172,8 @@ impl Snapshot {
     ///
     /// As [`Snapshot::reader`].
     pub fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
-        let core = &self.pinned.core;
-        core.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| core.info_of(hit))
+        let state = &self.pinned.state;
+        state.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| state.info_of(hit))
     }
 
     /// The metadata of the entry that [`Snapshot::get_hashed`] reads.
@@ -182,8 +182,8 @@ impl Snapshot {
     ///
     /// As [`Snapshot::reader`].
     pub fn entry_info_hashed(&self, hash: u64) -> Result<Option<EntryInfo>> {
-        let core = &self.pinned.core;
-        core.read_at(Target::Hash(hash), &self.pinned, |hit| core.info_of(hit))
+        let state = &self.pinned.state;
+        state.read_at(Target::Hash(hash), &self.pinned, |hit| state.info_of(hit))
     }
 
     /// The metadata of the entry that [`Snapshot::get_with_hashed`] reads.
@@ -192,8 +192,8 @@ impl Snapshot {
     ///
     /// As [`Snapshot::reader`].
     pub fn entry_info_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
-        let core = &self.pinned.core;
-        core.read_at(Target::KeyOrHash(key.as_ref()), &self.pinned, |hit| core.info_of(hit))
+        let state = &self.pinned.state;
+        state.read_at(Target::KeyOrHash(key.as_ref()), &self.pinned, |hit| state.info_of(hit))
     }
 
     /// The rows with keys in `bounds`, in key order; see [`Store::range`](crate::Store::range).
@@ -209,24 +209,26 @@ impl Snapshot {
 
 impl PinnedView {
     /// Pins the view at a commit, unless a version that it sees was dropped.
-    pub(crate) fn at(core: &Arc<Core>, keyspace: Keyspace, sequence: Sequence) -> Result<Self> {
-        let newest = core.published.sequence();
+    pub(crate) fn at(state: &Arc<StoreState>, keyspace: Keyspace, sequence: Sequence) -> Result<Self> {
+        let newest = state.published.sequence();
         if sequence > newest {
             let text = format!("commit {sequence} is not there yet; the newest is {newest}");
             return Err(Error::new(ErrorKind::NotRetained, text));
         }
-        let commit = if sequence < core.pins.history_begin() { None } else { core.view_at(sequence)? };
+        let commit = if sequence < state.pins.history_begin() { None } else { state.view_at(sequence)? };
         commit
-            .filter(|view| core.pins.pin_within(*view, core.time.now()))
-            .or_else(|| core.pins.pin_newest_or_base(sequence, core.batches.oldest_or_next(), || core.view()))
-            .map(|view| Self { core: Arc::clone(core), view, keyspace })
-            .ok_or_else(|| core.not_readable(sequence))
+            .filter(|view| state.pins.pin_within(*view, state.time.now()))
+            .or_else(|| {
+                state.pins.pin_newest_or_base(sequence, state.batches.oldest_or_next(), || state.view())
+            })
+            .map(|view| Self { state: Arc::clone(state), view, keyspace })
+            .ok_or_else(|| state.not_readable(sequence))
     }
 }
 
 impl Snapshot {
     /// As [`Store::to_wall_time`].
     pub fn to_wall_time(&self, deadline: Timestamp) -> Timestamp {
-        self.pinned.core.to_wall_time(deadline)
+        self.pinned.state.to_wall_time(deadline)
     }
 }

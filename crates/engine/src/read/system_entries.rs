@@ -15,9 +15,8 @@ use crate::log::frame_of::sequence_around;
 use crate::log::frame_writer::DraftSubject;
 use crate::log::payload::PayloadRef;
 use crate::options::VerifyReads;
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 use crate::value::Value;
-use crate::write::settings::is_setting;
 
 /// The system entries with a prefix.
 #[derive(Debug, Default)]
@@ -28,11 +27,11 @@ pub(crate) struct SystemKeys {
     pub(crate) lost: Option<Error>,
 }
 
-impl Core {
+impl StoreState {
     pub(crate) fn system_pairs(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>> {
         let keys = self.system_keys(prefix);
         // Checked last, because a close may have released the index meanwhile.
-        self.check_open()?;
+        self.lifecycle.check_open()?;
         if let Some(lost) = keys.lost {
             return Err(lost);
         }
@@ -57,11 +56,11 @@ impl Core {
     }
 
     fn lost_system_entry(&self, address: Address) -> Error {
-        let segment = self.segments.now().in_slot(address.slot()).cloned();
+        let segment = self.log.segments.now().in_slot(address.slot()).cloned();
         let place = segment.as_ref().map_or(&self.dir, |segment| &segment.path);
-        let sequence = segment
-            .as_ref()
-            .and_then(|segment| sequence_around(segment, self.identity.alignment.bytes(), address.offset()));
+        let sequence = segment.as_ref().and_then(|segment| {
+            sequence_around(segment, self.log.identity.alignment.bytes(), address.offset())
+        });
         let sequence = sequence.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());
         let text = format!("a system entry (sequence {sequence}) cannot be read any more");
         Error::damaged(place, address.offset(), text)
@@ -82,4 +81,12 @@ impl Core {
         let version = self.index.get_system(key, hash)?;
         Some(Hit { version, subject: DraftSubject::System(Bytes::copy_from_slice(key)), hash })
     }
+}
+
+/// The keys of all settings begin with this.
+pub(crate) const SETTINGS: &[u8] = b"pentad/settings/";
+
+/// Whether a system entry holds a setting. Listings and reports leave these entries out.
+pub(crate) fn is_setting(key: &[u8]) -> bool {
+    key.starts_with(SETTINGS)
 }

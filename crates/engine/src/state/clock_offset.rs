@@ -10,7 +10,7 @@
 
 use std::sync::PoisonError;
 
-use super::store_state::Core;
+use super::store_state::StoreState;
 use crate::numbers::Timestamp;
 
 /// A wall clock that is behind by less needs no offset.
@@ -32,7 +32,7 @@ impl ClockOffset {
     }
 }
 
-impl Core {
+impl StoreState {
     /// Continues with the offset of an earlier open, unless it has ended.
     pub(crate) fn resume_clock_offset(&mut self, recorded: ClockOffset) {
         if recorded.applies_at(self.environment.clock.wall_ns()) {

@@ -9,7 +9,7 @@
 //! - The beginning of the history is in the catalog before anything older is removed from the disk.
 
 use super::retention::WATCHED_BYTES;
-use super::store_state::Core;
+use super::store_state::StoreState;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::View;
 use crate::numbers::{LogOffset, Sequence};
@@ -20,7 +20,7 @@ const LEAST: u64 = 64 << 20;
 /// the log.
 const LAG: u64 = 64;
 
-impl Core {
+impl StoreState {
     /// The view after a visible commit; `None` if the commit is not retained.
     pub(crate) fn view_at(&self, sequence: Sequence) -> Result<Option<View>> {
         let place = self.find_commit(sequence, None)?;
@@ -70,7 +70,7 @@ impl Core {
     pub(crate) fn oldest_on_disk(&self) -> Option<Sequence> {
         let newest = self.published.sequence();
         // A catalog from before the history records none.
-        let recorded = Some(self.catalog.current().history).filter(|history| history.0 > 0);
+        let recorded = Some(self.log.catalog.current().history).filter(|history| history.0 > 0);
         let oldest = recorded.map_or(newest, |history| history.max(self.batches.oldest_or_next()));
         (newest.0 > 0).then_some(oldest.min(newest))
     }

@@ -5,6 +5,7 @@ pub(crate) mod batch_log;
 pub(crate) mod clock_offset;
 pub(crate) mod counters;
 pub(crate) mod history;
+pub(crate) mod lifecycle;
 pub(crate) mod log_entries;
 pub(crate) mod namespaces;
 pub(crate) mod pins;

@@ -15,13 +15,12 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::store_state::Core;
 use crate::env::lock::{Mutex, MutexGuard, RwLock};
 use crate::error::{Error, Result};
 use crate::format::keyspace::Keyspace;
 use crate::format::range::{DELETED_KEYS, RANGES};
 use crate::format::space::Space;
-use crate::index::{Extent, View};
+use crate::index::View;
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
 
@@ -187,38 +186,33 @@ impl Namespaces {
         }
     }
 
+    /// Whether a namespace was ever dropped.
+    pub(crate) fn any_dropped(&self) -> bool {
+        self.any_dropped.load(Ordering::Acquire)
+    }
+
+    /// The dropped namespaces that are still in the index, although no view from `oldest` on sees them.
+    pub(crate) fn unswept(&self, oldest: Sequence) -> Vec<Keyspace> {
+        self.read(|state| {
+            let is_seen_by_none = |one: &Dropped| one.by <= oldest || planted(Bug::NamespaceSweptTooEarly);
+            let due = state.dropped.iter().filter(|(_, one)| !one.is_swept && is_seen_by_none(one));
+            due.map(|(keyspace, _)| *keyspace).collect()
+        })
+    }
+
+    /// Records that the index has no entry of a dropped namespace any more.
+    pub(crate) fn note_swept(&self, keyspace: Keyspace) {
+        self.change(|state| {
+            if let Some(dropped) = state.dropped.get_mut(&keyspace) {
+                dropped.is_swept = true;
+            }
+        });
+    }
+
     /// Whether no view from `oldest` on can see the entries of a namespace.
     pub(crate) fn is_gone(&self, keyspace: Keyspace, oldest: Sequence) -> bool {
         self.any_dropped.load(Ordering::Acquire)
             && self.read(|state| state.dropped.get(&keyspace).is_some_and(|dropped| dropped.by <= oldest))
-    }
-}
-
-impl Core {
-    /// Removes the keys of dropped namespaces from the index once no view in use can see them. Takes time in
-    /// proportion to these keys.
-    pub(crate) fn sweep_namespaces(&self) {
-        if !self.namespaces.any_dropped.load(Ordering::Acquire) {
-            return;
-        }
-        let horizon = self.horizon();
-        let due: Vec<Keyspace> = self.namespaces.read(|state| {
-            let is_seen_by_none =
-                |one: &Dropped| one.by <= horizon.sequence || planted(Bug::NamespaceSweptTooEarly);
-            let due = state.dropped.iter().filter(|(_, one)| !one.is_swept && is_seen_by_none(one));
-            due.map(|(keyspace, _)| *keyspace).collect()
-        });
-        for keyspace in due {
-            // Collects the garbage of older commits first; it would otherwise refer to versions that are
-            // gone.
-            self.index.collect(horizon, &mut |version| self.count_dead(version));
-            self.index.sweep(keyspace, horizon, &mut |version: &Extent| self.count_dead(version));
-            self.namespaces.change(|state| {
-                if let Some(dropped) = state.dropped.get_mut(&keyspace) {
-                    dropped.is_swept = true;
-                }
-            });
-        }
     }
 }
 

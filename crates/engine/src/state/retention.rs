@@ -6,7 +6,7 @@
 
 use std::sync::PoisonError;
 
-use super::store_state::Core;
+use super::store_state::StoreState;
 use crate::error::Result;
 use crate::log::announce::News;
 use crate::log::commit_search::{CommitPlace, CommitSearch};
@@ -23,7 +23,7 @@ const LAG: u64 = 64;
 /// How many commits to visit one by one before a binary search begins.
 const STEPS: usize = 16;
 
-impl Core {
+impl StoreState {
     /// Moves the floor of the batch log as the retention says, and then the beginning of the history. If a
     /// frame on the way is unreadable, both stay before it, and the statistics report that.
     pub(crate) fn retain(&self, tail: LogOffset) {
@@ -86,10 +86,10 @@ impl Core {
 
     /// The bytes of the linked segments of the log, from a log segment on.
     fn linked_bytes_from(&self, first: SegmentId) -> u64 {
-        if !self.announced.has(News::LinkedSegments) {
+        if !self.log.announced.has(News::LinkedSegments) {
             return 0;
         }
-        let table = self.segments.now();
+        let table = self.log.segments.now();
         let logs = table.logs().iter().rev().take_while(|log| log.id >= first);
         logs.filter_map(|log| log.linked()).map(|linked| linked.end()).sum()
     }
@@ -97,8 +97,8 @@ impl Core {
     /// The beginning of the last `window` bytes of the log, whose linked segments count too. If it falls into
     /// a log segment that has one, the window includes all of that segment.
     fn window_start(&self, tail: LogOffset, mut window: u64) -> LogOffset {
-        if self.announced.has(News::LinkedSegments) {
-            for log in self.segments.now().logs().iter().rev().filter(|log| log.base < tail) {
+        if self.log.announced.has(News::LinkedSegments) {
+            for log in self.log.segments.now().logs().iter().rev().filter(|log| log.base < tail) {
                 let Some(linked) = log.linked() else { continue };
                 if tail.0.saturating_sub(log.log_offset(log.end()).0) >= window {
                     break;
@@ -116,7 +116,7 @@ impl Core {
     fn keep_from(&self, is_before: impl Fn(&CommitPlace) -> bool) -> Result<()> {
         let mut held = self.batches.oldest_place();
         let mut found = self.oldest_place(&mut held)?;
-        let search = CommitSearch::new(self.segments.held());
+        let search = CommitSearch::new(self.log.segments.held());
         let mut steps = 0;
         while let Some(place) = found.filter(|place| is_before(place)) {
             found = if steps < STEPS {
@@ -154,7 +154,7 @@ impl Core {
         if !self.batches.retains(sequence) {
             return Ok(None);
         }
-        let search = CommitSearch::new(self.segments.held());
+        let search = CommitSearch::new(self.log.segments.held());
         let is_it = |place: &CommitPlace| place.header.sequence == sequence;
         let mut found = match near {
             Some((segment, offset)) => search.next_from(segment, offset),

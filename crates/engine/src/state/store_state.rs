@@ -1,9 +1,7 @@
-//! The state that all handles of an open store share.
+//! The state that all parts of an open store share, and the views of it.
 //!
-//! Lock order: `compacting` or `settings`, the commit leadership (`queue`), `writer`, the catalog. `pins`, the state of the
-//! scrub and the locks of the index come last and are held only for moments. Readers take only these.
+//! Invariant: a view includes only published commits.
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
@@ -12,176 +10,75 @@ use super::background_errors::Upkeep;
 use super::batch_log::BatchLog;
 use super::clock_offset::ClockOffset;
 use super::counters::Counters;
+use super::lifecycle::Lifecycle;
 use super::log_entries::LogEntries;
 use super::namespaces::Namespaces;
 use super::pins::Pins;
 use super::published::Published;
 use super::time::StoreTime;
 use super::wakeups::Wakeups;
-use crate::check::scrub::Scrub;
-use crate::env::lock::{Mutex, MutexGuard, OnceLock};
-use crate::env::{Environment, Lock, Process, Scratch};
-use crate::error::{Error, ErrorKind, Result};
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::env::{Environment, Scratch};
 use crate::format::identity::Identity;
-use crate::format::keyspace::Keyspace;
 use crate::index::{Extent, Index, View};
 use crate::log::announce::Announced;
 use crate::log::catalog_file::CatalogFile;
 use crate::log::recovery::policy::Skipped;
 use crate::log::reserve::Reserve;
 use crate::log::segment_table::SegmentTable;
-use crate::log::writer::{LogWriter, Shared};
-use crate::maintenance::checkpoint::Checkpoints;
-use crate::maintenance::compaction::Left;
 use crate::numbers::Timestamp;
 use crate::options::{Options, Retention};
-use crate::write::batch::Outcome;
-use crate::write::job::{Job, JobResult};
-use crate::write::queue::Queue;
-use crate::write::queue::panics::panic_message;
-use crate::write::range_tombstones::StandingRanges;
-use crate::write::settings::Settings;
 
-/// The shared state of an open store.
+/// The state that reads, commits and maintenance share.
 #[derive(Debug)]
-pub(crate) struct Core {
+pub(crate) struct StoreState {
     pub(crate) environment: Environment,
     pub(crate) dir: PathBuf,
-    /// The identity at the time of the open.
-    pub(crate) identity: Identity,
-    /// The features that the identity on disk announces.
-    pub(crate) announced: Announced,
-    pub(crate) namespaces: Namespaces,
-    /// The range tombstones in the log.
-    pub(crate) standing_ranges: StandingRanges,
     pub(crate) options: Options,
-    pub(crate) read_only: bool,
-    /// The parts that were skipped when a damaged store was opened.
-    pub(crate) skipped: Vec<Skipped>,
-    pub(crate) catalog: Arc<CatalogFile>,
-    pub(crate) segments: Arc<SegmentTable>,
-    /// The disk reserve. In a store that is open for reading only, its state at the open.
-    pub(crate) reserve: Arc<Reserve>,
-    /// The parts for creating segments; `None` if the store is open for reading only.
-    pub(crate) shared: Option<Shared>,
+    pub(crate) lifecycle: Lifecycle,
+    pub(crate) log: LogFiles,
     pub(crate) index: Index<LogEntries>,
-    /// The home of the long arrays of the index and of compactions.
+    /// Holds the long arrays of the index and of compactions.
     pub(crate) scratch: Scratch,
-    pub(crate) batches: BatchLog,
-    /// The current retention, which begins with that of the options or of the settings.
-    pub(crate) retention: Mutex<Retention>,
-    /// The limit on the history, of the options or of the settings.
-    pub(crate) history_bytes: Option<u64>,
-    /// The settings in the log. Held while a change of them is committed.
-    pub(crate) settings: Mutex<Settings>,
-    pub(crate) time: StoreTime,
-    pub(crate) clock_offset: Mutex<ClockOffset>,
+    pub(crate) namespaces: Namespaces,
     pub(crate) published: Published,
     pub(crate) pins: Pins,
+    pub(crate) batches: BatchLog,
+    /// The current retention. The options or the settings give its first value.
+    pub(crate) retention: Mutex<Retention>,
+    /// The limit on the history, from the options or the settings.
+    pub(crate) history_bytes: Option<u64>,
+    pub(crate) time: StoreTime,
+    pub(crate) clock_offset: Mutex<ClockOffset>,
+    /// Whether an entry has expired since the log last recorded the time.
+    pub(crate) expiry_seen: AtomicBool,
     /// The watches that wait for the next commit.
     pub(crate) wakeups: Wakeups,
-    pub(crate) queue: Queue<Job, JobResult>,
-    /// The end of the log, used by the commit leader. `None` after closing, and in a store that is open for
-    /// reading only.
-    pub(crate) writer: Mutex<Option<LogWriter>>,
-    /// Why the store accepts no more writes. Shared with the disk, which sets it when the sync of a directory
-    /// fails.
-    pub(crate) poisoned: Arc<OnceLock<Error>>,
-    /// Set first when the store is closed, to stop long work.
-    pub(crate) closing: AtomicBool,
-    pub(crate) closed: AtomicBool,
-    /// Whether the store is closed and still has its files mapped.
-    pub(crate) release_is_due: AtomicBool,
-    /// The lock on the directory, released at close.
-    pub(crate) lock: Mutex<Option<Box<dyn Lock>>>,
-    /// The process that holds the lock.
-    pub(crate) process: Process,
-    /// Whether an entry has expired since the time was last recorded.
-    pub(crate) expiry_seen: AtomicBool,
     pub(crate) counters: Counters,
     pub(crate) upkeep: Upkeep,
-    pub(crate) scrub: Scrub,
-    /// Held by the running compaction or checkpoint.
-    pub(crate) compacting: Mutex<Left>,
-    pub(crate) checkpoints: Checkpoints,
+    /// Held by a compaction or a checkpoint, and by work during which no entry may move.
+    pub(crate) compaction_lock: Mutex<()>,
 }
 
-impl Core {
-    /// Runs a job and waits for its result.
-    pub(crate) fn run(&self, job: Job) -> Result<Outcome> {
-        self.check_writable()?;
-        let bytes = job.bytes();
-        self.queue.run(job, bytes, self).unwrap_or_else(|_| Err(self.closed_error()))
-    }
+/// The files of an open store.
+#[derive(Debug)]
+pub(crate) struct LogFiles {
+    /// The identity at the time of the open.
+    pub(crate) identity: Identity,
+    /// The feature flags in the identity on disk.
+    pub(crate) announced: Announced,
+    pub(crate) catalog: Arc<CatalogFile>,
+    pub(crate) segments: Arc<SegmentTable>,
+    /// The disk reserve. A read-only store has its state at the open.
+    pub(crate) reserve: Arc<Reserve>,
+    /// The parts that the open of a damaged store skipped.
+    pub(crate) skipped: Vec<Skipped>,
+}
 
-    /// Runs jobs in order and waits for all results.
-    pub(crate) fn run_all(&self, jobs: Vec<Job>) -> Result<Vec<Result<Outcome>>> {
-        self.check_writable()?;
-        self.queue.run_all(jobs, Job::bytes, self).map_err(|_| self.closed_error())
-    }
-
-    pub(crate) fn writer(&self) -> MutexGuard<'_, Option<LogWriter>> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Fails if the store accepts no writes.
-    pub(crate) fn check_writable(&self) -> Result<()> {
-        if self.read_only {
-            let text = format!("{} is open for reading only", self.dir.display());
-            return Err(Error::new(ErrorKind::ReadOnly, text));
-        }
-        self.check_open()?;
-        self.check_process()?;
-        match self.poisoned.get() {
-            None => Ok(()),
-            Some(cause) => Err(Error::new(
-                ErrorKind::Poisoned,
-                format!(
-                    "{} takes no more writes after a failure; close it and open it again. The failure: {cause}",
-                    self.dir.display()
-                ),
-            )),
-        }
-    }
-
-    #[inline]
-    pub(crate) fn check_open(&self) -> Result<()> {
-        if self.closed.load(Ordering::Acquire) { Err(self.closed_error()) } else { Ok(()) }
-    }
-
-    /// Fails in a forked child, which has neither the lock nor the threads of the store.
-    pub(crate) fn check_process(&self) -> Result<()> {
-        if self.process.is_current() {
-            return Ok(());
-        }
-        let text = format!("{} was opened before this process was forked; open it here", self.dir.display());
-        Err(Error::new(ErrorKind::Closed, text))
-    }
-
-    pub(crate) fn closed_error(&self) -> Error {
-        Error::new(ErrorKind::Closed, format!("{} was closed", self.dir.display()))
-    }
-
-    /// Stops all writes, because the state of the disk is unknown.
-    pub(crate) fn poison(&self, error: &Error) {
-        // The first failure is reported, because later ones follow from it.
-        self.poisoned.get_or_init(|| error.clone());
-    }
-
-    /// Runs `work`. If it panics, poisons the store before the panic continues.
-    pub(crate) fn poison_on_panic<T>(&self, doing: &str, work: impl FnOnce() -> T) -> T {
-        catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
-            self.poison_by_panic(doing, panic_message(&*panic));
-            resume_unwind(panic)
-        })
-    }
-
-    /// Poisons the store after a panic with `message`, because the thread may have left its work half-done.
-    pub(crate) fn poison_by_panic(&self, doing: &str, message: &str) -> Error {
-        let text = format!("a thread panicked while {doing} in {}: {message}", self.dir.display());
-        let error = Error::new(ErrorKind::Poisoned, text);
-        self.poison(&error);
-        error
+impl StoreState {
+    /// Waits for a running compaction or checkpoint. No other one starts while the guard lives.
+    pub(crate) fn exclude_compaction(&self) -> MutexGuard<'_, ()> {
+        self.compaction_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The view of a read that begins now.
@@ -217,27 +114,39 @@ impl Core {
         }
     }
 
-    /// The number of live entries at `now`. Handles expired ones like [`Core::note_expiries`].
+    /// The number of live entries at `now`. Handles expired ones like [`StoreState::note_expiries`].
     pub(crate) fn len_at(&self, now: Timestamp) -> u64 {
         self.note_expiries_at(now);
         self.index.len(now)
     }
 
-    /// The number of live entries in a keyspace at a view in use. For a namespace this takes time in
-    /// proportion to them.
-    pub(crate) fn len_in(&self, keyspace: Keyspace, view: View) -> u64 {
-        if keyspace.is_own() { self.len_at(view.time) } else { self.count_live(keyspace, view) }
-    }
-
     /// Notes that no reader can reach an entry any more.
     pub(crate) fn count_dead(&self, version: &Extent) {
-        if let Some(segment) = self.segments.now().in_slot(version.address.slot()) {
+        if let Some(segment) = self.log.segments.now().in_slot(version.address.slot()) {
             segment.count_live(-version.bytes.cast_signed());
         }
     }
 
     /// Bytes of entries that a reader can still reach.
     pub(crate) fn live_bytes(&self) -> u64 {
-        self.segments.now().all().map(|segment| segment.live_bytes()).sum()
+        self.log.segments.now().all().map(|segment| segment.live_bytes()).sum()
+    }
+
+    /// Unmaps the files of a closed store whose threads have ended, so that their removal frees their space. If
+    /// a view is in use, the last one does it.
+    pub(crate) fn release_files(&self) {
+        self.lifecycle.release_is_due.store(true, Ordering::SeqCst);
+        self.release_files_if_due();
+    }
+
+    /// Reads without a view may be under way. They check for the close once more before they report a missing
+    /// key or an error.
+    #[inline]
+    pub(crate) fn release_files_if_due(&self) {
+        let is_due = self.lifecycle.release_is_due.load(Ordering::SeqCst) && self.pins.count() == 0;
+        if is_due && self.lifecycle.release_is_due.swap(false, Ordering::SeqCst) {
+            self.index.release();
+            self.log.segments.release();
+        }
     }
 }

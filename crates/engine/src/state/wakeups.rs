@@ -6,13 +6,13 @@
 //! invariant with Loom.
 
 use std::collections::HashMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::PoisonError;
 use std::task::Waker;
 use std::time::Duration;
 
 use crate::env::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::env::sync::{Condvar, Mutex, MutexGuard};
-use crate::write::queue::wake_all as wake;
 
 /// The waiting watches, and the bell that wakes them.
 #[derive(Debug)]
@@ -145,7 +145,7 @@ impl Wakeups {
         self.changed.notify_all();
         drop(waiters);
         // A waker runs foreign code, which may call back into this object, so the lock is released first.
-        wake(wakers.into_values());
+        wake_all(wakers.into_values());
     }
 
     /// Makes the calling thread the one that serves the bell; `false` if another thread is.
@@ -180,6 +180,13 @@ impl Wakeups {
         lock(&self.bell).is_stopped = true;
         self.rung.notify_one();
         self.wake_all();
+    }
+}
+
+pub(crate) fn wake_all(wakers: impl IntoIterator<Item = Waker>) {
+    for waker in wakers {
+        // A waker that panics must not keep the others from being called. The panic hook reports the panic.
+        drop(catch_unwind(AssertUnwindSafe(|| waker.wake())));
     }
 }
 

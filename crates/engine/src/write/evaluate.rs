@@ -12,26 +12,26 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-pub(crate) use self::ranges::RangeDelete;
 use super::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span};
 use super::item::{Item, ItemKey, ItemValue};
 use super::overlay::{Overlay, Owner};
 use super::stream::StagedStream;
 use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result, escape_key};
-use crate::format::keyspace::Keyspace;
-use crate::format::keyspace::key_hash;
+use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use crate::format::range::KeySpan;
 use crate::index::{Name, View};
 use crate::log::frame_writer::{FrameEntry, FrameValue, PayloadBytes};
 use crate::numbers::{Sequence, Timestamp};
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
+
+pub(crate) use self::ranges::RangeDelete;
 
 /// The evaluation of one group.
 #[derive(Debug)]
 pub(crate) struct Evaluation<'g> {
-    core: &'g Core,
+    state: &'g StoreState,
     /// The published state, at the time of the current commit.
     view: View,
     /// The time of the last commit of the group. Later commits take place no earlier.
@@ -153,15 +153,15 @@ fn check_entries(plan: &Plan<'_>, batch: &Batch) -> Result<()> {
 impl<'g> Evaluation<'g> {
     /// An evaluation of `batches` against the published state at `time`.
     pub(crate) fn new(
-        core: &'g Core,
+        state: &'g StoreState,
         time: Timestamp,
         last_sequence: Sequence,
         batches: impl Iterator<Item = &'g Batch> + Clone,
     ) -> Self {
         let counts = batches.clone().any(|batch| batch.keys_max.is_some());
         Self {
-            core,
-            view: View { time, ..core.view() },
+            state,
+            view: View { time, ..state.view() },
             time,
             overlay: Overlay::default(),
             looks: counts || batches.clone().any(|batch| batch.contents.summary.looks),
@@ -230,14 +230,14 @@ impl<'g> Evaluation<'g> {
         let mut plan = Plan { applied: true, time: self.view.time, ..Plan::default() };
         match contents.plain_puts() {
             Some(rows) if !self.looks && !batch.previous && self.keyspace.is_own() => {
-                plan.take_plain(rows, self.core.identity.alignment.bytes());
+                plan.take_plain(rows, self.state.log.identity.alignment.bytes());
             }
             _ => self.operate_all(batch, &mut plan)?,
         }
         if let Some(limit) = batch.keys_max
             && self.added_to(batch.keyspace) > before
         {
-            let held = self.core.len_in(batch.keyspace, self.view);
+            let held = self.state.len_in(batch.keyspace, self.view);
             let keys = held.saturating_add_signed(self.added_to(batch.keyspace));
             if keys > limit {
                 return Err(Error::new(
@@ -252,7 +252,7 @@ impl<'g> Evaluation<'g> {
             plan.sequence = Some(self.last_sequence.next());
         }
         plan.has_shared = contents.summary.has_shared;
-        plan.compress(self.core.options.compression);
+        plan.compress(self.state.options.compression);
         self.plan_system(batch, &mut plan)?;
         Ok(plan)
     }
@@ -391,7 +391,7 @@ impl<'g> Evaluation<'g> {
 
     fn delete_all(&mut self, plan: &mut Plan<'g>, hash: u64) {
         let keyspace = self.keyspace;
-        let held = self.core.index.all_with_hash_in(keyspace, hash, self.view).into_iter();
+        let held = self.state.index.all_with_hash_in(keyspace, hash, self.view).into_iter();
         let held = held.map(|(space, key)| {
             if space == keyspace.keys() {
                 ItemKey::Found(space, Bytes::copy_from_slice(&key))
@@ -415,7 +415,7 @@ impl<'g> Evaluation<'g> {
         if self.looks {
             self.note(&item);
         }
-        plan.take(item, self.core.identity.alignment.bytes());
+        plan.take(item, self.state.log.identity.alignment.bytes());
     }
 
     /// Records the item for later operations of the commit and later commits of the group.
@@ -439,7 +439,7 @@ impl<'g> Evaluation<'g> {
             Held::Value(value) => Ok(ItemValue::Given(value)),
             Held::Shared(value) => Ok(ItemValue::Shared(value)),
             Held::Stream(stream) => {
-                if !stream.belongs_to(&self.core.catalog) {
+                if !stream.belongs_to(&self.state.log.catalog) {
                     return Err(Error::new(
                         ErrorKind::InvalidInput,
                         "a staged stream can be put only into the store that it was written to, until that is closed"
@@ -489,9 +489,9 @@ mod tests {
         let options = Options::new().retention(Retention::Commits(0)).auto_compact(false);
         let store = options.open(dir.path().join("store")).unwrap();
         store.put("key", "41").unwrap();
-        let core = store.core();
+        let state = store.state();
         let evaluation =
-            Evaluation::new(core, store.now(), store.sequence(), std::iter::empty::<&crate::Batch>());
+            Evaluation::new(state, store.now(), store.sequence(), std::iter::empty::<&crate::Batch>());
         let found = evaluation.find(Subject::Key(b"key"), key_hash(b"key")).unwrap();
         assert_eq!(store.compact().unwrap().entries, 1);
         assert!(evaluation.value_is(b"key", &found, b"41").unwrap());

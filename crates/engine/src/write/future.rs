@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use super::batch::Outcome;
+use super::committer::Committer;
 use super::job::{Job, JobResult};
 use super::queue::{Closed, Offered, Place, Ticket};
 use crate::env::sync;
 use crate::error::{Error, Result};
-use crate::state::store_state::Core;
 
 /// The future of a commit. It needs no runtime.
 ///
@@ -27,14 +27,14 @@ enum State {
     /// Refused before it was queued.
     Failed(Error),
     /// Not queued yet. It may have a place among the futures that wait for room.
-    New(Arc<Core>, Job, Option<Place>),
-    Queued(Arc<Core>, sync::Arc<Ticket<Job, JobResult>>),
+    New(Arc<Committer>, Job, Option<Place>),
+    Queued(Arc<Committer>, sync::Arc<Ticket<Job, JobResult>>),
     Done,
 }
 
 impl CommitFuture {
-    pub(crate) fn new(core: Arc<Core>, job: Result<Job>) -> Self {
-        Self { state: job.map_or_else(State::Failed, |job| State::New(core, job, None)) }
+    pub(crate) fn new(committer: Arc<Committer>, job: Result<Job>) -> Self {
+        Self { state: job.map_or_else(State::Failed, |job| State::New(committer, job, None)) }
     }
 }
 
@@ -48,21 +48,21 @@ impl Future for CommitFuture {
         loop {
             match std::mem::replace(&mut self.state, State::Done) {
                 State::Failed(error) => return Poll::Ready(Err(error)),
-                State::New(core, job, place) => {
+                State::New(committer, job, place) => {
                     let bytes = job.bytes();
-                    match core.queue.offer(job, bytes, place, context, &*core) {
-                        Ok(Offered::Queued(ticket)) => self.state = State::Queued(core, ticket),
+                    match committer.queue.offer(job, bytes, place, context, &*committer) {
+                        Ok(Offered::Queued(ticket)) => self.state = State::Queued(committer, ticket),
                         Ok(Offered::Full(job, place)) => {
-                            self.state = State::New(core, job, Some(place));
+                            self.state = State::New(committer, job, Some(place));
                             return Poll::Pending;
                         }
-                        Err(Closed) => return Poll::Ready(Err(core.closed_error())),
+                        Err(Closed) => return Poll::Ready(Err(committer.state.lifecycle.closed_error())),
                     }
                 }
-                State::Queued(core, ticket) => {
-                    let result = core.queue.poll(&ticket, context, &*core);
+                State::Queued(committer, ticket) => {
+                    let result = committer.queue.poll(&ticket, context, &*committer);
                     if result.is_pending() {
-                        self.state = State::Queued(core, ticket);
+                        self.state = State::Queued(committer, ticket);
                     }
                     return result;
                 }
@@ -74,10 +74,10 @@ impl Future for CommitFuture {
 
 impl Drop for CommitFuture {
     fn drop(&mut self) {
-        if let State::New(core, _, place) = &mut self.state
+        if let State::New(committer, _, place) = &mut self.state
             && let Some(place) = place.take()
         {
-            core.queue.leave(place);
+            committer.queue.leave(place);
         }
     }
 }

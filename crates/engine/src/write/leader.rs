@@ -8,6 +8,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::batch::{Batch, Operation, Span};
+use super::committer::Committer;
 use super::evaluate::{Evaluation, Plan};
 use super::item::Item;
 use super::job::{Job, JobResult};
@@ -21,14 +22,12 @@ use crate::format::frame::{FrameHeader, FrameKind};
 use crate::index::Name;
 use crate::log::announce::News;
 use crate::log::segment::Segment;
-use crate::log::writer::Failure;
-use crate::log::writer::{LogWriter, Purpose};
+use crate::log::writer::{Failure, LogWriter, Purpose};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::options::Durability;
 use crate::planted::{Bug, planted};
-use crate::state::store_state::Core;
 
-impl Leader<Job, JobResult> for Core {
+impl Leader<Job, JobResult> for Committer {
     fn lead(&self, jobs: &[Job]) -> Vec<JobResult> {
         if let [only] = jobs {
             return self.lead_run(&[only]);
@@ -59,63 +58,43 @@ impl Leader<Job, JobResult> for Core {
     }
 
     fn told(&self) {
-        self.wakeups.ring();
+        self.state.wakeups.ring();
     }
 
     fn waits_for_disk(&self, job: &Job) -> bool {
         match job {
-            Job::Commit(batch) => batch.durability.unwrap_or(self.options.durability) == Durability::Disk,
+            Job::Commit(batch) => {
+                batch.durability.unwrap_or(self.state.options.durability) == Durability::Disk
+            }
             Job::Sync | Job::Prune(_) => true,
         }
     }
 
     fn panicked(&self, message: &str) -> JobResult {
-        Err(self.poison_by_panic("committing", message))
+        Err(self.state.lifecycle.poison_by_panic("committing", message))
     }
 }
 
-impl Core {
-    /// Runs `work` at the end of the log while nobody commits. If it fails fatally or panics, the store is
-    /// poisoned.
-    pub(crate) fn at_log_end<T>(&self, work: impl FnOnce(&mut LogWriter) -> Result<T, Failure>) -> Result<T> {
-        self.check_process()?;
-        self.queue.exclusive(|| {
-            self.poison_on_panic("writing to the log", || {
-                let mut guard = self.writer();
-                // Only the leader knows that no write or sync has failed since. After a failed sync, a
-                // successful one proves nothing.
-                self.check_writable()?;
-                let writer = guard.as_mut().ok_or_else(|| self.closed_error())?;
-                work(writer).map_err(|failure| self.note_failure(failure))
-            })
-        })
-    }
-
-    /// Poisons the store if a failure was fatal. Returns the error.
-    pub(crate) fn note_failure(&self, failure: Failure) -> Error {
-        let fatal = matches!(failure, Failure::Fatal(_));
-        let error = failure.into_error();
-        if fatal {
-            self.poison(&error);
-        }
-        error
-    }
-
+impl Committer {
     fn lead_run<'g>(&'g self, jobs: &[&'g Job]) -> Vec<JobResult> {
         let mut guard = self.writer();
-        let ready = self.check_writable().and_then(|()| guard.as_mut().ok_or_else(|| self.closed_error()));
+        let ready = self
+            .state
+            .lifecycle
+            .check_writable()
+            .and_then(|()| guard.as_mut().ok_or_else(|| self.state.lifecycle.closed_error()));
         let writer = match ready {
             Ok(writer) => writer,
             Err(error) => return jobs.iter().map(|_| Err(error.clone())).collect(),
         };
-        let time = self.time.now();
+        let time = self.state.time.now();
         let batches = jobs.iter().filter_map(|&job| match job {
             Job::Commit(batch) => Some(&**batch),
             Job::Sync | Job::Prune(_) => None,
         });
-        let mut evaluation = Evaluation::new(self, time, writer.state.last_sequence, batches);
+        let mut evaluation = Evaluation::new(&self.state, time, writer.state.last_sequence, batches);
         let mut last_sequence = writer.state.last_sequence;
-        let mut floor = self.batches.oldest_or_next();
+        let mut floor = self.state.batches.oldest_or_next();
         let mut recorded = writer.state.floor;
         let mut disk = false;
         let steps: Vec<Step<'_>> = jobs
@@ -147,7 +126,7 @@ impl Core {
         let streams = evaluation.into_streams();
         // The job with the weakest claim on the disk reserve decides for the whole group.
         let purpose = jobs.iter().map(|job| job.purpose()).min().unwrap_or(Purpose::Relief);
-        let mut tail = self.published.tail();
+        let mut tail = self.state.published.tail();
         match self.carry_out(writer, &steps, &streams, time, disk, purpose) {
             Ok(tails) => {
                 // Every commit returns a greater tail than the one before, also within a group.
@@ -207,7 +186,7 @@ impl Core {
             self.resolve(steps, &mut entries);
             if keeps_lineages {
                 let group = steps.iter().filter_map(Step::plan).flat_map(Ancestry::of);
-                entries.lineages = lineages(&self.index, group, &entries.before);
+                entries.lineages = lineages(&self.state.index, group, &entries.before);
             } else {
                 entries.lineages.resize(entries.before.len(), None);
             }
@@ -216,7 +195,9 @@ impl Core {
                 let has_sequence =
                     |step: &&Step<'_>| matches!(step, Step::Commit(plan) if plan.sequence.is_some());
                 let ahead = steps.iter().filter(has_sequence).count();
-                self.published.publish(Sequence(writer.state.last_sequence.0 + ahead as u64), writer.tail());
+                self.state
+                    .published
+                    .publish(Sequence(writer.state.last_sequence.0 + ahead as u64), writer.tail());
             }
             let mut frames = writer.begin();
             let mut lineages = &entries.lineages[..];
@@ -281,16 +262,21 @@ impl Core {
         steps: &[Step<'_>],
         uses: impl Fn(&Plan<'_>) -> bool,
     ) -> Result<(), Failure> {
-        if self.announced.has(news) || !steps.iter().filter_map(Step::plan).any(uses) {
+        if self.state.log.announced.has(news) || !steps.iter().filter_map(Step::plan).any(uses) {
             return Ok(());
         }
-        self.announced.say(news, &*self.environment.disk, &self.dir, &self.catalog)
+        self.state.log.announced.say(
+            news,
+            &*self.state.environment.disk,
+            &self.state.dir,
+            &self.state.log.catalog,
+        )
     }
 
     /// Whether a commit may delete a range that is large enough for a range tombstone. Costs a few searches
     /// of the index.
     fn may_delete_large_range(&self, batch: &Batch, before: &[&Job]) -> bool {
-        let enough = self.options.range_tombstone_keys;
+        let enough = self.state.options.range_tombstone_keys;
         let entries = |job: &&Job| match job {
             Job::Commit(batch) => batch.contents.entries(),
             Job::Sync | Job::Prune(_) => 0,
@@ -306,8 +292,8 @@ impl Core {
                 let bound = |bound: &Bound<Span>| bound.map(|span| batch.contents.bytes(span).to_vec());
                 let (lower, upper) = keyspace.bounds((bound(lower), bound(upper)));
                 let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
-                let held =
-                    usize::try_from(self.index.count_about(keyspace.keys(), bounds)).unwrap_or(usize::MAX);
+                let held = usize::try_from(self.state.index.count_about(keyspace.keys(), bounds))
+                    .unwrap_or(usize::MAX);
                 // Earlier jobs of the group may add keys to the range.
                 let coming = *coming.get_or_insert_with(|| before.iter().map(entries).sum());
                 held.saturating_add(coming) >= enough
@@ -320,10 +306,15 @@ impl Core {
     /// into a store of an older format. Returns whether they are announced.
     fn announce_lineages(&self, steps: &[Step<'_>]) -> Result<bool, Failure> {
         let is_commit = |step: &Step<'_>| step.plan().is_some_and(|plan| plan.sequence.is_some());
-        if self.announced.has(News::Lineages) || !steps.iter().any(is_commit) {
-            return Ok(self.announced.has(News::Lineages));
+        if self.state.log.announced.has(News::Lineages) || !steps.iter().any(is_commit) {
+            return Ok(self.state.log.announced.has(News::Lineages));
         }
-        match self.announced.say(News::Lineages, &*self.environment.disk, &self.dir, &self.catalog) {
+        match self.state.log.announced.say(
+            News::Lineages,
+            &*self.state.environment.disk,
+            &self.state.dir,
+            &self.state.log.catalog,
+        ) {
             Ok(()) => Ok(true),
             // On a full disk, a delete must not fail because the announcement needs space. The next commit
             // tries again.
@@ -344,7 +335,7 @@ impl Core {
         // The catalog records the position of the log, which must not include frames that a power cut could
         // remove.
         writer.sync()?;
-        let listed = self.catalog.update(|catalog| {
+        let listed = self.state.log.catalog.update(|catalog| {
             writer.stamp(catalog);
             new.iter().for_each(|stream| catalog.add(stream.record().clone()));
         });
@@ -356,10 +347,10 @@ impl Core {
         }
         listed?;
         let segments = new.iter().map(|stream| {
-            let disk = Arc::clone(&self.environment.disk);
-            Arc::new(Segment::stream(&self.dir, stream.record(), disk, stream.lease()))
+            let disk = Arc::clone(&self.state.environment.disk);
+            Arc::new(Segment::stream(&self.state.dir, stream.record(), disk, stream.lease()))
         });
-        self.segments.change(segments, &[]);
+        self.state.log.segments.change(segments, &[]);
         Ok(())
     }
 
@@ -369,9 +360,9 @@ impl Core {
         let mut names = Vec::with_capacity(count);
         steps.iter().for_each(|step| names.extend(step.items().iter().map(Item::name)));
         entries.standing.reserve_exact(count);
-        entries.before = self.index.resolve(&names);
+        entries.before = self.state.index.resolve(&names);
         let ranges = || steps.iter().filter_map(Step::plan).flat_map(|plan| &plan.ranges);
-        let hidden = self.index.hidden();
+        let hidden = self.state.index.hidden();
         if hidden.is_empty() && ranges().next().is_none() {
             return;
         }

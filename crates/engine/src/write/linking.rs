@@ -9,25 +9,24 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::committer::Committer;
 use super::item::{Item, ItemValue};
 use crate::compression::Compression;
 use crate::env::{Access, uninterrupted};
 use crate::error::Error;
 use crate::format::catalog::SegmentRecord;
-use crate::format::checksum::{self, Nonce};
+use crate::format::checksum::Nonce;
 use crate::format::entry::{Lineage, LinkedPlace};
 use crate::format::limits::Alignment;
-use crate::format::names;
-use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
+use crate::format::segment_header::{SegmentHeader, SegmentKind};
+use crate::format::{checksum, names, segment_header};
 use crate::log::announce::News;
 use crate::log::create::discard;
 use crate::log::frame_writer::{FrameEntry, FrameValue};
 use crate::log::segment::Segment;
-use crate::log::writer::Failure;
-use crate::log::writer::{LogWriter, Purpose};
+use crate::log::writer::{Failure, LogWriter, Purpose};
 use crate::planted::{Bug, planted};
 use crate::record_log::shared_record::SharedValue;
-use crate::state::store_state::Core;
 
 /// The name of this work in [`Stats::upkeep_failures`](crate::Stats::upkeep_failures).
 const LINKING: &str = "linking long values, which are written twice instead";
@@ -69,7 +68,7 @@ fn offer_in<'i>(item: &'i Item<'_>) -> Option<&'i SharedValue> {
     if let ItemValue::Shared(value) = item.value { Some(value) } else { None }
 }
 
-impl Core {
+impl Committer {
     /// Reserves room for a group, and links the last segment of a record log that its `items` offer.
     pub(super) fn reserve_and_link<'i>(
         &self,
@@ -78,8 +77,8 @@ impl Core {
         bytes: u64,
         purpose: Purpose,
     ) -> Result<Option<Linking>, Failure> {
-        let can_link =
-            self.identity.alignment == Alignment::Compact && self.options.compression == Compression::None;
+        let can_link = self.state.log.identity.alignment == Alignment::Compact
+            && self.state.options.compression == Compression::None;
         let Some(offer) = items.rev().find_map(offer_in).filter(|_| can_link) else {
             return writer.reserve(bytes, purpose).map(|()| None);
         };
@@ -95,10 +94,10 @@ impl Core {
                     // The reference comes first, so that compaction never considers the segment unused.
                     log.refer(linked.id);
                     log.adopt(&linked);
-                    self.segments.change([linked], &[]);
-                    self.upkeep.note(LINKING, Ok(()));
+                    self.state.log.segments.change([linked], &[]);
+                    self.state.upkeep.note(LINKING, Ok(()));
                 }
-                Err(Failure::Refused(error)) => self.upkeep.note::<()>(LINKING, Err(error)),
+                Err(Failure::Refused(error)) => self.state.upkeep.note::<()>(LINKING, Err(error)),
                 Err(fatal) => return Err(fatal),
             }
         }
@@ -109,7 +108,7 @@ impl Core {
     fn leave_linked(&self, writer: &mut LogWriter, bytes: u64, purpose: Purpose) -> Result<bool, Failure> {
         let Some(linked) = writer.active.segment.linked().cloned() else { return Ok(true) };
         // The bytes after the last value are garbage too. Without their number, compaction comes a little later.
-        let file = self.environment.disk.open(&linked.path, Access::Read);
+        let file = self.state.environment.disk.open(&linked.path, Access::Read);
         if let Ok(length) = file.and_then(|file| file.length()) {
             linked.set_end(linked.end().max(length));
         }
@@ -121,30 +120,39 @@ impl Core {
 
     /// Gives a segment of a record log a name in the store, and lists it in the catalog.
     fn link(&self, writer: &LogWriter, source: &Segment) -> Result<Arc<Segment>, Failure> {
-        let (disk, map) = (&self.environment.disk, source.map().map_err(Failure::Refused)?);
+        let (disk, map) = (&self.state.environment.disk, source.map().map_err(Failure::Refused)?);
         let record = SegmentRecord::linked(writer.shared.take_segment_id(), source.nonce);
-        let path = self.dir.join(names::segment(record.id, SegmentKind::Linked));
+        let path = self.state.dir.join(names::segment(record.id, SegmentKind::Linked));
         disk.link(&source.path, &path).map_err(|e| Failure::Refused(Error::io("link", &path, &e)))?;
         let listed = self.check_nonce(&path, source.nonce).and_then(|()| {
             if !planted(Bug::NoDirectorySync) {
-                uninterrupted(|| disk.sync_dir(&self.dir))
-                    .map_err(|e| Failure::Fatal(Error::io("sync the directory", &self.dir, &e)))?;
+                uninterrupted(|| disk.sync_dir(&self.state.dir))
+                    .map_err(|e| Failure::Fatal(Error::io("sync the directory", &self.state.dir, &e)))?;
             }
-            self.announced.say(News::LinkedSegments, &**disk, &self.dir, &self.catalog)?;
-            self.catalog.update(|catalog| catalog.add(record.clone()))
+            self.state.log.announced.say(
+                News::LinkedSegments,
+                &**disk,
+                &self.state.dir,
+                &self.state.log.catalog,
+            )?;
+            self.state.log.catalog.update(|catalog| catalog.add(record.clone()))
         });
         // After a partial failure, one copy of the catalog may list the file, so it must stay.
         if matches!(listed, Err(Failure::Refused(_))) {
             discard(disk, &path);
         }
-        listed.map(|()| Arc::new(Segment::mapped(&self.dir, &record, map)))
+        listed.map(|()| Arc::new(Segment::mapped(&self.state.dir, &record, map)))
     }
 
     /// Refuses a file that has taken the name of the segment since it was shared.
     fn check_nonce(&self, path: &Path, nonce: Nonce) -> Result<(), Failure> {
         let mut bytes = [0; segment_header::BYTES];
-        let read =
-            self.environment.disk.open(path, Access::Read).and_then(|file| file.read_full_at(&mut bytes, 0));
+        let read = self
+            .state
+            .environment
+            .disk
+            .open(path, Access::Read)
+            .and_then(|file| file.read_full_at(&mut bytes, 0));
         let read = read.map_err(|e| Failure::Refused(Error::io("read", path, &e)))?;
         match SegmentHeader::decode(&bytes[..read]) {
             Some(header) if header.nonce == nonce => Ok(()),

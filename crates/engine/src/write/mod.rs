@@ -6,6 +6,7 @@
 //! the evaluated jobs (`step`), and `publish` makes them visible. `future` is the interface that does not block.
 
 pub(crate) mod batch;
+pub(crate) mod committer;
 pub(crate) mod evaluate;
 pub(crate) mod future;
 mod item;

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use super::committer::Committer;
 use super::evaluate::RangeDelete;
 use super::item::ItemValue;
 use super::step::Step;
@@ -14,7 +15,6 @@ use crate::log::frame_writer::Standing;
 use crate::log::writer::LogWriter;
 use crate::numbers::{FrameNumber, LogOffset, Sequence, Timestamp};
 use crate::planted::{Bug, planted};
-use crate::state::store_state::Core;
 
 /// The position of a written commit.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(super) struct Entries {
     pub(super) standing: Vec<Standing>,
 }
 
-impl Core {
+impl Committer {
     /// Enters the group into the indexes and publishes it.
     pub(super) fn make_visible(
         &self,
@@ -76,53 +76,53 @@ impl Core {
             }
             segment.frame_starts().note(written.offset);
             if let Some(sequence) = written.sequence {
-                self.batches.push(sequence);
+                self.state.batches.push(sequence);
                 commits += 1;
             }
         }
         segment.count_live(live.cast_signed());
         let mut dead = DeadBytes::default();
-        if self.wakeups.are_watched() {
+        if self.state.wakeups.are_watched() {
             // Reports pending expiries before this group writes their keys again.
-            self.index.reap(writer.state.time);
+            self.state.index.reap(writer.state.time);
         }
         if !changes.is_empty() {
             // At most the time of the group, because its commits may become the first ones in the history.
-            let horizon = self.horizon_at(began);
+            let horizon = self.state.horizon_at(began);
             for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
                 self.note_ranges(step, segment.log_offset(written.offset));
             }
-            self.index.apply(&changes, horizon, &mut |version| dead.note(version));
+            self.state.index.apply(&changes, horizon, &mut |version| dead.note(version));
         }
         for plan in steps.iter().filter_map(Step::plan) {
             if let Some(by) = plan.sequence {
-                plan.dropped.iter().for_each(|(keyspace, _)| self.namespaces.drop_by(*keyspace, by));
+                plan.dropped.iter().for_each(|(keyspace, _)| self.state.namespaces.drop_by(*keyspace, by));
             }
         }
         // Also on a stopped clock: a visible commit took place no later than now.
         let now = began.max(writer.state.time);
         if now > began {
-            self.time.raise(now);
+            self.state.time.raise(now);
         }
         if let Some(last) = written.last() {
             // Users see a tail that only commits and system entries advance, not marks and floors.
-            self.published.publish(writer.state.last_sequence, last.tail);
+            self.state.published.publish(writer.state.last_sequence, last.tail);
         }
         for step in steps {
             if let Step::Prune { floor, .. } = step {
-                self.batches.prune(*floor);
+                self.state.batches.prune(*floor);
             }
         }
-        self.retain(writer.tail());
-        self.counters.group(commits, writer.syncs);
-        self.note_expiries_at(now);
+        self.state.retain(writer.tail());
+        self.state.counters.group(commits, writer.syncs);
+        self.state.note_expiries_at(now);
         let horizon =
             if planted(Bug::PrunePastReader) && steps.iter().any(|s| matches!(s, Step::Prune { .. })) {
-                self.view()
+                self.state.view()
             } else {
-                self.horizon_at(now)
+                self.state.horizon_at(now)
             };
-        self.index.collect(horizon, &mut |version| dead.note(version));
+        self.state.index.collect(horizon, &mut |version| dead.note(version));
         self.count_dead_bytes(dead);
     }
 
@@ -134,7 +134,7 @@ impl Core {
                 View { sequence: Sequence(key.id.0.0 - 1), tail: offset, time: Timestamp::default() };
             let tombstone =
                 RangeTombstone { id: key.id, span: key.span.clone(), before, bytes: 0, is_swept: false };
-            self.index.delete_range(tombstone, losses.take());
+            self.state.index.delete_range(tombstone, losses.take());
             self.standing_ranges.push(key);
         }
     }
@@ -163,13 +163,13 @@ impl DeadBytes {
     }
 }
 
-impl Core {
+impl Committer {
     /// Subtracts the collected bytes from the live bytes of their segments.
     pub(crate) fn count_dead_bytes(&self, dead: DeadBytes) {
         if dead.by_slot.is_empty() {
             return;
         }
-        let table = self.segments.now();
+        let table = self.state.log.segments.now();
         for (slot, bytes) in dead.by_slot {
             if let Some(segment) = table.in_slot(slot) {
                 segment.count_live(-bytes.cast_signed());

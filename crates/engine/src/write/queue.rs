@@ -24,6 +24,7 @@ use std::task::{Context, Poll, Waker};
 use self::condvar::Bell;
 use self::panics::results_of;
 use crate::env::sync::{Arc, Mutex, MutexGuard, give_way, spin};
+use crate::state::wakeups::wake_all;
 
 /// A group takes waiting jobs up to this many bytes, but at least one job.
 const GROUP_BYTES_MAX: u64 = 8 << 20;
@@ -452,13 +453,6 @@ impl<J, R> Drop for Retire<'_, J, R> {
         self.queue.pass_on(&state, &mut wakers);
         drop(state);
         wake_all(wakers);
-    }
-}
-
-pub(crate) fn wake_all(wakers: impl IntoIterator<Item = Waker>) {
-    for waker in wakers {
-        // A waker that panics must not keep the others from being called. The panic hook reports the panic.
-        drop(catch_unwind(AssertUnwindSafe(|| waker.wake())));
     }
 }
 

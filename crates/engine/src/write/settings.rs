@@ -7,19 +7,13 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use super::batch::Batch;
+use super::committer::Committer;
 use super::job::Job;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{Durability, Retention};
+use crate::read::system_entries::SETTINGS;
 use crate::state::clock_offset::ClockOffset;
-use crate::state::store_state::Core;
-
-/// The keys of all settings begin with this.
-const PREFIX: &[u8] = b"pentad/settings/";
-
-/// Whether a system entry holds a setting. Listings and reports leave these entries out.
-pub(crate) fn is_setting(key: &[u8]) -> bool {
-    key.starts_with(PREFIX)
-}
+use crate::state::store_state::StoreState;
 
 /// The name of this work in [`Stats::upkeep_failures`](crate::Stats::upkeep_failures).
 pub(crate) const RECORDING: &str = "recording the settings";
@@ -45,7 +39,7 @@ impl Settings {
     const NAMES: [&str; 3] = ["retention", "history-bytes", "clock-offset"];
 
     fn entries(&mut self) -> impl Iterator<Item = (Vec<u8>, &mut Recorded)> {
-        let keys = Self::NAMES.map(|name| [PREFIX, name.as_bytes()].concat());
+        let keys = Self::NAMES.map(|name| [SETTINGS, name.as_bytes()].concat());
         keys.into_iter().zip([&mut self.retention, &mut self.history_bytes, &mut self.clock_offset])
     }
 
@@ -78,12 +72,12 @@ fn encode(retention: Retention) -> [u64; 2] {
     }
 }
 
-impl Core {
+impl StoreState {
     /// Reads the settings, and applies those that the options leave open.
-    pub(crate) fn load_settings(&mut self) {
+    pub(crate) fn load_settings(&mut self) -> Settings {
         let mut settings = Settings::default();
         // The ordered index answers for absent keys without loading pages of the hash index.
-        let keys = self.system_keys(PREFIX);
+        let keys = self.system_keys(SETTINGS);
         for (key, recorded) in settings.entries() {
             let found = match &keys.lost {
                 _ if keys.known.iter().any(|known| *known == key) => self.read_setting(&key),
@@ -106,7 +100,7 @@ impl Core {
             Recorded::Value([ns, since_ns]) => ClockOffset { ns, since_ns },
             Recorded::Absent | Recorded::Unreadable => ClockOffset::default(),
         });
-        self.settings = settings.into();
+        settings
     }
 
     fn read_setting(&self, key: &[u8]) -> Result<Recorded> {
@@ -121,22 +115,24 @@ impl Core {
             }
         }
     }
+}
 
+impl Committer {
     pub(crate) fn settings(&self) -> Settings {
         *self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Durably records the settings that differ from the log. Usually there is none.
     pub(crate) fn record_settings(&self) -> Result<()> {
-        if self.check_writable().is_err() {
+        if self.state.lifecycle.check_writable().is_err() {
             return Ok(());
         }
         let mut settings = self.settings.lock().unwrap_or_else(PoisonError::into_inner);
-        let offset = self.follow_wall_clock();
+        let offset = self.state.follow_wall_clock();
         let wanted = [
-            self.options.retention.map(encode),
-            self.options.history_bytes.map(|bytes| [bytes, 0]),
-            self.environment.clock.drives_store_time().then_some([offset.ns, offset.since_ns]),
+            self.state.options.retention.map(encode),
+            self.state.options.history_bytes.map(|bytes| [bytes, 0]),
+            self.state.environment.clock.drives_store_time().then_some([offset.ns, offset.since_ns]),
         ];
         // A store with the default retention and a right clock needs no entry.
         let implied = [Some(encode(Retention::Automatic)), None, Some([0, 0])];

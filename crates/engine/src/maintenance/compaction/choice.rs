@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use super::sort::Sorts;
 use crate::error::Result;
-use crate::format::UNIT;
-use crate::format::segment_header::{self, SegmentKind};
+use crate::format::segment_header::SegmentKind;
+use crate::format::{UNIT, segment_header};
 use crate::log::segment::Segment;
 use crate::log::writer::{PAGE_BYTES, Purpose};
+use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
-use crate::state::store_state::Core;
 
 /// Where the disk is full, a segment is copied for so small a part of its length.
 const WORTH_ON_A_FULL_DISK: u64 = 64;
@@ -120,20 +120,21 @@ struct Unit {
     dead: u64,
 }
 
-impl Core {
+impl Maintenance {
     /// Whether there is garbage enough to be worth the work.
     pub(crate) fn compaction_is_due(&self, limit: Limit) -> bool {
-        let Ok(left) = self.compacting.try_lock() else { return false };
+        let Ok(_compacting) = self.state.compaction_lock.try_lock() else { return false };
+        let left = self.left();
         self.let_go();
         let garbage = self.garbage();
-        garbage.exceeds(limit) && garbage.bytes() > left.under(limit) + self.options.segment_bytes / 64
+        garbage.exceeds(limit) && garbage.bytes() > left.under(limit) + self.state.options.segment_bytes / 64
     }
 
     /// Lets go of what nobody needs any more for no other reason than that time has passed: commits that have left the window,
     /// entries that have expired, what snapshots alone held that were dropped.
     pub(super) fn let_go(&self) {
-        self.retain(self.published.tail());
-        self.index.collect(self.horizon(), &mut |version| self.count_dead(version));
+        self.state.retain(self.state.published.tail());
+        self.state.index.collect(self.state.horizon(), &mut |version| self.state.count_dead(version));
     }
 
     /// How much garbage there is in what could be compacted, the active segment included.
@@ -143,15 +144,15 @@ impl Core {
         let (bytes, live_bytes) = self.sizes(&inputs);
         let hiding_bytes = inputs.iter().map(|segment| segment.hiding_bytes()).sum();
         let dead_bytes = bytes.saturating_sub(live_bytes).saturating_sub(hiding_bytes);
-        Garbage { live_bytes, dead_bytes, hiding_bytes, segment_bytes: self.options.segment_bytes }
+        Garbage { live_bytes, dead_bytes, hiding_bytes, segment_bytes: self.state.options.segment_bytes }
     }
 
     /// The segment that is being written to, if nothing in it is retained, and nothing behind these inputs.
     fn compactable_active(&self, inputs: &[Arc<Segment>]) -> Option<Arc<Segment>> {
-        let table = self.segments.held();
+        let table = self.state.log.segments.held();
         let (last, sealed) = table.logs().split_last()?;
         let before = inputs.iter().filter(|segment| segment.kind == SegmentKind::Log).count();
-        let is_bare = last.last_sequence() < self.batches.oldest_or_next().0;
+        let is_bare = last.last_sequence() < self.state.batches.oldest_or_next().0;
         (is_bare && before == sealed.len() && last.end() > segment_header::LENGTH).then(|| Arc::clone(last))
     }
 
@@ -184,7 +185,7 @@ impl Core {
             live += segment.live_bytes();
             // Take one segment's worth of live data at a time, because compaction sorts the kept entries in
             // memory.
-            if !inputs.is_empty() && live > self.options.segment_bytes {
+            if !inputs.is_empty() && live > self.state.options.segment_bytes {
                 break;
             }
             inputs.push(segment);
@@ -201,7 +202,7 @@ impl Core {
 
     /// Whether there is a compacted segment that is not one of these.
     pub(super) fn is_outside(&self, inputs: &[Arc<Segment>]) -> bool {
-        let table = self.segments.held();
+        let table = self.state.log.segments.held();
         let mut compacted = table.all().filter(|segment| segment.kind == SegmentKind::Compacted);
         compacted.any(|segment| inputs.iter().all(|input| input.id != segment.id))
     }
@@ -209,7 +210,7 @@ impl Core {
     /// Says in the statistics how much a compaction of these will write.
     pub(super) fn expect_work(&self, inputs: &[Arc<Segment>]) {
         let (bytes, live) = self.sizes(inputs);
-        self.counters.compaction_began(bytes, live);
+        self.state.counters.compaction_began(bytes, live);
     }
 
     /// Bytes of segments, and how many of them are alive.
@@ -227,7 +228,7 @@ impl Core {
     /// that needs the least room; if none is worthwhile, takes the first log segment. Returns `None` if that
     /// segment does not fit either, or would free no space.
     pub(super) fn choose_alone(&self, damaged: &BTreeSet<SegmentId>) -> Option<Arc<Segment>> {
-        let room = self.shared.as_ref()?.reserve.room_for_relief();
+        let room = self.committer.shared.as_ref()?.reserve.room_for_relief();
         let (logs, compacted): (Vec<_>, Vec<_>) =
             self.inputs(damaged).into_iter().partition(|segment| segment.kind == SegmentKind::Log);
         let is_worthwhile = |segment: &Arc<Segment>| {
@@ -241,8 +242,8 @@ impl Core {
     /// Whether copying these log segments in turn eventually frees space. Each copy must fit into the room
     /// that the earlier copies left. Deleted entries may lie far behind live ones.
     fn gives_back(&self, logs: &[Arc<Segment>], mut room: u64) -> bool {
-        let entries = self.len_at(self.time.now()).max(1);
-        let entry_bytes = (self.live_bytes() / entries).max(1);
+        let entries = self.state.len_at(self.state.time.now()).max(1);
+        let entry_bytes = (self.state.live_bytes() / entries).max(1);
         let (mut before, mut after) = (0, 0);
         for segment in logs {
             let live = segment.live_bytes();
@@ -262,8 +263,8 @@ impl Core {
 
     /// Lets the active segment be compacted if nothing in it is retained.
     pub(super) fn roll_if_compactable(&self) -> Result<()> {
-        let floor = self.batches.oldest_or_next();
-        self.at_log_end(|writer| {
+        let floor = self.state.batches.oldest_or_next();
+        self.committer.at_log_end(|writer| {
             let compactable =
                 writer.state.last_sequence < floor && writer.active.tail > segment_header::LENGTH;
             if compactable { writer.roll(0, Purpose::Relief) } else { Ok(()) }
@@ -272,11 +273,19 @@ impl Core {
 
     /// The segments to compact: compacted ones, and the oldest log segments without a retained commit.
     pub(super) fn inputs(&self, damaged: &BTreeSet<SegmentId>) -> Vec<Arc<Segment>> {
-        let floor = self.batches.oldest_or_next();
-        let sealed: BTreeSet<SegmentId> =
-            self.catalog.current().segments.iter().filter(|s| s.sealed.is_some()).map(|s| s.id).collect();
+        let floor = self.state.batches.oldest_or_next();
+        let sealed: BTreeSet<SegmentId> = self
+            .state
+            .log
+            .catalog
+            .current()
+            .segments
+            .iter()
+            .filter(|s| s.sealed.is_some())
+            .map(|s| s.id)
+            .collect();
         let mut open_ended = true;
-        let mut inputs = self.segments.all();
+        let mut inputs = self.state.log.segments.all();
         inputs.retain(|segment| match segment.kind {
             SegmentKind::Stream | SegmentKind::Linked => false,
             SegmentKind::Compacted => !damaged.contains(&segment.id),

@@ -12,17 +12,17 @@ use crate::format::segment_header::SegmentKind;
 use crate::log::frame_writer::{Draft, DraftSubject, DraftValue, PayloadBytes};
 use crate::log::payload::{Form, LONG_BYTES};
 use crate::log::recovery::resume::draft_of;
+use crate::maintenance::tasks::Maintenance;
 use crate::options::VerifyReads;
-use crate::state::store_state::Core;
 
-/// Prefetches the memory in which [`Core::moved_draft`] finds the commit of an entry.
+/// Prefetches the memory in which [`Maintenance::moved_draft`] finds the commit of an entry.
 pub(super) fn prefetch_birth(address: Address, inputs: &Sources) {
     if let Some(source) = inputs.get(&address.slot()) {
         source.prefetch(address.offset());
     }
 }
 
-impl Core {
+impl Maintenance {
     /// The copy of the entry at `address`; a tombstone if it only `hides` older ones. An entry whose subject is
     /// not the `expected` one counts as damaged.
     pub(super) fn moved_draft(
@@ -39,7 +39,7 @@ impl Core {
             expected.is_none_or(|subject| subject == head.subject).then_some((source, head, layout, birth))
         });
         let Some((source, head, layout, Birth { moved, lineage })) = found else {
-            let path = source.map_or(&self.dir, |source| &source.segment.path);
+            let path = source.map_or(&self.state.dir, |source| &source.segment.path);
             return Err(Error::damaged(
                 path,
                 address.offset(),
@@ -54,7 +54,7 @@ impl Core {
             return Ok(Draft { moved, lineage, ..draft });
         }
         let subject = DraftSubject::from(head.subject);
-        let mut payload = self.stored_in(&source.segment, address.offset(), &subject)?;
+        let mut payload = self.state.stored_in(&source.segment, address.offset(), &subject)?;
         let value = if payload.segment.kind == SegmentKind::Stream {
             let (segment, length, checksum) = (payload.segment.id, payload.length, payload.checksum);
             DraftValue::External { segment, length, checksum }

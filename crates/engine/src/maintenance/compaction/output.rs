@@ -6,25 +6,23 @@ use std::sync::Arc;
 use crate::compression::Compression;
 use crate::env::Growing;
 use crate::error::{Error, ErrorKind, Result, is_full};
-use crate::format::UNIT;
 use crate::format::address::Address;
 use crate::format::catalog::{Sealed, SegmentRecord};
-use crate::format::frame::{self, FrameHeader, FrameKind};
-use crate::format::names;
-use crate::format::segment_header::{self, SegmentKind};
+use crate::format::frame::{FrameHeader, FrameKind};
+use crate::format::segment_header::SegmentKind;
+use crate::format::{UNIT, frame, names, segment_header};
 use crate::log::announce::News;
 use crate::log::checkpoint::page_sums::PageSums;
 use crate::log::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
 use crate::log::frame_writer::{Buffers, Draft, DraftSubject, DraftValue, FrameWriter, PayloadBytes};
 use crate::log::reserve::Room;
 use crate::log::segment::Segment;
-use crate::log::writer::Failure;
-use crate::log::writer::Shared;
+use crate::log::writer::{Failure, Shared};
 use crate::maintenance::rate_limiter::Pace;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence};
 use crate::planted::{NewerBug, planted};
-use crate::state::store_state::Core;
-use crate::write::settings::is_setting;
+use crate::read::system_entries::is_setting;
+use crate::write::committer::Committer;
 
 /// Entries that go into one frame, up to so many bytes.
 const FRAME_BYTES: u64 = 48 << 10;
@@ -82,7 +80,7 @@ impl MovedEntry {
 /// The segments that a compaction writes.
 #[derive(Debug)]
 pub(crate) struct Output<'a> {
-    core: &'a Core,
+    committer: &'a Committer,
     pub(crate) shared: &'a Shared,
     epoch: u32,
     base: LogOffset,
@@ -124,23 +122,23 @@ struct Current {
 
 impl<'a> Output<'a> {
     /// An output for about so many bytes of entries.
-    pub(crate) fn new(core: &'a Core, base: LogOffset, bytes: u64) -> Result<Self> {
-        let shared = core.shared.as_ref().ok_or_else(|| core.closed_error())?;
-        let packs = core.announced.has(News::PackedEntries)
+    pub(crate) fn new(committer: &'a Committer, base: LogOffset, bytes: u64) -> Result<Self> {
+        let shared = committer.shared.as_ref().ok_or_else(|| committer.state.lifecycle.closed_error())?;
+        let packs = committer.state.log.announced.has(News::PackedEntries)
             || (bytes > 0
-                && (planted(NewerBug::PackingNotAnnounced) || announce(core, News::PackedEntries)?));
-        let compresses =
-            core.options.compression != Compression::None && announce(core, News::CompressedValues)?;
+                && (planted(NewerBug::PackingNotAnnounced) || announce(committer, News::PackedEntries)?));
+        let compresses = committer.state.options.compression != Compression::None
+            && announce(committer, News::CompressedValues)?;
         Ok(Self {
-            core,
+            committer,
             shared,
-            epoch: core.catalog.current().epoch,
+            epoch: committer.state.log.catalog.current().epoch,
             base,
             packs,
-            compression: if compresses { core.options.compression } else { Compression::None },
+            compression: if compresses { committer.state.options.compression } else { Compression::None },
             relief: bytes <= shared.reserve.room_for_relief(),
             segments: Vec::new(),
-            moved: Growing::new(&core.scratch),
+            moved: Growing::new(&committer.state.scratch),
             reported_entries: 0,
             streams: BTreeSet::new(),
             current: None,
@@ -153,7 +151,7 @@ impl<'a> Output<'a> {
     /// Makes room in the list of an empty output, so that the list is not copied as it grows.
     pub(super) fn expect_entries(&mut self, count: usize) {
         debug_assert!(self.moved.is_empty(), "entries were written already");
-        self.moved = Growing::with_capacity(count, &self.core.scratch);
+        self.moved = Growing::with_capacity(count, &self.committer.state.scratch);
     }
 
     /// Adds a copy of an entry.
@@ -167,7 +165,7 @@ impl<'a> Output<'a> {
         {
             draft.value = DraftValue::Compressed(PayloadBytes::Owned(stored.into()));
         }
-        let bytes = draft.bytes_max(self.core.identity.alignment.bytes());
+        let bytes = draft.bytes_max(self.committer.state.log.identity.alignment.bytes());
         self.pending_bytes += bytes;
         self.pending.push((draft, from));
         if self.pending_bytes >= FRAME_BYTES {
@@ -188,7 +186,7 @@ impl<'a> Output<'a> {
 
     /// Removes every file that was written.
     pub(crate) fn discard(&self) {
-        let disk = &self.core.environment.disk;
+        let disk = &self.committer.state.environment.disk;
         if let Some(current) = &self.current {
             discard(disk, &self.path(&current.new.record));
         }
@@ -198,7 +196,7 @@ impl<'a> Output<'a> {
     }
 
     fn path(&self, record: &SegmentRecord) -> std::path::PathBuf {
-        self.core.dir.join(names::segment(record.id, record.kind))
+        self.committer.state.dir.join(names::segment(record.id, record.kind))
     }
 
     fn write_frame(&mut self) -> Result<()> {
@@ -210,7 +208,7 @@ impl<'a> Output<'a> {
             Some(current) => current,
             None => self.begin(needed)?,
         };
-        let alignment = self.core.identity.alignment.bytes();
+        let alignment = self.committer.state.log.identity.alignment.bytes();
         let buffers = std::mem::take(&mut self.buffers);
         let mut frames = FrameWriter::within(buffers, current.new.record.nonce, alignment, current.end);
         current.frame = current.frame.next();
@@ -220,13 +218,14 @@ impl<'a> Output<'a> {
             entries: 0,
             number: current.frame,
             sequence: Sequence(0),
-            time: self.core.time.now(),
+            time: self.committer.state.time.now(),
             mark: FrameNumber(0),
             body_length: 0,
             epoch: self.epoch,
             keeps_lineages: false,
         };
-        let number = u32::try_from(self.segments.len()).map_err(|_| self.core.closed_error())?;
+        let number =
+            u32::try_from(self.segments.len()).map_err(|_| self.committer.state.lifecycle.closed_error())?;
         self.pending_bytes = 0;
         let mut places = Vec::with_capacity(self.pending.len());
         let entries = self.pending.iter().map(|(draft, _)| draft.entry());
@@ -251,7 +250,7 @@ impl<'a> Output<'a> {
                 self.reported_entries += u64::from(!is_setting);
             }
         }
-        self.core.counters.compaction_wrote(frames.position() - current.end);
+        self.committer.state.counters.compaction_wrote(frames.position() - current.end);
         current.end = frames.position();
         self.buffers = frames.into_buffers();
         self.pending.clear();
@@ -279,7 +278,7 @@ impl<'a> Output<'a> {
             // The next one can be made of the reserve.
             Err(e) if is_full(&e) => return Ok(false),
             Err(e) => {
-                let path = self.core.dir.join(names::segment(new.record.id, new.record.kind));
+                let path = self.committer.state.dir.join(names::segment(new.record.id, new.record.kind));
                 return Err(Error::io("reserve space in", &path, &e));
             }
         }
@@ -291,8 +290,13 @@ impl<'a> Output<'a> {
         let (kind, base, first_frame) = (SegmentKind::Compacted, self.base, FrameNumber(1));
         let make = |room: Room| {
             let plan = SegmentPlan { kind, id, base, first_frame, lengths: room.lengths(bytes) };
-            create_segment(&self.core.environment, &self.core.dir, self.core.identity.store_id, &plan)
-                .map_err(Failure::Refused)
+            create_segment(
+                &self.committer.state.environment,
+                &self.committer.state.dir,
+                self.committer.state.log.identity.store_id,
+                &plan,
+            )
+            .map_err(Failure::Refused)
         };
         let reserve = &self.shared.reserve;
         let made = if self.relief { reserve.relieve(make) } else { make(reserve.ordinary()) };
@@ -323,7 +327,7 @@ impl<'a> Output<'a> {
         let sealed =
             Sealed { length: current.end, last_frame: current.frame, last_sequence: current.last_sequence };
         let record = SegmentRecord { sealed: Some(sealed), ..current.new.record };
-        let segment = Segment::mapped(&self.core.dir, &record, current.new.map);
+        let segment = Segment::mapped(&self.committer.state.dir, &record, current.new.map);
         current.streams.iter().for_each(|&stream| segment.refer(stream));
         current.frame_starts.iter().for_each(|&start| segment.frame_starts().note(start));
         *segment.page_sums() = current.page_sums;
@@ -337,12 +341,19 @@ impl<'a> Output<'a> {
 }
 
 /// Announces a feature. Returns `false` if the disk has no room for that: compaction has to make room.
-fn announce(core: &Core, news: News) -> Result<bool> {
-    if core.announced.has(news) {
+fn announce(committer: &Committer, news: News) -> Result<bool> {
+    if committer.state.log.announced.has(news) {
         return Ok(true);
     }
-    let say = |_| core.announced.say(news, &*core.environment.disk, &core.dir, &core.catalog);
-    core.at_log_end(|_| match core.reserve.relieve(say) {
+    let say = |_| {
+        committer.state.log.announced.say(
+            news,
+            &*committer.state.environment.disk,
+            &committer.state.dir,
+            &committer.state.log.catalog,
+        )
+    };
+    committer.at_log_end(|_| match committer.state.log.reserve.relieve(say) {
         Ok(()) => Ok(true),
         Err(Failure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
         Err(failure) => Err(failure),

@@ -8,7 +8,7 @@
 //! the older entries there.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use super::choice::{Choice, Limit};
 use super::copy::prefetch_birth;
@@ -25,10 +25,10 @@ use crate::index::{Look, Name, Spelled, Version};
 use crate::log::frame_writer::Draft;
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::Pace;
+use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
 use crate::progress::Wait;
-use crate::state::store_state::Core;
 
 /// Keys asked of the index at a time.
 const PAGE: usize = 256;
@@ -75,7 +75,7 @@ fn note_damage_at(error: &Error, address: Address, inputs: &Sources, damaged: &m
     }
 }
 
-impl Core {
+impl Maintenance {
     /// Compacts everything that is not retained.
     pub(crate) fn compact(&self, pace: &Pace<'_>) -> Result<CompactReport> {
         self.compacting(None, || self.compact_whole(pace))
@@ -83,7 +83,7 @@ impl Core {
 
     /// Compacts the segments that give back the most for the least, until no more garbage is left than `limit` allows.
     pub(crate) fn compact_garbage(&self, limit: Limit, wait: Option<&Wait<'_>>) -> Result<CompactReport> {
-        self.compacting(Some(limit), || self.compact_parts(limit, &Pace::new(self, wait)))
+        self.compacting(Some(limit), || self.compact_parts(limit, &Pace::new(&self.state, wait)))
     }
 
     /// Runs `work` as the one compaction that runs.
@@ -92,22 +92,23 @@ impl Core {
         limit: Option<Limit>,
         work: impl FnOnce() -> Result<CompactReport>,
     ) -> Result<CompactReport> {
-        self.check_writable()?;
-        let mut left = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
-        self.check_writable()?;
+        self.state.lifecycle.check_writable()?;
+        let _compacting = self.state.exclude_compaction();
+        let mut left = self.left();
+        self.state.lifecycle.check_writable()?;
         self.let_go();
         self.sweep_namespaces();
         self.sweep_ranges();
         let result = work();
-        self.counters.compaction_ended();
+        self.state.counters.compaction_ended();
         // Both ways: it may have become room, and what was written of the reserve in vain is free again.
-        if let Some(shared) = &self.shared {
+        if let Some(shared) = &self.committer.shared {
             shared.reserve.hold();
         }
         if result.is_ok() {
             left.note(self.garbage(), limit);
             // A remaining range tombstone costs a lookup at open, and a later compaction tries again.
-            self.upkeep.note("forgetting deleted ranges", self.retire_ranges());
+            self.state.upkeep.note("forgetting deleted ranges", self.retire_ranges());
         }
         if limit.is_none() {
             self.checkpoint_after_compaction();
@@ -226,7 +227,7 @@ impl Core {
         let hides = self.is_outside(inputs);
         let failed = |error: &Error, segment: &Segment| note_damage(error, segment.id, damaged);
         self.expect_work(inputs);
-        let scan = Scan::read(self, inputs, (hides, self.index.horizon()), pace, failed)?;
+        let scan = Scan::read(&self.state, inputs, (hides, self.state.index.horizon()), pace, failed)?;
         self.write(inputs, damaged, pace, |output, damaged| self.write_kept(&scan, output, damaged, pace))
     }
 
@@ -239,7 +240,7 @@ impl Core {
         pace: &Pace<'_>,
     ) -> Result<()> {
         output.expect_entries(scan.len());
-        let (mut ahead, look) = (scan.kept().skip(2 * BURST), self.index.look());
+        let (mut ahead, look) = (scan.kept().skip(2 * BURST), self.state.index.look());
         for (at, kept) in scan.kept().enumerate() {
             if at.is_multiple_of(BURST) {
                 for Kept { address, .. } in ahead.by_ref().take(BURST) {
@@ -268,7 +269,7 @@ impl Core {
         self.expect_work(inputs);
         let mut sources = Sources::new();
         for segment in inputs {
-            let source = Source::read(self, segment, pace, &mut Nobody)
+            let source = Source::read(&self.state, segment, pace, &mut Nobody)
                 .inspect_err(|error| note_damage(error, segment.id, damaged))?;
             sources.insert(usize::try_from(segment.slot()).expect("20 bits"), source);
         }
@@ -288,7 +289,7 @@ impl Core {
         fill: impl FnOnce(&mut Output<'_>, &mut BTreeSet<SegmentId>) -> Result<()>,
     ) -> Result<CompactReport> {
         let base = inputs.iter().map(|segment| segment.base).min().unwrap_or_default();
-        let mut output = Output::new(self, base, self.sizes(inputs).1)?;
+        let mut output = Output::new(&self.committer, base, self.sizes(inputs).1)?;
         let written = fill(&mut output, damaged).and_then(|()| output.finish());
         if let Err(error) = written {
             output.discard();
@@ -307,11 +308,11 @@ impl Core {
         pace: &Pace<'_>,
     ) -> Result<()> {
         // One for all pages: the oldest view in use when the dead were last collected.
-        let horizon = self.index.horizon();
+        let horizon = self.state.index.horizon();
         for space in Space::ALL {
             let mut after: Option<Arc<[u8]>> = None;
             loop {
-                let page = self.index.versions_page(space, after.as_deref(), PAGE, horizon);
+                let page = self.state.index.versions_page(space, after.as_deref(), PAGE, horizon);
                 let Some((last, versions)) = page.last() else { break };
                 let is_last = !versions.iter().any(Version::is_readable);
                 after = Some(Arc::clone(last));
@@ -319,7 +320,7 @@ impl Core {
                 versions.for_each(|version| prefetch_birth(version.address, inputs));
                 for (key, versions) in page {
                     self.write_tombstones_before(Some((space, &key)), tombstones, output, pace)?;
-                    if self.namespaces.is_gone(space.keyspace(&key), horizon.sequence) {
+                    if self.state.namespaces.is_gone(space.keyspace(&key), horizon.sequence) {
                         continue;
                     }
                     let kept = if planted(Bug::CompactionDropsPinned) { 1 } else { versions.len() };
@@ -374,11 +375,11 @@ impl Core {
         }
         // Where the oldest view in use sees something of the key, that version is kept, and hides what is older from it and
         // from all others.
-        let view = self.index.horizon();
+        let view = self.state.index.horizon();
         tombstones.retain(|(space, key), (hash, _)| match space {
-            Space::System => self.index.get_system(key, *hash).is_none(),
-            space if self.namespaces.is_gone(space.keyspace(key), view.sequence) => false,
-            space => self.index.find(*space, key, *hash, view).is_none(),
+            Space::System => self.state.index.get_system(key, *hash).is_none(),
+            space if self.state.namespaces.is_gone(space.keyspace(key), view.sequence) => false,
+            space => self.state.index.find(*space, key, *hash, view).is_none(),
         });
         Ok(tombstones)
     }
@@ -386,7 +387,7 @@ impl Core {
     /// Notes the newest entry of each key in a segment, unless one that is newer is noted.
     fn note_newest(&self, segment: &Segment, tombstones: &mut Tombstones) -> Result<()> {
         let map = segment.map()?;
-        let mut frames = frames_of(self, segment, &map);
+        let mut frames = frames_of(&self.state, segment, &map);
         let io = |e| Error::io("read", &segment.path, &e);
         let mut offset = segment_header::LENGTH;
         while offset < segment.end() {

@@ -19,7 +19,7 @@ use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::Pace;
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 
 /// Entries that are looked up together, so that they share a lock and their cache misses overlap.
 const TOGETHER: usize = 32;
@@ -48,7 +48,7 @@ pub(super) struct Scan {
 
 /// Reads the inputs.
 struct Reading<'a> {
-    core: &'a Core,
+    state: &'a StoreState,
     /// Whether older entries may stand elsewhere.
     hides: bool,
     horizon: View,
@@ -68,7 +68,7 @@ impl Reading<'_> {
     /// Keeps those of the others that some view may still see, or that hide older entries.
     fn judge_others(&mut self) {
         let mut others = self.others.drain(..);
-        self.core.index.tell_wanted(&self.places, |is_wanted| {
+        self.state.index.tell_wanted(&self.places, |is_wanted| {
             if let Some((space, kept)) = others.next()
                 && (is_wanted || kept.hides)
             {
@@ -85,7 +85,7 @@ impl Visit for Reading<'_> {
         let Name { space, key, hash } = Name::of(head.subject, &mut spelled);
         let kept =
             Kept { piece: KeyPiece::of(key), address: self.segment.address(layout.start), hides: false };
-        let index = &self.core.index;
+        let index = &self.state.index;
         // Values without a deadline hide nothing, so they are looked up together later.
         let may_hide = head.is_tombstone() || head.deadline.is_some();
         if may_hide && index.is_newest(space, key, hash, kept.address) {
@@ -93,7 +93,7 @@ impl Visit for Reading<'_> {
         }
         // The time is read now: the entry may have expired and left the index since the scan began.
         let is_void =
-            head.is_tombstone() || head.deadline.is_some_and(|deadline| deadline <= self.core.time.now());
+            head.is_tombstone() || head.deadline.is_some_and(|deadline| deadline <= self.state.time.now());
         // Compaction keeps the version that the oldest view in use sees. That version hides older ones from
         // all views.
         let is_bare = || match space {
@@ -118,17 +118,17 @@ impl Scan {
     /// Reads inputs. `hides` says whether an older entry may stand in a segment that the compaction leaves,
     /// and `horizon` is that of the index at its beginning. `failed` is told which input could not be read.
     pub(super) fn read(
-        core: &Core,
+        state: &StoreState,
         inputs: &[Arc<Segment>],
         (hides, horizon): (bool, View),
         pace: &Pace<'_>,
         mut failed: impl FnMut(&Error, &Segment),
     ) -> Result<Self> {
-        let Some(first) = inputs.first() else { return Err(core.closed_error()) };
-        core.index.collect(horizon, &mut |version| core.count_dead(version));
-        core.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
+        let Some(first) = inputs.first() else { return Err(state.lifecycle.closed_error()) };
+        state.index.collect(horizon, &mut |version| state.count_dead(version));
+        state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
         let mut reading = Reading {
-            core,
+            state,
             hides,
             horizon,
             segment: Arc::clone(first),
@@ -139,14 +139,14 @@ impl Scan {
         let mut sources = Sources::new();
         for segment in inputs {
             reading.segment = Arc::clone(segment);
-            let source = Source::read(core, segment, pace, &mut reading)
+            let source = Source::read(state, segment, pace, &mut reading)
                 .inspect_err(|error| failed(error, segment))?;
             sources.insert(usize::try_from(segment.slot()).expect("20 bits"), source);
         }
         reading.judge_others();
         let mut kept = reading.kept;
         for (space, kept) in &mut kept {
-            core.index.sort_by_key(*space, kept, |kept| kept.address, |kept| &mut kept.piece);
+            state.index.sort_by_key(*space, kept, |kept| kept.address, |kept| &mut kept.piece);
         }
         Ok(Self { sources, kept })
     }

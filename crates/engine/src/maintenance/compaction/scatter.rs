@@ -9,7 +9,8 @@ use std::sync::Arc;
 use crate::format::segment_header::SegmentKind;
 use crate::log::segment::Segment;
 use crate::log::writer::PAGE_BYTES;
-use crate::state::store_state::Core;
+use crate::maintenance::tasks::Maintenance;
+use crate::state::store_state::StoreState;
 
 /// Keys in a sampled range.
 const RANGE_KEYS: usize = 256;
@@ -41,11 +42,11 @@ struct Sample {
 }
 
 impl Sample {
-    fn take(core: &Core) -> Self {
-        let near = PAGE_BYTES.min(core.options.segment_bytes / 16);
-        let count = RANGES_MIN.max(RANGES_PER_SEGMENT * core.segments.now().all().count());
+    fn take(state: &StoreState) -> Self {
+        let near = PAGE_BYTES.min(state.options.segment_bytes / 16);
+        let count = RANGES_MIN.max(RANGES_PER_SEGMENT * state.log.segments.now().all().count());
         let mut by_slot: BTreeMap<usize, Visits> = BTreeMap::new();
-        let step = core.index.sample_ranges(count, RANGE_KEYS, &mut |addresses| {
+        let step = state.index.sample_ranges(count, RANGE_KEYS, &mut |addresses| {
             let mut last = BTreeMap::new();
             for address in addresses {
                 let visits = by_slot.entry(address.slot()).or_default();
@@ -78,11 +79,12 @@ impl Sample {
     }
 }
 
-impl Core {
+impl Maintenance {
     /// Whether a walk over all keys has to fetch more than one entry in [`THIN`] alone.
     pub(super) fn is_scattered(&self) -> bool {
-        let sample = Sample::take(self);
-        let misplaced: u64 = self.segments.all().iter().map(|segment| sample.misplaced(segment)).sum();
+        let sample = Sample::take(&self.state);
+        let misplaced: u64 =
+            self.state.log.segments.all().iter().map(|segment| sample.misplaced(segment)).sum();
         misplaced * THIN > sample.entries()
     }
 
@@ -93,7 +95,7 @@ impl Core {
         cold: Vec<Arc<Segment>>,
         fitting: impl FnOnce(&[Arc<Segment>]) -> usize,
     ) -> Vec<Arc<Segment>> {
-        let sample = Sample::take(self);
+        let sample = Sample::take(&self.state);
         let (logs, mut chosen): (Vec<_>, Vec<_>) =
             cold.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
         chosen.retain(|segment| sample.misplaced(segment) > 0);
@@ -112,7 +114,7 @@ impl Core {
         chosen.truncate(fitting(&chosen));
         let misplaced: u64 = chosen.iter().map(|segment| sample.misplaced(segment)).sum();
         let pays = misplaced * THIN >= 2 * sample.entries()
-            && self.sizes(&chosen).1 >= self.options.segment_bytes / 2;
+            && self.sizes(&chosen).1 >= self.state.options.segment_bytes / 2;
         if pays { chosen } else { Vec::new() }
     }
 }

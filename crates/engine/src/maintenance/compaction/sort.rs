@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeSet, BinaryHeap};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use super::output::{Origin, Output};
 use super::rewrite::CompactReport;
@@ -18,10 +18,10 @@ use super::source::note_damage;
 use crate::error::{Error, Result};
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::Pace;
+use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::planted::{NewerBug, planted};
 use crate::progress::Wait;
-use crate::state::store_state::Core;
 
 /// Sorting writes at most so many bytes for each byte of the store.
 const BUDGET: u64 = 4;
@@ -52,23 +52,24 @@ fn first_part(inputs: &[Arc<Segment>], room: u64) -> usize {
     if fitting == 0 { 0 } else { inputs.len().div_ceil(inputs.len().div_ceil(fitting)) }
 }
 
-impl Core {
+impl Maintenance {
     /// Sorts the cold segments that make ranges slow, if there are enough of them.
     pub(crate) fn sort_if_due(&self, wait: Option<&Wait<'_>>) -> Option<Result<()>> {
-        if !self.options.auto_compact || !self.options.auto_sort {
+        if !self.state.options.auto_compact || !self.state.options.auto_sort {
             return None;
         }
-        let mut left = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
-        self.check_writable().ok()?;
+        let _compacting = self.state.exclude_compaction();
+        let mut left = self.left();
+        self.state.lifecycle.check_writable().ok()?;
         let sorts = &mut left.sorts;
         let inputs = self.choose_sort(sorts)?;
         let known = sorts.damaged.len();
-        let sorted = self.sort(&inputs, true, &mut sorts.damaged, &Pace::new(self, wait));
-        self.counters.compaction_ended();
-        self.reserve.hold();
+        let sorted = self.sort(&inputs, true, &mut sorts.damaged, &Pace::new(&self.state, wait));
+        self.state.counters.compaction_ended();
+        self.state.log.reserve.hold();
         Some(match sorted {
             Ok(_) => {
-                self.upkeep.note("forgetting deleted ranges", self.retire_ranges());
+                self.state.upkeep.note("forgetting deleted ranges", self.retire_ranges());
                 self.checkpoint_after_compaction();
                 Ok(())
             }
@@ -89,11 +90,12 @@ impl Core {
             return None;
         }
         sorts.seen = ids;
-        let appended = self.counters.appended(self.published.tail());
-        let inherited = *sorts.inherited_bytes.get_or_insert(self.live_bytes().saturating_sub(appended));
+        let appended = self.state.counters.appended(self.state.published.tail());
+        let inherited =
+            *sorts.inherited_bytes.get_or_insert(self.state.live_bytes().saturating_sub(appended));
         let inputs = self.scattered(cold, |inputs| {
             // Order is not worth a full disk.
-            self.reserve.free_bytes().map_or(inputs.len(), |free| first_part(inputs, free / 2))
+            self.state.log.reserve.free_bytes().map_or(inputs.len(), |free| first_part(inputs, free / 2))
         });
         let price = price(&inputs);
         if inputs.is_empty() || sorts.spent_bytes + price > BUDGET * (inherited + appended) {
@@ -106,9 +108,9 @@ impl Core {
     /// Whether a compaction of all segments should sort them, and the disk has room for that. Otherwise it
     /// reads all entries in key order, which costs a read of the disk for each one if memory is short.
     pub(super) fn sort_is_faster(&self, inputs: &[Arc<Segment>]) -> bool {
-        let is_short = !self.segments.now().fits_in_memory() || self.scratch.file_bytes() > 0;
+        let is_short = !self.state.log.segments.now().fits_in_memory() || self.state.scratch.file_bytes() > 0;
         is_short
-            && self.reserve.free_bytes().is_none_or(|free| price(inputs) <= free - free / 4)
+            && self.state.log.reserve.free_bytes().is_none_or(|free| price(inputs) <= free - free / 4)
             && self.is_scattered()
     }
 
@@ -124,7 +126,7 @@ impl Core {
             return self.compact_part(inputs, damaged, pace);
         }
         let (bytes, live) = self.sizes(inputs);
-        self.counters.compaction_began(bytes, 2 * live);
+        self.state.counters.compaction_began(bytes, 2 * live);
         self.write(inputs, damaged, pace, |output, damaged| {
             let mut runs = Vec::new();
             let merged = self
@@ -146,19 +148,20 @@ impl Core {
     ) -> Result<()> {
         // The entries of an input are read in random order, so it has to fit into the page cache that the
         // index leaves. Otherwise each entry costs a read of the disk.
-        let is_tight = !self.segments.now().fits_in_memory();
+        let is_tight = !self.state.log.segments.now().fits_in_memory();
         // One for all runs: a tombstone must stay if an earlier run has kept an older version of its key.
-        let horizon = self.index.horizon();
-        self.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
+        let horizon = self.state.index.horizon();
+        self.state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
         for input in inputs {
             let part = std::slice::from_ref(input);
-            let scan = Scan::read(self, part, (hides, horizon), pace, |error: &Error, segment: &Segment| {
-                note_damage(error, segment.id, damaged)
-            })?;
+            let scan =
+                Scan::read(&self.state, part, (hides, horizon), pace, |error: &Error, segment: &Segment| {
+                    note_damage(error, segment.id, damaged)
+                })?;
             let map = input.kept_map().filter(|_| is_tight);
             // The scan may have displaced its own first pages.
             map.inspect(|map| map.fetch(0, input.end()));
-            let mut run = Output::new(self, input.base, self.sizes(part).1)?;
+            let mut run = Output::new(&self.committer, input.base, self.sizes(part).1)?;
             let written = self.write_kept(&scan, &mut run, damaged, pace).and_then(|()| run.finish());
             map.inspect(|map| map.evict_first());
             runs.push(run);
@@ -169,7 +172,7 @@ impl Core {
 
     fn merge_runs(&self, runs: &[Output<'_>], output: &mut Output<'_>, pace: &Pace<'_>) -> Result<()> {
         output.expect_entries(runs.iter().map(|run| run.moved.len()).sum());
-        let mut runs: Vec<_> = runs.iter().map(|run| SortedRun::new(self, run)).collect();
+        let mut runs: Vec<_> = runs.iter().map(|run| SortedRun::new(&self.state, run)).collect();
         let mut heads = BinaryHeap::new();
         for (number, run) in runs.iter_mut().enumerate() {
             let mut key = Vec::new();

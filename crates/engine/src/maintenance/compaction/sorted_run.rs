@@ -18,7 +18,7 @@ use crate::log::frame_writer::Draft;
 use crate::log::recovery::resume::draft_of;
 use crate::log::scan::{Depth, Verdict};
 use crate::log::segment::Segment;
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 
 /// Bytes that the system is asked for at the start of a frame: about that frame and the next one.
 const FETCH_BYTES: u64 = 64 << 10;
@@ -30,7 +30,7 @@ const COPIED_BYTES_MAX: u64 = 128 << 10;
 /// A position in a finished output.
 #[derive(Debug)]
 pub(super) struct SortedRun<'a> {
-    core: &'a Core,
+    state: &'a StoreState,
     run: &'a Output<'a>,
     /// The entries behind the current frame.
     later: &'a [MovedEntry],
@@ -54,8 +54,8 @@ fn damaged(segment: &Segment, offset: u64) -> Error {
 
 impl<'a> SortedRun<'a> {
     /// The position before the first entry. Every entry of `run` must have an origin with an address.
-    pub(super) fn new(core: &'a Core, run: &'a Output<'a>) -> Self {
-        Self { core, run, later: &run.moved, frame: None, current: None }
+    pub(super) fn new(state: &'a StoreState, run: &'a Output<'a>) -> Self {
+        Self { state, run, later: &run.moved, frame: None, current: None }
     }
 
     /// Goes to the next entry, writes its key to `key`, and returns its space; `None` at the end.
@@ -68,7 +68,7 @@ impl<'a> SortedRun<'a> {
         let (segment, offset) = entry.place(self.run);
         let (head, layout) = bytes
             .slice(offset - *base, HEAD_BYTES_MAX.min(*end - offset))
-            .and_then(|head| EntryHead::decode(head, offset, self.core.identity.alignment.bytes()).ok())
+            .and_then(|head| EntryHead::decode(head, offset, self.state.log.identity.alignment.bytes()).ok())
             .ok_or_else(|| damaged(segment, offset))?;
         let mut spelled = Spelled::default();
         let (space, name) = Name::spell(head.subject, &mut spelled);
@@ -92,7 +92,7 @@ impl<'a> SortedRun<'a> {
         let (start, damaged) = (offset - frame::LENGTH, || damaged(segment, offset));
         let map = segment.kept_map().ok_or_else(damaged)?;
         map.fetch(start, FETCH_BYTES);
-        let verdict = frames_of(self.core, segment, map).judge(start, Depth::Payloads);
+        let verdict = frames_of(self.state, segment, map).judge(start, Depth::Payloads);
         let Verdict::Whole(header) = verdict.map_err(|e| Error::io("read", &segment.path, &e))? else {
             return Err(damaged());
         };

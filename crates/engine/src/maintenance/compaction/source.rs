@@ -8,18 +8,16 @@ use std::sync::Arc;
 
 use crate::env::{StoreMap, prefetch};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::UNIT;
 use crate::format::address::Address;
 use crate::format::entry::{EntryHead, Layout, Lineage, Moved, Subject};
 use crate::format::frame::{FrameHeader, rank_in};
-use crate::format::segment_header;
-use crate::log::scan::MapSource;
-use crate::log::scan::{Depth, Frames, Verdict};
+use crate::format::{UNIT, segment_header};
+use crate::log::scan::{Depth, Frames, MapSource, Verdict};
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::Pace;
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 use crate::state::log_entries::any_head;
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 
 /// Bytes of an input that the system is asked for at a time.
 const FETCH_BYTES: u64 = 1 << 20;
@@ -48,8 +46,12 @@ pub(super) fn header_at(
     Err(Error::damaged(&segment.path, offset, what))
 }
 
-pub(super) fn frames_of<'a>(core: &Core, segment: &Segment, map: &'a StoreMap) -> Frames<MapSource<'a>> {
-    Frames::up_to(segment, map, core.identity.alignment.bytes(), segment.end())
+pub(super) fn frames_of<'a>(
+    state: &StoreState,
+    segment: &Segment,
+    map: &'a StoreMap,
+) -> Frames<MapSource<'a>> {
+    Frames::up_to(segment, map, state.log.identity.alignment.bytes(), segment.end())
 }
 
 /// An observer that sees the entries of an input while compaction reads it.
@@ -111,13 +113,13 @@ pub(super) struct Birth {
 impl Source {
     /// Reads a segment, and shows its entries to `visit`.
     pub(super) fn read(
-        core: &Core,
+        state: &StoreState,
         segment: &Arc<Segment>,
         pace: &Pace<'_>,
         visit: &mut dyn Visit,
     ) -> Result<Self> {
         let map = segment.map()?;
-        let mut frames = frames_of(core, segment, &map);
+        let mut frames = frames_of(state, segment, &map);
         let io = |e| Error::io("read", &segment.path, &e);
         let too_many = |_| Error::damaged(&segment.path, 0, "it is longer than a segment can be");
         let (mut starts, mut commits): (Vec<u32>, Vec<Commit>) = (Vec::new(), Vec::new());
@@ -138,14 +140,14 @@ impl Source {
                     visit.entry(head, layout);
                 })
                 .map_err(io)?;
-            if starts.len() > usize::try_from(first).map_err(|_| core.closed_error())? {
+            if starts.len() > usize::try_from(first).map_err(|_| state.lifecycle.closed_error())? {
                 let FrameHeader { number, sequence, time, keeps_lineages, .. } = header;
                 commits.push(Commit { first, number, sequence, time, keeps_lineages });
             }
             pace.step(header.frame_length())?;
             offset += header.frame_length();
         }
-        let alignment = core.identity.alignment.bytes();
+        let alignment = state.log.identity.alignment.bytes();
         let units = segment.end() / UNIT;
         let stretch_log2 = (STRETCH_ENTRIES * units / (starts.len() as u64 + 1)).max(1).ilog2();
         let mut before = Stretch { starts: 0, commits: 0 };

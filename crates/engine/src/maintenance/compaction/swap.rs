@@ -15,8 +15,8 @@ use crate::log::create::discard;
 use crate::log::segment::Segment;
 use crate::log::writer::Failure;
 use crate::maintenance::rate_limiter::Pace;
+use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
-use crate::state::store_state::Core;
 use crate::write::job::Job;
 
 /// The pacing cost of updating one address in the index. Reading this many bytes takes about as long.
@@ -24,7 +24,7 @@ const ENTRY_BYTES: u64 = 128;
 /// Entries that are fetched into the cache at a time.
 const TOGETHER: usize = 32;
 
-impl Core {
+impl Maintenance {
     /// Puts the output in place of the inputs.
     pub(super) fn swap(
         &self,
@@ -34,23 +34,23 @@ impl Core {
         pace: &Pace<'_>,
     ) -> Result<CompactReport> {
         if !output.moved.is_empty() {
-            self.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
-            self.index.prepare_moves();
+            self.state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
+            self.state.index.prepare_moves();
         }
         let gone: BTreeSet<SegmentId> = inputs.iter().map(|segment| segment.id).collect();
         let unused = self.unused_streams(&gone, &output);
-        let floor = self.batches.oldest_or_next();
+        let floor = self.state.batches.oldest_or_next();
         let removed: Vec<Arc<Segment>> = inputs.iter().cloned().chain(unused).collect();
         let removed_ids: Vec<SegmentId> = removed.iter().map(|segment| segment.id).collect();
         // The entries that hide the omitted versions may be at level `Os`. They must be durable before those
         // versions are removed, or a power cut would lose both. The time by which entries have expired must
         // be durable too.
-        if let Err(error) = self.run(Job::Sync) {
+        if let Err(error) = self.committer.run(Job::Sync) {
             output.discard();
             return Err(error);
         }
-        let time = self.time.now();
-        let history = self.history_on_disk();
+        let time = self.state.time.now();
+        let history = self.state.history_on_disk();
         let swapped = |catalog: &mut Catalog| {
             catalog.time = catalog.time.max(time);
             catalog.segments.retain(|record| !removed_ids.contains(&record.id));
@@ -58,11 +58,11 @@ impl Core {
             catalog.floor = catalog.floor.max(floor);
             catalog.history = catalog.history.max(history);
         };
-        if let Err(failure) = output.shared.reserve.relieve(|_| self.catalog.update(swapped)) {
+        if let Err(failure) = output.shared.reserve.relieve(|_| self.state.log.catalog.update(swapped)) {
             if matches!(failure, Failure::Refused(_)) {
                 output.discard();
             }
-            return Err(self.note_failure(failure));
+            return Err(self.committer.note_failure(failure));
         }
         self.void_checkpoint();
         let mut report = CompactReport {
@@ -74,34 +74,35 @@ impl Core {
         };
         // The relocations read all of the output, and readers follow them.
         output.segments.iter().for_each(|(_, segment)| self.map_output(segment));
-        self.segments.change(output.segments.iter().map(|(_, segment)| Arc::clone(segment)), &[]);
+        self.state.log.segments.change(output.segments.iter().map(|(_, segment)| Arc::clone(segment)), &[]);
         for (at, entry) in output.moved.iter().enumerate() {
             if at.is_multiple_of(TOGETHER) {
-                self.index
+                self.state
+                    .index
                     .fetch_copies(output.moved[at..].iter().take(TOGETHER).map(|next| next.to(&output).1));
             }
             let (segment, to) = entry.to(&output);
             if entry.hides() {
-                self.index.relocate_hiding(entry.from(), to);
-            } else if let Some(bytes) = self.index.relocate_entry(entry.from(), to) {
+                self.state.index.relocate_hiding(entry.from(), to);
+            } else if let Some(bytes) = self.state.index.relocate_entry(entry.from(), to) {
                 segment.count_live(bytes.cast_signed());
             }
             pace.rest(ENTRY_BYTES);
         }
         report.entries += output.reported_entries;
-        self.index.moves_are_done();
+        self.state.index.moves_are_done();
         // The index must forget the omitted versions below the horizon before their segment is removed.
         // Afterwards it cannot read their keys.
-        self.index.collect(self.index.horizon(), &mut |version| self.count_dead(version));
+        self.state.index.collect(self.state.index.horizon(), &mut |version| self.state.count_dead(version));
         if !damaged.is_empty() {
             // A segment that is left alone may hold what something in the inputs hides.
-            self.index.leave_out_hidden();
+            self.state.index.leave_out_hidden();
         }
-        self.segments.change([], &removed_ids);
+        self.state.log.segments.change([], &removed_ids);
         for segment in removed {
-            discard(&self.environment.disk, &segment.path);
+            discard(&self.state.environment.disk, &segment.path);
         }
-        self.counters.compaction_swapped(report.bytes_before.saturating_sub(report.bytes_after));
+        self.state.counters.compaction_swapped(report.bytes_before.saturating_sub(report.bytes_after));
         Ok(report)
     }
 
@@ -109,10 +110,10 @@ impl Core {
     fn unused_streams(&self, gone: &BTreeSet<SegmentId>, output: &Output<'_>) -> Vec<Arc<Segment>> {
         // First list the streams without a lease. A holder records its reference before it releases the
         // lease.
-        let mut unused = self.segments.all();
+        let mut unused = self.state.log.segments.all();
         unused.retain(|segment| !segment.kind.has_frames() && !segment.is_leased());
         let mut used = output.streams.clone();
-        for segment in self.segments.all().iter().filter(|segment| !gone.contains(&segment.id)) {
+        for segment in self.state.log.segments.all().iter().filter(|segment| !gone.contains(&segment.id)) {
             used.extend(segment.streams());
         }
         unused.retain(|segment| !used.contains(&segment.id));

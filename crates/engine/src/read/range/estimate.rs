@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::format::keyspace::{Bounds, Keyspace, bounds_of};
 use crate::index::{Direction, View};
 use crate::read::snapshot::Snapshot;
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 
 /// The estimated size of a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,9 +28,9 @@ impl Snapshot {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
-        let core = &self.pinned.core;
-        core.check_open()?;
-        Ok(core.count_between(self.pinned.keyspace, self.pinned.view, bounds_of(&bounds)))
+        let state = &self.pinned.state;
+        state.lifecycle.check_open()?;
+        Ok(state.count_between(self.pinned.keyspace, self.pinned.view, bounds_of(&bounds)))
     }
 
     /// The estimated size of `bounds`. Costs a few searches, whatever the size.
@@ -39,16 +39,16 @@ impl Snapshot {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn estimate<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<Estimate> {
-        let core = &self.pinned.core;
-        core.check_open()?;
+        let state = &self.pinned.state;
+        state.lifecycle.check_open()?;
         let keyspace = self.pinned.keyspace;
-        if !core.namespaces.shows(keyspace, self.pinned.view) {
+        if !state.namespaces.shows(keyspace, self.pinned.view) {
             return Ok(Estimate::default());
         }
         let bounds = keyspace.bounds(bounds_of(&bounds));
-        let live = core.len_at(core.time.now()) + core.index.named_len();
-        let keys = core.index.count_about(keyspace.keys(), borrowed(&bounds)).min(live);
-        let bytes = u128::from(core.live_bytes()) * u128::from(keys) / u128::from(live.max(1));
+        let live = state.len_at(state.time.now()) + state.index.named_len();
+        let keys = state.index.count_about(keyspace.keys(), borrowed(&bounds)).min(live);
+        let bytes = u128::from(state.live_bytes()) * u128::from(keys) / u128::from(live.max(1));
         Ok(Estimate { keys, bytes: u64::try_from(bytes).unwrap_or(u64::MAX) })
     }
 
@@ -74,12 +74,12 @@ impl Snapshot {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn parts<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, parts: usize) -> Result<Vec<Range>> {
-        let core = &self.pinned.core;
-        core.check_open()?;
+        let state = &self.pinned.state;
+        state.lifecycle.check_open()?;
         let bounds = bounds_of(&bounds);
         let keyspace = self.pinned.keyspace;
         let full = keyspace.bounds(bounds.clone());
-        let dividers = core.index.dividers(keyspace.keys(), borrowed(&full), parts);
+        let dividers = state.index.dividers(keyspace.keys(), borrowed(&full), parts);
         let dividers = dividers
             .into_iter()
             .filter(|divider| keyspace.is_own() || divider.starts_with(&keyspace.number().to_be_bytes()));
@@ -96,7 +96,7 @@ impl Snapshot {
     }
 }
 
-impl Core {
+impl StoreState {
     /// The number of keys between the bounds that a view sees.
     fn count_between(&self, keyspace: Keyspace, view: View, bounds: Bounds) -> u64 {
         let mut count = 0;
@@ -123,4 +123,12 @@ impl Core {
 
 fn borrowed((lower, upper): &(Bound<Vec<u8>>, Bound<Vec<u8>>)) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice))
+}
+
+impl StoreState {
+    /// The number of live entries in a keyspace at a view in use. For a namespace this takes time in
+    /// proportion to them.
+    pub(crate) fn len_in(&self, keyspace: Keyspace, view: View) -> u64 {
+        if keyspace.is_own() { self.len_at(view.time) } else { self.count_live(keyspace, view) }
+    }
 }

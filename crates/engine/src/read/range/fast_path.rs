@@ -28,19 +28,20 @@ pub(crate) fn next_row<'t>(
     pinned: &PinnedView,
     table: &'t Table,
 ) -> Result<(&'t [u8], InPlace<'t>, &'t [u8]), Stop> {
-    let core = &*pinned.core;
+    let state = &*pinned.state;
     for _ in 0..DEAD_MAX {
-        let Some(address) = versions.next(&core.index, |address| fetch_in(table, address)) else {
+        let Some(address) = versions.next(&state.index, |address| fetch_in(table, address)) else {
             return Err(if versions.is_complete() { Stop::End } else { Stop::Unsure });
         };
-        let (key, place) = match plain_row(table, address, core.identity.alignment.bytes(), &pinned.view) {
+        let (key, place) = match plain_row(table, address, state.log.identity.alignment.bytes(), &pinned.view)
+        {
             Some(row) => row,
             None => match any_row(pinned, table, address).ok_or(Stop::Unsure)? {
                 Some(row) => row,
                 None => continue,
             },
         };
-        return Ok((key, place, place.verified(core.options.verify_reads).ok_or(Stop::Unsure)?));
+        return Ok((key, place, place.verified(state.options.verify_reads).ok_or(Stop::Unsure)?));
     }
     Err(Stop::Unsure)
 }
@@ -53,7 +54,7 @@ fn any_row<'t>(
     address: Address,
 ) -> Option<Option<(&'t [u8], InPlace<'t>)>> {
     let segment = table.in_slot(address.slot())?;
-    let (head, layout) = any_head(segment, address, pinned.core.identity.alignment.bytes())?;
+    let (head, layout) = any_head(segment, address, pinned.state.log.identity.alignment.bytes())?;
     let (Subject::Key(key) | Subject::Named(key)) = head.subject else { return None };
     let entry = entry_of(segment, (pinned.keyspace.keys(), key), &head, &layout);
     if !pinned.view.includes(entry.born) {

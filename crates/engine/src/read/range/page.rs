@@ -16,7 +16,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::bytes::{length_u64, u64_at};
 use crate::format::keyspace::Keyspace;
 use crate::read::snapshot::Snapshot;
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 use crate::value::Value;
 
 /// The direction of a listing.
@@ -88,7 +88,7 @@ type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 impl Page {
     /// Reads at most `limit` rows of `bounds`, after the last key of the page that gave `token`.
     pub(crate) fn read(
-        core: &Arc<Core>,
+        state: &Arc<StoreState>,
         keyspace: Keyspace,
         bounds: &Bounds,
         order: Order,
@@ -97,13 +97,13 @@ impl Page {
     ) -> Result<Self> {
         let rest = match token {
             None => bounds.clone(),
-            Some(token) => core.bounds_behind(keyspace, bounds, order, token)?,
+            Some(token) => state.bounds_behind(keyspace, bounds, order, token)?,
         };
         if limit == 0 {
             // The page has no last key, so the listing stays where it was.
             return Ok(Self { rows: Vec::new(), next: token.cloned() });
         }
-        let mut range = Range::new(Snapshot::now(core, keyspace)?.pinned, rest);
+        let mut range = Range::new(Snapshot::now(state, keyspace)?.pinned, rest);
         let next_row = |range: &mut Range| match order {
             Order::Forward => range.next(),
             Order::Backward => range.next_back(),
@@ -122,7 +122,7 @@ impl Page {
         let next = match (is_more.transpose()?, rows.last()) {
             (Some(_), Some((key, _))) => {
                 let key = key.to_vec();
-                let seal = core.seal(keyspace, bounds, order, &key);
+                let seal = state.seal(keyspace, bounds, order, &key);
                 Some(PageToken { key, seal })
             }
             _ => None,
@@ -131,7 +131,7 @@ impl Page {
     }
 }
 
-impl Core {
+impl StoreState {
     /// The part of the bounds that is after a token.
     fn bounds_behind(
         &self,
@@ -158,8 +158,8 @@ impl Core {
     /// mistakes, above all against tokens of another listing. Forging one would gain nothing: it leads only
     /// to rows within bounds that the caller may read anyway.
     fn seal(&self, keyspace: Keyspace, (lower, upper): &Bounds, order: Order, key: &[u8]) -> u64 {
-        let mut seal = Xxh3::with_seed(u64_at(&self.identity.secret, 8));
-        seal.update(&self.identity.store_id);
+        let mut seal = Xxh3::with_seed(u64_at(&self.log.identity.secret, 8));
+        seal.update(&self.log.identity.store_id);
         seal.update(&[u8::from(order == Order::Backward)]);
         let mut part = |kind: u8, bytes: &[u8]| {
             seal.update(&[kind]);

@@ -94,8 +94,8 @@ impl Range {
         visit: &mut impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
     ) -> Result<Option<B>> {
         let Some(mut versions) = self.newest_versions(direction) else { return Ok(None) };
-        self.pinned.core.check_open()?;
-        let (table, mut last) = (self.pinned.core.segments.now(), None);
+        self.pinned.state.lifecycle.check_open()?;
+        let (table, mut last) = (self.pinned.state.log.segments.now(), None);
         self.exhausted = loop {
             let (key, _, value) = match next_row(&mut versions, &self.pinned, &table) {
                 Ok(row) => row,
@@ -117,14 +117,14 @@ impl Range {
         direction: Direction,
         visit: &mut impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
     ) -> Result<Option<B>> {
-        let core = &self.pinned.core;
-        core.check_open()?;
+        let state = &self.pinned.state;
+        state.lifecycle.check_open()?;
         let bounds = (self.lower.as_ref().map(Vec::as_slice), self.upper.as_ref().map(Vec::as_slice));
         let mut outcome = Ok(None);
         let keyspace = self.pinned.keyspace;
-        core.index.scan(keyspace.keys(), bounds, self.pinned.view, direction, |address, entry| {
+        state.index.scan(keyspace.keys(), bounds, self.pinned.view, direction, |address, entry| {
             let key = keyspace.strip(entry.key);
-            let in_place = entry.value.and_then(|value| value.verified(core.options.verify_reads));
+            let in_place = entry.value.and_then(|value| value.verified(state.options.verify_reads));
             let visited = match in_place {
                 Some(value) => Ok(visit(key, value)),
                 None if entry.is_damaged => self
@@ -145,8 +145,8 @@ impl Range {
     /// The value of a key that the view sees, the long way: for a large value, a stream, or a value that
     /// fails its checksum.
     fn value_of(&self, key: &[u8]) -> Result<Value> {
-        let core = &self.pinned.core;
-        match core.read_at(Target::Key(key), &self.pinned, |hit| core.value_of(hit))? {
+        let state = &self.pinned.state;
+        match state.read_at(Target::Key(key), &self.pinned, |hit| state.value_of(hit))? {
             Some(value) => Ok(value),
             None => unreachable!("a pinned view keeps the rows that it sees"),
         }

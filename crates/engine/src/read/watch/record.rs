@@ -19,7 +19,7 @@ use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Sequence};
 use crate::read::deleted_keys::Lists;
 use crate::read::lookup::Target;
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 
 /// The most changes in one event: as many as a batch has operations. Only deleted ranges can make more.
 const CHANGES_MAX: usize = BATCH_OPERATIONS_MAX;
@@ -39,7 +39,7 @@ pub(super) enum CommitLookup {
     PreviousGivenUp,
 }
 
-impl Core {
+impl StoreState {
     /// Reads a published commit for a watch, beginning after the first `told` changes.
     pub(super) fn watched_commit(
         &self,
@@ -49,11 +49,11 @@ impl Core {
         with_previous: bool,
     ) -> Result<CommitLookup> {
         let Some(place) = self.find_commit(sequence, near)? else { return Ok(CommitLookup::Pruned) };
-        let Some(segment) = self.segments.get(place.segment) else { return Ok(CommitLookup::Pruned) };
+        let Some(segment) = self.log.segments.get(place.segment) else { return Ok(CommitLookup::Pruned) };
         let (mut commit, goes_on) = match self.changes_of(&segment, &place, (keyspace, filter), told) {
             Ok(commit) => commit,
             // A stream segment is removed together with the last segment that refers to it.
-            Err(_) if self.segments.get(place.segment).is_none() => return Ok(CommitLookup::Pruned),
+            Err(_) if self.log.segments.get(place.segment).is_none() => return Ok(CommitLookup::Pruned),
             Err(error) => return Err(error),
         };
         if with_previous && !commit.changes.is_empty() && !self.add_previous(keyspace, &mut commit, &place)? {
@@ -72,7 +72,7 @@ impl Core {
     ) -> Result<(WatchedCommit, bool)> {
         let map = segment.map()?;
         let end = segment.end();
-        let mut frames = Frames::up_to(segment, &map, self.identity.alignment.bytes(), end);
+        let mut frames = Frames::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
         let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), Lists::default());
         frames
             .entries(place.offset, &place.header, &mut |head, layout| {

@@ -17,7 +17,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::keyspace::Keyspace;
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
-use crate::state::store_state::Core;
+use crate::state::store_state::StoreState;
 
 /// A stream of changes; see [`Store::watch`].
 ///
@@ -26,7 +26,7 @@ use crate::state::store_state::Core;
 /// time, and [`Watch::poll_next`] serves asynchronous tasks.
 #[derive(Debug)]
 pub struct Watch {
-    core: Arc<Core>,
+    state: Arc<StoreState>,
     keyspace: Keyspace,
     filter: WatchFilter,
     /// The first commit that has not been reported yet, and the position at which to look for it first.
@@ -45,30 +45,34 @@ pub struct Watch {
 impl Watch {
     /// Starts a watch at the commit `from`, which must be retained or the next one.
     pub(crate) fn start(
-        core: &Arc<Core>,
+        state: &Arc<StoreState>,
         keyspace: Keyspace,
         filter: WatchFilter,
         from: Option<Sequence>,
     ) -> Result<Self> {
-        let watch = Self::new(Arc::clone(core), (keyspace, filter), from);
-        core.check_open()?;
-        let coming = core.published.sequence().next();
+        let watch = Self::new(Arc::clone(state), (keyspace, filter), from);
+        state.lifecycle.check_open()?;
+        let coming = state.published.sequence().next();
         if watch.next > coming {
             let text = format!("commit {} is not there yet; the next one will be {coming}", watch.next);
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
-        if watch.next < core.batches.oldest_or_next() {
+        if watch.next < state.batches.oldest_or_next() {
             return Err(watch.lost());
         }
         Ok(watch)
     }
 
-    fn new(core: Arc<Core>, (keyspace, filter): (Keyspace, WatchFilter), from: Option<Sequence>) -> Self {
-        let number = core.wakeups.join(|| core.index.tell_expiries(true));
-        let expiries = core.index.expiries_told();
-        let next = from.unwrap_or_else(|| core.published.sequence().next());
+    fn new(
+        state: Arc<StoreState>,
+        (keyspace, filter): (Keyspace, WatchFilter),
+        from: Option<Sequence>,
+    ) -> Self {
+        let number = state.wakeups.join(|| state.index.tell_expiries(true));
+        let expiries = state.index.expiries_told();
+        let next = from.unwrap_or_else(|| state.published.sequence().next());
         Self {
-            core,
+            state,
             keyspace,
             filter,
             next,
@@ -100,10 +104,10 @@ impl Watch {
     /// returns its sequence. This watch never reports the commits between [`Watch::resume_at`] and that
     /// sequence.
     pub fn skip_lost(&mut self) -> Sequence {
-        let begin = if self.with_previous { self.core.pins.history_begin() } else { Sequence(0) };
-        self.next = self.next.max(self.core.batches.oldest_or_next()).max(begin);
+        let begin = if self.with_previous { self.state.pins.history_begin() } else { Sequence(0) };
+        self.next = self.next.max(self.state.batches.oldest_or_next()).max(begin);
         self.told = 0;
-        self.expiries = self.core.index.expiries_told();
+        self.expiries = self.state.index.expiries_told();
         self.is_over = false;
         self.next
     }
@@ -131,7 +135,7 @@ impl Watch {
     ///
     /// As [`Watch::try_next`].
     pub fn next_timeout(&mut self, time: Duration) -> Result<Option<WatchEvent>> {
-        let clock = Arc::clone(&self.core.environment.clock);
+        let clock = Arc::clone(&self.state.environment.clock);
         let began = clock.monotonic_ns();
         loop {
             if let Some(event) = self.try_next()? {
@@ -139,7 +143,7 @@ impl Watch {
             }
             let gone = Duration::from_nanos(clock.monotonic_ns().saturating_sub(began));
             let left = time.saturating_sub(gone);
-            if self.is_over || left.is_zero() || !self.core.wakeups.wait(|| self.is_due(), Some(left)) {
+            if self.is_over || left.is_zero() || !self.state.wakeups.wait(|| self.is_due(), Some(left)) {
                 return self.try_next();
             }
         }
@@ -156,7 +160,7 @@ impl Watch {
             if self.is_over {
                 return Poll::Ready(None);
             }
-            self.core.wakeups.register(self.number, context.waker());
+            self.state.wakeups.register(self.number, context.waker());
             if !self.is_due() {
                 return Poll::Pending;
             }
@@ -165,26 +169,26 @@ impl Watch {
 
     /// Whether there may be an event.
     fn is_due(&self) -> bool {
-        self.core.published.sequence() >= self.next
-            || self.core.index.expiries_told() != self.expiries
-            || self.core.check_open().is_err()
+        self.state.published.sequence() >= self.next
+            || self.state.index.expiries_told() != self.expiries
+            || self.state.lifecycle.check_open().is_err()
     }
 
     fn take(&mut self) -> Result<Option<WatchEvent>> {
         loop {
-            self.core.check_open()?;
+            self.state.lifecycle.check_open()?;
             if let Some(expired) = self.take_expired()? {
                 return Ok(Some(expired));
             }
-            let newest = self.core.published.sequence();
+            let newest = self.state.published.sequence();
             if self.next > newest {
-                self.is_over = self.core.read_only;
+                self.is_over = self.state.lifecycle.read_only;
                 return Ok(None);
             }
             if planted(Bug::WatchGap) && self.near.is_none() && self.next < newest {
                 self.next = newest;
             }
-            match self.core.watched_commit(
+            match self.state.watched_commit(
                 (self.keyspace, &self.filter),
                 (self.next, self.told),
                 self.near,
@@ -213,8 +217,8 @@ impl Watch {
 
     /// The next expiry of a watched key after the reported commits.
     fn take_expired(&mut self) -> Result<Option<WatchEvent>> {
-        while self.core.index.expiries_told() != self.expiries {
-            let Ok(expiry) = self.core.index.told_expiry(self.expiries) else {
+        while self.state.index.expiries_told() != self.expiries {
+            let Ok(expiry) = self.state.index.told_expiry(self.expiries) else {
                 let text =
                     format!("this watch was too slow for the keys that expire; resume at {}", self.next);
                 return Err(Error::new(ErrorKind::NotRetained, text));
@@ -233,13 +237,13 @@ impl Watch {
     }
 
     fn lost(&self) -> Error {
-        let oldest = self.core.batches.oldest_or_next();
+        let oldest = self.state.batches.oldest_or_next();
         let text = format!("commit {} was pruned, the oldest is {oldest}; resume at {oldest}", self.next);
         Error::new(ErrorKind::NotRetained, text)
     }
 
     fn previous_lost(&self) -> Error {
-        let oldest = self.core.batches.oldest_or_next().max(self.core.pins.history_begin());
+        let oldest = self.state.batches.oldest_or_next().max(self.state.pins.history_begin());
         let text = format!("what commit {} replaced was given up; resume at {oldest}", self.next);
         Error::new(ErrorKind::NotRetained, text)
     }
@@ -247,7 +251,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.core.wakeups.leave(self.number, || self.core.index.tell_expiries(false));
+        self.state.wakeups.leave(self.number, || self.state.index.tell_expiries(false));
     }
 }
 
@@ -263,7 +267,7 @@ impl Iterator for Watch {
             if self.is_over {
                 return None;
             }
-            self.core.wakeups.wait(|| self.is_due(), None);
+            self.state.wakeups.wait(|| self.is_due(), None);
         }
     }
 }

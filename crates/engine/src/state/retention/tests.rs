@@ -55,9 +55,9 @@ fn a_window_of_bytes_is_kept_whole_and_little_more() {
         put(&store, number);
         if number % 100 == 0 {
             store.compact().unwrap();
-            let core = store.core();
+            let state = store.state();
             let floor = store.oldest_batch().unwrap();
-            let place = core.find_commit(floor, None).unwrap().unwrap();
+            let place = state.find_commit(floor, None).unwrap().unwrap();
             let kept = store.tail().0 - place.log_offset.0;
             // Frames in this test have fewer than 256 bytes.
             let least = WINDOW.min(store.tail().0) - 256;
@@ -120,7 +120,7 @@ fn a_retained_commit_takes_no_memory() {
     let world = world(Retention::All);
     let store = world.options.segment_bytes(1 << 20).history_bytes(0).open(STORE).unwrap();
     let memory = |store: &Store| {
-        while store.core().maintain_index(Duration::MAX) {}
+        while store.maintenance().maintain_index(Duration::MAX) {}
         store.stats().index_bytes
     };
     (1..=100).for_each(|number| put(&store, number));

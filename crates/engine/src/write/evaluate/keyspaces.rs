@@ -18,21 +18,22 @@ impl<'g> Evaluation<'g> {
         place: Option<StoreKeyspace>,
         dropped: &[(Keyspace, Vec<u8>)],
     ) -> Result<()> {
-        if place.is_some_and(|place| place.incarnation != self.core.identity.incarnation) {
+        if place.is_some_and(|place| place.incarnation != self.state.log.identity.incarnation) {
             let text = format!(
                 "the batch is about a namespace of another store than {}; nothing was written",
-                self.core.dir.display()
+                self.state.dir.display()
             );
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
         self.keyspace = place.map_or(batch.keyspace, |place| place.keyspace);
         self.check_undropped(dropped)?;
         if self.keyspace.is_own()
-            || (self.core.namespaces.is_there(self.keyspace) && !self.dropped.contains(&self.keyspace))
+            || (self.state.namespaces.is_there(self.keyspace) && !self.dropped.contains(&self.keyspace))
         {
             return Ok(());
         }
-        let text = format!("the namespace was dropped from {}; nothing was written", self.core.dir.display());
+        let text =
+            format!("the namespace was dropped from {}; nothing was written", self.state.dir.display());
         Err(Error::new(ErrorKind::KeyNotFound, text))
     }
 
@@ -43,7 +44,7 @@ impl<'g> Evaluation<'g> {
     /// Drops the namespace with this name, if it exists.
     pub(super) fn drop_namespace(&mut self, plan: &mut Plan<'g>, name: &[u8]) -> Result<()> {
         let Ok(name) = std::str::from_utf8(name) else { return Ok(()) };
-        let Some(keyspace) = self.core.namespaces.find(name)? else { return Ok(()) };
+        let Some(keyspace) = self.state.namespaces.find(name)? else { return Ok(()) };
         if !self.dropped.contains(&keyspace) {
             self.dropped.push(keyspace);
             plan.dropped.push((keyspace, name_entry(name)));
@@ -58,7 +59,7 @@ impl<'g> Evaluation<'g> {
         if !dropped.iter().any(|(keyspace, _)| *keyspace == self.keyspace) {
             return Ok(());
         }
-        let name = self.core.namespaces.name_of(self.keyspace).unwrap_or_default();
+        let name = self.state.namespaces.name_of(self.keyspace).unwrap_or_default();
         let text = format!(
             "the batch drops the namespace {} and then goes on in it; put what is to be in a new one of that name into a later batch. Nothing was written",
             escape_key(name.as_bytes())

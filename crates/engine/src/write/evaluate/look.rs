@@ -58,7 +58,7 @@ impl<'g> Evaluation<'g> {
 
     /// Prefetches the entries that the next operations delete, so that their cache misses overlap.
     pub(super) fn fetch_deleted(&self, contents: &Contents, next: &[Operation]) {
-        let index = &self.core.index;
+        let index = &self.state.index;
         let begun = next.iter().take(AHEAD).filter_map(|operation| match operation {
             Operation::Delete { key } | Operation::DeleteAny { key } => {
                 Some(index.begin(self.keyspace.hash(contents.bytes(*key))))
@@ -91,14 +91,14 @@ impl<'g> Evaluation<'g> {
         if self.ranges.iter().any(|range| range.holds(space, key)) {
             return None;
         }
-        let version = self.core.index.find(space, key, hash, self.view)?;
+        let version = self.state.index.find(space, key, hash, self.view)?;
         Some(LiveEntry { at: EntryPlace::Index(version), deadline: version.deadline() })
     }
 
     /// The live entry of a key in the published state.
     fn published(&self, key: &[u8]) -> Option<Version> {
         let full = self.keyspace.full(key);
-        self.core.index.find(self.keyspace.keys(), &full, self.keyspace.hash(key), self.view)
+        self.state.index.find(self.keyspace.keys(), &full, self.keyspace.hash(key), self.view)
     }
 
     /// Calls `read` with a version, and again with its new address if compaction has moved it since the
@@ -113,7 +113,7 @@ impl<'g> Evaluation<'g> {
         let mut version = *version;
         loop {
             let result = read(&version, &subject);
-            if result.is_ok() || self.core.segment_of(&version).is_some() {
+            if result.is_ok() || self.state.segment_of(&version).is_some() {
                 return result;
             }
             match self.published(key) {
@@ -128,7 +128,7 @@ impl<'g> Evaluation<'g> {
         match at {
             EntryPlace::Group(value, _) => Ok(value.clone()),
             EntryPlace::Index(version) => self.where_it_is(version, key, |version, subject| {
-                Ok(self.core.draft_value_at(version, subject)?.into())
+                Ok(self.state.draft_value_at(version, subject)?.into())
             }),
         }
     }
@@ -138,12 +138,12 @@ impl<'g> Evaluation<'g> {
         match &found.at {
             EntryPlace::Group(_, sequence) => Ok(*sequence),
             EntryPlace::Index(version) => self.where_it_is(version, key, |version, _| {
-                let segment = self.core.segment_of(version);
-                let sequence = self.core.sequence_of(version);
+                let segment = self.state.segment_of(version);
+                let sequence = self.state.sequence_of(version);
                 if sequence.0 > 0 {
                     return Ok(sequence);
                 }
-                let path = segment.map_or_else(|| self.core.dir.clone(), |segment| segment.path.clone());
+                let path = segment.map_or_else(|| self.state.dir.clone(), |segment| segment.path.clone());
                 Err(Error::damaged(&path, version.address.offset(), "the frame of an entry cannot be read"))
             }),
         }
@@ -159,7 +159,7 @@ impl<'g> Evaluation<'g> {
             EntryPlace::Index(version) => {
                 // If the lengths differ, the value need not be read.
                 let payload = self
-                    .where_it_is(version, key, |version, subject| self.core.payload_at(version, subject))?;
+                    .where_it_is(version, key, |version, subject| self.state.payload_at(version, subject))?;
                 if payload.length() != expected.len() as u64 {
                     return Ok(false);
                 }
@@ -173,7 +173,7 @@ impl<'g> Evaluation<'g> {
         let Some(found) = self.find_key(key) else { return Ok(None) };
         if let EntryPlace::Index(version) = &found.at {
             let payload =
-                self.where_it_is(version, key, |version, subject| self.core.payload_at(version, subject))?;
+                self.where_it_is(version, key, |version, subject| self.state.payload_at(version, subject))?;
             return Ok(Some(payload.value()?.into()));
         }
         self.with_bytes(key, &found, Bytes::copy_from_slice).map(Some)
@@ -199,7 +199,7 @@ impl<'g> Evaluation<'g> {
             }
             EntryPlace::Index(version) => {
                 let payload = self
-                    .where_it_is(version, key, |version, subject| self.core.payload_at(version, subject))?;
+                    .where_it_is(version, key, |version, subject| self.state.payload_at(version, subject))?;
                 read(&payload.value()?)
             }
         })
@@ -210,7 +210,7 @@ impl<'g> Evaluation<'g> {
     fn external(&self, segment: SegmentId, length: u64, checksum: u32, key: &[u8]) -> Result<Value> {
         let subject = self.keyspace.keys().draft_subject(&self.keyspace.full(key));
         let payload =
-            self.core.external_payload(segment, length, checksum, None, &subject)?.ok_or_else(|| {
+            self.state.external_payload(segment, length, checksum, None, &subject)?.ok_or_else(|| {
                 let text = "a batch cannot look at the value of a stream that it puts itself";
                 Error::new(ErrorKind::InvalidInput, text)
             })?;

@@ -9,8 +9,7 @@ use super::{Evaluation, Plan};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
 use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
-use crate::format::range::{KeyList, RangeKey};
-use crate::format::range::{KeySpan, RangeId};
+use crate::format::range::{KeyList, KeySpan, RangeId, RangeKey};
 use crate::index::{Direction, Entry, Losses, Version};
 use crate::planted::{Bug, planted};
 use crate::write::batch::{RangeCondition, Reads};
@@ -38,7 +37,7 @@ impl<'g> Evaluation<'g> {
         let owned = |bound: Bound<&[u8]>| bound.map(<[u8]>::to_vec);
         let span = KeySpan::new(space, self.keyspace.bounds((owned(lower), owned(upper))));
         // Smaller ranges are deleted key by key.
-        let enough = match self.core.options.range_tombstone_keys {
+        let enough = match self.state.options.range_tombstone_keys {
             keys if self.is_alone && RangeKey::fits(&span) => keys,
             _ => usize::MAX,
         };
@@ -114,7 +113,7 @@ impl<'g> Evaluation<'g> {
         mut visit: impl FnMut(Address, &Entry<'_>) -> ControlFlow<()>,
     ) -> bool {
         let mut is_whole = true;
-        self.core.index.scan(span.space, span.bounds(), self.view, Direction::Forward, |address, entry| {
+        self.state.index.scan(span.space, span.bounds(), self.view, Direction::Forward, |address, entry| {
             if entry.is_damaged {
                 is_whole = false;
                 return ControlFlow::Break(());
@@ -133,7 +132,7 @@ impl<'g> Evaluation<'g> {
         }
         let text = format!(
             "{} has an entry in the range whose key cannot be read any more, so the keys of the range are not known",
-            self.core.dir.display()
+            self.state.dir.display()
         );
         Err(Error::new(ErrorKind::Damaged, text))
     }
@@ -170,7 +169,7 @@ impl<'g> Evaluation<'g> {
 
     /// Whether nothing that a transaction read has changed.
     pub(super) fn is_unchanged(&self, reads: &Reads) -> bool {
-        let index = &self.core.index;
+        let index = &self.state.index;
         let (keyspace, space) = (self.keyspace, self.keyspace.keys());
         let is_same = |key: &Vec<u8>| {
             let full = keyspace.full(key);

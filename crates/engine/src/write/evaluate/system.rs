@@ -21,7 +21,7 @@ impl<'g> Evaluation<'g> {
             for (key, value) in [(name_entry, ItemValue::Tombstone), (key, value)] {
                 let hash = Space::System.hash(&key);
                 let item = Item { key: ItemKey::OwnSystem(key), hash, value, deadline: None };
-                plan.take(item, self.core.identity.alignment.bytes());
+                plan.take(item, self.state.log.identity.alignment.bytes());
             }
         }
         self.plan_ranges(plan);
@@ -32,7 +32,7 @@ impl<'g> Evaluation<'g> {
         let outcome = Outcome {
             applied: plan.applied,
             sequence: plan.sequence,
-            tail: self.core.published.tail(),
+            tail: self.state.published.tail(),
             deleted: plan.deleted,
             counter: plan.counter,
             renewed: plan.renewed,
@@ -51,7 +51,7 @@ impl<'g> Evaluation<'g> {
             let key = batch.contents.bytes(operation.key);
             let hash = Space::System.hash(key);
             let item = Item { key: ItemKey::System(key), hash, value, deadline: None };
-            plan.take(item, self.core.identity.alignment.bytes());
+            plan.take(item, self.state.log.identity.alignment.bytes());
             check_entries(plan, batch)?;
         }
         plan.previous = outcome.previous;
@@ -64,7 +64,7 @@ impl<'g> Evaluation<'g> {
         let mut take = |key: Vec<u8>, value| {
             let hash = Space::System.hash(&key);
             let item = Item { key: ItemKey::OwnSystem(key), hash, value, deadline: None };
-            plan.take(item, self.core.identity.alignment.bytes());
+            plan.take(item, self.state.log.identity.alignment.bytes());
         };
         let made = |bytes: Vec<u8>| ItemValue::Made(PayloadBytes::Owned(bytes.into()));
         for (range, number) in ranges.iter_mut().zip(0..) {
@@ -80,7 +80,7 @@ impl<'g> Evaluation<'g> {
     }
 
     fn check_length(&self, length: u64) -> Result<()> {
-        let limit = self.core.options.value_bytes_max;
+        let limit = self.state.options.value_bytes_max;
         if length <= limit {
             return Ok(());
         }

@@ -1,9 +1,9 @@
 //! Handles a panic of the leader: every job of its group gets a result, so that no caller waits for ever.
 
-use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::Leader;
+use crate::state::lifecycle::panic_message;
 
 /// The results of a group, even if the leader panics.
 pub(super) fn results_of<J, R>(jobs: &[J], leader: &dyn Leader<J, R>) -> Vec<R> {
@@ -17,10 +17,4 @@ pub(super) fn results_of<J, R>(jobs: &[J], leader: &dyn Leader<J, R>) -> Vec<R> 
         let message = panic_message(&*panic);
         (0..count).map(|_| leader.panicked(message)).collect()
     })
-}
-
-/// The message of a panic.
-pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("(it left no message)")
 }

@@ -73,7 +73,7 @@ fn check(store: &Store, expected: &dyn Fn(u32) -> Option<u8>, numbers: u32) {
 }
 
 fn compacted_ids(store: &Store) -> Vec<u64> {
-    let all = store.core().segments.all();
+    let all = store.state().log.segments.all();
     all.iter().filter(|segment| segment.kind == SegmentKind::Compacted).map(|segment| segment.id.0).collect()
 }
 
@@ -83,7 +83,7 @@ fn written_bytes(store: &Store) -> u64 {
 }
 
 fn compact_parts(store: &Store) -> crate::CompactReport {
-    store.core().compact_garbage(Limit::Idle, None).unwrap()
+    store.maintenance().compact_garbage(Limit::Idle, None).unwrap()
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn what_nobody_changes_is_left_where_it_is() {
     for round in 0..40 {
         fill(&store, 3000..3300, round);
         written += 300 * 400;
-        if store.core().compaction_is_due(Limit::Idle) {
+        if store.maintenance().compaction_is_due(Limit::Idle) {
             moved += compact_parts(&store).bytes_after;
         }
     }
@@ -124,12 +124,15 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
     for value in 0..20 {
         fill(&store, 3000..3200, value);
     }
-    assert!(matches!(store.core().choose(Limit::Idle, &Default::default()), Choice::Roll | Choice::Part(_)));
+    assert!(matches!(
+        store.maintenance().choose(Limit::Idle, &Default::default()),
+        Choice::Roll | Choice::Part(_)
+    ));
     compact_parts(&store);
     let now = compacted_ids(&store);
     assert!(cold.iter().all(|id| now.contains(id)), "of {cold:?} only {now:?} is left");
-    assert!(store.core().segments.now().logs().len() <= 2, "the log was compacted");
-    let hiding: u64 = store.core().segments.all().iter().map(|segment| segment.hiding_bytes()).sum();
+    assert!(store.state().log.segments.now().logs().len() <= 2, "the log was compacted");
+    let hiding: u64 = store.state().log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum();
     assert!(hiding >= 60 * 24, "{hiding} bytes of tombstones are kept");
     let expected = |number: u32| match number {
         3000.. => Some(19),
@@ -137,12 +140,15 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
         _ => Some(1),
     };
     check(&store, &expected, 3200);
-    while store.core().maintain_index(Duration::MAX) {}
+    while store.maintenance().maintain_index(Duration::MAX) {}
     check(&store, &expected, 3200);
     store.close().unwrap();
     let store = options.open(STORE).unwrap();
     check(&store, &expected, 3200);
-    assert_eq!(store.core().segments.all().iter().map(|segment| segment.hiding_bytes()).sum::<u64>(), hiding);
+    assert_eq!(
+        store.state().log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum::<u64>(),
+        hiding
+    );
     // They can be put again, and deleted once more.
     fill(&store, 0..10, 2);
     delete(&store, 1..2);
@@ -156,7 +162,7 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
     check(&store, &expected, 3200);
     // When all goes into one, nothing is left to hide.
     store.compact().unwrap();
-    assert_eq!(store.core().segments.all().iter().map(|segment| segment.hiding_bytes()).sum::<u64>(), 0);
+    assert_eq!(store.state().log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum::<u64>(), 0);
     check(&store, &expected, 3200);
     store.close().unwrap();
     check(&options.open(STORE).unwrap(), &expected, 3200);
@@ -174,9 +180,9 @@ fn f11_f17_expired_keys_stay_expired_and_their_space_comes_back_by_itself() {
         store.commit(batch).unwrap();
     }
     let before = store.disk_bytes();
-    assert!(!store.core().compaction_is_due(Limit::Idle));
+    assert!(!store.maintenance().compaction_is_due(Limit::Idle));
     clock.advance(11_000_000_000);
-    assert!(store.core().compaction_is_due(Limit::Idle));
+    assert!(store.maintenance().compaction_is_due(Limit::Idle));
     compact_parts(&store);
     assert!(store.disk_bytes() < before - 350 * 400, "{} bytes instead of {before}", store.disk_bytes());
     let expected = |number: u32| (number < 2000 && !number.is_multiple_of(40)).then_some(1);
@@ -269,24 +275,21 @@ fn f11_f12_a_key_stays_deleted_when_its_last_reader_leaves_during_a_compaction()
         fill(&store, 0..200, 1);
         let mut snapshot = Some(store.snapshot().unwrap());
         delete(&store, 0..1);
-        let core = store.core();
-        core.roll_if_compactable().unwrap();
+        let maintenance = store.maintenance();
+        maintenance.roll_if_compactable().unwrap();
         let mut leave = |_| {
             drop(snapshot.take());
-            core.let_go();
+            maintenance.let_go();
             std::ops::ControlFlow::Continue(())
         };
-        let compact = if is_whole {
-            crate::maintenance::compaction::rewrite::Core::compact_inputs
-        } else {
-            crate::maintenance::compaction::rewrite::Core::compact_part
-        };
+        let compact =
+            if is_whole { super::Maintenance::compact_inputs } else { super::Maintenance::compact_part };
         let mut damaged = std::collections::BTreeSet::new();
         compact(
-            core,
-            &core.inputs(&damaged),
+            maintenance,
+            &maintenance.inputs(&damaged),
             &mut damaged,
-            &crate::maintenance::compaction::rewrite::Pace::told(core, &mut leave),
+            &super::Pace::told(&maintenance.state, &mut leave),
         )
         .unwrap();
         store.close().unwrap();

@@ -1,0 +1,97 @@
+//! Removes dropped namespaces and deleted ranges from the index, and spent range tombstones from the log.
+//!
+//! Invariants:
+//! - A sweep removes only entries that no view in use sees.
+//! - A range tombstone leaves the log only after every segment that may hold an entry which it hides. These
+//!   are the segments that existed when the last hidden entry left the index and its garbage queue.
+
+use std::sync::atomic::Ordering;
+
+use super::tasks::Maintenance;
+use crate::error::Result;
+use crate::index::{Extent, View};
+use crate::numbers::SegmentId;
+use crate::planted::{NewerBug, planted};
+use crate::write::batch::Batch;
+use crate::write::job::Job;
+use crate::write::range_tombstones::{Rest, Standing};
+
+impl Maintenance {
+    /// Removes the entries of deleted ranges from the index that no view in use sees. The caller must exclude
+    /// compactions. Takes time in proportion to the ranges, and a merge of the index.
+    pub(crate) fn sweep_ranges(&self) {
+        if self.committer.standing_ranges.list().iter().all(|one| matches!(one.rest, Rest::Before(_))) {
+            return;
+        }
+        // Collects older garbage first, so that none of it is still queued when its versions are gone.
+        let horizon = self.collect_dead();
+        let swept = self.state.index.sweep_ranges(horizon, &mut |version| self.state.count_dead(version));
+        let newest = self.state.published.sequence();
+        let mut list = self.committer.standing_ranges.list();
+        for standing in list.iter_mut().filter(|one| swept.contains(&one.id)) {
+            standing.rest = Rest::Waiting(newest);
+        }
+        let Some(shared) = &self.committer.shared else { return };
+        // Keys in the range may have been overwritten meanwhile, and the replaced versions are in the garbage
+        // queue.
+        let horizon = self.collect_dead();
+        let next = SegmentId(shared.next_segment.load(Ordering::Relaxed));
+        for standing in list.iter_mut() {
+            if matches!(standing.rest, Rest::Waiting(until) if until <= horizon.sequence) {
+                standing.rest = Rest::Before(next);
+            }
+        }
+    }
+
+    /// Drops the garbage that no view in use sees. Returns the oldest view.
+    fn collect_dead(&self) -> View {
+        let horizon = self.state.horizon();
+        self.state.index.collect(horizon, &mut |version| self.state.count_dead(version));
+        horizon
+    }
+
+    /// The same for a caller that does not exclude compactions. If one is running, the work waits until the
+    /// next time.
+    pub(crate) fn sweep_ranges_if_free(&self) {
+        if let Ok(_compacting) = self.state.compaction_lock.try_lock() {
+            self.sweep_ranges();
+        }
+    }
+
+    /// Deletes the range tombstones from the log that hide nothing any more. Call this after a compaction.
+    pub(crate) fn retire_ranges(&self) -> Result<()> {
+        let table = self.state.log.segments.held();
+        let framed = table.all().filter(|segment| segment.kind.has_frames());
+        let Some(oldest) = framed.map(|segment| segment.id).min() else { return Ok(()) };
+        let is_over = |one: &Standing| {
+            let is_clean = matches!(one.rest, Rest::Before(clean) if clean <= oldest);
+            is_clean || planted(NewerBug::RangeRetiredTooEarly)
+        };
+        let over: Vec<Standing> =
+            self.committer.standing_ranges.list().iter().filter(|one| is_over(one)).cloned().collect();
+        if over.is_empty() {
+            return Ok(());
+        }
+        let mut batch = Batch::new();
+        over.iter().for_each(|one| batch.contents.delete_system(&one.key));
+        self.committer.run(Job::Commit(Box::new(batch)))?;
+        self.committer.standing_ranges.list().retain(|one| over.iter().all(|over| over.id != one.id));
+        Ok(())
+    }
+
+    /// Removes the keys of dropped namespaces from the index once no view in use can see them. Takes time in
+    /// proportion to these keys.
+    pub(crate) fn sweep_namespaces(&self) {
+        if !self.state.namespaces.any_dropped() {
+            return;
+        }
+        let horizon = self.state.horizon();
+        for keyspace in self.state.namespaces.unswept(horizon.sequence) {
+            // Collects the garbage of older commits first; it would otherwise refer to versions that are
+            // gone.
+            self.state.index.collect(horizon, &mut |version| self.state.count_dead(version));
+            self.state.index.sweep(keyspace, horizon, &mut |version: &Extent| self.state.count_dead(version));
+            self.state.namespaces.note_swept(keyspace);
+        }
+    }
+}

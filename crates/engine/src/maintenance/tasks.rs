@@ -1,0 +1,113 @@
+//! The state of background work, and its periodic tasks. `threads.rs` schedules them.
+//!
+//! Invariant: a task that fails leaves the store unchanged or poisons it.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use super::checkpoint::Checkpoints;
+use super::compaction::{Left, Limit};
+use crate::check::scrub::Scrub;
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::error::Result;
+use crate::log::frame_writer::Buffers;
+use crate::state::store_state::StoreState;
+use crate::write::committer::Committer;
+use crate::write::settings::RECORDING;
+
+/// The background work of a store.
+#[derive(Debug)]
+pub(crate) struct Maintenance {
+    pub(crate) state: Arc<StoreState>,
+    pub(crate) committer: Arc<Committer>,
+    pub(crate) checkpoints: Checkpoints,
+    pub(crate) scrub: Scrub,
+    /// Taken only under the compaction lock.
+    left: Mutex<Left>,
+}
+
+impl Maintenance {
+    pub(crate) fn new(committer: Arc<Committer>, checkpoints: Checkpoints) -> Self {
+        let state = Arc::clone(&committer.state);
+        Self { scrub: Scrub::new(Arc::clone(&state)), state, committer, checkpoints, left: Mutex::default() }
+    }
+
+    /// The garbage that earlier compactions could not free. The caller must hold the compaction lock.
+    pub(super) fn left(&self) -> MutexGuard<'_, Left> {
+        self.left.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Merges runs of the index, if that pays after this much time without writes. Returns `true` if there
+    /// may be more to do.
+    pub(crate) fn maintain_index(&self, idle: Duration) -> bool {
+        // So that the merge does not treat expired entries as live.
+        self.state.note_expiries();
+        self.state.index.maintain(self.state.view(), idle)
+    }
+
+    /// Poisons the store if its active segment was removed.
+    pub(crate) fn check_not_removed(&self) -> Result<()> {
+        if self.state.lifecycle.check_writable().is_err() {
+            return Ok(());
+        }
+        self.committer.at_log_end(|writer| writer.check_not_removed())
+    }
+
+    /// Does all background work that is due, once.
+    pub(crate) fn maintain(&self) -> Result<()> {
+        self.state.lifecycle.check_writable()?;
+        self.check_not_removed()?;
+        self.state.upkeep.note(RECORDING, self.committer.record_settings());
+        self.mark_if_due(true)?;
+        while self.maintain_index(Duration::MAX) {}
+        self.sweep_namespaces();
+        self.sweep_ranges_if_free();
+        if self.state.options.auto_compact && self.compaction_is_due(Limit::Idle) {
+            self.state.lifecycle.poison_on_panic("compacting", || self.compact_garbage(Limit::Idle, None))?;
+        }
+        self.state.lifecycle.poison_on_panic("sorting", || self.sort_if_due(None)).transpose()?;
+        if self.checkpoint_is_due(Limit::Idle) {
+            self.state.lifecycle.poison_on_panic("writing a checkpoint", || self.checkpoint())?;
+        }
+        self.map_runs();
+        self.scrub.scrub(None);
+        Ok(())
+    }
+
+    /// Appends a mark if no later frame has recorded the last sync, or if expiries must be recorded. In the
+    /// latter case the mark is synced. Also frees the buffers that large groups have left.
+    pub(crate) fn mark_if_due(&self, record_expiries: bool) -> Result<()> {
+        use std::sync::atomic::Ordering;
+        if self.state.lifecycle.check_writable().is_err() {
+            return Ok(());
+        }
+        if record_expiries {
+            self.state.note_expiries();
+        }
+        // Cleared before the time for the mark is read. Later expiries belong to the next mark.
+        let expiries = record_expiries && self.state.expiry_seen.swap(false, Ordering::AcqRel);
+        let unmarked = {
+            let mut guard = self.committer.writer.try_lock().ok();
+            // If somebody is writing, that frame carries the mark.
+            guard.as_mut().and_then(|guard| guard.as_mut()).is_some_and(|writer| {
+                writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
+                writer.state.mark > writer.written_mark
+            })
+        };
+        if !expiries && !unmarked {
+            return Ok(());
+        }
+        let marked = self.committer.at_log_end(|writer| {
+            self.committer.append_mark(writer)?;
+            if expiries {
+                writer.sync()?;
+            }
+            writer.active.segment.set_end(writer.active.tail);
+            Ok(())
+        });
+        if expiries && marked.is_err() {
+            self.state.expiry_seen.store(true, Ordering::Release);
+        }
+        marked
+    }
+}

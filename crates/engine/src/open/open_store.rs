@@ -1,0 +1,103 @@
+//! The parts of an open store, and their close.
+//!
+//! Invariant: after a successful close, the next open knows the end of the log and that it is durable.
+//!
+//! Lock order: the compaction lock or the settings, the leadership of the commit queue, the log writer, the
+//! catalog. The pins, the scrub and the index come last and are held only for moments. Readers take only those.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::error::{Error, Result};
+use crate::log::writer::{Failure, LogWriter};
+use crate::maintenance::tasks::Maintenance;
+use crate::maintenance::threads::Threads;
+use crate::state::store_state::StoreState;
+use crate::write::committer::Committer;
+use crate::write::settings::RECORDING;
+
+/// An open store. Its drop closes it.
+#[derive(Debug)]
+pub(crate) struct OpenStore {
+    /// Answers reads.
+    pub(crate) state: Arc<StoreState>,
+    /// Runs commits.
+    pub(crate) committer: Arc<Committer>,
+    /// Compacts, writes checkpoints and scrubs.
+    pub(crate) maintenance: Arc<Maintenance>,
+    threads: Threads,
+}
+
+impl Drop for OpenStore {
+    fn drop(&mut self) {
+        if self.state.lifecycle.process.is_current() {
+            // A caller who needs the error calls `close`. If closing fails here, recovery repairs it at the next
+            // open.
+            drop(self.close());
+        } else {
+            // The files and threads belong to the parent of this process.
+            std::mem::forget((Arc::clone(&self.maintenance), std::mem::take(&mut self.threads)));
+        }
+    }
+}
+
+impl OpenStore {
+    /// Starts the background threads of a store that has just been loaded.
+    pub(super) fn start(maintenance: Maintenance) -> Result<Self> {
+        let maintenance = Arc::new(maintenance);
+        let threads = Threads::start(&maintenance)?;
+        let (state, committer) = (Arc::clone(&maintenance.state), Arc::clone(&maintenance.committer));
+        Ok(Self { state, committer, maintenance, threads })
+    }
+
+    /// Starts the thread that wakes waiting watches, unless it runs already or the store has no threads.
+    pub(crate) fn serve_watches(&self) -> Result<()> {
+        self.threads.serve_watches(&self.maintenance)
+    }
+
+    /// Waits for running work, records the end of the log, and releases the lock. Later calls return `Ok`.
+    pub(crate) fn close(&self) -> Result<()> {
+        self.state.lifecycle.check_process()?;
+        let result = self.close_log();
+        self.threads.join();
+        self.state.release_files();
+        result
+    }
+
+    fn close_log(&self) -> Result<()> {
+        if self.state.lifecycle.read_only {
+            self.state.lifecycle.closed.store(true, Ordering::Release);
+            self.state.wakeups.stop();
+            self.state.lifecycle.unlock();
+            return Ok(());
+        }
+        self.state.upkeep.note(RECORDING, self.committer.record_settings());
+        self.state.lifecycle.closing.store(true, Ordering::Release);
+        self.state.index.stop_merger();
+        self.committer.queue.close(&*self.committer);
+        let _compacting = self.state.exclude_compaction();
+        let finish = || {
+            self.state.lifecycle.closed.store(true, Ordering::Release);
+            let Some(mut writer) = self.committer.writer().take() else { return Ok(()) };
+            if let Some(cause) = self.state.lifecycle.poisoned.get() {
+                // The state of the disk is unknown. The next open must examine it, so the store must not be
+                // marked as closed properly.
+                return Err(Error::new(cause.kind(), format!("closed after a failure: {cause}")));
+            }
+            self.finish(&mut writer).map_err(Failure::into_error)
+        };
+        let result =
+            self.committer.queue.exclusive(|| self.state.lifecycle.poison_on_panic("closing", finish));
+        self.committer.queue.stop();
+        self.state.wakeups.stop();
+        self.state.lifecycle.unlock();
+        result
+    }
+
+    fn finish(&self, writer: &mut LogWriter) -> Result<(), Failure> {
+        writer.state.floor = writer.state.floor.max(self.state.batches.oldest_or_next());
+        writer.finish(|| self.state.time.now())?;
+        self.maintenance.checkpoint_at_close(writer);
+        Ok(())
+    }
+}
