@@ -6,7 +6,8 @@ use crate::error::Result;
 use crate::finding::{Finding, settle};
 use crate::tidy::tree::Tree;
 use crate::tidy::{
-    committed, covered, dependencies, exceptions, manifests, names, roots, rust, skips, unsafety, words,
+    committed, covered, dependencies, exceptions, links, manifests, names, pages, roots, rust, skips,
+    unsafety, words,
 };
 use crate::workspace::Workspace;
 use crate::workspaces;
@@ -31,8 +32,12 @@ fn of_texts(tree: &Tree) -> Result<Vec<Finding>> {
         found.extend(names::findings(file));
         found.extend(skips::findings(file));
         found.extend(unsafety::findings(file));
-        found.extend(words::findings(file));
     }
+    for file in tree.files() {
+        found.extend(words::findings(file));
+        found.extend(pages::findings(file));
+    }
+    found.extend(links::findings(tree));
     found.extend(manifests::findings(tree)?);
     found.extend(dependencies::findings(tree)?);
     Ok(found)

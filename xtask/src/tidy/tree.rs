@@ -13,6 +13,8 @@ use crate::tidy::source::Source;
 #[derive(Debug)]
 pub(crate) struct Tree {
     files: Vec<File>,
+    /// The paths of the files that are not UTF-8.
+    binaries: Vec<String>,
 }
 
 /// A text file.
@@ -26,9 +28,9 @@ pub(crate) struct File {
 }
 
 impl Tree {
-    /// Reads the files under `root`. Files that are not UTF-8 are skipped.
+    /// Reads the files under `root`. Of a file that is not UTF-8, only the path is kept.
     pub(crate) fn of_git(root: &Path) -> Result<Self> {
-        let mut files = Vec::new();
+        let (mut files, mut binaries) = (Vec::new(), Vec::new());
         for path in git_paths(root, &["ls-files", "--cached", "--others", "--exclude-standard", "-z"])? {
             let full = root.join(&path);
             match fs::symlink_metadata(&full) {
@@ -40,25 +42,35 @@ impl Tree {
                 Err(source) => return Err(Error::File { path: full, source }),
             }
             let bytes = fs::read(&full).map_err(|source| Error::File { path: full, source })?;
-            if let Ok(text) = String::from_utf8(bytes) {
-                files.push(File::new(&path, text));
+            match String::from_utf8(bytes) {
+                Ok(text) => files.push(File::new(&path, text)),
+                Err(_) => binaries.push(path),
             }
         }
         // During a merge, git lists a path several times.
         files.sort_by(|a, b| a.path.cmp(&b.path));
         files.dedup_by(|a, b| a.path == b.path);
-        Ok(Self { files })
+        Ok(Self { files, binaries })
     }
 
     /// A tree with these files, for tests.
     #[cfg(test)]
     pub(crate) fn of(files: &[(&str, &str)]) -> Self {
-        Self { files: files.iter().map(|(path, text)| File::new(path, (*text).to_owned())).collect() }
+        Self {
+            files: files.iter().map(|(path, text)| File::new(path, (*text).to_owned())).collect(),
+            binaries: Vec::new(),
+        }
     }
 
     /// The file at `path`.
     pub(crate) fn file(&self, path: &str) -> Option<&File> {
         self.files.iter().find(|file| file.path == path)
+    }
+
+    /// Whether `path` is a file, or a folder with a file. The empty path is the root.
+    pub(crate) fn contains(&self, path: &str) -> bool {
+        let mut paths = self.files.iter().map(|file| &file.path).chain(&self.binaries);
+        paths.any(|known| known.starts_with(path) && Path::new(known).starts_with(path))
     }
 
     /// All files.
@@ -85,6 +97,11 @@ impl File {
     pub(crate) fn new(path: &str, text: String) -> Self {
         let source = path.ends_with(".rs").then(|| Source::of(&text));
         Self { path: path.to_owned(), text, source }
+    }
+
+    /// Whether this is a Markdown page.
+    pub(crate) fn is_markdown(&self) -> bool {
+        self.path.ends_with(".md")
     }
 
     /// Whether this is Python, or a stub with its types.
@@ -130,5 +147,6 @@ mod tests {
         let paths: Vec<&str> = tree.files.iter().map(|file| file.path.as_str()).collect();
         assert_eq!(paths, [".gitignore", "new.rs", "old.rs"]);
         assert_eq!(tree.rust().count(), 2);
+        assert!(tree.contains("image.bin") && !tree.contains("gone.rs"));
     }
 }
