@@ -110,7 +110,8 @@ pub(crate) struct RunArguments {
     /// that a run of hours can be made in parts
     #[arg(long)]
     pub(crate) add: bool,
-    /// A Markdown page whose tables, between two marks, are replaced by those of this run; charts go beside it
+    /// A Markdown page whose tables, between two marks, are replaced by those of this run; the charts and the
+    /// tables of each data set go beside it
     #[arg(long, value_name = "PAGE")]
     pub(crate) publish: Option<PathBuf>,
 }

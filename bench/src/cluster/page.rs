@@ -62,7 +62,7 @@ fn text(
     etcd: Option<&str>,
     collected: &Collected,
 ) -> String {
-    let mut text = machine_lines(machine);
+    let mut text = machine_lines(machine) + "\n";
     let passes = format!("{}, {} ms for each figure", arguments.passes, arguments.milliseconds);
     let settings = "three nodes in three processes, defaults; the callers of the wire in a process of their own, one `Client` for all";
     let etcd = match etcd {
@@ -80,7 +80,7 @@ fn text(
         ("etcd", &etcd),
         ("d-engine", if arguments.d_engine.is_some() { D_ENGINE } else { "not in this run" }),
     ] {
-        writeln!(text, "| {name} | {value} |").expect("text");
+        writeln!(text, "- **{name}**: {value}").expect("text");
     }
     format!(
         "{text}\n### Targets of the cluster\n\n{}### Figures of the cluster\n\n{}",

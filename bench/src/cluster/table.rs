@@ -32,7 +32,7 @@ pub(super) fn all(collected: &Collected) -> String {
             }
             text.push('\n');
         };
-        line("a second", &|sample| sample.per_second, Unit::PerSecond);
+        line("per second", &|sample| sample.per_second, Unit::PerSecond);
         line("p50", &|sample| sample.p50_us, Unit::Microseconds);
         line("p99", &|sample| sample.p99_us, Unit::Microseconds);
         line("processor time", &|sample| sample.processor_us, Unit::Microseconds);
@@ -94,7 +94,7 @@ mod tests {
             Limits { sync_p50_us: 70.0, sync_p99_us: 90.0, round_trip_p50_us: 9.0, round_trip_p99_us: 20.0 };
         let samples = vec![sample(1_000.0), sample(3_000.0), sample(2_000.0)];
         let text = all(&Collected { limits: vec![limits], samples });
-        assert!(text.contains("| put, 100 callers: a second | 2.00 k/s (3.00 k/s) |"), "{text}");
+        assert!(text.contains("| put, 100 callers: per second | 2.00 k/s (3.00 k/s) |"), "{text}");
         assert!(text.contains("| lease read, 100 callers: p50 | - |"), "{text}");
         assert!(
             text.contains("and its sync | 70.0 µs | 90.0 µs |") && !text.contains("etcd, over"),

@@ -4,6 +4,7 @@ mod chart;
 mod collected;
 mod figures;
 mod page;
+mod set_pages;
 mod standings;
 mod tables;
 mod targets;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::collected::{Collected, Set};
-use super::{chart, standings, tables, targets};
+use super::{chart, set_pages, standings, tables, targets};
 use crate::arguments::RunArguments;
 use crate::data::DataSet;
 use crate::engines::EngineKind;
@@ -68,13 +68,17 @@ pub(crate) fn write_report(arguments: &RunArguments, machine: &Machine, collecte
         .iter()
         .filter_map(|set| Some((format!("{}.svg", file_name(set.data)), chart::speeds(set, &engines)?)))
         .collect();
-    let text = head(machine) + &body(collected, &engines);
+    let summary = head(machine) + &body(collected);
+    let text = summary.clone() + &tables::all(collected, &engines);
     println!("{text}");
     write_into(&out, &json, &charts)?;
     write(&out.join("tables.md"), &text)?;
     println!("Written to {}: results.json, tables.md, {} chart(s).", out.display(), charts.len());
     match &arguments.publish {
-        Some(page) => publish(page, &text, &json, &charts),
+        Some(page) => {
+            let links = publish_tables(page, machine, collected, &engines)?;
+            publish(page, &(summary + &links), &json, &charts)
+        }
         None => Ok(()),
     }
 }
@@ -113,17 +117,17 @@ pub(crate) fn machine_lines(machine: &Machine) -> String {
 /// Machine, versions, settings.
 fn head(machine: &Machine) -> String {
     let mut text = machine_lines(machine);
-    text.push_str("\n| store | version | settings |\n| --- | --- | --- |\n");
+    text.push('\n');
     for (kind, version, settings) in &machine.engines {
         let version = version.as_deref().unwrap_or("this repository");
-        writeln!(text, "| {} | {version} | {settings} |", kind.name()).expect("text");
+        writeln!(text, "- **{}** ({version}): {settings}", kind.name()).expect("text");
     }
     text.push('\n');
     text
 }
 
-/// Targets and tables.
-fn body(collected: &Collected, engines: &[EngineKind]) -> String {
+/// Standings, targets, and how to read the tables.
+fn body(collected: &Collected) -> String {
     let mut text = standings::section(collected);
     let targets = targets::table(collected);
     if !targets.is_empty() {
@@ -131,8 +135,32 @@ fn body(collected: &Collected, engines: &[EngineKind]) -> String {
         writeln!(text, "### Targets\n\n{meant_for}\n\n{targets}").expect("text");
     }
     writeln!(text, "### How to read the tables\n\n{}\n", tables::HOW_TO_READ).expect("text");
-    text.push_str(&tables::all(collected, engines));
     text
+}
+
+/// Writes the tables of each data set into pages of their own. Returns a list of links to these pages.
+fn publish_tables(
+    page: &Path,
+    machine: &Machine,
+    collected: &Collected,
+    engines: &[EngineKind],
+) -> Result<String> {
+    let folder = page.with_file_name(set_pages::FOLDER);
+    fs::create_dir_all(&folder).map_err(Error::file(&folder))?;
+    let main = page.file_name().unwrap_or_default().to_string_lossy();
+    let introduction = format!(
+        "Measured at commit {}. [{main}](../{main}) names the machine and explains the cells.",
+        machine.commit
+    );
+    let mut links = String::new();
+    for set in collected.sets() {
+        let (name, title) = (file_name(set.data), tables::title(set));
+        for part in set_pages::paginate(&name, &title, &introduction, &tables::of_set(set, engines)) {
+            write(&folder.join(&part.file), &part.text)?;
+            writeln!(links, "- [{}]({}/{})", part.title, set_pages::FOLDER, part.file).expect("text");
+        }
+    }
+    Ok(links + "\n")
 }
 
 /// Replaces the figures of a page, and puts JSON and charts beside it.
