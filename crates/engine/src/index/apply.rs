@@ -3,13 +3,11 @@
 //! Invariants: a version enters the ordered index before the slot table. Replacing a version queues it as
 //! garbage. No change is visible before the caller publishes it.
 
-use super::crowds::Crowd;
 use super::entries::Entries;
-use super::facade::Index;
+use super::hash::{Crowd, Set};
 use super::key::Change;
-use super::ordered::mark;
-use super::scatter;
-use super::slots::Set;
+use super::ordered::{distribution, mark};
+use super::state::Index;
 use super::version::{Extent, Version, View};
 use crate::format::space::Space;
 use crate::numbers::Sequence;
@@ -188,7 +186,7 @@ fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -
     let mut order = Vec::with_capacity(changes.len());
     order.extend(of_space().map(|(at, change)| (piece(&change.key[shared..]), at)));
     // Numbers alone, which is fast; where they tie, mostly nowhere, the whole keys decide.
-    scatter::sort(&mut order);
+    distribution::sort(&mut order);
     for ties in order.chunk_by_mut(|(piece, _), (next, _)| piece == next).filter(|ties| ties.len() > 1) {
         ties.sort_unstable_by(|(_, at), (_, other)| {
             let by_key = changes[*at].key[shared..].cmp(&changes[*other].key[shared..]);

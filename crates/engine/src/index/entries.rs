@@ -7,7 +7,6 @@
 
 use std::fmt::Debug;
 
-use super::runs::{Keys, Missing};
 use super::version::{Born, VersionKind};
 use crate::env::Scratch;
 use crate::format::address::Address;
@@ -108,42 +107,4 @@ pub(crate) trait Look: Debug {
 
     /// Takes the log as it is now.
     fn renew(&mut self);
-}
-
-/// The keys of one space.
-#[derive(Debug)]
-pub(super) struct SpaceKeys<'a, E> {
-    pub(super) entries: &'a E,
-    pub(super) space: Space,
-}
-
-impl<E: Entries> Keys for SpaceKeys<'_, E> {
-    fn key<R>(&self, address: Address, read: impl FnOnce(&[u8]) -> R) -> Result<R, Missing> {
-        let shown = self.entries.show(address, |entry| {
-            if entry.is_damaged {
-                return Err(Missing::Damaged);
-            }
-            debug_assert!(entry.space == self.space, "{address:?} is of the other space");
-            Ok(read(entry.key))
-        });
-        shown.unwrap_or(Err(Missing::Gone))
-    }
-
-    fn scratch(&self) -> &Scratch {
-        self.entries.scratch()
-    }
-
-    fn disk_bytes(&self) -> u64 {
-        self.entries.disk_bytes()
-    }
-
-    fn toucher(&self) -> impl FnMut(Address) {
-        let mut look = self.entries.look();
-        move |address| {
-            if !look.is_current() {
-                look.renew();
-            }
-            look.fetch(address);
-        }
-    }
 }

@@ -9,12 +9,12 @@ use std::borrow::Cow;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-use super::crowds::Crowd;
 use super::entries::{Entries, Entry, Rank};
-use super::facade::Index;
+use super::gc::Hidden;
+use super::hash::Crowd;
 use super::ordered::Direction;
 use super::quick_look::Newest;
-use super::range_tombstones::Hidden;
+use super::state::Index;
 use super::version::{Version, View};
 use crate::format::address::Address;
 use crate::format::keyspace::Keyspace;

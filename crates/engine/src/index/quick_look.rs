@@ -4,8 +4,8 @@
 //! damage, entries with flags, a split in progress, and crowded hashes.
 
 use super::entries::{Entries, Entry, Look};
-use super::facade::Index;
-use super::slots::{First, Started};
+use super::hash::{First, Started};
+use super::state::Index;
 use crate::format::address::Address;
 use crate::format::keyspace::key_hash;
 

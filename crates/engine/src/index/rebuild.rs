@@ -11,14 +11,12 @@
 use std::cmp::Reverse;
 use std::convert::Infallible;
 
-use super::accounts::Ledgers;
 use super::entries::{Entries, Rank};
-use super::external_sort::{Item, Sorter};
-use super::facade::Index;
+use super::expiry::Ledgers;
+use super::hash::Set;
 use super::key::Change;
-use super::ordered::{Ordered, mark};
-use super::runs::{Keys, RunBuilder};
-use super::slots::Set;
+use super::ordered::{Item, Keys, Ordered, RunBuilder, Sorter, mark};
+use super::state::Index;
 use super::version::{Born, Extent, Version, VersionKind};
 use crate::env::Scratch;
 use crate::format::address::Address;

@@ -11,10 +11,10 @@
 //! the group.
 
 use super::entries::{Entries, Entry, Look};
-use super::facade::Index;
 use super::key::Name;
 use super::lookup::Dead;
 use super::quick_look::Newest;
+use super::state::Index;
 use super::version::Version;
 use crate::format::address::Address;
 use crate::format::entry::Lineage;

@@ -6,10 +6,9 @@
 use std::ops::{Bound, ControlFlow};
 
 use super::entries::{Entries, Entry, Look};
-use super::facade::Index;
-use super::ordered::{Direction, Seen, Visitor};
-use super::range_tombstones::Hidden;
-use super::runs::Mark;
+use super::gc::Hidden;
+use super::ordered::{Direction, Mark, Seen, Visitor};
+use super::state::Index;
 use super::version::{Version, View};
 use crate::format::address::Address;
 use crate::format::keyspace::Keyspace;
@@ -75,6 +74,38 @@ impl<E: Entries> Index<E> {
         self.ordered(space).walk(view, bounds, direction, keys, &mut group);
         let _ = group.show();
     }
+
+    /// About how many keys there are between the bounds: older versions and what was deleted lately count as well. Costs a few
+    /// searches, whatever lies between.
+    pub(crate) fn count_about(&self, space: Space, (lower, upper): (Bound<&[u8]>, Bound<&[u8]>)) -> u64 {
+        let count = self.ordered(space).count_between(lower, upper, &self.keys_of(space));
+        u64::try_from(count).expect("lengths are at most 64 bits")
+    }
+
+    /// At most `parts - 1` keys that cut what lies between the bounds into about equal parts, ascending.
+    pub(crate) fn dividers(
+        &self,
+        space: Space,
+        (lower, upper): (Bound<&[u8]>, Bound<&[u8]>),
+        parts: usize,
+    ) -> Vec<Vec<u8>> {
+        self.ordered(space).dividers(lower, upper, parts, &self.keys_of(space))
+    }
+
+    /// Whether nothing was written to any key between the bounds above `view`, which is in use. Looks at every key there, but for
+    /// stretches of which is known that they are dead.
+    pub(crate) fn is_unchanged_between(
+        &self,
+        space: Space,
+        bounds: (Bound<&[u8]>, Bound<&[u8]>),
+        view: View,
+    ) -> bool {
+        let (entries, hidden) = (&self.entries, self.hidden());
+        let (is_decided, is_unchanged, key) = (false, true, None);
+        let mut visitor = Untouched { entries, hidden, view, is_decided, is_unchanged, key };
+        self.ordered(space).walk(Some(&view), bounds, Direction::Forward, &self.keys_of(space), &mut visitor);
+        visitor.is_unchanged
+    }
 }
 
 /// Shows what a view sees.
@@ -139,7 +170,7 @@ impl<E: Entries, L: Look, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Live
     }
 }
 
-pub(super) fn keep(reached: &mut Option<Vec<u8>>, key: &[u8]) {
+fn keep(reached: &mut Option<Vec<u8>>, key: &[u8]) {
     let reached = reached.get_or_insert_default();
     reached.clear();
     reached.extend_from_slice(key);
@@ -251,5 +282,53 @@ impl<E: Entries, L: Look, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + ?Size
         self.key.clear();
         self.has_key = false;
         self.shown.as_deref()
+    }
+}
+
+struct Untouched<'a, E> {
+    entries: &'a E,
+    hidden: Hidden,
+    view: View,
+    /// Whether the newest version of the current key was seen.
+    is_decided: bool,
+    is_unchanged: bool,
+    /// The last key of which that is so.
+    key: Option<Vec<u8>>,
+}
+
+impl<E: Entries> Visitor for Untouched<'_, E> {
+    fn version(&mut self, address: Address, _mark: Mark, is_new_key: bool) -> Seen {
+        if self.is_decided && !is_new_key {
+            return Seen::Older;
+        }
+        let Self { entries, hidden, view, is_decided, is_unchanged, key } = self;
+        *is_decided = false;
+        let seen = entries.show(address, |entry| {
+            if entry.is_damaged {
+                // It may be of another key, and then a newer version of this one may follow.
+                return Seen::Yes;
+            }
+            *is_decided = true;
+            keep(key, entry.key);
+            *is_unchanged =
+                view.includes(entry.born) && !hidden.since(entry.space, entry.key, entry.born, *view);
+            match (*is_unchanged, entry.is_live_at(view.time)) {
+                (false, _) => Seen::Enough,
+                (true, true) => Seen::Yes,
+                (true, false) => Seen::Dead,
+            }
+        });
+        seen.unwrap_or(Seen::No)
+    }
+
+    fn key(&mut self) -> Option<&[u8]> {
+        self.key.as_deref()
+    }
+
+    fn fetch(&mut self, _address: Address) {}
+
+    fn reached(&mut self) -> Option<&[u8]> {
+        self.is_decided = false;
+        self.key.as_deref()
     }
 }

@@ -4,17 +4,19 @@
 //! its keys. The garbage queue frees the versions that it holds. The sweep removes the newest version of each
 //! key.
 
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 
-use super::accounts::Ledgers;
 use super::entries::Entries;
-use super::facade::Index;
-use super::version::{Extent, View};
+use super::expiry::Ledgers;
+use super::gc::{Hidden, Losses, RangeTombstone};
+use super::ordered::Direction;
+use super::state::Index;
+use super::version::{Extent, Version, View};
 use crate::format::keyspace::Keyspace;
+use crate::format::range::RangeId;
+use crate::format::space::Space;
 use crate::numbers::Sequence;
-
-/// Keys that are let go of under one hold of the lock.
-const SLICE: usize = 256;
+use crate::planted::{NewerBug, planted};
 
 impl<E: Entries> Index<E> {
     /// Forgets every key of a namespace; `dropped` is called for each version that this lets go of. Its records stay in the
@@ -27,14 +29,10 @@ impl<E: Entries> Index<E> {
             loop {
                 let bounds = (lower.as_ref().map(Vec::as_slice), upper);
                 let mut keys: Vec<Vec<u8>> = Vec::new();
-                self.each(space, None, bounds, super::Direction::Forward, &mut |key, _| {
+                self.each(space, None, bounds, Direction::Forward, &mut |key, _| {
                     keys.push(key.to_vec());
                     let is_enough = keys.len() >= SLICE && !key.is_empty();
-                    if is_enough {
-                        std::ops::ControlFlow::Break(())
-                    } else {
-                        std::ops::ControlFlow::Continue(())
-                    }
+                    if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                 });
                 let ranges = self.hidden();
                 let _writer = self.writer();
@@ -65,4 +63,135 @@ impl<E: Entries> Index<E> {
         }
         self.raise_horizon(horizon);
     }
+
+    /// The current range tombstones. Take them before looking up the versions to check against them.
+    #[inline]
+    pub(crate) fn hidden(&self) -> Hidden {
+        self.ranges.now()
+    }
+
+    /// Takes a range tombstone of a commit that is about to be applied, with what it takes from the present. The next call of
+    /// [`Index::apply`], which has to follow, settles that together with the rest of the commit.
+    pub(crate) fn delete_range(&self, tombstone: RangeTombstone, losses: Losses) {
+        let _writer = self.writer();
+        self.ranges.change(|list| list.push(RangeTombstone { bytes: losses.bytes, ..tombstone }));
+        self.ranges.losses().add(losses.ledgers);
+    }
+
+    /// Takes a range tombstone of whose keys the accounts know nothing yet: while a store is opened. Costs what is in the range.
+    pub(crate) fn recall_range(&self, tombstone: RangeTombstone) {
+        let others = self.hidden();
+        let mut losses = Losses::default();
+        let span = &tombstone.span;
+        self.each(span.space, None, span.bounds(), Direction::Forward, &mut |key, _| {
+            let newest = self.newest(span.space, key, span.space.hash(key));
+            let is_lost = |newest: &Version| {
+                newest.is_readable()
+                    && !newest.is_tombstone()
+                    && tombstone.deletes(span.space, key, newest.born)
+                    && !others.hides_from_any(span.space, key, newest)
+            };
+            if let Some(newest) = newest.filter(is_lost) {
+                losses.note(span.space, key, newest);
+            }
+            ControlFlow::Continue(())
+        });
+        let Losses { ledgers, bytes } = losses;
+        self.ranges.change(|list| list.push(RangeTombstone { bytes, ..tombstone }));
+        self.settle(Sequence(0), ledgers);
+    }
+
+    /// Takes the range tombstones that hid something when a checkpoint was taken, whose accounts know of them.
+    pub(crate) fn restore_ranges(&self, tombstones: Vec<RangeTombstone>) {
+        self.ranges.change(|list| list.extend(tombstones));
+    }
+
+    /// Lets go of what range tombstones hide from every view in use; `dropped` is called for each version that this frees. Costs time
+    /// in proportion to what is in the ranges, and to the runs. To be called while nothing is relocated. Returns the tombstones that
+    /// hide nothing any more.
+    pub(crate) fn sweep_ranges(&self, horizon: View, dropped: &mut dyn FnMut(&Extent)) -> Vec<RangeId> {
+        let horizon = self.raise_horizon(horizon);
+        let is_due =
+            |one: &RangeTombstone| one.id.0 <= horizon.sequence || planted(NewerBug::RangeSweptTooEarly);
+        let mut due: Vec<RangeTombstone> = self.hidden().iter().cloned().collect();
+        due.retain(|one| !one.is_swept && is_due(one));
+        let mut over = Vec::new();
+        for tombstone in &due {
+            self.sweep_range(tombstone, dropped);
+            let _writer = self.writer();
+            self.ranges.change(|list| {
+                let swept = list.iter_mut().filter(|one| one.id == tombstone.id);
+                swept.for_each(|one| (one.is_swept, one.bytes) = (true, 0));
+            });
+        }
+        for space in [Space::Keys, Space::Named] {
+            let of_space: Vec<RangeId> =
+                due.iter().filter(|one| one.span.space == space).map(|one| one.id).collect();
+            if of_space.is_empty() {
+                continue;
+            }
+            let is_whole = self.ordered(space).rewrite(&self.keys_of(space), &self.drops_of(space));
+            // A run in which something has rotted is never written anew, and goes on holding what is hidden.
+            if is_whole {
+                let _writer = self.writer();
+                self.ranges.change(|list| list.retain(|one| !of_space.contains(&one.id)));
+                over.extend(of_space);
+            }
+        }
+        over
+    }
+
+    /// Takes what a range tombstone hides out of the slot table.
+    fn sweep_range(&self, tombstone: &RangeTombstone, dropped: &mut dyn FnMut(&Extent)) {
+        let span = &tombstone.span;
+        let (lower, upper) = span.bounds();
+        let mut after: Option<Vec<u8>> = None;
+        loop {
+            let lower = after.as_deref().map_or(lower, Bound::Excluded);
+            let (mut keys, mut is_end) = (Vec::new(), true);
+            self.each(span.space, None, (lower, upper), Direction::Forward, &mut |key, _| {
+                keys.push(key.to_vec());
+                // Behind what cannot be read, which has the key "", nobody could go on.
+                is_end = keys.len() < SLICE || key.is_empty();
+                if is_end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            });
+            let _writer = self.writer();
+            for key in &keys {
+                let hash = span.space.hash(key);
+                // Tombstones of single keys wait in the queue of garbage.
+                let newest = self.newest(span.space, key, hash).filter(|newest| {
+                    newest.is_readable()
+                        && !newest.is_tombstone()
+                        && tombstone.deletes(span.space, key, newest.born)
+                });
+                if let Some(newest) = newest
+                    && self.forget(hash, newest.address)
+                {
+                    dropped(&newest.extent());
+                }
+            }
+            if is_end {
+                break;
+            }
+            after = keys.pop();
+        }
+    }
+
+    /// The disk bytes hidden by range tombstones that not every view includes.
+    pub(super) fn hidden_bytes(&self) -> u64 {
+        self.hidden().iter().map(|one| one.bytes).sum()
+    }
+
+    /// The range tombstones that hide something.
+    pub(crate) fn range_ids(&self) -> Vec<RangeId> {
+        self.hidden().iter().map(|one| one.id).collect()
+    }
+
+    /// Takes the amounts that the range tombstones of the commits being applied subtract from the accounts.
+    pub(super) fn take_losses(&self) -> Ledgers {
+        std::mem::take(&mut *self.ranges.losses())
+    }
 }
+
+/// Keys that are let go of under one hold of the lock.
+const SLICE: usize = 256;

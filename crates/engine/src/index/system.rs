@@ -6,8 +6,8 @@
 use std::ops::{Bound, ControlFlow};
 
 use super::entries::Entries;
-use super::facade::Index;
 use super::ordered::Direction;
+use super::state::Index;
 use super::version::Version;
 use crate::format::address::Address;
 use crate::format::keyspace::Keyspace;

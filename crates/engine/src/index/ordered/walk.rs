@@ -4,11 +4,13 @@
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
-use super::{Bounds, Ordered, SCATTERED, SEEK_RECORDS};
+use super::cursor::{Again, Cursor, Stale};
+use super::merge::Direction;
+use super::ordered_index::{Bounds, Ordered, SCATTERED, SEEK_RECORDS};
+use super::run::{Keys, Mark};
 use crate::env::BURST;
 use crate::format::UNIT;
 use crate::format::address::Address;
-use crate::index::runs::{Again, Cursor, Direction, Keys, Mark, Stale};
 use crate::index::version::View;
 
 /// So many dead keys side by side are noted, so that the next range jumps over them.
@@ -19,7 +21,7 @@ const COUNTED_ROWS: usize = 32;
 const AHEAD: usize = 16;
 
 /// The reader of a range.
-pub(in crate::index) trait Visitor {
+pub(crate) trait Visitor {
     /// Looks at a version: of the next key, or an older one of the same key. The mark says what it is, should it be unreadable.
     fn version(&mut self, address: Address, mark: Mark, is_new_key: bool) -> Seen;
 
@@ -36,7 +38,7 @@ pub(in crate::index) trait Visitor {
 
 /// A visitor's verdict on a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::index) enum Seen {
+pub(crate) enum Seen {
     /// On to the next.
     Yes,
     /// It is one of a key of which all is known.
@@ -123,7 +125,7 @@ impl Ordered {
     /// Shows the versions between the bounds, those of a key side by side and newest first. The addresses are of this moment:
     /// an entry may have been moved before it is looked at, and then the visitor gets the new address. For a `view` it leaves out
     /// the runs that the view does not need; otherwise it shows all.
-    pub(in crate::index) fn walk(
+    pub(crate) fn walk(
         &self,
         view: Option<&View>,
         bounds: Bounds<'_>,

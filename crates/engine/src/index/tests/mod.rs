@@ -4,22 +4,17 @@
 //! table and any ordered index.
 
 mod against_model;
-mod colliding;
+mod colliding_keys;
+mod collisions;
 mod compaction;
-mod crowding;
-mod crowds;
+mod dead_keys;
 mod expiry;
 mod fake_log;
-mod garbage;
-mod groups;
-mod key_order;
 mod model;
-mod moving;
-mod own;
 mod plan;
-mod present;
+mod ranges;
 mod rebuilding;
-mod rows;
+mod relocation;
 mod snapshots;
 mod store;
 mod storms;

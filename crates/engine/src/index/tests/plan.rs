@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::colliding::{colliding_hash, colliding_key};
+use super::colliding_keys::{colliding_hash, colliding_key};
 use super::store::{DELETE, PLAIN, until};
 use crate::index::{VersionKind, View};
 

@@ -1,12 +1,13 @@
 //! A store made of an index and a log in memory: commits in, views out.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
-use super::colliding::{colliding_hash, colliding_key};
+use super::colliding_keys::{colliding_hash, colliding_key};
 use super::fake_log::FakeLog;
-use crate::format::keyspace::key_hash;
+use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::space::Space;
-use crate::index::{Change, Direction, Extent, Index, Name, Version, VersionKind, View};
+use crate::index::{Change, Direction, Entries, Extent, Index, Name, Version, VersionKind, View};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 
 pub(super) const PLAIN: VersionKind = VersionKind::Value { deadline: None };
@@ -148,5 +149,42 @@ impl Store {
         let name = |versions: Vec<Version>| versions.iter().map(|version| version.bytes).collect();
         let page = self.index.versions_page(space, None, usize::MAX, self.index.horizon());
         page.into_iter().map(|(key, versions)| (key.to_vec(), name(versions))).collect()
+    }
+}
+
+impl<E: Entries> Index<E> {
+    pub(super) fn get(&self, key: &[u8], hash: u64, view: View) -> Option<Version> {
+        self.find(Space::Keys, key, hash, view)
+    }
+
+    pub(super) fn get_hash_only(&self, hash: u64, view: View) -> Option<Version> {
+        self.find(Space::Hashes, &hash.to_be_bytes(), hash, view)
+    }
+
+    pub(super) fn newest_with_hash(&self, hash: u64, view: View) -> Option<(Space, Arc<[u8]>, Version)> {
+        self.newest_with_hash_in(Keyspace::OWN, hash, view)
+    }
+
+    pub(super) fn all_with_hash(&self, hash: u64, view: View) -> Vec<(Space, Arc<[u8]>)> {
+        self.all_with_hash_in(Keyspace::OWN, hash, view)
+    }
+
+    pub(super) fn newest_live(&self, view: View) -> Option<(Space, Arc<[u8]>, Version)> {
+        self.newest_live_in(Keyspace::OWN, view)
+    }
+
+    pub(super) fn page(
+        &self,
+        lower: Bound<&[u8]>,
+        upper: Bound<&[u8]>,
+        view: View,
+        limit: usize,
+        direction: Direction,
+    ) -> Vec<(Arc<[u8]>, Version)> {
+        let mut rows = Vec::new();
+        self.page_in(Space::Keys, (lower, upper), view, limit, direction, |address, entry| {
+            rows.push((entry.key.into(), Version::of(address, entry)));
+        });
+        rows
     }
 }

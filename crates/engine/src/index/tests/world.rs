@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use super::colliding::{colliding_hash, colliding_key};
+use super::colliding_keys::{colliding_hash, colliding_key};
 use super::compaction::{self, Moved};
 use super::fake_log::FakeLog;
 use super::model::{Model, Name};

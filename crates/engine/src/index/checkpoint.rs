@@ -1,0 +1,230 @@
+//! The index as a checkpoint holds it: taken at one moment while it is written on, and made into an index again at open.
+//!
+//! Invariant: an image holds no half-applied commit; the caller of [`Index::freeze`] ensures this. No view
+//! exists at open. So versions that only older views saw are omitted, or lead to no entry, when the image is
+//! loaded.
+
+use std::collections::HashMap;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use super::entries::Entries;
+use super::expiry::{Accounts, AccountsImage};
+use super::hash::{Crowd, Crowded, Groups, SlotImage, SlotTable};
+use super::ordered::{List, Ordered, Run};
+use super::state::Index;
+use super::version::Extent;
+use crate::env::{Helpers, Slab};
+use crate::format::address::Address;
+use crate::format::range::RangeId;
+use crate::format::space::Space;
+use crate::numbers::Sequence;
+
+/// Lookups read a smaller slot table within some milliseconds themselves.
+const PRELOADED_BYTES_MIN: u64 = 4 << 20;
+
+/// The state of an index at one moment, without the pages of its slot table. Those pages are kept until
+/// [`Index::thaw`].
+#[derive(Debug)]
+pub(crate) struct IndexImage {
+    slots: SlotImage,
+    /// The runs of each space that views of now read, newest first.
+    pub(crate) keys: List,
+    pub(crate) hashes: List,
+    pub(crate) system: List,
+    pub(crate) named: List,
+    pub(crate) named_hashes: List,
+    /// The live keys and the deadlines of the store's own keyspace, and of all namespaces.
+    pub(crate) accounts: AccountsImage,
+    pub(crate) named_accounts: AccountsImage,
+    /// The keys of crowded hashes.
+    pub(crate) crowds: Vec<Crowded>,
+    /// Hashes and addresses of tombstones that only views of that moment needed.
+    pub(crate) tombstones: Vec<(u64, Address)>,
+    /// The range tombstones that hide something.
+    pub(crate) ranges: Vec<RangeId>,
+    /// Of the bytes that count as live in each slot of the segment table, how many only views of that moment needed.
+    pub(crate) waiting_bytes: HashMap<usize, u64>,
+}
+
+/// The pages of a slot table in a checkpoint.
+pub(crate) trait SlotGroups: Debug + Send + Sync {
+    /// The bytes of a group of pages, which were verified; none when there is no such group.
+    fn group(&self, number: u64) -> &[u8];
+}
+
+#[derive(Debug)]
+struct Held(Arc<dyn SlotGroups>);
+
+impl Groups for Held {
+    fn group(&self, number: u64) -> &[u8] {
+        self.0.group(number)
+    }
+}
+
+/// The parts of an index, as loaded from a checkpoint.
+#[derive(Debug)]
+pub(crate) struct IndexParts {
+    /// The state of the slot table, and how many entries it has.
+    pub(crate) slots: (u64, u64),
+    pub(crate) groups: Arc<dyn SlotGroups>,
+    /// The runs of each space, newest first.
+    pub(crate) keys: Vec<Run>,
+    pub(crate) hashes: Vec<Run>,
+    pub(crate) system: Vec<Run>,
+    pub(crate) named: Vec<Run>,
+    pub(crate) named_hashes: Vec<Run>,
+    pub(crate) live: u64,
+    /// Pairs of a deadline and a hash, ascending.
+    pub(crate) deadlines: Slab<u64>,
+    /// The same of namespaces, and how many live keys they have.
+    pub(crate) named_live: u64,
+    pub(crate) named_deadlines: Slab<u64>,
+    pub(crate) crowds: Vec<Crowded>,
+    pub(crate) tombstones: Vec<(u64, Address)>,
+}
+
+impl IndexImage {
+    /// How many versions its runs have.
+    pub(crate) fn records(&self) -> u64 {
+        let spaces = [&self.keys, &self.hashes, &self.system, &self.named, &self.named_hashes];
+        spaces.into_iter().flatten().map(|run| run.shape().records).sum()
+    }
+
+    /// The state of the slot table, and how many entries it has.
+    pub(crate) fn slots(&self) -> (u64, u64) {
+        (self.slots.state, self.slots.len)
+    }
+
+    /// How many groups of pages the slot table has.
+    pub(crate) fn groups(&self) -> u64 {
+        self.slots.groups().unwrap_or(0)
+    }
+}
+
+/// How many groups of pages a slot table in this state has; `None` when there can be none.
+pub(crate) fn groups_of(slots: (u64, u64)) -> Option<u64> {
+    SlotImage { state: slots.0, len: slots.1 }.groups()
+}
+
+impl<E: Entries> Index<E> {
+    /// Takes what a checkpoint holds, and keeps the slot table as it is until [`Index::thaw`]. To be called while no commit
+    /// is being applied and nothing is relocated; one at a time. Takes time in proportion to the garbage queue.
+    pub(crate) fn freeze(&self) -> IndexImage {
+        let garbage = self.writer();
+        let (waiting_bytes, tombstones) = garbage.image();
+        let accounts = self.accounts().image(garbage.expired());
+        // The call above counts the queued expired keys of every keyspace; they later leave the same
+        // accounts.
+        let named_accounts = self.named_accounts().image(std::iter::empty());
+        IndexImage {
+            slots: self.slots.freeze(self.entries.scratch()),
+            keys: self.keys.present(),
+            hashes: self.hashes.present(),
+            system: self.system.present(),
+            named: self.named.present(),
+            named_hashes: self.named_hashes.present(),
+            accounts,
+            named_accounts,
+            crowds: self.crowds.all(),
+            tombstones,
+            ranges: self.range_ids(),
+            waiting_bytes,
+        }
+    }
+
+    /// Writes the next group of pages of the kept slot table behind what is in `out`: each once, in order.
+    pub(crate) fn take_group(&self, group: u64, out: &mut Vec<u8>) {
+        let _writer = self.writer();
+        self.slots.take_group(group, out);
+    }
+
+    /// Keeps nothing any more.
+    pub(crate) fn thaw(&self) {
+        let _writer = self.writer();
+        self.slots.thaw();
+    }
+
+    /// Reads the whole slot table from its checkpoint, if this many changes would need most of it anyway.
+    pub(crate) fn expect_changes(&self, count: usize) {
+        self.slots.expect_changes(count);
+    }
+
+    /// Whether the slot table of the checkpoint is worth a thread, and fits into this much memory with room to
+    /// spare.
+    pub(crate) fn has_slots_to_preload(&self, memory_bytes: u64) -> bool {
+        (PRELOADED_BYTES_MIN..=memory_bytes / 5 * 4).contains(&self.slots.origin_bytes())
+    }
+
+    /// Reads the rest of the slot table once lookups have needed a part of it. They unpark the calling thread.
+    /// Returns early when `park` or `goes_on` returns `false`.
+    pub(crate) fn preload_slots(&self, park: &dyn Fn() -> bool, goes_on: &dyn Fn() -> bool) {
+        self.slots.preload(park, goes_on);
+    }
+
+    /// Whether a space has runs that are better read in a checkpoint.
+    pub(crate) fn has_runs_to_map(&self, space: Space) -> bool {
+        self.ordered(space).present().iter().any(|run| run.is_worth_mapping(self.entries.scratch()))
+    }
+
+    /// Replaces these runs by their copies in a checkpoint. Nothing may be relocated meanwhile.
+    pub(crate) fn map_runs(&self, space: Space, copies: Vec<Run>) {
+        let ordered = self.ordered(space);
+        let mut runs = ordered.present();
+        runs.retain(|run| run.is_worth_mapping(self.entries.scratch()));
+        for copy in copies {
+            if let Some(run) = runs.iter().find(|run| run.has_records_of(&copy)) {
+                ordered.exchange(run, copy);
+            }
+        }
+    }
+
+    /// The index that a checkpoint holds; `None` when it cannot be one. Costs nothing for keys, but for those of crowded hashes.
+    pub(crate) fn of_parts(secret: u64, entries: E, parts: IndexParts, helpers: Helpers) -> Option<Self> {
+        let IndexParts { slots, groups, live, deadlines, named_live, named_deadlines, crowds, .. } = parts;
+        let image = SlotImage { state: slots.0, len: slots.1 };
+        let ending = u64::try_from(deadlines.len() / 2).ok()?;
+        let named_ending = u64::try_from(named_deadlines.len() / 2).ok()?;
+        let are_pairs = deadlines.len().is_multiple_of(2) && named_deadlines.len().is_multiple_of(2);
+        if live < ending || named_live < named_ending || !are_pairs {
+            return None;
+        }
+        let accounts = Accounts::new(live, deadlines, entries.scratch());
+        let named_accounts = Accounts::new(named_live, named_deadlines, entries.scratch());
+        let mut index = Self::with_accounts(secret, entries, accounts, named_accounts);
+        index.slots = SlotTable::of_image(secret, image, Arc::new(Held(groups)), helpers)?;
+        // Records of older programs do not say whether their versions end. Where none does, nobody has to look.
+        let own = |runs: Vec<Run>| if ending == 0 { without_deadlines(runs) } else { runs };
+        index.keys = Ordered::of_runs(own(parts.keys));
+        index.hashes = Ordered::of_runs(own(parts.hashes));
+        index.system = Ordered::of_runs(parts.system);
+        let named = |runs: Vec<Run>| if ending + named_ending == 0 { without_deadlines(runs) } else { runs };
+        index.named = Ordered::of_runs(named(parts.named));
+        index.named_hashes = Ordered::of_runs(named(parts.named_hashes));
+        let mut by_hash: HashMap<u64, Crowd> = HashMap::new();
+        for Crowded { hash, address, rank } in crowds {
+            let crowd = by_hash.entry(hash).or_default();
+            let is_set = index.entries.show(address, |entry| {
+                if !entry.is_damaged {
+                    crowd.set(entry.space, entry.key, address, rank);
+                }
+                !entry.is_damaged
+            });
+            if is_set != Some(true) {
+                return None;
+            }
+        }
+        by_hash.into_iter().for_each(|(hash, crowd)| index.crowds.list(hash, crowd));
+        let mut garbage = index.writer();
+        for (hash, address) in parts.tombstones {
+            // Its bytes are not counted as live any more.
+            garbage.push_tombstone(Sequence(0), hash, Extent { address, bytes: 0 });
+        }
+        drop(garbage);
+        Some(index)
+    }
+}
+
+fn without_deadlines(runs: Vec<Run>) -> Vec<Run> {
+    runs.into_iter().map(Run::without_deadlines).collect()
+}

@@ -1,0 +1,367 @@
+//! A sorted multiset that may be larger than memory. The index keeps its deadlines in such sets.
+//!
+//! New items stand in a small tree. A full tree becomes a run: a sorted array that [`Scratch`] may put into a
+//! file. The array of a run never changes; a bit marks each removed item until a merge leaves it out.
+//!
+//! Invariant: of equal items in a run, the removed ones come first. So a binary search finds the next one.
+
+use std::cmp::Reverse;
+use std::collections::binary_heap::PeekMut;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::sync::Arc;
+
+use crate::env::{Growing, Scratch, Slab, will_read_now};
+use crate::index::memory::{bytes_of, tree_bytes};
+
+/// The tree holds this many different items. Tests choose a small one, so that a few items make several runs.
+const TREE_ITEMS: usize = if cfg!(test) { 4 } else { 1 << 14 };
+/// [`Multiset::insert`] merges runs up to this length. Longer ones wait for [`Multiset::plan_merge`].
+const SHORT_ITEMS: usize = 2 * TREE_ITEMS;
+/// So many runs of like lengths are worth a merge.
+const RUNS_PER_MERGE: usize = 4;
+/// A reader of a whole run asks the disk for this many items at a time.
+const STEP_ITEMS: usize = 1 << 13;
+
+/// Items of `N` words.
+#[derive(Debug)]
+pub(crate) struct Multiset<const N: usize> {
+    /// Each item with its count.
+    tree: BTreeMap<[u64; N], usize>,
+    /// Longest first. None is empty.
+    runs: Vec<Run<N>>,
+    /// Whether a merge of long runs is under way.
+    is_merging: bool,
+    scratch: Scratch,
+}
+
+/// Clones share the array, and have their own marks.
+#[derive(Clone, Debug)]
+struct Run<const N: usize> {
+    words: Arc<Slab<u64>>,
+    removed: Vec<u64>,
+    /// The position of the first item that was not removed, and the number of such items.
+    front: usize,
+    left: usize,
+}
+
+/// The items of a set at one moment.
+#[derive(Debug)]
+pub(crate) struct Snapshot<const N: usize>(Vec<Run<N>>);
+
+/// Some runs, and the run that replaces them.
+#[derive(Debug)]
+pub(crate) struct Merge<const N: usize> {
+    inputs: Snapshot<N>,
+    output: Run<N>,
+}
+
+impl<const N: usize> Multiset<N> {
+    /// A set of the items in `words`, which are in ascending order. Reads none of them.
+    pub(crate) fn new(words: Slab<u64>, scratch: &Scratch) -> Self {
+        let mut set =
+            Self { tree: BTreeMap::new(), runs: Vec::new(), is_merging: false, scratch: scratch.clone() };
+        set.add(Run::new(words));
+        set
+    }
+
+    pub(crate) fn insert(&mut self, item: [u64; N]) {
+        *self.tree.entry(item).or_insert(0) += 1;
+        if self.tree.len() < TREE_ITEMS {
+            return;
+        }
+        self.add(self.tree_as_run());
+        self.tree.clear();
+        if let Some(inputs) = self.choose(|run| run.items().len() <= SHORT_ITEMS) {
+            self.replace(inputs.merge(&self.scratch));
+        }
+    }
+
+    /// Takes one such item out; `false` if there is none.
+    pub(crate) fn remove(&mut self, item: [u64; N]) -> bool {
+        if self.remove_from_tree(item) {
+            return true;
+        }
+        let is_found = self.runs.iter_mut().any(|run| run.remove(item));
+        self.runs.retain(|run| run.left > 0);
+        is_found
+    }
+
+    /// The least item.
+    pub(crate) fn first(&self) -> Option<[u64; N]> {
+        self.runs.iter().filter_map(Run::first).chain(self.tree.keys().next().copied()).min()
+    }
+
+    /// Takes the least item out, if its first word is at most `bound`.
+    pub(super) fn pop_until(&mut self, bound: u64) -> Option<[u64; N]> {
+        let first = self.first().filter(|first| first[0] <= bound)?;
+        if let Some(run) = self.runs.iter_mut().find(|run| run.first() == Some(first)) {
+            run.mark(run.front);
+            self.runs.retain(|run| run.left > 0);
+        } else {
+            self.remove_from_tree(first);
+        }
+        Some(first)
+    }
+
+    /// Copies the tree, and a bit for each other item.
+    pub(crate) fn snapshot(&self) -> Snapshot<N> {
+        Snapshot(self.runs.iter().cloned().chain([self.tree_as_run()]).collect())
+    }
+
+    /// Long runs that are worth a merge. The caller merges them without a lock, and calls
+    /// [`Self::finish_merge`]. Until then there is no other plan.
+    pub(crate) fn plan_merge(&mut self) -> Option<Snapshot<N>> {
+        if self.is_merging {
+            return None;
+        }
+        let inputs = self.choose(|run| run.items().len() > SHORT_ITEMS)?;
+        self.is_merging = true;
+        Some(inputs)
+    }
+
+    /// Takes time in proportion to the removals since the last [`Merge::follow`].
+    pub(crate) fn finish_merge(&mut self, merge: Merge<N>) {
+        self.is_merging = false;
+        self.replace(merge);
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        let runs = self.runs.iter().map(|run| run.words.heap_bytes() + size_of_val(&*run.removed)).sum();
+        bytes_of(runs, 1) + tree_bytes(self.tree.len(), size_of::<([u64; N], usize)>())
+    }
+
+    fn remove_from_tree(&mut self, item: [u64; N]) -> bool {
+        let Some(count) = self.tree.get_mut(&item) else { return false };
+        *count -= 1;
+        if *count == 0 {
+            self.tree.remove(&item);
+        }
+        true
+    }
+
+    fn tree_as_run(&self) -> Run<N> {
+        let items = self.tree.iter().flat_map(|(item, count)| std::iter::repeat_n(*item, *count));
+        Run::new(items.flatten().collect::<Vec<u64>>().into())
+    }
+
+    fn add(&mut self, run: Run<N>) {
+        if run.left > 0 {
+            let at = self.runs.partition_point(|other| other.items().len() >= run.items().len());
+            self.runs.insert(at, run);
+        }
+    }
+
+    /// Chooses runs of which none outweighs the lighter ones together, or one that is mostly removed. So a
+    /// merge at least doubles the run of an item, or halves the room that it takes.
+    fn choose(&self, is_allowed: impl Fn(&Run<N>) -> bool) -> Option<Snapshot<N>> {
+        let mut runs: Vec<&Run<N>> = self.runs.iter().filter(|run| is_allowed(run)).collect();
+        runs.sort_by_key(|run| run.left);
+        let mut lighter = 0;
+        let is_like = |run: &&Run<N>| {
+            lighter += run.left;
+            2 * run.left <= lighter
+        };
+        let like = runs.iter().map(is_like).enumerate().filter(|(_, is_like)| *is_like).last();
+        let chosen = match like {
+            Some((last, _)) if last + 1 >= RUNS_PER_MERGE => &runs[..=last],
+            _ => std::slice::from_ref(runs.iter().find(|run| run.left < run.items().len() / 2)?),
+        };
+        Some(Snapshot(chosen.iter().copied().cloned().collect()))
+    }
+
+    fn replace(&mut self, mut merge: Merge<N>) {
+        merge.follow_runs(&self.runs);
+        self.runs.retain(|run| !merge.inputs.0.iter().any(|input| input.is(run)));
+        self.add(merge.output);
+    }
+}
+
+impl<const N: usize> Snapshot<N> {
+    pub(crate) fn len(&self) -> usize {
+        self.0.iter().map(|run| run.left).sum()
+    }
+
+    /// The items in ascending order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = [u64; N]> {
+        ascending(self.0.iter().map(Run::iter).collect())
+    }
+
+    /// Writes the items into one run.
+    pub(crate) fn merge(self, scratch: &Scratch) -> Merge<N> {
+        let mut words = Growing::with_capacity(self.len() * N, scratch);
+        self.iter().for_each(|item| words.extend_from_slice(&item));
+        words.read_here_and_there();
+        Merge { inputs: self, output: Run::new(words.into_words()) }
+    }
+}
+
+impl<const N: usize> Merge<N> {
+    /// Repeats in the output the removals that the inputs have seen until a later snapshot of their set.
+    pub(crate) fn follow(&mut self, later: &Snapshot<N>) {
+        self.follow_runs(&later.0);
+    }
+
+    fn follow_runs(&mut self, later: &[Run<N>]) {
+        for input in &mut self.inputs.0 {
+            // A run leaves its set when all its items are removed.
+            let marks = later.iter().find(|run| run.is(input)).map(|run| &run.removed);
+            for word in input.front / 64..input.removed.len() {
+                let mut new = marks.map_or(u64::MAX, |marks| marks[word]) & !input.removed[word];
+                while new != 0 {
+                    let at = word * 64 + new.trailing_zeros() as usize;
+                    new &= new - 1;
+                    if let Some(&item) = input.items().get(at) {
+                        input.mark(at);
+                        self.output.remove(item);
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl<const N: usize> Run<N> {
+    fn new(words: Slab<u64>) -> Self {
+        let left = words.len() / N;
+        Self { words: Arc::new(words), removed: vec![0; left.div_ceil(64)], front: 0, left }
+    }
+
+    fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.words, &other.words)
+    }
+
+    fn items(&self) -> &[[u64; N]] {
+        self.words.as_chunks().0
+    }
+
+    fn is_removed(&self, at: usize) -> bool {
+        self.removed[at / 64] >> (at % 64) & 1 == 1
+    }
+
+    fn first(&self) -> Option<[u64; N]> {
+        self.items().get(self.front).copied()
+    }
+
+    fn mark(&mut self, at: usize) {
+        self.removed[at / 64] |= 1 << (at % 64);
+        self.left -= 1;
+        while self.front < self.items().len() && self.is_removed(self.front) {
+            self.front += 1;
+        }
+    }
+
+    fn remove(&mut self, item: [u64; N]) -> bool {
+        let items = self.items();
+        if self.first().is_none_or(|first| item < first) || items.last().is_none_or(|last| *last < item) {
+            return false;
+        }
+        let (mut start, mut end) = (self.front, items.len());
+        while start < end {
+            let middle = start.midpoint(end);
+            if items[middle] < item || (items[middle] == item && self.is_removed(middle)) {
+                start = middle + 1;
+            } else {
+                end = middle;
+            }
+        }
+        let is_found = items.get(start) == Some(&item);
+        if is_found {
+            self.mark(start);
+        }
+        is_found
+    }
+
+    fn iter(&self) -> impl Iterator<Item = [u64; N]> {
+        let items = self.items();
+        (self.front..items.len()).step_by(STEP_ITEMS).flat_map(move |start| {
+            let end = items.len().min(start + STEP_ITEMS);
+            if self.words.heap_bytes() == 0 {
+                will_read_now(bytemuck::cast_slice(items[start..end].as_flattened()));
+            }
+            (start..end).filter(|at| !self.is_removed(*at)).map(|at| items[at])
+        })
+    }
+}
+
+/// Merges ascending sequences.
+pub(super) fn ascending<T: Ord, I: Iterator<Item = T>>(mut sequences: Vec<I>) -> impl Iterator<Item = T> {
+    let head = |(number, sequence): (usize, &mut I)| Some(Reverse((sequence.next()?, number)));
+    let mut heads: BinaryHeap<_> = sequences.iter_mut().enumerate().filter_map(head).collect();
+    std::iter::from_fn(move || {
+        let mut head = heads.peek_mut()?;
+        Some(match sequences[head.0.1].next() {
+            Some(next) => std::mem::replace(&mut head.0.0, next),
+            None => PeekMut::pop(head).0.0,
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Multiset, Scratch, Slab};
+
+    /// With few different items, so that all of them come several times. Merges last for several steps.
+    #[test]
+    fn the_set_follows_a_sorted_list_while_it_is_merged() {
+        let mut dice = 7_u64;
+        let mut roll = |below: u64| {
+            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (dice >> 33) % below
+        };
+        let (scratch, mut merges) = (Scratch::unbounded(), 0);
+        for _ in 0..40 {
+            let mut model: Vec<[u64; 2]> = (0..roll(200)).map(|_| [roll(20), roll(3)]).collect();
+            model.sort_unstable();
+            let mut set = Multiset::new(model.as_flattened().to_vec().into(), scratch);
+            let (mut now, mut merge) = (0, None);
+            for step in 0..1000 {
+                let item = [now + roll(20), roll(3)];
+                let insertions = if step % 400 < 200 { 20 } else { 5 };
+                match roll(30) {
+                    0 if merge.is_none() => merge = set.plan_merge().map(|inputs| inputs.merge(scratch)),
+                    0 => {
+                        assert!(set.plan_merge().is_none());
+                        set.finish_merge(merge.take().unwrap());
+                        merges += 1;
+                    }
+                    1 => merge.iter_mut().for_each(|merge| merge.follow(&set.snapshot())),
+                    2..6 => {
+                        now += u64::from(roll(4) == 0);
+                        let due = model.first().copied().filter(|first| first[0] <= now);
+                        assert_eq!(set.pop_until(now), due);
+                        due.map(|_| model.remove(0));
+                    }
+                    dice if dice < 6 + insertions => {
+                        set.insert(item);
+                        model.insert(model.partition_point(|other| *other < item), item);
+                    }
+                    _ => {
+                        let there = model.binary_search(&item).map(|at| model.remove(at));
+                        assert_eq!(set.remove(item), there.is_ok());
+                    }
+                }
+                assert_eq!(set.snapshot().iter().collect::<Vec<_>>(), model);
+                assert_eq!((set.snapshot().len(), set.first()), (model.len(), model.first().copied()));
+            }
+        }
+        assert!(merges > 50, "{merges} merges");
+    }
+
+    #[test]
+    fn replacing_items_for_ever_keeps_few_runs_and_copies_each_item_a_few_times() {
+        const ITEMS: u64 = 4000;
+        let item = |number: u64| [number.wrapping_mul(0x9e37_79b9_7f4a_7c15)];
+        let (mut set, mut copied) = (Multiset::new(Slab::default(), Scratch::unbounded()), 0);
+        for number in 0..10 * ITEMS {
+            set.insert(item(number));
+            assert!(number < ITEMS || set.remove(item(number - ITEMS)));
+            while let Some(inputs) = set.plan_merge() {
+                copied += inputs.len() as u64;
+                set.finish_merge(inputs.merge(Scratch::unbounded()));
+            }
+            let room: usize = set.runs.iter().map(|run| run.items().len()).sum();
+            assert!(set.runs.len() <= 16 && room as u64 <= 2 * ITEMS + 50, "{} runs, {room}", set.runs.len());
+        }
+        assert!(copied < 10 * ITEMS * 10, "{copied} copies");
+    }
+}

@@ -1,0 +1,132 @@
+//! A queue of items that may be longer than the memory. The garbage waits in such lines.
+//!
+//! The newest items are on the heap. Each [`CHUNK_ITEMS`] of them move into an array that [`Scratch`] may put
+//! into a file.
+//!
+//! Invariant: an item keeps its place, which counts from the first item that ever stood in the line.
+
+use std::collections::VecDeque;
+
+use crate::env::{Growing, Scratch};
+use crate::index::memory::bytes_of;
+
+/// Tests choose a small number, so that a few items make several chunks.
+const CHUNK_ITEMS: usize = if cfg!(test) { 8 } else { 1 << 16 };
+
+/// Items of `N` words.
+#[derive(Debug, Default)]
+pub(crate) struct Line<const N: usize> {
+    /// All are full.
+    chunks: VecDeque<Growing>,
+    /// The items of the first chunk that have left.
+    skipped: usize,
+    newest: VecDeque<[u64; N]>,
+    /// The place of the first item.
+    start: u64,
+    scratch: Scratch,
+}
+
+impl<const N: usize> Line<N> {
+    pub(crate) fn new(scratch: &Scratch) -> Self {
+        Self { scratch: scratch.clone(), ..Self::default() }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.chunks.len() * CHUNK_ITEMS - self.skipped + self.newest.len()
+    }
+
+    /// The place of the next item.
+    pub(crate) fn end(&self) -> u64 {
+        self.start + self.len() as u64
+    }
+
+    #[inline]
+    pub(crate) fn push(&mut self, item: [u64; N]) {
+        self.newest.push_back(item);
+        if self.newest.len() == CHUNK_ITEMS {
+            self.end_chunk();
+        }
+    }
+
+    #[cold]
+    fn end_chunk(&mut self) {
+        let mut chunk = Growing::part_of(self.len() * N, CHUNK_ITEMS * N, &self.scratch);
+        let (first, second) = self.newest.as_slices();
+        chunk.extend_from_slice(first.as_flattened());
+        chunk.extend_from_slice(second.as_flattened());
+        self.chunks.push_back(chunk);
+        self.newest.clear();
+    }
+
+    /// Removes the first `count` items, which must exist.
+    pub(super) fn discard(&mut self, count: usize) {
+        const SMALL: usize = 1024;
+        self.start += count as u64;
+        self.skipped += count;
+        while self.skipped >= CHUNK_ITEMS && self.chunks.pop_front().is_some() {
+            self.skipped -= CHUNK_ITEMS;
+        }
+        if self.chunks.is_empty() {
+            self.chunks.shrink_to_fit();
+            self.newest.drain(..std::mem::take(&mut self.skipped));
+            if self.newest.capacity() > SMALL && self.newest.len() < self.newest.capacity() / 4 {
+                self.newest.shrink_to(self.newest.len() * 2);
+            }
+        }
+    }
+
+    /// The item at a place, unless it has left.
+    pub(crate) fn at(&mut self, place: u64) -> Option<&mut [u64; N]> {
+        let at = self.skipped + usize::try_from(place.checked_sub(self.start)?).ok()?;
+        match at.checked_sub(self.chunks.len() * CHUNK_ITEMS) {
+            Some(at) => self.newest.get_mut(at),
+            None => self.chunks[at / CHUNK_ITEMS].as_chunks_mut().0.get_mut(at % CHUNK_ITEMS),
+        }
+    }
+
+    /// The items from a place on, each with its place.
+    pub(crate) fn since(&self, place: u64) -> impl Iterator<Item = (u64, &[u64; N])> {
+        let place = place.clamp(self.start, self.end());
+        let at = self.skipped + usize::try_from(place - self.start).expect("it is below the length");
+        let first = self.chunks.len().min(at / CHUNK_ITEMS);
+        let chunks = self.chunks.range(first..).flat_map(|chunk| chunk.as_chunks().0);
+        (place..).zip(chunks.chain(&self.newest).skip(at - first * CHUNK_ITEMS))
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &[u64; N]> {
+        self.since(0).map(|(_, item)| item)
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        let chunks = self.chunks.iter().map(Growing::memory_bytes).sum();
+        bytes_of(chunks, 1) + bytes_of(self.newest.capacity(), size_of::<[u64; N]>())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Line;
+
+    #[test]
+    fn items_keep_their_places_in_chunks_and_on_the_heap() {
+        let (mut line, mut start, mut end) = (Line::<2>::default(), 0, 0);
+        for round in 0..200 {
+            for _ in 0..round * 7 % 31 {
+                line.push([end, 0]);
+                line.at(end.midpoint(start)).unwrap()[1] = end.midpoint(start);
+                end += 1;
+            }
+            let count = (round * 11 % 37).min(end - start);
+            line.discard(count as usize);
+            start += count;
+            assert_eq!((line.len() as u64, line.end()), (end - start, end));
+            for place in start.saturating_sub(9)..end + 9 {
+                let item = line.at(place).copied();
+                assert_eq!(item.map(|item| item[0]), (start..end).contains(&place).then_some(place));
+                assert!(item.is_none_or(|item| [0, place].contains(&item[1])), "{item:?}");
+                let since = line.since(place).map(|(place, item)| (place, item[0]));
+                assert!(since.eq((place.max(start)..end).map(|place| (place, place))));
+            }
+        }
+    }
+}

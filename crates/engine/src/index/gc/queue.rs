@@ -1,0 +1,308 @@
+//! The queue of versions that no view will see any more once the horizon has passed the commit that replaced them.
+//!
+//! Invariant: a version is queued once: when a newer version replaces it or, for a tombstone, when it
+//! arrives. So the horizon alone determines which versions are free. The queue follows versions that
+//! compaction moves. A collection takes every version that its horizon frees; no version blocks another.
+//! Older sequences stay readable, so many versions may wait here for long. Each takes 24 bytes, a tombstone
+//! 32, in arrays that [`Scratch`] may put into files.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap, HashMap};
+
+use super::chunked_queue::Line;
+use crate::env::{Growing, Scratch};
+use crate::format::address::Address;
+use crate::index::expiry::Deadline;
+use crate::index::memory::{bytes_of, shrink_heap, table_bytes};
+use crate::index::version::{Born, Extent, View};
+use crate::numbers::{LogOffset, Sequence};
+
+/// The words of a waiting version: the commit that it waits for, its address, its size, and for a tombstone
+/// the hash of its key.
+const DUE: usize = 0;
+const ADDRESS: usize = 1;
+const BYTES: usize = 2;
+const HASH: usize = 3;
+
+/// An item of garbage that the horizon has passed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Waste {
+    /// A version below a newer one: nothing points to it but the ordered index.
+    Older(Extent),
+    /// A version that was the newest of a key with this hash when it came, a tombstone.
+    Tombstone { hash: u64, extent: Extent },
+    /// The newest versions of keys with this hash that have this deadline, which has passed.
+    Expired(Deadline),
+}
+
+/// Versions by the commit that they wait for, ascending.
+#[derive(Debug, Default)]
+pub(crate) struct Garbage {
+    older: Line<3>,
+    tombstones: Line<4>,
+    /// Expired keys, which come in the order of their deadlines: by their version's place in the log, or by its commit where
+    /// compaction has moved it.
+    expired_at: BinaryHeap<Reverse<Lapse>>,
+    expired_in: BinaryHeap<Reverse<Lapse>>,
+    /// Compaction brings it up to date when it asks, so that commits do not pay for it, and drops it when it
+    /// is done.
+    directory: Directory,
+    /// The number of relocations so far.
+    moves: u64,
+    /// The sizes of all that waits in the two lines.
+    bytes: u64,
+}
+
+/// A log offset or sequence, and the deadline of a key.
+type Lapse = (u64, Deadline);
+
+/// Twice the place of a version in its line, plus 1 if it is a tombstone.
+type Spot = u64;
+
+/// Finds the waiting versions of some segments by their addresses. It may also lead to versions that have left
+/// or moved.
+#[derive(Debug, Default)]
+pub(crate) struct Directory {
+    /// The slots of these segments.
+    slots: BTreeSet<usize>,
+    /// For each line, the place up to which it was entered.
+    ends: [u64; 2],
+    /// Pairs of an address and a spot that were entered at the beginning, ascending.
+    sorted: Option<Growing<[u64; 2]>>,
+    later: HashMap<Address, Spot>,
+    /// [`Garbage::moves`] at the beginning.
+    moves: u64,
+}
+
+impl Directory {
+    /// Call this after the last [`Garbage::list`]. It needs no lock.
+    pub(crate) fn sort(&mut self) {
+        self.sorted.iter_mut().for_each(|pairs| pairs.sort_unstable());
+    }
+
+    fn find(&self, address: Address) -> Option<Spot> {
+        self.later.get(&address).copied().or_else(|| {
+            let sorted = self.sorted.as_ref()?;
+            Some(sorted[sorted.binary_search_by_key(&address.get(), |[address, _]| *address).ok()?][1])
+        })
+    }
+
+    /// Passes over the next `limit` versions of a line, and returns those of its segments.
+    fn next<'a, const N: usize>(
+        (slots, end): (&'a BTreeSet<usize>, &'a mut u64),
+        (line, number): (&'a Line<N>, u64),
+        limit: usize,
+    ) -> impl Iterator<Item = (Address, Spot)> {
+        let versions = line.since(*end).take(limit).inspect(|(place, _)| *end = place + 1);
+        let spots = versions.map(move |(place, words)| (extent(words).address, 2 * place + number));
+        spots.filter(|(address, _)| slots.contains(&address.slot()))
+    }
+
+    /// Shows the versions that are not entered yet, looking at `limit` of each line at most.
+    fn pass(
+        (slots, [older_end, tombstones_end]): (&BTreeSet<usize>, &mut [u64; 2]),
+        (older, tombstones): (&Line<3>, &Line<4>),
+        limit: usize,
+        show: impl FnMut((Address, Spot)),
+    ) {
+        let older = Self::next((slots, older_end), (older, 0), limit);
+        older.chain(Self::next((slots, tombstones_end), (tombstones, 1), limit)).for_each(show);
+    }
+}
+
+fn extent(words: &[u64]) -> Extent {
+    Extent { address: Address::new(words[ADDRESS]), bytes: words[BYTES] }
+}
+
+fn push<const N: usize>(line: &mut Line<N>, words: [u64; N]) {
+    debug_assert!(
+        line.since(line.end().saturating_sub(1)).all(|(_, last)| last[DUE] <= words[DUE]),
+        "commits come in order"
+    );
+    line.push(words);
+}
+
+/// The first versions of a line whose commit the horizon includes.
+fn due<const N: usize>(line: &Line<N>, horizon: Sequence) -> impl Iterator<Item = &[u64; N]> {
+    line.iter().take_while(move |words| words[DUE] <= horizon.0)
+}
+
+impl Garbage {
+    pub(crate) fn new(scratch: &Scratch) -> Self {
+        Self { older: Line::new(scratch), tombstones: Line::new(scratch), ..Self::default() }
+    }
+
+    /// Queues a version until every view in use includes the commit that replaced it; called in the order of commits.
+    pub(crate) fn push_older(&mut self, due: Sequence, extent: Extent) {
+        push(&mut self.older, [due.0, extent.address.get(), extent.bytes]);
+        self.bytes += extent.bytes;
+    }
+
+    /// Queues a tombstone until every view in use includes its commit.
+    pub(crate) fn push_tombstone(&mut self, due: Sequence, hash: u64, extent: Extent) {
+        push(&mut self.tombstones, [due.0, extent.address.get(), extent.bytes, hash]);
+        self.bytes += extent.bytes;
+    }
+
+    /// Queues a key whose newest version, born then, has expired, until every view in use includes that version.
+    pub(crate) fn push_expired(&mut self, born: Born, deadline: Deadline) {
+        match born {
+            Born::At(offset) => self.expired_at.push(Reverse((offset.0, deadline))),
+            Born::In(sequence) => self.expired_in.push(Reverse((sequence.0, deadline))),
+        }
+    }
+
+    /// Summarizes the queue for a checkpoint, in time linear in its length. Returns, for each slot of the
+    /// segment table, the bytes that die when no view is left. Also returns the tombstones that stay in the
+    /// slot table until then, with their hashes.
+    pub(crate) fn image(&self) -> (HashMap<usize, u64>, Vec<(u64, Address)>) {
+        let mut bytes = HashMap::new();
+        let older = self.older.iter().map(|words| extent(words));
+        for extent in older.chain(self.tombstones.iter().map(|words| extent(words))) {
+            *bytes.entry(extent.address.slot()).or_insert(0) += extent.bytes;
+        }
+        let tombstones = self.tombstones.iter().map(|words| (words[HASH], extent(words).address));
+        (bytes, tombstones.collect())
+    }
+
+    /// The deadlines of expired keys that wait.
+    pub(crate) fn expired(&self) -> impl Iterator<Item = Deadline> {
+        self.expired_at.iter().chain(&self.expired_in).map(|Reverse((_, deadline))| *deadline)
+    }
+
+    /// An empty directory for the segments in these slots, unless the present one has them all.
+    pub(crate) fn new_directory(&self, slots: BTreeSet<usize>, scratch: &Scratch) -> Option<Directory> {
+        let is_new = !slots.is_subset(&self.directory.slots);
+        let sorted = Some(Growing::new(scratch));
+        is_new.then(|| Directory { slots, sorted, moves: self.moves, ..Directory::default() })
+    }
+
+    /// Looks at the next `limit` versions of each line for a new directory. Returns whether there are more.
+    pub(crate) fn list(&self, directory: &mut Directory, limit: usize) -> bool {
+        let Directory { slots, ends, sorted: Some(sorted), .. } = directory else { return false };
+        let enter = |(address, spot): (Address, Spot)| sorted.push([address.get(), spot]);
+        Directory::pass((slots, ends), (&self.older, &self.tombstones), limit, enter);
+        self.older.since(ends[0]).next().is_some() || self.tombstones.since(ends[1]).next().is_some()
+    }
+
+    /// Takes a sorted directory, unless a relocation has come since its beginning.
+    pub(crate) fn adopt(&mut self, directory: Directory) {
+        if directory.moves == self.moves {
+            self.directory = directory;
+        }
+    }
+
+    /// Whether a version is queued that stands here.
+    pub(crate) fn holds(&mut self, address: Address) -> bool {
+        self.find(address).is_some()
+    }
+
+    /// Notes that a version which is queued stands elsewhere now.
+    pub(crate) fn relocate(&mut self, from: Address, to: Extent) {
+        let Some((spot, words)) = self.find(from) else { return };
+        words[ADDRESS] = to.address.get();
+        let before = std::mem::replace(&mut words[BYTES], to.bytes);
+        self.bytes = self.bytes - before + to.bytes;
+        self.moves += 1;
+        if self.directory.slots.contains(&to.address.slot()) {
+            self.directory.later.insert(to.address, spot);
+        }
+    }
+
+    /// The version that waits with this address. Reads the whole queue if the directory lacks its segment.
+    fn find(&mut self, address: Address) -> Option<(Spot, &mut [u64])> {
+        let Self { directory, older, tombstones, .. } = self;
+        let is_stale = directory.later.len() > 2 * (older.len() + tombstones.len());
+        if directory.slots.insert(address.slot()) || is_stale {
+            *directory = Directory { slots: std::mem::take(&mut directory.slots), ..Directory::default() };
+        }
+        let Directory { slots, ends, later, .. } = directory;
+        if *ends != [older.end(), tombstones.end()] {
+            Directory::pass((slots, ends), (older, tombstones), usize::MAX, |pair| later.extend([pair]));
+            *ends = [older.end(), tombstones.end()];
+        }
+        let spot = directory.find(address)?;
+        let words: &mut [u64] = if spot % 2 == 0 { older.at(spot / 2)? } else { tombstones.at(spot / 2)? };
+        (words[ADDRESS] == address.get()).then_some((spot, words))
+    }
+
+    /// Gives the memory of the directory back.
+    pub(crate) fn moves_are_done(&mut self) {
+        self.directory = Directory::default();
+    }
+
+    /// The next versions, `limit` of each sort at most, that wait for what every view at or above `horizon` includes.
+    pub(crate) fn take(&mut self, horizon: View, limit: usize) -> Vec<Waste> {
+        let older = due(&self.older, horizon.sequence).take(limit);
+        let mut taken: Vec<Waste> = older.map(|words| Waste::Older(extent(words))).collect();
+        let older = taken.len();
+        let tombstones = due(&self.tombstones, horizon.sequence).take(limit);
+        taken.extend(tombstones.map(|words| Waste::Tombstone { hash: words[HASH], extent: extent(words) }));
+        self.older.discard(older);
+        self.tombstones.discard(taken.len() - older);
+        for extent in taken.iter().filter_map(Waste::extent) {
+            self.bytes -= extent.bytes;
+        }
+        let by_offset = |born: u64| horizon.includes(Born::At(LogOffset(born)));
+        let by_sequence = |born: u64| horizon.includes(Born::In(Sequence(born)));
+        take_lapsed(&mut self.expired_at, limit, by_offset, &mut taken);
+        take_lapsed(&mut self.expired_in, limit, by_sequence, &mut taken);
+        taken
+    }
+
+    /// The sizes of all versions that wait for a commit to be seen by all.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The sizes of those that a horizon of this sequence would free.
+    pub(crate) fn bytes_until(&self, horizon: Sequence) -> u64 {
+        let older = due(&self.older, horizon).map(|words| words[BYTES]);
+        older.chain(due(&self.tombstones, horizon).map(|words| words[BYTES])).sum()
+    }
+
+    /// The oldest commit that every view has to include before so many bytes of replaced versions are free; `None` when they
+    /// are not that many.
+    pub(crate) fn due_for(&self, bytes: u64) -> Option<Sequence> {
+        let mut free = 0;
+        let enough = self.older.iter().find(|words| {
+            free += words[BYTES];
+            free >= bytes
+        });
+        enough.map(|words| Sequence(words[DUE]))
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.older.memory_bytes()
+            + self.tombstones.memory_bytes()
+            + bytes_of(self.expired_at.capacity() + self.expired_in.capacity(), size_of::<Lapse>())
+            + table_bytes(self.directory.later.capacity(), size_of::<(Address, Spot)>())
+            + bytes_of(self.directory.sorted.as_ref().map_or(0, Growing::memory_bytes), 1)
+    }
+}
+
+impl Waste {
+    /// Where the version stands, if it waited in a line.
+    fn extent(&self) -> Option<&Extent> {
+        match self {
+            Self::Older(extent) | Self::Tombstone { extent, .. } => Some(extent),
+            Self::Expired(_) => None,
+        }
+    }
+}
+
+/// Takes the keys whose versions are included.
+fn take_lapsed(
+    lapsed: &mut BinaryHeap<Reverse<Lapse>>,
+    limit: usize,
+    is_included: impl Fn(u64) -> bool,
+    taken: &mut Vec<Waste>,
+) {
+    for _ in 0..limit {
+        if !lapsed.peek().is_some_and(|Reverse((born, ..))| is_included(*born)) {
+            break;
+        }
+        taken.extend(lapsed.pop().map(|Reverse((_, deadline))| Waste::Expired(deadline)));
+    }
+    shrink_heap(lapsed);
+}

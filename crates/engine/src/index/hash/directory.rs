@@ -1,0 +1,212 @@
+//! Where the pages are: in blocks that are made when first needed and never move.
+//!
+//! Invariant: a page that was made stays where it is as long as the table lives, so the directory grows without being
+//! copied and is read without a lock. A block has a few pages because the directory is read by every lookup: at ten
+//! million keys it takes 30 KB and is in the processor's cache.
+
+use std::thread::Thread;
+
+use super::chunks::{Block, Chunks};
+use super::encoding::{Origin, pages_of};
+use super::filter::Filter;
+use super::page::Page;
+use crate::env::lock::OnceLock;
+use crate::env::sync::atomic::{AtomicU64, Ordering};
+use crate::env::{Slab, will_read_now};
+use crate::format::bytes::length_u64;
+
+#[cfg(not(loom))]
+mod size {
+    /// 64 KiB of pages.
+    pub(in crate::index::hash) const BLOCK_PAGES: usize = 16;
+    pub(in crate::index::hash) const LEAF_BLOCKS: usize = 1024;
+    pub(super) const LEAVES: usize = 1024;
+}
+#[cfg(loom)]
+mod size {
+    pub(in crate::index::hash) const BLOCK_PAGES: usize = 2;
+    pub(in crate::index::hash) const LEAF_BLOCKS: usize = 2;
+    pub(super) const LEAVES: usize = 2;
+}
+use size::LEAVES;
+pub(super) use size::{BLOCK_PAGES, LEAF_BLOCKS};
+
+/// How many pages there can be: at the default size more than 8 * 10^9 slots, 64 GiB.
+pub(super) const PAGES_MAX: u64 = (BLOCK_PAGES * LEAF_BLOCKS * LEAVES) as u64;
+
+/// A checkpoint is in demand when lookups have needed one in this many of its groups.
+const DEMAND_SHARE: u64 = 16;
+/// The preload asks the disk for this many groups ahead.
+const GROUPS_AHEAD: u64 = 16;
+
+/// The blocks of so many pages in a row.
+#[derive(Debug)]
+struct Leaf {
+    blocks: [OnceLock<Slab<Block>>; LEAF_BLOCKS],
+    chunks: Chunks,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Directory {
+    leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]>,
+    memory_bytes: AtomicU64,
+    /// Where pages come from that a checkpoint held and nobody has looked at yet.
+    origin: Option<Origin>,
+    /// How many groups were read there. Relaxed, because the number only decides when the preload begins.
+    read_groups: AtomicU64,
+    /// The thread that waits in [`Directory::preload`].
+    preloader: OnceLock<Thread>,
+}
+
+impl Directory {
+    /// With no pages.
+    pub(super) fn new() -> Self {
+        let leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]> = boxed(OnceLock::new);
+        let memory_bytes = AtomicU64::new(length_u64(size_of_val(&*leaves)));
+        Self {
+            leaves,
+            memory_bytes,
+            origin: None,
+            read_groups: AtomicU64::new(0),
+            preloader: OnceLock::new(),
+        }
+    }
+
+    /// With the pages of a checkpoint.
+    pub(super) fn of(origin: Origin) -> Self {
+        Self { origin: Some(origin), ..Self::new() }
+    }
+
+    /// A page that was made.
+    ///
+    /// # Panics
+    /// If it was not.
+    #[inline]
+    pub(super) fn page(&self, number: u64) -> &Page {
+        self.filtered(number).0
+    }
+
+    /// The same with its filter.
+    #[inline(always)]
+    pub(super) fn filtered(&self, number: u64) -> (&Page, &Filter) {
+        let (leaf, block, page) = split_number(number);
+        let found = self.leaves[leaf].get().and_then(|leaf| leaf.blocks[block].get());
+        match found {
+            Some(block) => (&block[0].pages[page], &block[0].filters[page]),
+            None => self.fetch(number),
+        }
+    }
+
+    /// A page that nobody has looked at since the store was opened.
+    #[cold]
+    fn fetch(&self, number: u64) -> (&Page, &Filter) {
+        let is_held = self.origin.as_ref().is_some_and(|origin| number < origin.pages());
+        assert!(is_held, "a page is made before the state sends anyone there");
+        self.make(number)
+    }
+
+    /// A page, empty if it is made by this.
+    pub(super) fn make(&self, number: u64) -> (&Page, &Filter) {
+        let (leaf, block, page) = split_number(number);
+        let leaf = self.leaves[leaf].get_or_init(|| {
+            let leaf = Leaf { blocks: std::array::from_fn(|_| OnceLock::new()), chunks: Chunks::default() };
+            self.account(size_of::<Leaf>());
+            Box::new(leaf)
+        });
+        let block = leaf.blocks[block].get_or_init(|| self.block_of(number, &leaf.chunks));
+        (&block[0].pages[page], &block[0].filters[page])
+    }
+
+    /// Reads all pages of the checkpoint, if this many changes would need most of them anyway.
+    pub(super) fn expect_changes(&self, count: usize) {
+        let is_needed = |origin: &&Origin| length_u64(count) >= origin.groups();
+        if let Some(origin) = self.origin.as_ref().filter(is_needed) {
+            origin.all_groups(|group| {
+                self.make(group * BLOCK_PAGES as u64);
+                true
+            });
+        }
+    }
+
+    /// The memory that all pages of the checkpoint take when they are read.
+    pub(super) fn origin_bytes(&self) -> u64 {
+        self.origin.as_ref().map_or(0, |origin| origin.groups() * length_u64(size_of::<Block>()))
+    }
+
+    /// Waits until the checkpoint is in demand, and reads the rest of its pages. Returns early when `park` or
+    /// `goes_on` returns `false`.
+    pub(super) fn preload(&self, park: &dyn Fn() -> bool, goes_on: &dyn Fn() -> bool) {
+        let Some(origin) = &self.origin else { return };
+        self.preloader.get_or_init(std::thread::current);
+        while self.read_groups.load(Ordering::Relaxed) < origin.groups().div_ceil(DEMAND_SHARE) {
+            if !park() {
+                return;
+            }
+        }
+        for group in (0..origin.groups()).take_while(|_| goes_on()) {
+            if group + GROUPS_AHEAD < origin.groups() {
+                self.with_unread_group(group + GROUPS_AHEAD, origin.pages(), will_read_now);
+            }
+            self.make(group * BLOCK_PAGES as u64);
+        }
+    }
+
+    /// The block of a page as a checkpoint held it, or empty.
+    fn block_of(&self, number: u64, chunks: &Chunks) -> Slab<Block> {
+        let (block, taken) = chunks.block(number);
+        self.account(taken);
+        if let Some(origin) = &self.origin {
+            if self.read_groups.fetch_add(1, Ordering::Relaxed) + 1 == origin.groups().div_ceil(DEMAND_SHARE)
+            {
+                self.preloader.get().into_iter().for_each(Thread::unpark);
+            }
+            origin.read(number / BLOCK_PAGES as u64, |page, words| {
+                block[0].pages[page].fill(words);
+                block[0].filters[page].fill(words);
+            });
+        }
+        block
+    }
+
+    /// Calls `read` with the bytes of a group in the checkpoint, if no lookup has loaded the group and it has as
+    /// many pages there as in a table of `pages` pages.
+    pub(super) fn with_unread_group<T>(
+        &self,
+        group: u64,
+        pages: u64,
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> Option<T> {
+        let origin = self.origin.as_ref()?;
+        let (leaf, block, _) = split_number(group * BLOCK_PAGES as u64);
+        let is_read = self.leaves[leaf].get().is_some_and(|leaf| leaf.blocks[block].get().is_some());
+        let is_same = pages_of(group, pages) == pages_of(group, origin.pages());
+        if is_read || !is_same { None } else { origin.with_group(group, read) }
+    }
+
+    /// Gives up the checkpoint, and with it the pages that no lookup has loaded.
+    pub(super) fn release(&self) {
+        self.origin.iter().for_each(Origin::release);
+    }
+
+    /// The bytes of all pages that were made, used or not, and of what is needed to find them.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.memory_bytes.load(Ordering::Relaxed)
+    }
+
+    fn account(&self, bytes: usize) {
+        self.memory_bytes.fetch_add(length_u64(bytes), Ordering::Relaxed);
+    }
+}
+
+#[inline]
+fn split_number(number: u64) -> (usize, usize, usize) {
+    let number = usize::try_from(number).expect("a page number fits the address space");
+    (number / BLOCK_PAGES / LEAF_BLOCKS, number / BLOCK_PAGES % LEAF_BLOCKS, number % BLOCK_PAGES)
+}
+
+/// An array that is too large for the stack.
+fn boxed<T, const N: usize>(make: impl Fn() -> T) -> Box<[T; N]> {
+    let made: Box<[T]> = (0..N).map(|_| make()).collect();
+    made.try_into().unwrap_or_else(|_| unreachable!("it was made with this length"))
+}

@@ -1,0 +1,151 @@
+//! The table as it was at one moment, read page by page while it is written on: for a checkpoint.
+//!
+//! Invariant: every page that the table had at that moment, and that was not taken yet, can be restored from
+//! the notes here. So the writer calls [`Freeze::before_store`] or [`Freeze::before_change`] before it changes
+//! a page. Both sides hold the index's writer lock; readers do not come here.
+//!
+//! A load changes every page within moments. Copies of all pages would double the memory of the table, so the
+//! notes hold single slots as long as they are few.
+
+use std::collections::BTreeMap;
+
+use super::encoding::{SlotImage, Words};
+use super::page::{LINE_SLOTS, Page, Spot};
+use super::slot::Slot;
+use crate::env::sync::Mutex;
+use crate::env::sync::atomic::{AtomicBool, Ordering};
+use crate::env::{Growing, Scratch, will_read};
+
+/// A page is copied when this many of its slots are noted, which take a quarter of its size.
+const SLOTS_MAX: usize = 64;
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Freeze {
+    is_on: AtomicBool,
+    frozen: Mutex<Option<Frozen>>,
+}
+
+#[derive(Debug)]
+struct Frozen {
+    image: SlotImage,
+    pages: u64,
+    /// The first page that was not taken yet.
+    next: u64,
+    /// The pages that were changed since.
+    kept: BTreeMap<u64, Kept>,
+    copies: Growing<Words>,
+}
+
+/// The notes about one page.
+#[derive(Debug, Default)]
+struct Kept {
+    /// The slots that were overwritten, oldest first, each with its number in the page.
+    slots: Vec<(usize, Slot)>,
+    /// The place in `Frozen::copies` of the page as it was after these stores.
+    copy: Option<usize>,
+}
+
+impl Freeze {
+    pub(super) fn new() -> Self {
+        Self { is_on: AtomicBool::new(false), frozen: Mutex::new(None) }
+    }
+
+    /// From now on the table is kept as it is.
+    pub(super) fn begin(&self, image: SlotImage, pages: u64, scratch: &Scratch) {
+        *self.frozen() =
+            Some(Frozen { image, pages, next: 0, kept: BTreeMap::new(), copies: Growing::new(scratch) });
+        self.is_on.store(true, Ordering::Relaxed);
+    }
+
+    /// Nobody wants it any more.
+    pub(super) fn end(&self) {
+        self.is_on.store(false, Ordering::Relaxed);
+        *self.frozen() = None;
+    }
+
+    /// To be called before one slot of a page is changed.
+    #[inline]
+    pub(super) fn before_store(&self, number: u64, page: &Page, spot: Spot) {
+        if self.is_on.load(Ordering::Relaxed) {
+            self.keep(number, page, Some(spot));
+        }
+    }
+
+    /// To be called before any other change of a page.
+    #[inline]
+    pub(super) fn before_change(&self, number: u64, page: &Page) {
+        if self.is_on.load(Ordering::Relaxed) {
+            self.keep(number, page, None);
+        }
+    }
+
+    #[cold]
+    fn keep(&self, number: u64, page: &Page, spot: Option<Spot>) {
+        let mut guard = self.frozen();
+        let Some(frozen) = guard.as_mut().filter(|frozen| (frozen.next..frozen.pages).contains(&number))
+        else {
+            return;
+        };
+        let kept = frozen.kept.entry(number).or_default();
+        match spot {
+            _ if kept.copy.is_some() => {}
+            Some(Spot { line, slot }) if kept.slots.len() < SLOTS_MAX => {
+                kept.slots.push((line * LINE_SLOTS + slot, page.line(line)[slot]));
+            }
+            _ => {
+                kept.copy = Some(frozen.copies.len());
+                frozen.copies.push(page.words());
+            }
+        }
+    }
+
+    /// The metadata of the frozen table, if there is one.
+    pub(super) fn image(&self) -> Option<SlotImage> {
+        self.frozen().as_ref().map(|frozen| frozen.image)
+    }
+
+    /// Shows the next pages up to `end` as they were. `now` returns a page as it is.
+    pub(super) fn take(&self, end: u64, now: impl Fn(u64) -> Words, mut show: impl FnMut(&Words)) {
+        let mut guard = self.frozen();
+        let Some(frozen) = &mut *guard else { return };
+        for copy in frozen.kept.range(..end).filter_map(|(_, kept)| kept.copy) {
+            will_read(&frozen.copies[copy..=copy]);
+        }
+        while frozen.next < end.min(frozen.pages) {
+            let Kept { slots, copy } = frozen.kept.remove(&frozen.next).unwrap_or_default();
+            let mut words = copy.map_or_else(|| now(frozen.next), |copy| frozen.copies[copy]);
+            for (at, slot) in slots.into_iter().rev() {
+                words.as_flattened_mut()[at] = slot;
+            }
+            show(&words);
+            frozen.next += 1;
+        }
+        if frozen.next == frozen.pages {
+            // The rest of the checkpoint takes long, and needs no copy.
+            frozen.copies = Growing::new(Scratch::unbounded());
+        }
+    }
+
+    /// Passes over the next pages up to `end`, of which none has changed.
+    pub(super) fn skip(&self, end: u64) {
+        if let Some(frozen) = &mut *self.frozen() {
+            frozen.next = end;
+        }
+    }
+
+    /// The number of pages that were copied whole.
+    #[cfg(all(test, not(loom)))]
+    pub(super) fn copies(&self) -> usize {
+        self.frozen().as_ref().map_or(0, |frozen| frozen.copies.len())
+    }
+
+    /// Whether one of these pages was changed since.
+    pub(super) fn has_kept(&self, pages: std::ops::Range<u64>) -> bool {
+        self.frozen().as_ref().is_some_and(|frozen| frozen.kept.range(pages).next().is_some())
+    }
+
+    fn frozen(&self) -> crate::env::sync::MutexGuard<'_, Option<Frozen>> {
+        self.frozen.lock().expect("no thread panics while it keeps a page")
+    }
+}

@@ -1,0 +1,82 @@
+//! Makes a table from a checkpoint, and hands a frozen one to the writer of a checkpoint.
+
+use std::sync::Arc;
+
+use super::{Len, SlotTable};
+use crate::env::sync::atomic::AtomicU64;
+use crate::env::{Helpers, Scratch};
+use crate::index::hash::directory::{BLOCK_PAGES, Directory};
+use crate::index::hash::encoding;
+use crate::index::hash::encoding::{Groups, Origin, SlotImage};
+use crate::index::hash::freeze::Freeze;
+use crate::index::hash::secret::Secret;
+
+impl SlotTable {
+    /// The table of a checkpoint; `None` when there can be no such table.
+    pub(crate) fn of_image(
+        secret: u64,
+        image: SlotImage,
+        groups: Arc<dyn Groups>,
+        helpers: Helpers,
+    ) -> Option<Self> {
+        let directory = Directory::of(Origin::new(image.pages()?, groups, helpers)?);
+        Some(Self {
+            secret: Secret::new(secret),
+            state: AtomicU64::new(image.state),
+            directory,
+            len: Len(AtomicU64::new(image.len)),
+            freeze: Freeze::new(),
+        })
+    }
+
+    /// See [`Directory::expect_changes`].
+    pub(crate) fn expect_changes(&self, count: usize) {
+        self.directory.expect_changes(count);
+    }
+
+    /// See [`Directory::origin_bytes`].
+    pub(crate) fn origin_bytes(&self) -> u64 {
+        self.directory.origin_bytes()
+    }
+
+    /// See [`Directory::release`].
+    pub(crate) fn release(&self) {
+        self.directory.release();
+    }
+
+    /// See [`Directory::preload`].
+    pub(crate) fn preload(&self, park: &dyn Fn() -> bool, goes_on: &dyn Fn() -> bool) {
+        self.directory.preload(park, goes_on);
+    }
+
+    /// Keeps the table as it is now until [`SlotTable::thaw`]. Called like the calls that change it.
+    pub(crate) fn freeze(&self, scratch: &Scratch) -> SlotImage {
+        let image = SlotImage { state: self.state().0, len: self.len() };
+        self.freeze.begin(image, self.state().pages(), scratch);
+        image
+    }
+
+    /// Writes the next group of the kept table behind what is in `out`. The groups are taken in order, each once. Called like
+    /// the calls that change the table.
+    pub(crate) fn take_group(&self, group: u64, out: &mut Vec<u8>) {
+        let Some(pages) = self.freeze.image().and_then(SlotImage::pages) else { return };
+        let first = group * BLOCK_PAGES as u64;
+        let end = first + encoding::pages_of(group, pages) as u64;
+        if !self.freeze.has_kept(first..end)
+            && self.directory.with_unread_group(group, pages, |bytes| out.extend_from_slice(bytes)).is_some()
+        {
+            self.freeze.skip(end);
+            return;
+        }
+        self.freeze.take(
+            end,
+            |number| self.directory.page(number).words(),
+            |words| encoding::encode(words, out),
+        );
+    }
+
+    /// Keeps nothing any more.
+    pub(crate) fn thaw(&self) {
+        self.freeze.end();
+    }
+}

@@ -1,0 +1,410 @@
+//! Reading runs in order: the versions of every key between two bounds, merged over all runs, in either direction.
+//!
+//! Invariant: a cursor shows the list that it began with: each key once, its versions adjacent and newest
+//! first. The caller decides which version a view sees, and reads the key from the log. The cursor does not
+//! see later pushes. It sees relocations while its runs are in the list. After a merge it keeps its old
+//! addresses, and reports that it is stale if one leads to no entry. A version with an unreadable key appears
+//! under every key that it may have, at its rank there.
+
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+
+use arc_swap::Guard;
+
+use super::list::{List, Runs, contains};
+use super::merge::{Contest, Direction, Lost, Taken};
+use super::run::{Cell, Certainty, Keys, Mark, Missing, Reading};
+use crate::env::prefetch_all;
+use crate::format::address::Address;
+use crate::index::version::View;
+
+/// The cells that are prefetched for the next call of [`Cursor::fill`].
+const CELLS_AHEAD: usize = 40;
+
+/// The list has changed and what is needed has moved: open a new cursor behind the last key that was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stale;
+
+/// One version of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Row {
+    pub(crate) address: Address,
+    pub(crate) mark: Mark,
+    /// Whether the row before it had the same key; then that one is the newer version.
+    pub(crate) same_key_as_before: bool,
+    /// Its key cannot be read, so that it may be a version of this key; then the mark says nothing.
+    pub(crate) is_guess: bool,
+    run: u32,
+    record: usize,
+}
+
+/// The state of a row whose address led to no entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Again {
+    /// It has moved; the row says where it stands now.
+    Moved,
+    /// It is nowhere: nobody may see it any more. Leave it out.
+    Dead,
+    /// This cursor cannot know; open another one at this row's key or behind the last key that was read.
+    Stale,
+}
+
+/// The state of a cursor after [`Cursor::fill`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Filled {
+    More,
+    End,
+    /// The cursor is stale, or has met an unreadable key.
+    Unsure,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Cursor {
+    list: Guard<Arc<List>>,
+    direction: Direction,
+    streak: Streak,
+    /// The records behind the streak, if the range lies in several runs.
+    contest: Option<Contest>,
+    /// The length of the largest run in the contest.
+    largest: usize,
+    /// Versions of the current key that were not given yet.
+    versions: Vec<Taken>,
+    /// How many of the ranges in `versions` were given in full.
+    given: usize,
+    is_new_key: bool,
+}
+
+/// Records of one run that come next, without a key of another run between them.
+#[derive(Debug, Default)]
+struct Streak {
+    run: usize,
+    left: Range<usize>,
+    /// Backwards: the versions of the current key that were not given yet.
+    key: Range<usize>,
+    is_first: bool,
+}
+
+impl Runs {
+    /// Opens a cursor over all runs.
+    #[cfg(test)]
+    pub(crate) fn cursor<K: Keys>(
+        &self,
+        keys: &K,
+        lower: Bound<&[u8]>,
+        upper: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Cursor {
+        self.cursor_at(None, keys, (lower, upper), direction)
+    }
+
+    /// Opens a cursor over the runs that a view sees something of, or without a view over all. Reads the log where bounds tie
+    /// with the windows of records.
+    pub(crate) fn cursor_at<K: Keys>(
+        &self,
+        view: Option<&View>,
+        keys: &K,
+        (lower, upper): (Bound<&[u8]>, Bound<&[u8]>),
+        direction: Direction,
+    ) -> Cursor {
+        loop {
+            let list = self.list();
+            let reading = Reading::new(keys);
+            // Most lists have one run in the range: no list of ranges is made for that.
+            let (mut first, mut ranges) = (None, Vec::new());
+            for (number, run) in list.iter().enumerate().filter(|(_, run)| run.is_seen_at(view)) {
+                let range = run.range(lower, upper, &reading);
+                match (&first, range.is_empty()) {
+                    (_, true) => {}
+                    (None, false) => first = Some((number, range)),
+                    (Some(_), false) => ranges.push((number, range)),
+                }
+            }
+            if reading.met_gone() && !self.are_current(&list) {
+                continue;
+            }
+            let (streak, contest) = match first {
+                None => (Streak::default(), None),
+                Some(only) if ranges.is_empty() => (Streak::of(only), None),
+                Some(first) => {
+                    (Streak::default(), Some(Contest::new(direction, std::iter::once(first).chain(ranges))))
+                }
+            };
+            let lengths = contest.iter().flat_map(Contest::rests).map(|(run, _)| list[run].len());
+            let (largest, versions) = (lengths.max().unwrap_or(0), Vec::new());
+            return Cursor {
+                list,
+                direction,
+                streak,
+                contest,
+                largest,
+                versions,
+                given: 0,
+                is_new_key: true,
+            };
+        }
+    }
+
+    /// All versions of a key, newest first, and those that may be, as they cannot be read.
+    pub(crate) fn find<K: Keys>(&self, key: &[u8], keys: &K) -> Vec<(Address, Mark)> {
+        loop {
+            let list = self.list();
+            let reading = Reading::new(keys);
+            let mut found = Vec::new();
+            for run in list.iter() {
+                let (records, sure) = run.of_key(key, &reading);
+                let records =
+                    records.filter(|record| sure == Certainty::Surely || run.is_damaged(*record, keys));
+                let cells = records.map(|record| run.cell(record));
+                found.extend(cells.map(|cell| (cell.address(), cell.mark())));
+            }
+            if !reading.met_gone() || self.are_current(&list) {
+                return found;
+            }
+        }
+    }
+}
+
+impl Streak {
+    fn of((run, left): (usize, Range<usize>)) -> Self {
+        Self { run, left, key: 0..0, is_first: true }
+    }
+
+    /// Takes up to `count` records, and stops before the first one that is not the newest of its key.
+    #[inline]
+    fn take_newest(&mut self, list: &List, direction: Direction, count: usize, out: &mut Vec<Address>) {
+        if self.left.is_empty() || !self.key.is_empty() {
+            return;
+        }
+        let (run, before) = (&*list[self.run], out.len());
+        let newest = |record| Some(run.cell(record)).filter(|cell| !cell.same_as_before()).map(Cell::address);
+        if direction == Direction::Forward {
+            out.extend(self.left.clone().take(count).map_while(newest));
+            self.left.start += out.len() - before;
+            prefetch_all(&run.cells[self.left.start..self.left.end.min(self.left.start + CELLS_AHEAD)]);
+        } else {
+            out.extend(self.left.clone().rev().take(count).map_while(newest));
+            self.left.end -= out.len() - before;
+            prefetch_all(
+                &run.cells[self.left.start.max(self.left.end.saturating_sub(CELLS_AHEAD))..self.left.end],
+            );
+        }
+        #[cfg(any(test, feature = "sim"))]
+        (before..out.len()).for_each(|_| crate::env::sim::steps::count());
+        self.is_first &= out.len() == before;
+    }
+
+    #[inline(always)]
+    fn next(&mut self, list: &List, direction: Direction) -> Option<Row> {
+        let (record, is_new) = next_of_one(list, self.run, &mut self.left, &mut self.key, direction)?;
+        let is_first = std::mem::take(&mut self.is_first);
+        Some(row(list, self.run, record, !is_new && !is_first, false))
+    }
+}
+
+impl Cursor {
+    /// The next version, `None` behind the last.
+    ///
+    /// # Errors
+    ///
+    /// [`Stale`], and again from then on, when the next key cannot be told because the runs that the cursor reads
+    /// were merged and their records moved since.
+    #[inline(always)]
+    pub(crate) fn next<K: Keys>(&mut self, runs: &Runs, keys: &K) -> Result<Option<Row>, Stale> {
+        match self.streak.next(&self.list, self.direction) {
+            Some(row) => Ok(Some(row)),
+            None => self.next_of_many(runs, keys),
+        }
+    }
+
+    /// The same cursor for a long use. A guard would occupy one of the few fast slots of its thread.
+    pub(crate) fn detached(self) -> Self {
+        Self { list: Guard::from_inner(Guard::into_inner(self.list)), ..self }
+    }
+
+    /// Appends the newest version of each of the next `count` keys.
+    pub(crate) fn fill<K: Keys>(
+        &mut self,
+        runs: &Runs,
+        keys: &K,
+        count: usize,
+        out: &mut Vec<Address>,
+    ) -> Filled {
+        let end = out.len() + count;
+        loop {
+            self.streak.take_newest(&self.list, self.direction, end - out.len(), out);
+            if out.len() == end {
+                return Filled::More;
+            }
+            #[cfg(any(test, feature = "sim"))]
+            crate::env::sim::steps::count();
+            match self.next(runs, keys) {
+                Ok(None) => return Filled::End,
+                Ok(Some(row)) if !row.is_guess => {
+                    out.extend((!row.same_key_as_before).then_some(row.address))
+                }
+                Ok(Some(_)) | Err(Stale) => return Filled::Unsure,
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn next_of_many<K: Keys>(&mut self, runs: &Runs, keys: &K) -> Result<Option<Row>, Stale> {
+        if self.given == self.versions.len() {
+            self.versions.clear();
+            self.given = 0;
+            let Some(contest) = &mut self.contest else { return Ok(None) };
+            if let Some(streak) = contest.streak(&self.list) {
+                self.streak = Streak::of(streak);
+                return Ok(self.streak.next(&self.list, self.direction));
+            }
+            while let Err(lost) = contest.next(&self.list, keys, &mut self.versions) {
+                pass(contest, lost, &self.list, runs)?;
+            }
+            self.is_new_key = true;
+        }
+        let Some(Taken { run, records, is_guess }) = self.versions.get_mut(self.given) else {
+            return Ok(None);
+        };
+        let row = row(&self.list, *run, records.start, !self.is_new_key, *is_guess);
+        records.start += 1;
+        if records.start == records.end {
+            self.given += 1;
+        }
+        self.is_new_key = false;
+        Ok(Some(row))
+    }
+
+    /// The addresses of about the next `count` versions, for reading ahead; nothing is consumed.
+    pub(crate) fn ahead(&self, count: usize) -> impl Iterator<Item = Address> {
+        let only = Some((self.streak.run, self.streak.left.clone())).filter(|(_, left)| !left.is_empty());
+        only.into_iter().chain(self.contest.iter().flat_map(Contest::rests)).flat_map(move |(run, left)| {
+            (0..self.share(run, count).min(left.len())).map(move |step| {
+                let record = if self.direction == Direction::Forward {
+                    left.start + step
+                } else {
+                    left.end - 1 - step
+                };
+                self.list[run].cell(record).address()
+            })
+        })
+    }
+
+    /// How far to read ahead in a run, if it is `count` in the largest. A small run supplies few keys.
+    #[inline]
+    fn share(&self, run: usize, count: usize) -> usize {
+        match self.list[run].len() {
+            length if length >= self.largest / 4 => count,
+            length if length >= self.largest / 64 => count / 4,
+            _ => 0,
+        }
+    }
+
+    /// The address that the run that leads comes to in `distance` versions, the next one being at 0. A caller that
+    /// touches this one per row has touched every row by the time it reads it.
+    #[inline]
+    pub(crate) fn at_distance(&self, distance: usize) -> Option<Address> {
+        let (run, left) = self.leading();
+        let distance = if self.contest.is_some() { self.share(run, distance) } else { distance };
+        if distance >= left.len() {
+            return None;
+        }
+        let record = match self.direction {
+            Direction::Forward => left.start + distance,
+            Direction::Backward => left.end - 1 - distance,
+        };
+        Some(self.list[run].cell(record).address())
+    }
+
+    /// How many runs it merges; 0 if the range lies in one run.
+    pub(crate) fn merged_runs(&self) -> usize {
+        self.contest.iter().flat_map(Contest::rests).count()
+    }
+
+    /// Whether nothing has come between two keys, the second excluded, since the cursor was opened, that a view could see.
+    pub(crate) fn is_all_between<K: Keys>(
+        &self,
+        runs: &Runs,
+        view: &View,
+        keys: &K,
+        (start, end): (&[u8], &[u8]),
+    ) -> bool {
+        let reading = Reading::new(keys);
+        let bounds = (Bound::Included(start), Bound::Excluded(end));
+        let list = runs.list();
+        let mut news = list.iter().filter(|run| run.is_seen_at(Some(view)) && !contains(&self.list, run));
+        news.all(|run| run.range(bounds.0, bounds.1, &reading).is_empty()) && !reading.met_gone()
+    }
+
+    /// Rechecks a row of this cursor whose segment is gone. Updates its address, so that the caller's retry
+    /// loop ends.
+    pub(crate) fn again(&self, runs: &Runs, row: &mut Row) -> Again {
+        let Some(run) = usize::try_from(row.run).ok().and_then(|run| self.list.get(run)) else {
+            return Again::Stale;
+        };
+        let address = run.cell(row.record).address();
+        if address != row.address {
+            row.address = address;
+            return Again::Moved;
+        }
+        if runs.is_current(run) { Again::Dead } else { Again::Stale }
+    }
+
+    #[inline]
+    fn leading(&self) -> (usize, Range<usize>) {
+        let Streak { run, left, .. } = &self.streak;
+        match self.contest.as_ref().and_then(Contest::leading) {
+            None => (*run, left.clone()),
+            Some(rest) if left.is_empty() => rest,
+            Some((_, rest)) => (*run, left.start.min(rest.start)..left.end.max(rest.end)),
+        }
+    }
+}
+
+/// The next record of a single run, and whether it is the first version of its key.
+#[inline(always)]
+fn next_of_one(
+    list: &List,
+    run: usize,
+    left: &mut Range<usize>,
+    key: &mut Range<usize>,
+    direction: Direction,
+) -> Option<(usize, bool)> {
+    if direction == Direction::Forward {
+        let record = left.next()?;
+        return Some((record, !list[run].cell(record).same_as_before()));
+    }
+    if let Some(record) = key.next() {
+        return Some((record, false));
+    }
+    if left.start == left.end {
+        return None;
+    }
+    *key = list[run].versions(left.end - 1, left);
+    left.end = key.start;
+    key.next().map(|record| (record, true))
+}
+
+#[inline]
+fn row(list: &List, run: usize, record: usize, same_key_as_before: bool, is_guess: bool) -> Row {
+    let cell = list[run].cell(record);
+    Row {
+        address: cell.address(),
+        // A guess must not delete what may be another key.
+        mark: if is_guess { Mark::Value } else { cell.mark() },
+        same_key_as_before,
+        is_guess,
+        run: u32::try_from(run).expect("a list is short"),
+        record,
+    }
+}
+
+/// Passes over a record that cannot be compared, if it is known to be dead, or sets it aside if it is damaged.
+fn pass(contest: &mut Contest, lost: Lost, list: &List, runs: &Runs) -> Result<(), Stale> {
+    match lost.missing {
+        Missing::Damaged => contest.set_aside(list, lost),
+        Missing::Gone if !runs.is_current(&list[contest.run_of(lost)]) => return Err(Stale),
+        Missing::Gone => contest.skip(list, lost),
+    }
+    Ok(())
+}

@@ -1,0 +1,68 @@
+//! Estimates the size of a range, and divides the range into parts. Both use the positions of the bounds in
+//! the runs, and read no records between them.
+//!
+//! Both answers describe the runs of the present. Older versions, tombstones and records that a merge has yet
+//! to drop count as live rows.
+
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+
+use super::list::{List, Runs};
+use super::run::{Keys, Reading, Run};
+use crate::format::address::Address;
+
+impl Runs {
+    /// Shows the addresses of `length` neighbouring records out of every `step` in the runs of the present.
+    pub(crate) fn sample(&self, step: usize, length: usize, show: &mut dyn FnMut(&[Address])) {
+        let mut addresses = Vec::with_capacity(length);
+        for run in self.all().iter().filter(|run| !run.is_past()) {
+            for end in (step.midpoint(length)..=run.len()).step_by(step) {
+                addresses.clear();
+                addresses.extend((end - length..end).map(|record| run.cell(record).address()));
+                show(&addresses);
+            }
+        }
+    }
+
+    /// Records between the bounds, versions of one key counted one by one. Costs a search in every run.
+    pub(crate) fn count_between<K: Keys>(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>, keys: &K) -> usize {
+        let list = self.list();
+        ranges(&list, lower, upper, keys).map(|(_, range)| range.len()).sum()
+    }
+
+    /// At most `parts - 1` keys that cut what lies between the bounds into about equal parts, ascending, each between
+    /// the bounds and none twice. They are keys of the largest run there.
+    pub(crate) fn dividers<K: Keys>(
+        &self,
+        lower: Bound<&[u8]>,
+        upper: Bound<&[u8]>,
+        parts: usize,
+        keys: &K,
+    ) -> Vec<Vec<u8>> {
+        let list = self.list();
+        let largest = ranges(&list, lower, upper, keys).max_by_key(|(_, range)| range.len());
+        let Some((run, range)) = largest else { return Vec::new() };
+        let mut dividers: Vec<Vec<u8>> = Vec::new();
+        for part in 1..parts {
+            let record = range.start + range.len() / parts * part + range.len() % parts * part / parts;
+            // The first key would cut nothing off, and of one that cannot be read nobody knows where it stands.
+            if record == range.start || record >= range.end {
+                continue;
+            }
+            let key = run.key(record, keys, <[u8]>::to_vec);
+            dividers.extend(key.ok().filter(|key| dividers.last().is_none_or(|last| last < key)));
+        }
+        dividers
+    }
+}
+
+/// The runs of the present, each with its records between the bounds.
+fn ranges<'l, K: Keys>(
+    list: &'l List,
+    lower: Bound<&[u8]>,
+    upper: Bound<&[u8]>,
+    keys: &K,
+) -> impl Iterator<Item = (&'l Arc<Run>, Range<usize>)> {
+    let present = list.iter().filter(|run| !run.is_past());
+    present.map(move |run| (run, run.range(lower, upper, &Reading::new(keys))))
+}

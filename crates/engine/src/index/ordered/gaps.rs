@@ -1,0 +1,224 @@
+//! Stretches of keys in which nothing is alive, so that ranges of now jump over them instead of walking.
+//!
+//! Merges set dead records apart, but not after every delete. A consumer that repeatedly takes and deletes
+//! the first job of a queue would walk over all jobs deleted since the last merge. So a reader records such a
+//! stretch here after walking it once.
+//!
+//! Invariants:
+//! - at the view of a gap, and at every later one, no key in it is live, and nothing was written to it after that view;
+//! - whatever is written into a gap cuts it in two before it is published;
+//! - a gap is noted under the lock, and only if nothing came into the runs there since they were read.
+//!
+//! Nothing depends on a gap being known: they are forgotten whenever that is convenient.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use crate::env::sync::atomic::{AtomicBool, Ordering};
+use crate::env::sync::{Mutex, MutexGuard};
+use crate::index::version::View;
+use crate::planted::{NewerBug, planted};
+
+/// Gaps that are known at a time, at most: where there are more, the short ones are forgotten.
+const GAPS_MAX: usize = 1024;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Gaps {
+    held: Mutex<Held>,
+    /// Saves readers the lock.
+    are_known: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    /// By the first key that lies in them.
+    gaps: BTreeMap<Vec<u8>, Gap>,
+    /// How many dead keys a new one must have.
+    dead_min: usize,
+}
+
+#[derive(Clone, Debug)]
+struct Gap {
+    /// The first key behind it.
+    end: Vec<u8>,
+    /// About how many dead keys ranges have met in it.
+    dead: usize,
+    /// The view at which its keys were found dead.
+    since: View,
+}
+
+impl Gaps {
+    /// The gap that a key lies in, if a view may make use of it: its first key, and the first behind it.
+    pub(super) fn around(&self, key: &[u8], view: &View) -> Option<(Vec<u8>, Vec<u8>)> {
+        // A stale "none" is harmless: the reader only walks over the gap.
+        if !self.are_known.load(Ordering::Relaxed) {
+            return None;
+        }
+        let held = self.held();
+        let (start, gap) = held.last_until(key)?;
+        let is_known = view.is_at_or_above(&gap.since) || planted(NewerBug::GapHidesOlder);
+        (*gap.end > *key && is_known).then(|| (start.clone(), gap.end.clone()))
+    }
+
+    /// Notes that nothing from `start` on and below `end` is alive at a view, which has met so many `dead` keys there.
+    /// `is_sound` is asked under the lock whether nothing has come there since that was read.
+    pub(crate) fn note(
+        &self,
+        (start, end): (&[u8], &[u8]),
+        dead: usize,
+        since: View,
+        is_sound: impl FnOnce() -> bool,
+    ) {
+        if start >= end {
+            return;
+        }
+        let mut held = self.held();
+        if !is_sound() {
+            return;
+        }
+        let (mut start, mut gap) = (start.to_vec(), Gap { end: end.to_vec(), dead, since });
+        // With those that it overlaps or touches it is one.
+        while let Some((first, other)) = held.last_until(&gap.end)
+            && other.end >= start
+        {
+            let first = first.clone();
+            if let Some(other) = held.gaps.remove(&first) {
+                start = start.min(first);
+                gap = Gap {
+                    end: gap.end.max(other.end),
+                    dead: gap.dead + other.dead,
+                    since: gap.since.max(other.since),
+                };
+            }
+        }
+        if gap.dead >= held.dead_min {
+            held.gaps.insert(start, gap);
+        }
+        held.forget_short_ones();
+        self.are_known.store(!held.gaps.is_empty(), Ordering::Relaxed);
+    }
+
+    /// Cuts the gaps at keys that were written. To be called when the runs have them, and before they are published.
+    pub(crate) fn cut<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let mut held = self.held();
+        if held.gaps.is_empty() || planted(NewerBug::GapOutlivesPut) {
+            return;
+        }
+        for key in keys {
+            let Some((start, gap)) = held.last_until(key) else { continue };
+            if *gap.end <= *key {
+                continue;
+            }
+            let (start, gap) = (start.clone(), Gap { dead: gap.dead / 2, ..gap.clone() });
+            held.gaps.remove(&start);
+            let behind = [key, b"\0"].concat();
+            if behind < gap.end {
+                held.gaps.insert(behind, gap.clone());
+            }
+            if *start < *key {
+                held.gaps.insert(start, Gap { end: key.to_vec(), ..gap });
+            }
+        }
+        held.forget_short_ones();
+        self.are_known.store(!held.gaps.is_empty(), Ordering::Relaxed);
+    }
+
+    /// Forgets all.
+    pub(crate) fn clear(&self) {
+        *self.held() = Held::default();
+        self.are_known.store(false, Ordering::Relaxed);
+    }
+
+    fn held(&self) -> MutexGuard<'_, Held> {
+        self.held.lock().expect("no thread panicked while changing the gaps")
+    }
+}
+
+impl Held {
+    /// The last gap that begins at a key or before it.
+    fn last_until(&self, key: &[u8]) -> Option<(&Vec<u8>, &Gap)> {
+        self.gaps.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()
+    }
+
+    fn forget_short_ones(&mut self) {
+        while self.gaps.len() > GAPS_MAX {
+            self.dead_min = (self.dead_min * 2).max(2);
+            self.gaps.retain(|_, gap| gap.dead >= self.dead_min);
+        }
+    }
+}
+
+#[cfg(all(test, loom))]
+mod loom_tests;
+
+#[cfg(all(test, not(loom)))]
+mod tests {
+    use super::{GAPS_MAX, Gaps};
+    use crate::index::version::View;
+    use crate::numbers::{LogOffset, Sequence, Timestamp};
+
+    fn view(number: u64) -> View {
+        View { sequence: Sequence(number), tail: LogOffset(number), time: Timestamp(number) }
+    }
+
+    /// Against a set of the keys that are known to be dead, of one byte each, and the views that know it.
+    #[test]
+    fn gaps_grow_together_and_are_cut_like_a_set_of_keys() {
+        let mut dice = 11_u64;
+        let mut roll = |below: u64| {
+            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            u8::try_from((dice >> 33) % below).unwrap()
+        };
+        for _ in 0..200 {
+            let gaps = Gaps::default();
+            let mut dead = [false; 40];
+            for now in 1..60 {
+                let (start, length) = (roll(40), roll(9));
+                if roll(3) > 0 {
+                    let end = (start + length).min(40);
+                    let is_sound = roll(4) > 0;
+                    gaps.note((&[start], &[end]), 1, view(now), || is_sound);
+                    dead[usize::from(start)..usize::from(end)].iter_mut().for_each(|dead| *dead |= is_sound);
+                } else {
+                    gaps.cut([start, end_of(start)].iter().map(std::slice::from_ref));
+                    dead[usize::from(start)] = false;
+                    dead[usize::from(end_of(start))] = false;
+                }
+                for key in 0..40 {
+                    let around = gaps.around(&[key], &view(now));
+                    assert_eq!(around.is_some(), dead[usize::from(key)], "key {key}");
+                    if let Some((start, end)) = around {
+                        assert!(
+                            start[..] <= [key][..] && end[..] > [key][..],
+                            "{start:?} to {end:?} is around {key}"
+                        );
+                        // Check whole keys only; this test has no keys between them.
+                        let inside =
+                            (0..40_u8).filter(|other| start[..] <= [*other][..] && end[..] > [*other][..]);
+                        assert!({ inside }.all(|other| dead[usize::from(other)]));
+                    }
+                    assert_eq!(gaps.around(&[key], &view(0)), None, "an older view knows nothing of it");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn where_gaps_are_too_many_the_longest_stay() {
+        let gaps = Gaps::default();
+        gaps.note((b"long", b"longer"), 5000, view(1), || true);
+        for number in 0..5 * GAPS_MAX {
+            let start = number.to_be_bytes();
+            gaps.note((&start, &[&start[..], b"\0"].concat()), 1 + number % 5, view(1), || true);
+            assert!(gaps.held().gaps.len() <= GAPS_MAX);
+        }
+        assert!(gaps.around(b"longe", &view(1)).is_some());
+        gaps.cut((0..5 * GAPS_MAX).map(|_| &b"longe"[..]));
+        assert!(gaps.around(b"longe", &view(1)).is_none());
+    }
+
+    fn end_of(start: u8) -> u8 {
+        (start + 3).min(39)
+    }
+}

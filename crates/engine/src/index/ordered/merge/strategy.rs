@@ -1,0 +1,256 @@
+//! Merges adjacent runs into one, and chooses the method.
+//!
+//! [`flat`] sorts windows as numbers, and [`weave`] compares the heads of the runs. Both read the log in key
+//! order where windows do not tell enough. If those reads go to the disk, the merge starts again and copies
+//! the keys: it reads every entry once, in the order of the log, and sorts the copies with a [`Sorter`].
+//!
+//! Invariant: all methods keep the same versions, except that each may omit records whose segments are gone.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use super::filter::{Keep, Sight};
+use super::placement::{Goes, Merged, Parting, Scope};
+use super::{by_comparison, by_sorting};
+use crate::format::address::Address;
+use crate::format::bytes::{length_u64, put_varint, take_varint};
+use crate::index::ordered::run::{Keys, Mark, Missing, Run, RunBuilder};
+use crate::index::ordered::sort::{Item, Sorted, Sorter};
+
+/// Copying a key takes as long as this many bytes of scattered reads: a page for one record in 25.
+const COPY_BYTES: u64 = 160;
+/// The runs themselves may have to be read from the disk, and the system reads ahead in them.
+const RUN_BYTES: u64 = 32;
+/// About the most that the copies of a record take while their arrays grow.
+const ROOM_BYTES: u64 = 128;
+
+/// Why there is no run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Halt {
+    /// Windows tell too little for a sort of numbers.
+    Poor,
+    /// The merge reads too much from the disk.
+    Cold,
+    /// The run with this number has a damaged entry where only the log tells the order.
+    Rotten(usize),
+    /// See [`Keep::is_stopped`].
+    Stopped,
+}
+
+/// Merges runs, newest first. Fails only with [`Halt::Rotten`] or [`Halt::Stopped`].
+pub(crate) fn merge(
+    runs: &[Arc<Run>],
+    keys: &impl Keys,
+    keep: &impl Keep,
+    scope: Scope,
+) -> Result<Merged, Halt> {
+    let (records, tuning) = (runs.iter().map(|run| run.len()).sum(), keys.tuning());
+    let in_place = |may_be_cold: bool| {
+        let watch = || Watch::new(keys, keep, may_be_cold.then_some(records));
+        let flat = if (tuning.tries_flat)(records) {
+            by_sorting::merge(runs, keys, keep, scope, &watch())
+        } else {
+            Err(Halt::Poor)
+        };
+        match flat {
+            Err(Halt::Poor) => by_comparison::merge(runs, keys, keep, scope, &watch()),
+            merged => merged,
+        }
+    };
+    match in_place(records >= tuning.slice_records) {
+        Err(Halt::Cold) if keys.scratch().has_room_for(length_u64(records) * ROOM_BYTES) => {
+            match by_copies(runs, keys, keep, scope) {
+                // The other methods may not need the damaged key.
+                Err(Halt::Rotten(_)) => in_place(false),
+                merged => merged,
+            }
+        }
+        Err(Halt::Cold) => in_place(false),
+        merged => merged,
+    }
+}
+
+/// Tells a merge when to give up.
+#[derive(Debug)]
+pub(crate) struct Watch<'a, K, V> {
+    keys: &'a K,
+    keep: &'a V,
+    /// The number of records and the bytes that the thread had read from the disk before, if those count.
+    begun: Option<(u64, u64)>,
+}
+
+impl<'a, K: Keys, V: Keep> Watch<'a, K, V> {
+    /// Counts the reads from the disk if it is told the number of `records`.
+    fn new(keys: &'a K, keep: &'a V, records: Option<usize>) -> Self {
+        Self { keys, keep, begun: records.map(|records| (length_u64(records), keys.disk_bytes())) }
+    }
+
+    /// Fails if the merge must end after `done` records. Costs a system call.
+    pub(crate) fn check(&self, done: usize) -> Result<(), Halt> {
+        go_on(self.keep)?;
+        let (Some((records, before)), done) = (self.begun, length_u64(done)) else { return Ok(()) };
+        // Copies must pay for all records with what they save on the rest.
+        let scattered = self.keys.disk_bytes().saturating_sub(before + records * RUN_BYTES);
+        let is_cold =
+            (scattered / done.max(1)).saturating_mul(records.saturating_sub(done)) > records * COPY_BYTES;
+        if is_cold { Err(Halt::Cold) } else { Ok(()) }
+    }
+}
+
+fn go_on(keep: &impl Keep) -> Result<(), Halt> {
+    if keep.is_stopped() { Err(Halt::Stopped) } else { Ok(()) }
+}
+
+/// A record of one of the runs.
+#[derive(Clone, Copy, Debug)]
+struct Record {
+    run: usize,
+    number: usize,
+    verdicts: Verdicts,
+}
+
+/// The answers of [`Keep`] for a version, taken while its entry was at hand. `None`: ask again.
+#[derive(Clone, Copy, Debug, Default)]
+struct Verdicts {
+    replaces: Option<Sight>,
+    ended: Option<Sight>,
+    lasts: bool,
+    is_deleted: bool,
+}
+
+const SIGHTS: [Option<Sight>; 4] = [Some(Sight::Nobody), Some(Sight::Older), Some(Sight::Present), None];
+
+impl Item for Record {
+    /// Versions come newest first, within a run and across the list.
+    fn rank(&self) -> impl Ord + use<> {
+        (self.run, self.number)
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        let Verdicts { replaces, ended, lasts, is_deleted } = self.verdicts;
+        let code = |sight: Option<Sight>| sight.map_or(3, |sight| sight as u8);
+        out.push(code(replaces) | code(ended) << 2 | u8::from(lasts) << 4 | u8::from(is_deleted) << 5);
+        put_varint(out, length_u64(self.run));
+        put_varint(out, length_u64(self.number));
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let bits = usize::from(*bytes.split_off_first()?);
+        let (replaces, ended) = (SIGHTS[bits & 3], SIGHTS[bits >> 2 & 3]);
+        let verdicts =
+            Verdicts { replaces, ended, lasts: bits & 1 << 4 != 0, is_deleted: bits & 1 << 5 != 0 };
+        let mut number = || usize::try_from(take_varint(bytes, 10)?).ok();
+        Some(Self { run: number()?, number: number()?, verdicts })
+    }
+}
+
+/// The key of a record, if its segment is still there.
+fn unless_gone<R>(key: Result<R, Missing>, record: &Record) -> Result<Option<R>, Halt> {
+    match key {
+        Ok(key) => Ok(Some(key)),
+        Err(Missing::Gone) => Ok(None),
+        Err(Missing::Damaged) => Err(Halt::Rotten(record.run)),
+    }
+}
+
+fn by_copies(runs: &[Arc<Run>], keys: &impl Keys, keep: &impl Keep, scope: Scope) -> Result<Merged, Halt> {
+    let copies = copy_keys(runs, keys, keep)?;
+    let mut present = RunBuilder::new(copies.prefix(), copies.len(), keys.scratch());
+    let mut past = RunBuilder::new(copies.prefix(), 0, keys.scratch());
+    let mut parting = Parting::new(runs, scope);
+    let mut place = |key: &[u8], versions: &[Record]| {
+        let noted = Noted { runs, versions, keep, last: Cell::new(0) };
+        for fate in parting.judge(versions.iter().map(|record| (record.run, record.number)), &noted) {
+            let (cell, run) = (runs[fate.run].cell(fate.record), &runs[fate.run]);
+            let mark = if fate.lasts { Mark::Value } else { run.mark(fate.record) };
+            match fate.goes {
+                Goes::Present => present.push(key, cell.address(), mark),
+                Goes::Past => past.push(key, cell.address(), mark),
+                Goes::Nowhere => {}
+            }
+        }
+    };
+    let (mut last, mut versions) = (Vec::new(), Vec::new());
+    let key_of =
+        |record: &Record| unless_gone(runs[record.run].key(record.number, keys, <[u8]>::to_vec), record);
+    copies.merge(key_of, |key, record| {
+        if key != last {
+            place(&last, &versions);
+            versions.clear();
+            key.clone_into(&mut last);
+        }
+        versions.extend((!record.verdicts.is_deleted).then_some(record));
+        go_on(keep)
+    })?;
+    place(&last, &versions);
+    Ok(Merged { present: present.finish(), past: past.finish() })
+}
+
+/// Reads the entries of all records in the order of their addresses.
+fn copy_keys(runs: &[Arc<Run>], keys: &impl Keys, keep: &impl Keep) -> Result<Sorted<Record>, Halt> {
+    let records: usize = runs.iter().map(|run| run.len()).sum();
+    let mut by_address = Sorter::new(12 * records, keys.scratch());
+    for (run, source) in runs.iter().enumerate() {
+        for (number, address) in source.addresses().enumerate() {
+            by_address
+                .push(&address.get().to_be_bytes(), Record { run, number, verdicts: Verdicts::default() });
+            go_on(keep)?;
+        }
+    }
+    let by_address = by_address.finish();
+    let mut by_key = Sorter::new(32 * records, keys.scratch());
+    let has_ranges = keep.deleted_ranges().next().is_some();
+    let copy = |(address, record): (Address, Record)| {
+        let mut push = |address, key: &[u8]| {
+            let (ended, is_deleted) = (keep.ended(address), has_ranges && keep.is_deleted(address));
+            let (ended, lasts) = (ended.map(|(sight, _)| sight), ended.is_some_and(|(_, lasts)| lasts));
+            let verdicts = Verdicts { replaces: keep.replaces(address), ended, lasts, is_deleted };
+            by_key.push(key, Record { verdicts, ..record });
+        };
+        // Only an entry that has been moved meanwhile costs a look at its record.
+        let pushed = keys.key(address, |key| push(address, key)).or_else(|_| {
+            let run = &runs[record.run];
+            run.key(record.number, keys, |key| push(run.cell(record.number).address(), key))
+        });
+        unless_gone(pushed, &record).and_then(|_| go_on(keep))
+    };
+    let mut touch = keys.toucher();
+    let request = |address: &[u8], record| {
+        let address = Address::new(u64::from_be_bytes(address.try_into().expect("it was pushed like this")));
+        touch(address);
+        (address, record)
+    };
+    by_address.merge_ahead(request, copy)?;
+    Ok(by_key.finish())
+}
+
+/// Answers for the versions of one key from their verdicts.
+struct Noted<'a, V> {
+    runs: &'a [Arc<Run>],
+    versions: &'a [Record],
+    keep: &'a V,
+    last: Cell<usize>,
+}
+
+impl<V> Noted<'_, V> {
+    /// The questions go through the versions in order, forward and then backward. So the search begins beside
+    /// the last answer, and a key with many versions costs no more than many keys.
+    fn of(&self, address: Address) -> Verdicts {
+        let (last, count) = (self.last.get(), self.versions.len());
+        let outward = (0..count).flat_map(|step| [last.checked_add(step), last.checked_sub(step)]).flatten();
+        let is_there = |record: &Record| self.runs[record.run].cell(record.number).address() == address;
+        let found = outward.filter(|at| *at < count).find(|at| is_there(&self.versions[*at]));
+        found.inspect(|at| self.last.set(*at)).map(|at| self.versions[at].verdicts).unwrap_or_default()
+    }
+}
+
+impl<V: Keep> Keep for Noted<'_, V> {
+    fn superseded(&self, newer: Address, older: Address) -> Sight {
+        self.of(newer).replaces.unwrap_or_else(|| self.keep.superseded(newer, older))
+    }
+
+    fn ended(&self, address: Address) -> Option<(Sight, bool)> {
+        let Verdicts { ended, lasts, .. } = self.of(address);
+        ended.map(|sight| (sight, lasts)).or_else(|| self.keep.ended(address))
+    }
+}

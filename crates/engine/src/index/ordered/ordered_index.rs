@@ -1,0 +1,260 @@
+//! The ordered index of one space: every version that a view can still see, in key order.
+//!
+//! Invariant: every call after a push finds the pushed records, on any thread. A reader takes no lock and
+//! sees the list of runs as of its start. If it meets an entry that compaction has since moved, it continues
+//! in the current list.
+//!
+//! **The present and the past.** Replaced, deleted and expired versions stay for snapshots and the history.
+//! Merges set them apart in runs that only older views read. So a current range walks over the live records
+//! and a bounded share of dead ones: a merge is due when a quarter of the records are dead.
+
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use super::cursor::{Cursor, Filled};
+use super::gaps::Gaps;
+use super::list::{Effort, List, Present, Runs};
+use super::merge::{Direction, Keep};
+use super::run::{Keys, Mark, Run, SpaceKeys};
+use super::visibility_filter::Drops;
+use crate::format::address::Address;
+use crate::index::entries::Entries;
+use crate::index::version::{VersionKind, View};
+use crate::planted::{Bug, planted};
+
+/// A range that has read so many versions from several runs asks for a merge.
+pub(super) const SCATTERED: usize = 4096;
+/// A seek in one more run costs about as much as merging this many records.
+pub(super) const SEEK_RECORDS: usize = 4;
+/// A store is idle when nothing was written for so long; less is a pause of a writer that was held up.
+const IDLE_MIN: Duration = Duration::from_millis(100);
+/// An idle store merges at once if the smaller runs hold at least one record for this many in the largest
+/// run, or if one in this many records is dead.
+const SETTLED: usize = 16;
+/// Even during writes, all runs of the present are merged when one in this many records is dead.
+const DEAD: usize = 4;
+/// Below the `SETTLED` threshold, a merge waits until the store has been idle for this many nanoseconds per
+/// record. That is about twenty times the duration of the merge.
+const IDLE_NS: u128 = 400;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Ordered {
+    pub(super) runs: Runs,
+    pub(super) gaps: Gaps,
+    /// A range would be read faster if the runs were merged.
+    pub(super) is_asked: AtomicBool,
+    /// The work that ranges have spent on reading several runs, in records that a merge could have written.
+    wasted: AtomicUsize,
+    /// The same at the last call of [`Ordered::maintain`].
+    wasted_before: AtomicUsize,
+}
+
+/// Between which keys.
+pub(super) type Bounds<'b> = (Bound<&'b [u8]>, Bound<&'b [u8]>);
+
+/// The share of dead records that current views must skip.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Toll {
+    /// Versions in the runs of the present that are not the live one of their key,
+    pub(crate) dead: usize,
+    /// of so many in all.
+    pub(crate) records: usize,
+}
+
+impl Toll {
+    /// Whether the toll justifies a merge even during writes.
+    pub(crate) fn is_high(&self) -> bool {
+        self.dead > 0 && self.dead * DEAD >= self.records
+    }
+}
+
+/// The result of a call to merge.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Done {
+    /// There may be more to do.
+    pub(crate) is_more: bool,
+    /// How many versions have left the present, if that is what was merged for.
+    pub(crate) left_out: Option<usize>,
+}
+
+/// The mark of a version in the runs.
+pub(crate) fn mark(kind: VersionKind) -> Mark {
+    match kind {
+        VersionKind::Value { deadline: None } => Mark::Value,
+        VersionKind::Value { .. } => Mark::Ending,
+        VersionKind::Tombstone => Mark::Tombstone,
+    }
+}
+
+impl Ordered {
+    /// Drops all versions.
+    pub(crate) fn clear(&self) {
+        self.runs.clear();
+    }
+
+    /// The index of these runs, newest first, when a store opens.
+    pub(crate) fn of_runs(runs: Vec<Run>) -> Self {
+        Self { runs: Runs::of(runs), ..Self::default() }
+    }
+
+    /// All runs, newest first.
+    pub(crate) fn all(&self) -> Arc<List> {
+        self.runs.all()
+    }
+
+    /// The runs that views of now read, newest first.
+    pub(crate) fn present(&self) -> List {
+        self.runs.all().iter().filter(|run| !run.is_past()).cloned().collect()
+    }
+
+    /// See [`Runs::exchange`].
+    pub(crate) fn exchange(&self, run: &Arc<Run>, copy: Run) {
+        self.runs.exchange(run, copy);
+    }
+
+    /// How many versions views of now come upon.
+    pub(crate) fn present_records(&self) -> usize {
+        self.runs.present().records
+    }
+
+    /// Adds the versions of a commit, or of several, by key, those of one key newest first.
+    pub(crate) fn push<E: Entries>(
+        &self,
+        records: &[(&[u8], Address, Mark)],
+        keys: &SpaceKeys<'_, E>,
+        drops: &Drops<'_, E>,
+    ) {
+        self.runs.push(records, keys, drops);
+        self.gaps.cut(records.iter().map(|(key, ..)| *key));
+    }
+
+    /// Notes that the version of `key` at `from` stands at `to` now; `false` if it is not held.
+    pub(crate) fn relocate(&self, key: &[u8], from: Address, to: Address) -> bool {
+        planted(Bug::RelocationLost) || self.runs.relocate(key, from, to)
+    }
+
+    /// Merges runs; `true` if there may be more to do. When nothing was written for a while, all of the present, so that a range
+    /// is read from one; and whenever the toll on views of now is high.
+    pub(crate) fn maintain(&self, keys: &impl Keys, keep: &impl Keep, idle: Duration, toll: Toll) -> Done {
+        let Present { records, runs, largest } = self.runs.present();
+        let is_asked = self.is_asked.swap(false, Ordering::Relaxed);
+        let is_quiet = is_asked || idle >= IDLE_MIN;
+        let is_long = |records: usize| is_quiet && idle.as_nanos() >= IDLE_NS * records as u128;
+        let is_due = is_quiet && (toll.dead * SETTLED >= toll.records || is_long(toll.records));
+        if toll.is_high() || (toll.dead > 0 && is_due) {
+            let is_more = self.runs.maintain(keys, keep, Effort::Part);
+            if keep.is_stopped() {
+                return Done { is_more: false, left_out: None };
+            }
+            // The records in the gaps have left the runs of the present.
+            self.gaps.clear();
+            return Done { is_more, left_out: Some(self.runs.take_left_out()) };
+        }
+        let settles = runs > 1 && is_quiet && ((records - largest) * SETTLED >= largest || is_long(records));
+        let effort = if settles { Effort::Settle } else { self.budget().map_or(Effort::Due, Effort::Within) };
+        Done { is_more: self.runs.maintain(keys, keep, effort), left_out: None }
+    }
+
+    pub(super) fn waste(&self, records: usize) {
+        self.wasted.fetch_add(records, Ordering::Relaxed);
+    }
+
+    /// How many records a merge may write for the sake of ranges: the highest bit of `wasted` that has changed.
+    /// So a budget of `n` comes once for every `n` that ranges waste.
+    fn budget(&self) -> Option<usize> {
+        let wasted = self.wasted.load(Ordering::Relaxed);
+        (self.wasted_before.swap(wasted, Ordering::Relaxed) ^ wasted).checked_ilog2().map(|bit| 1 << bit)
+    }
+
+    /// Whether a range has asked for a merge since the last one.
+    #[inline]
+    pub(crate) fn is_asked(&self) -> bool {
+        self.is_asked.load(Ordering::Relaxed)
+    }
+
+    /// Leaves out what nobody can see; `false` if some runs could not be written anew.
+    pub(crate) fn rewrite(&self, keys: &impl Keys, keep: &impl Keep) -> bool {
+        self.runs.maintain(keys, keep, Effort::Rewrite);
+        !self.runs.are_rotten()
+    }
+
+    /// Rewrites the runs of a checkpoint if relocations in them could take more memory than is left.
+    pub(crate) fn prepare_moves(&self, keys: &impl Keys, keep: &impl Keep) {
+        if !keys.scratch().has_memory_for(self.runs.copy_on_write_bytes()) {
+            self.runs.maintain(keys, keep, Effort::Rewrite);
+        }
+    }
+
+    /// See [`Runs::sample`].
+    pub(crate) fn sample(&self, step: usize, length: usize, show: &mut dyn FnMut(&[Address])) {
+        self.runs.sample(step, length, show);
+    }
+
+    /// The versions of a key, newest first.
+    pub(crate) fn versions(&self, key: &[u8], keys: &impl Keys) -> Vec<Address> {
+        self.runs.find(key, keys).into_iter().map(|(address, _)| address).collect()
+    }
+
+    /// How many versions lie between the bounds; see [`Runs::count_between`].
+    pub(crate) fn count_between(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>, keys: &impl Keys) -> usize {
+        self.runs.count_between(lower, upper, keys)
+    }
+
+    /// Keys that cut what lies between the bounds into parts; see [`Runs::dividers`].
+    pub(crate) fn dividers(
+        &self,
+        lower: Bound<&[u8]>,
+        upper: Bound<&[u8]>,
+        parts: usize,
+        keys: &impl Keys,
+    ) -> Vec<Vec<u8>> {
+        self.runs.dividers(lower, upper, parts, keys)
+    }
+
+    /// A cursor for [`Ordered::fill`]; `None` if the range begins in a known gap.
+    pub(crate) fn cursor(
+        &self,
+        view: &View,
+        bounds: Bounds<'_>,
+        direction: Direction,
+        keys: &impl Keys,
+    ) -> Option<Cursor> {
+        let start = match if direction == Direction::Forward { bounds.0 } else { bounds.1 } {
+            Bound::Included(key) | Bound::Excluded(key) => Some(key),
+            Bound::Unbounded => (direction == Direction::Forward).then_some(&b""[..]),
+        };
+        if start.is_some_and(|key| self.gaps.around(key, view).is_some()) {
+            return None;
+        }
+        let cursor = self.runs.cursor_at(Some(view), keys, bounds, direction).detached();
+        if cursor.merged_runs() > 0 {
+            self.waste(SEEK_RECORDS * cursor.merged_runs());
+        }
+        Some(cursor)
+    }
+
+    /// See [`Cursor::fill`]. `rows` are the numbers of the wanted keys in their range.
+    pub(crate) fn fill(
+        &self,
+        cursor: &mut Cursor,
+        keys: &impl Keys,
+        rows: Range<usize>,
+        out: &mut Vec<Address>,
+    ) -> Filled {
+        if cursor.merged_runs() > 0 {
+            self.waste(rows.len());
+            if rows.contains(&SCATTERED) {
+                self.is_asked.store(true, Ordering::Relaxed);
+            }
+        }
+        cursor.fill(&self.runs, keys, rows.len(), out)
+    }
+
+    /// An estimate of the bytes held.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        u64::try_from(self.runs.size().bytes).expect("lengths are at most 64 bits")
+    }
+}

@@ -1,0 +1,297 @@
+//! An external merge sort of items by keys, for work that would otherwise read the log in key order.
+//!
+//! Batches of items are sorted in memory and appended, with their keys, to one array that [`Scratch`] may put
+//! into a file. One merge reads each batch from its beginning to its end. So the time follows the number of
+//! items, also if they do not fit into memory.
+//!
+//! A record has an item and the bytes in which its key differs from the previous copied key. Invariant: the
+//! array holds at most [`KEY_BYTES`] of keys for each item. The merge asks its caller for the other keys.
+
+use std::cmp::Ordering;
+use std::collections::binary_heap::PeekMut;
+use std::collections::{BinaryHeap, VecDeque};
+use std::ops::Range;
+
+use super::by_key::{KeyPiece, sort};
+use crate::env::{Growing, Scratch, will_read_now};
+use crate::format::address::Address;
+use crate::format::bytes::{length_u64, put_varint, take_varint};
+use crate::index::ordered::run::{Keys, Missing, shared};
+
+/// See the module.
+const KEY_BYTES: usize = 256;
+/// The first batch takes this much memory. The merge asks the disk for a 32nd of it at a time. Tests choose a
+/// small one, so that a few items make several batches.
+const FIRST_BATCH_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
+const STEP_BYTES: usize = FIRST_BATCH_BYTES / 32;
+/// Entries that are requested ahead of the one that is read.
+const AHEAD: usize = 64;
+
+/// Something that is sorted by a key.
+pub(crate) trait Item: Copy {
+    /// Orders the items of one key.
+    fn rank(&self) -> impl Ord + use<Self>;
+    fn encode(&self, out: &mut Vec<u8>);
+    /// Takes an item from the beginning of `bytes`.
+    fn decode(bytes: &mut &[u8]) -> Option<Self>;
+}
+
+/// Collects items in any order.
+#[derive(Debug)]
+pub(crate) struct Sorter<T> {
+    unsorted: Unsorted<T>,
+    /// The memory that the next batch may take, and that all earlier ones took.
+    batch_bytes: usize,
+    sorted_bytes: usize,
+    sorted: Sorted<T>,
+}
+
+/// The items of the next batch, each with the place of its key.
+#[derive(Debug)]
+struct Unsorted<T> {
+    items: Vec<(T, Range<usize>)>,
+    keys: Vec<u8>,
+}
+
+/// Items in sorted batches.
+#[derive(Debug)]
+pub(crate) struct Sorted<T> {
+    records: Growing<u8>,
+    batches: Vec<Range<usize>>,
+    count: usize,
+    prefix: Vec<u8>,
+    item: std::marker::PhantomData<T>,
+}
+
+impl<T: Item> Sorter<T> {
+    /// Reserves room for about `bytes` of records.
+    pub(crate) fn new(bytes: usize, scratch: &Scratch) -> Self {
+        let (records, (batches, count, prefix, item)) =
+            (Growing::with_capacity(bytes, scratch), Default::default());
+        Self {
+            unsorted: Unsorted { items: Vec::new(), keys: Vec::new() },
+            batch_bytes: FIRST_BATCH_BYTES,
+            sorted_bytes: 0,
+            sorted: Sorted { records, batches, count, prefix, item },
+        }
+    }
+
+    pub(crate) fn push(&mut self, key: &[u8], item: T) {
+        let (Sorted { count, prefix, .. }, Unsorted { items, keys }) = (&mut self.sorted, &mut self.unsorted);
+        if *count == 0 {
+            prefix.extend_from_slice(key);
+        }
+        prefix.truncate(shared(prefix, key));
+        *count += 1;
+        items.push((item, keys.len()..keys.len() + key.len()));
+        keys.extend_from_slice(key);
+        if self.unsorted.bytes() >= self.batch_bytes {
+            self.end_batch();
+        }
+    }
+
+    fn end_batch(&mut self) {
+        let Sorted { records, batches, .. } = &mut self.sorted;
+        let start = records.len();
+        self.unsorted.write_sorted(records);
+        batches.push(start..records.len());
+        // Then a batch takes about as much memory as the merge needs for two steps of each batch.
+        self.sorted_bytes += self.unsorted.bytes();
+        self.batch_bytes = self.sorted_bytes.saturating_mul(4 * STEP_BYTES).isqrt().max(FIRST_BATCH_BYTES);
+        self.unsorted.items.clear();
+        self.unsorted.keys.clear();
+    }
+
+    /// Sorts the last batch.
+    pub(crate) fn finish(mut self) -> Sorted<T> {
+        self.end_batch();
+        // Otherwise a page fault reads up to megabytes of one batch, and evicts the pages of the others.
+        self.sorted.records.read_here_and_there();
+        self.sorted
+    }
+}
+
+impl<T: Item> Unsorted<T> {
+    /// The memory that the items take while they are sorted.
+    fn bytes(&self) -> usize {
+        self.items.len() * size_of::<(T, Range<usize>, Address, KeyPiece)>() + self.keys.len()
+    }
+
+    /// For the sort of a batch, the address of an item is its position, counted from 1.
+    fn at(&self, position: Address) -> (&T, &[u8]) {
+        let (item, key) = &self.items[usize::try_from(position.get()).expect("it is in memory") - 1];
+        (item, &self.keys[key.clone()])
+    }
+
+    fn write_sorted(&self, records: &mut Growing<u8>) {
+        let positions = (1..=length_u64(self.items.len())).map(Address::new);
+        let mut order: Vec<_> = positions.map(|at| (at, KeyPiece::of(self.at(at).1))).collect();
+        sort(&mut order, self, |entry| entry.0, |entry| &mut entry.1);
+        for same in order.chunk_by_mut(|_, next| next.1.is_same_key()) {
+            same.sort_unstable_by_key(|(at, _)| self.at(*at).0.rank());
+        }
+        let (mut record, mut copied, mut credit) = (Vec::new(), &b""[..], 0);
+        for (item, key) in order.iter().map(|(at, _)| self.at(*at)) {
+            let (common, own) = key.split_at(shared(copied, key));
+            credit += KEY_BYTES;
+            record.clear();
+            item.encode(&mut record);
+            // A zero stands for a key that is not copied.
+            if own.len() > credit {
+                record.push(0);
+            } else {
+                put_varint(&mut record, length_u64(common.len() + 1));
+                put_varint(&mut record, length_u64(own.len()));
+                record.extend_from_slice(own);
+                (copied, credit) = (key, credit - own.len());
+            }
+            records.extend_from_slice(&record);
+        }
+    }
+}
+
+impl<T: Item> Keys for Unsorted<T> {
+    fn key<R>(&self, position: Address, read: impl FnOnce(&[u8]) -> R) -> Result<R, Missing> {
+        Ok(read(self.at(position).1))
+    }
+}
+
+impl<T: Item> Sorted<T> {
+    pub(crate) fn len(&self) -> usize {
+        self.count
+    }
+
+    /// The bytes with which all keys begin.
+    pub(crate) fn prefix(&self) -> &[u8] {
+        &self.prefix
+    }
+
+    /// Shows the items in the order of their keys and ranks, until a function fails. `key_of` finds a key that
+    /// was not copied, or drops the item.
+    pub(crate) fn merge<E>(
+        &self,
+        key_of: impl Fn(&T) -> Result<Option<Vec<u8>>, E>,
+        mut show: impl FnMut(&[u8], T) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let piece =
+            |reader: &Reader<'_>| KeyPiece::of(reader.key().get(self.prefix.len()..).unwrap_or_default());
+        let mut heads = BinaryHeap::with_capacity(self.batches.len());
+        for batch in &self.batches {
+            let mut reader = Reader::new(&self.records[batch.clone()]);
+            heads.extend(
+                reader.next(&key_of)?.map(|item| Box::new(Head { piece: piece(&reader), item, reader })),
+            );
+        }
+        while let Some(mut head) = heads.peek_mut() {
+            show(head.reader.key(), head.item)?;
+            match head.reader.next(&key_of)? {
+                Some(item) => (head.item, head.piece) = (item, piece(&head.reader)),
+                None => drop(PeekMut::pop(head)),
+            }
+        }
+        Ok(())
+    }
+
+    /// The same for items with short keys whose entries are read. `request` asks the disk for an entry, and
+    /// `read` gets its result a few items later.
+    pub(crate) fn merge_ahead<R, E>(
+        &self,
+        mut request: impl FnMut(&[u8], T) -> R,
+        mut read: impl FnMut(R) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut requested = VecDeque::with_capacity(AHEAD + 1);
+        self.merge(
+            |_| unreachable!("short keys are always copied"),
+            |key, item| {
+                requested.push_back(request(key, item));
+                requested.drain(..requested.len().saturating_sub(AHEAD)).try_for_each(&mut read)
+            },
+        )?;
+        requested.into_iter().try_for_each(read)
+    }
+}
+
+/// Reads one batch.
+#[derive(Debug)]
+struct Reader<'r> {
+    rest: &'r [u8],
+    /// The end of the batch, which the disk was not asked for yet.
+    unrequested: &'r [u8],
+    /// The last copied key.
+    copied: Vec<u8>,
+    /// The current key, if it was not copied.
+    found: Option<Vec<u8>>,
+}
+
+impl<'r> Reader<'r> {
+    fn new(batch: &'r [u8]) -> Self {
+        Self { rest: batch, unrequested: batch, copied: Vec::new(), found: None }
+    }
+
+    fn key(&self) -> &[u8] {
+        self.found.as_deref().unwrap_or(&self.copied)
+    }
+
+    /// Goes to the next item that has a key.
+    fn next<T: Item, E>(
+        &mut self,
+        key_of: impl Fn(&T) -> Result<Option<Vec<u8>>, E>,
+    ) -> Result<Option<T>, E> {
+        while !self.rest.is_empty() {
+            if self.rest.len() < self.unrequested.len() + STEP_BYTES {
+                let (step, behind) = self.unrequested.split_at(STEP_BYTES.min(self.unrequested.len()));
+                will_read_now(step);
+                self.unrequested = behind;
+            }
+            let (item, is_copied) = self.record().expect("the records were written a moment ago");
+            self.found = if is_copied { None } else { key_of(&item)? };
+            if is_copied || self.found.is_some() {
+                return Ok(Some(item));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Takes the next record, and tells whether it has its key.
+    fn record<T: Item>(&mut self) -> Option<(T, bool)> {
+        let item = T::decode(&mut self.rest)?;
+        let mut length = || usize::try_from(take_varint(&mut self.rest, 3)?).ok();
+        let Some(common) = length()?.checked_sub(1) else { return Some((item, false)) };
+        let own = length()?;
+        self.copied.truncate(common);
+        self.copied.extend_from_slice(self.rest.split_off(..own)?);
+        Some((item, true))
+    }
+}
+
+/// The next item of a batch. The greatest head comes first.
+#[derive(Debug)]
+struct Head<'r, T> {
+    /// The first bytes of its key behind the common prefix.
+    piece: KeyPiece,
+    item: T,
+    reader: Reader<'r>,
+}
+
+impl<T: Item> Ord for Head<'_, T> {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let by_key = other.piece.cmp(&self.piece).then_with(|| other.reader.key().cmp(self.reader.key()));
+        by_key.then_with(|| other.item.rank().cmp(&self.item.rank()))
+    }
+}
+
+impl<T: Item> PartialOrd for Head<'_, T> {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl<T: Item> PartialEq for Head<'_, T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl<T: Item> Eq for Head<'_, T> {}

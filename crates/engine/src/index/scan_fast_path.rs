@@ -1,0 +1,89 @@
+//! The addresses of the newest versions in a range, for the fast path of scans. It reads the log only where
+//! the windows of two runs tie.
+//!
+//! Invariant: it skips no key. If it cannot tell the next one, it stops, and [`Index::scan`] has to continue.
+
+use std::ops::Bound;
+
+use super::entries::Entries;
+use super::ordered::{Cursor, Direction, Filled};
+use super::state::Index;
+use super::version::View;
+use crate::env::BURST;
+use crate::format::address::Address;
+use crate::format::space::Space;
+
+/// Addresses that are taken from the runs at a time. Most ranges are short, so it begins with few.
+const FILL_FIRST: usize = 8;
+const FILL_MAX: usize = 32;
+/// How many keys ahead the log is prefetched: about the time of a cache miss.
+const AHEAD: usize = 8;
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct NewestVersions {
+    space: Space,
+    cursor: Cursor,
+    filled: Filled,
+    addresses: Vec<Address>,
+    /// How many of `addresses` were returned, and how many were prefetched.
+    given: usize,
+    fetched: usize,
+    /// The value of `given` at which more are due.
+    due: usize,
+    /// The keys that were returned before those in `addresses`.
+    before: usize,
+}
+
+impl<E: Entries> Index<E> {
+    /// Begins at one end of a range. `None` if the view has to skip deleted ranges, or a known gap at the start.
+    pub(crate) fn newest_versions(
+        &self,
+        space: Space,
+        bounds: (Bound<&[u8]>, Bound<&[u8]>),
+        view: View,
+        direction: Direction,
+    ) -> Option<NewestVersions> {
+        if !self.hidden().seen_by(space, view).is_empty() {
+            return None;
+        }
+        let cursor = self.ordered(space).cursor(&view, bounds, direction, &self.keys_of(space))?;
+        let (filled, addresses) = (Filled::More, Vec::with_capacity(AHEAD + BURST + FILL_MAX));
+        Some(NewestVersions { space, cursor, filled, addresses, given: 0, fetched: 0, due: 0, before: 0 })
+    }
+}
+
+impl NewestVersions {
+    /// The newest version of the next key. Calls `fetch` with each address some keys earlier.
+    #[inline(always)]
+    pub(crate) fn next<E: Entries>(&mut self, index: &Index<E>, fetch: impl Fn(Address)) -> Option<Address> {
+        if self.given == self.due {
+            self.look_ahead(index, fetch);
+        }
+        let address = *self.addresses.get(self.given)?;
+        self.given += 1;
+        Some(address)
+    }
+
+    /// After `None`: whether the range has ended.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.filled == Filled::End
+    }
+
+    #[inline(never)]
+    fn look_ahead<E: Entries>(&mut self, index: &Index<E>, fetch: impl Fn(Address)) {
+        if self.filled == Filled::More && self.addresses.len() < self.given + AHEAD + BURST {
+            self.addresses.drain(..self.given);
+            (self.before, self.fetched, self.given) =
+                (self.before + self.given, self.fetched - self.given, 0);
+            let (ordered, count) = (index.ordered(self.space), self.before.clamp(FILL_FIRST, FILL_MAX));
+            let rows = self.before..self.before + count;
+            self.filled =
+                ordered.fill(&mut self.cursor, &index.keys_of(self.space), rows, &mut self.addresses);
+            index.merge_if_asked(self.space);
+        }
+        let end = self.addresses.len().min(self.given + AHEAD + BURST);
+        self.addresses[self.fetched..end].iter().for_each(|address| fetch(*address));
+        (self.fetched, self.due) = (end, self.given + BURST);
+    }
+}
