@@ -42,9 +42,9 @@ pub(crate) use self::scan::ScanArgs;
 use self::security::{CERTS_AFTER_HELP, SecurityArgs, TOKEN_AFTER_HELP};
 pub(crate) use self::security::{CertsArgs, CertsVerb, ScopeName, TokenArgs, TokenVerb, check_host};
 use crate::error::{Failure, Result};
-use crate::escape::{needless_escape, unescape};
 use crate::output::warn;
-use crate::typed;
+use crate::text::escape::{needless_escape, unescape};
+use crate::text::typed;
 
 /// A key-value store in a directory, a cluster or a bucket.
 #[derive(Debug, Parser)]

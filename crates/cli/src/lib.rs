@@ -2,8 +2,8 @@
 //! code. `main.rs` calls it; fuzz targets call the parsers.
 //!
 //! `args.rs` defines the arguments, `session.rs` opens a directory, a cluster or a bucket as a keyspace of
-//! `pentad-keyspace`, `verbs/` has one file per verb, `formats/` one file per format of imports and exports, and
-//! `exit.rs` the exit codes.
+//! `pentad-keyspace`, and `exit.rs` assigns the exit codes. `verbs/` has one module per verb, `formats/` one
+//! module per format of imports and exports, and `text/` formats bytes, numbers and times.
 
 #![forbid(unsafe_code)]
 
@@ -12,15 +12,12 @@ mod bucket;
 mod command;
 mod decode;
 mod error;
-mod escape;
 mod exit;
 mod formats;
 #[cfg(feature = "fuzz")]
 pub mod fuzzing;
-mod human;
 mod input;
 mod interrupt;
-mod json;
 mod loader;
 mod node_directory;
 mod nodes;
@@ -33,9 +30,7 @@ mod real_path;
 mod repository;
 mod session;
 mod settings;
-mod target;
-mod time;
-mod typed;
+mod text;
 mod verbs;
 
 pub use command::main;

@@ -16,12 +16,12 @@ use pentad_keyspace::{Batch, Content, Durability, Expiry, Outcome};
 use serde_json::json;
 
 use crate::error::{Failure, Result};
-use crate::escape::escape;
-use crate::human::{count, counted};
 use crate::output::Output;
 use crate::payload::stage;
 use crate::place::Place;
 use crate::progress::Progress;
+use crate::text::escape::escape;
+use crate::text::human::{count, counted};
 
 const BATCH_BYTES: u64 = 4 << 20;
 const BATCHES_PER_SYNC: u64 = 8;
@@ -271,5 +271,4 @@ impl<'a> Loader<'a> {
 }
 
 #[cfg(test)]
-#[path = "loader_tests.rs"]
 mod tests;

@@ -8,7 +8,7 @@ use std::io::{self, BufWriter, ErrorKind, StdoutLock, Write};
 use pentad_client::security::redact;
 
 use crate::error::{Failure, Result};
-use crate::escape::escape;
+use crate::text::escape::escape;
 
 /// Buffered standard output. Call [`Output::finish`] after the last write.
 #[derive(Debug)]

@@ -14,10 +14,10 @@ use pentad_local_backend::Directory;
 use crate::args::{AsOf, Global, Reading};
 use crate::bucket;
 use crate::error::{Failure, Result, not_there};
-use crate::human;
 use crate::node_directory::{check_writable, store_to_read};
 use crate::output::warn;
 use crate::place::Place;
+use crate::text::human;
 
 /// The purpose for which a place is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,14 +8,14 @@ use std::io::{self, BufRead, Write};
 
 use serde_json::Value;
 
-use crate::escape::escape;
 use crate::formats::columns::{HOW_TO_CHOOSE, Layout};
 use crate::formats::records::{Field, Records};
 use crate::formats::rows::{check_text, shown};
 use crate::formats::separator::declared;
 use crate::formats::table::{NO_KEY, Table, columns};
 use crate::formats::{Choice, Dialect, Entry, ReadRows, Row, RowError, WriteError, WriteRows};
-use crate::human::count;
+use crate::text::escape::escape;
+use crate::text::human::count;
 
 const HEADER: [&str; 2] = ["key", "value"];
 /// The search for a header covers this many rows, because titles can precede it.
@@ -266,8 +266,9 @@ fn write_record(out: &mut dyn Write, fields: [&str; 2]) -> io::Result<()> {
 mod tests {
     use proptest::prelude::*;
 
-    use crate::formats::rows::tests::{malformed, read_all, write_all};
+    use crate::formats::rows::tests::{read_all, write_all};
     use crate::formats::{Dialect, Format};
+    use crate::verbs::import::feed::malformed;
 
     const ESCAPED: Dialect = Dialect { escaped: true, ..Dialect::EXACT };
     const PLAIN: Dialect = Dialect { header: Some(false), ..Dialect::EXACT };

@@ -20,8 +20,8 @@ use crate::formats::members::{Members, Nulls, bytes_of, parse};
 use crate::formats::objects::{Objects, commas, compact};
 use crate::formats::rows::{check_text, shown};
 use crate::formats::{Choice, Dialect, Entry, ReadRows, Row, RowError, WriteError, WriteRows};
-use crate::human::count;
-use crate::json::write_fields;
+use crate::text::human::count;
+use crate::text::json::write_fields;
 
 /// The fields of an entry.
 pub(crate) const FIELDS: [&str; 6] =
@@ -280,7 +280,8 @@ mod tests {
 
     use super::*;
     use crate::formats::Format;
-    use crate::formats::rows::tests::{malformed, read_all, write_all};
+    use crate::formats::rows::tests::{read_all, write_all};
+    use crate::verbs::import::feed::malformed;
 
     #[test]
     fn strings_base64_and_deadlines_are_read() {

@@ -6,9 +6,9 @@
 
 use std::io::{BufRead, Write};
 
-use crate::escape::{escape, unescape};
 use crate::formats::rows::Lines;
 use crate::formats::{Dialect, Entry, ReadRows, Row, RowError, WriteError, WriteRows};
+use crate::text::escape::{escape, unescape};
 
 const DIGITS: usize = 12;
 
@@ -96,8 +96,9 @@ impl WriteRows for Writer {
 mod tests {
     use proptest::prelude::*;
 
-    use crate::formats::rows::tests::{malformed, read_all, write_all};
+    use crate::formats::rows::tests::{read_all, write_all};
     use crate::formats::{Dialect, Format};
+    use crate::verbs::import::feed::malformed;
 
     const ESCAPED: Dialect = Dialect { escaped: true, ..Dialect::EXACT };
 

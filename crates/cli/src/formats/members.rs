@@ -13,7 +13,7 @@ use crate::formats::jsonl::FIELDS;
 use crate::formats::objects::{Objects, compact};
 use crate::formats::rows::{check_text, shown};
 use crate::formats::{ReadRows, Row, RowError};
-use crate::human::{count, counted};
+use crate::text::human::{count, counted};
 
 /// The members of an object. Of two with one name, the last one counts.
 pub(crate) type Members<'t> = BTreeMap<String, &'t RawValue>;

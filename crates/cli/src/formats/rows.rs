@@ -11,9 +11,9 @@ use pentad_engine::Timestamp;
 use pentad_keyspace::Expiry;
 
 use crate::decode::Undecodable;
-use crate::escape::{escape_into, unescape};
 use crate::formats::{Choice, Format, Formulas, csv, jsonl, lines, members, tsv};
-use crate::human::counted;
+use crate::text::escape::{escape_into, unescape};
+use crate::text::human::counted;
 
 /// The longest value in a row, in bytes. A row must fit into memory; a file of `dir` need not.
 pub(crate) const ROW_VALUE_BYTES_MAX: u64 = 256 << 20;

@@ -6,11 +6,11 @@
 
 use std::io::{BufRead, Write};
 
-use crate::escape::escape;
 use crate::formats::records::Field;
 use crate::formats::rows::{Lines, shown};
 use crate::formats::table::Table;
 use crate::formats::{Dialect, Entry, ReadRows, Row, RowError, WriteError, WriteRows};
+use crate::text::escape::escape;
 
 /// Reads lines of a key, a tab and a value.
 #[derive(Debug)]
@@ -128,8 +128,9 @@ impl WriteRows for Writer {
 mod tests {
     use proptest::prelude::*;
 
-    use crate::formats::rows::tests::{malformed, read_all, write_all};
+    use crate::formats::rows::tests::{read_all, write_all};
     use crate::formats::{Dialect, Format};
+    use crate::verbs::import::feed::malformed;
 
     const ESCAPED: Dialect = Dialect { escaped: true, ..Dialect::EXACT };
     const TEXT: Dialect = Dialect { text: true, ..Dialect::EXACT };

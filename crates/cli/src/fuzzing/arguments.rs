@@ -9,7 +9,7 @@ use clap::Parser as _;
 use pentad_engine::fuzzing::Source;
 
 use crate::args::{Arguments, Global, Verb};
-use crate::escape::{escape, unescape};
+use crate::text::escape::{escape, unescape};
 
 /// More words than any verb takes, except `del`.
 const WORDS_MAX: usize = 24;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use pentad_engine::Timestamp;
 use pentad_engine::fuzzing::Source;
 
-use crate::escape::{escape, unescape};
 use crate::formats::Format;
 use crate::formats::dir::paths;
-use crate::human;
-use crate::time::rfc3339;
+use crate::text::escape::{escape, unescape};
+use crate::text::human;
+use crate::text::time::rfc3339;
 
 /// Runs each conversion on the same bytes.
 pub(super) fn convert(source: &mut Source<'_>) {

@@ -8,9 +8,9 @@ use std::os::unix::fs::FileExt as _;
 use crc32fast::Hasher;
 
 use super::chain::{Chain, Payload, Stretch};
-use crate::human::{count, counted};
 use crate::interrupt;
 use crate::progress::Progress;
+use crate::text::human::{count, counted};
 
 /// A value in the file, under the hash of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use std::path::Path;
 use pentad_engine::key_hash;
 
 use crate::error::{Failure, Result};
-use crate::escape::{escape, unescape};
-use crate::human::count;
+use crate::text::escape::{escape, unescape};
+use crate::text::human::count;
 
 /// Keys by their hashes.
 #[derive(Debug, Default)]

@@ -7,8 +7,8 @@ use pentad_ycsb::{Mix, Operation};
 use serde_json::json;
 
 use crate::error::Result;
-use crate::human;
 use crate::output::Output;
+use crate::text::human;
 
 const PERCENTILES: [(&str, f64); 5] =
     [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("max", 100.0)];

@@ -1,8 +1,8 @@
 //! `cluster`: shows the members, the leader and the state of a cluster, and changes its membership.
 
-mod asking;
-mod recovering;
-mod telling;
+mod recover;
+mod report;
+mod requests;
 mod writability;
 
-pub(crate) use asking::run;
+pub(crate) use requests::run;

@@ -12,7 +12,6 @@ use serde_json::json;
 use super::copy_entries;
 use crate::args::{CopyArgs, Global};
 use crate::error::{Failure, Result};
-use crate::human::{self, counted};
 use crate::interrupt;
 use crate::loader::Loader;
 use crate::output::{Output, warn};
@@ -20,6 +19,8 @@ use crate::place::Place;
 use crate::progress::Progress;
 use crate::real_path::real_path;
 use crate::session::{Access, Session};
+use crate::text::human;
+use crate::text::human::counted;
 
 /// The most entries in one commit.
 const BATCH_ROWS: u64 = 1_000;

@@ -4,9 +4,9 @@
 
 use std::io::{self, Write};
 
-use crate::escape::escape;
 use crate::formats::{Dialect, Format, Formulas, is_enclosed, shown};
-use crate::human::counted;
+use crate::text::escape::escape;
+use crate::text::human::counted;
 use crate::verbs::import::{START_BYTES, reads_as_written};
 
 /// Examines the rows of an export.

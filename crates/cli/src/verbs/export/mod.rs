@@ -1,10 +1,11 @@
 //! `export`: writes one consistent view of a keyspace, or of all, to files, rows, or another store.
 //!
 //! `run.rs` selects the format and reports the result. `rows.rs` writes the formats of rows. `caveats.rs`
-//! finds the entries that an import or a spreadsheet would change.
+//! finds the entries that an import or a spreadsheet would change. `target.rs` creates the output file.
 
 mod caveats;
 mod rows;
 mod run;
+mod target;
 
 pub(crate) use run::run;

@@ -6,6 +6,7 @@ use std::io::Write;
 use pentad_engine::Timestamp;
 use pentad_keyspace::{Bytes, KeyRange, Lookup, Namespaces, Row, Scan, Values, escape_key, wait};
 
+use super::target::Target;
 use crate::args::ExportArgs;
 use crate::error::{Failure, Result};
 use crate::formats::dir::{Policy, Unpacked};
@@ -14,7 +15,6 @@ use crate::interrupt;
 use crate::place::Place;
 use crate::progress::Progress;
 use crate::real_path::real_path;
-use crate::target::Target;
 use crate::verbs::export::caveats::Caveats;
 use crate::verbs::export::run::is_standard;
 

@@ -10,13 +10,13 @@ use crate::args::{AsOf, ExportArgs, Global};
 use crate::error::{Failure, Result};
 use crate::formats::dir::{Policy, Unpacked, unpack};
 use crate::formats::{Dialect, Format, Formulas, writer};
-use crate::human;
 use crate::interrupt;
-use crate::json::insert_bytes;
 use crate::output::{Output, warn};
 use crate::place::Place;
 use crate::progress::Progress;
 use crate::session::{self, Session};
+use crate::text::human;
+use crate::text::json::insert_bytes;
 use crate::verbs::copy::{Copied, copy_store};
 use crate::verbs::export::rows::write_rows;
 

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Failure, Result};
 use crate::formats::simd_r_drive::{Contents, Names};
-use crate::human::counted;
 use crate::input;
 use crate::interrupt;
 use crate::loader::{Loader, Position};
 use crate::progress::Progress;
+use crate::text::human::counted;
 use crate::verbs::import::feed::{Skipped, check_lengths, note};
 use crate::verbs::import::report::Examples;
 

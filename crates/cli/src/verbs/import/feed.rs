@@ -8,11 +8,11 @@ use pentad_keyspace::Expiry;
 use crate::error::{Failure, Result};
 use crate::formats::dir::{Tree, TreeEntry, open_file};
 use crate::formats::{ROW_VALUE_BYTES_MAX, ReadRows, Row, RowError};
-use crate::human::count;
 use crate::input;
 use crate::interrupt;
 use crate::loader::{Loader, Position};
 use crate::progress::Progress;
+use crate::text::human::count;
 use crate::verbs::import::remarks::Remarks;
 use crate::verbs::import::report::Examples;
 

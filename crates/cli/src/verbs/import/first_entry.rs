@@ -3,7 +3,7 @@
 //! Invariant: the row stays an entry; the result is only a note.
 
 use crate::formats::{Row, shown};
-use crate::human::count;
+use crate::text::human::count;
 
 /// A longer field is not the name of a column.
 const NAME_BYTES_MAX: usize = 64;

@@ -16,10 +16,10 @@ use crate::error::{Failure, Result};
 use crate::formats::{
     Choice, Dialect, Format, ReadRows, RowError, is_enclosed, is_object_of_entries, reader, separator,
 };
-use crate::human::count;
 use crate::input;
 use crate::interrupt;
 use crate::progress::Progress;
+use crate::text::human::count;
 use crate::verbs::import::feed::{check_lengths, malformed};
 use crate::verbs::import::remarks::Remarks;
 

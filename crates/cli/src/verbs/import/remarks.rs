@@ -2,9 +2,9 @@
 //!
 //! Invariant: nothing here changes a row. There is one note per kind, with the first line that it applies to.
 
-use crate::escape::unescape;
 use crate::formats::{Choice, Dialect, Format, ReadRows, Row, shown};
-use crate::human::{count, counted};
+use crate::text::escape::unescape;
+use crate::text::human::{count, counted};
 use crate::verbs::import::first_entry::FirstEntry;
 use crate::verbs::import::repeats::Repeats;
 

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use pentad_engine::key_hash;
 
 use crate::formats::Row;
-use crate::human::count;
+use crate::text::human::count;
 use crate::verbs::import::remarks::Seen;
 
 /// This many hashes take 38 MB.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use crate::human;
-use crate::json::insert_bytes;
 use crate::loader::Loaded;
 use crate::output::{shell_key, shell_word};
+use crate::text::human;
+use crate::text::json::insert_bytes;
 use crate::verbs::import::feed::Skipped;
 
 /// The target of the import, as named on the command line.

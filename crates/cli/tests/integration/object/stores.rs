@@ -56,12 +56,12 @@ pub(super) fn entries_move(shell: &Shell) {
 fn a_store_comes_back_whole_from_a_directory_of_objects() {
     let shell = Shell::new();
     let path = |name| shell.both.sandbox.path(name);
-    crate::copy::fill(&path("source"));
+    crate::transfer::copy::fill(&path("source"));
     shell.done("copy source URL");
     shell.ends("copy URL URL/ --force", 2, "it is the source");
     shell.done("--store URL bench --rows 9 --time 1ms");
     shell.done("copy URL back");
-    crate::copy::assert_equal(&path("source"), &path("back"));
+    crate::transfer::copy::assert_equal(&path("source"), &path("back"));
 }
 
 #[test]

@@ -9,14 +9,14 @@ use pentad_engine::{Retention, ScrubStats, Sequence, Stats, Store};
 use pentad_keyspace::{ErrorKind, Status, wait};
 use serde_json::{Value, json};
 
+use super::verify::{damage_line, damage_object};
 use crate::args::{AsOf, Global, StatsArgs};
 use crate::error::Result;
-use crate::human;
 use crate::output::Output;
 use crate::place::Place;
 use crate::session;
-use crate::time::rfc3339;
-use crate::verbs::verify::{damage_line, damage_object};
+use crate::text::human;
+use crate::text::time::rfc3339;
 
 /// Prints the sizes.
 pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {

@@ -9,13 +9,13 @@ use serde_json::{Map, Value, json};
 
 use crate::args::Global;
 use crate::error::{Failure, Result, not_there};
-use crate::human;
 use crate::interrupt;
-use crate::json::insert_bytes;
 use crate::node_directory::store_to_read;
 use crate::nodes::Nodes;
 use crate::output::Output;
 use crate::progress::Progress;
+use crate::text::human;
+use crate::text::json::insert_bytes;
 
 /// The remedy for damage on a running node.
 pub(super) const REPLACE_REPLICA: &str =

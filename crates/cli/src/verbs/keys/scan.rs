@@ -9,10 +9,10 @@ use pentad_keyspace::{Aged, Blocking, Bytes, KeyRange, Scan, Values};
 
 use crate::args::{Global, ScanArgs};
 use crate::error::Result;
-use crate::escape::escape_into;
-use crate::json::write_row;
 use crate::output::Output;
 use crate::session;
+use crate::text::escape::escape_into;
+use crate::text::json::write_row;
 
 /// Lists the entries within the bounds.
 pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {

@@ -15,8 +15,8 @@ use serde_json::json;
 
 use crate::args::{Global, ScopeName, TokenArgs, TokenVerb};
 use crate::error::{Failure, Result};
-use crate::escape::escape;
 use crate::output::{Output, warn};
+use crate::text::escape::escape;
 
 /// Sends the request that the arguments describe.
 pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {

@@ -10,11 +10,11 @@ use serde_json::{Map, Value, json};
 
 use crate::args::{Global, WatchArgs};
 use crate::error::Result;
-use crate::escape::escape_into;
-use crate::json::insert_bytes;
 use crate::output::Output;
 use crate::session::{self, Access};
-use crate::time::rfc3339;
+use crate::text::escape::escape_into;
+use crate::text::json::insert_bytes;
+use crate::text::time::rfc3339;
 
 /// Prints the commits.
 pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {

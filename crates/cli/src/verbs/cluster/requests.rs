@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use pentad_client::wire::complete::{MemberHealth, MembersResponse, StatusResponse};
 use pentad_client::{Client, FailureKind, wire};
 
-use super::{recovering, telling};
+use super::{recover, report};
 use crate::args::{ClusterArgs, ClusterVerb, Global};
 use crate::error::{Failure, Result};
 
@@ -22,7 +22,7 @@ const CHANGE_MAX: Duration = Duration::from_secs(90);
 /// Sends the request and prints the answer.
 pub(crate) fn run(global: &Global, arguments: &ClusterArgs) -> Result<()> {
     if let ClusterVerb::Recover { yes } = arguments.verb {
-        return recovering::run(global, yes);
+        return recover::run(global, yes);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
@@ -42,24 +42,24 @@ async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
     };
     let endpoints = global.endpoints().ok_or_else(unnamed)?;
     let client = global.client().connect(endpoints.iter().cloned()).await?;
-    let (asking, changing) = (client.with_deadline(ANSWER_MAX), client.with_deadline(CHANGE_MAX));
+    let (querying, changing) = (client.with_deadline(ANSWER_MAX), client.with_deadline(CHANGE_MAX));
     let cluster = changing.cluster();
     match verb {
         ClusterVerb::Status => {
-            let (_, status) = first(&asking, endpoints).await?;
-            telling::status(global, &status, health(&asking).await)
+            let (_, status) = first(&querying, endpoints).await?;
+            report::status(global, &status, health(&querying).await)
         }
-        ClusterVerb::Members => telling::members(global, &health(&asking).await?),
+        ClusterVerb::Members => report::members(global, &health(&querying).await?),
         ClusterVerb::Bootstrap { .. } | ClusterVerb::Recover { .. } => unreachable!("it was done above"),
         ClusterVerb::Add { address, learner } => {
             changed(global, &client, cluster.add(address, !learner).await?).await
         }
         &ClusterVerb::Promote { id } => changed(global, &client, cluster.promote(id).await?).await,
         &ClusterVerb::Remove { id } => changed(global, &client, cluster.remove(id).await?).await,
-        &ClusterVerb::Transfer { id } => telling::leader(global, cluster.transfer(id).await?.as_ref()),
+        &ClusterVerb::Transfer { id } => report::leader(global, cluster.transfer(id).await?.as_ref()),
         ClusterVerb::Snapshot => {
-            let (address, _) = first(&asking, endpoints).await?;
-            telling::snapshot(global, cluster.snapshot(Some(address)).await?.index)
+            let (address, _) = first(&querying, endpoints).await?;
+            report::snapshot(global, cluster.snapshot(Some(address)).await?.index)
         }
     }
 }
@@ -69,7 +69,7 @@ async fn changed(global: &Global, client: &Client, members: wire::MembersRespons
     let wire::MembersResponse { members, leader_id, cluster_id } = members;
     let health = health(&client.with_deadline(ANSWER_MAX)).await;
     let health = health.ok().filter(|health| health.members.len() == members.len()).unwrap_or_default();
-    telling::members(global, &MembersResponse { members, leader_id, cluster_id, ..health })
+    report::members(global, &MembersResponse { members, leader_id, cluster_id, ..health })
 }
 
 /// The members and their health. An older node reports no versions, so the members are asked for them: during

@@ -10,9 +10,9 @@ use serde_json::json;
 
 use crate::args::{Global, PruneArgs};
 use crate::error::{Failure, Result};
-use crate::human;
 use crate::output::Output;
 use crate::session::{Access, Session};
+use crate::text::human;
 
 /// Prunes the batch log and prints what remains.
 pub(crate) fn run(global: &Global, arguments: &PruneArgs) -> Result<()> {

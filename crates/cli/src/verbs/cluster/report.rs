@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::writability;
 use crate::args::Global;
 use crate::error::Result;
-use crate::human::counted;
 use crate::output::Output;
+use crate::text::human::counted;
 
 fn role_word(role: Role) -> &'static str {
     match role {

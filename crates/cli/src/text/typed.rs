@@ -6,7 +6,7 @@
 
 use serde_json::{Deserializer, Value};
 
-use crate::escape::{escape, unescape};
+use super::escape::{escape, unescape};
 
 /// The bytes of a value, and a note if their interpretation is not obvious.
 #[derive(Debug, PartialEq, Eq)]

@@ -7,12 +7,12 @@ use serde_json::{Map, Value, json};
 
 use crate::args::{Global, LogArgs};
 use crate::error::Result;
-use crate::escape::escape;
-use crate::human::counted;
-use crate::json::insert_bytes;
 use crate::output::{Output, warn};
 use crate::session::{self, Access};
-use crate::time::rfc3339;
+use crate::text::escape::escape;
+use crate::text::human::counted;
+use crate::text::json::insert_bytes;
+use crate::text::time::rfc3339;
 
 /// How many keys a line shows; further ones are only counted.
 const KEYS_SHOWN: usize = 3;

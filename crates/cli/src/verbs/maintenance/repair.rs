@@ -12,12 +12,12 @@ use serde_json::{Map, Value, json};
 use super::verify::{damage_line, damage_object};
 use crate::args::{Global, RepairArgs};
 use crate::error::{Failure, Result, not_there};
-use crate::human;
 use crate::interrupt;
-use crate::json::insert_bytes;
 use crate::node_directory::store_to_read;
 use crate::output::Output;
 use crate::progress::Progress;
+use crate::text::human;
+use crate::text::json::insert_bytes;
 
 /// Makes the new store. Fails if something is missing from it.
 pub(crate) fn run(global: &Global, arguments: &RepairArgs) -> Result<()> {

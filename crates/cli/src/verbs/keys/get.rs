@@ -4,10 +4,10 @@ use pentad_keyspace::{Lookup, wait};
 
 use crate::args::{GetArgs, Global};
 use crate::error::Result;
-use crate::json::write_row;
 use crate::output::{Output, failure};
 use crate::payload::copy_out;
 use crate::session;
+use crate::text::json::write_row;
 
 /// Writes the value to standard output.
 pub(crate) fn run(global: &Global, arguments: &GetArgs) -> Result<()> {

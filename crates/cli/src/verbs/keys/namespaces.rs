@@ -5,9 +5,9 @@ use serde_json::json;
 
 use crate::args::{Global, NamespacesArgs};
 use crate::error::Result;
-use crate::escape::escape;
 use crate::output::{Output, warn};
 use crate::session::{self, Access};
+use crate::text::escape::escape;
 
 /// Lists the names, or drops one.
 pub(crate) fn run(global: &Global, arguments: &NamespacesArgs) -> Result<()> {

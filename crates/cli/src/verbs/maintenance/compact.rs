@@ -9,12 +9,12 @@ use serde_json::json;
 use super::verify::REPLACE_REPLICA;
 use crate::args::{CompactArgs, Global};
 use crate::error::{Failure, Result};
-use crate::human;
 use crate::interrupt;
 use crate::nodes::Nodes;
 use crate::output::{Output, warn};
 use crate::progress::Progress;
 use crate::session::{self, Access};
+use crate::text::human;
 
 /// Compacts the store, or the store of each named node, and prints the result. Fails if damage prevented some of
 /// the work.

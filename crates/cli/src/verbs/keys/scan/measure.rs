@@ -4,8 +4,8 @@ use pentad_keyspace::{Estimate, KeyRange, View, wait};
 use serde_json::json;
 
 use crate::error::Result;
-use crate::human;
 use crate::output::Output;
+use crate::text::human;
 
 /// Counts the keys.
 pub(super) fn count(view: &dyn View, range: KeyRange, json: bool) -> Result<()> {

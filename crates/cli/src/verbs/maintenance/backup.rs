@@ -7,13 +7,13 @@ use serde_json::{Map, Value};
 
 use crate::args::{BackupArgs, BackupsArgs, Global};
 use crate::error::{Failure, Result};
-use crate::human;
 use crate::interrupt;
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::repository::Repository;
 use crate::session::{self, Access};
-use crate::time::rfc3339;
+use crate::text::human;
+use crate::text::time::rfc3339;
 
 /// Takes a backup, and removes old ones if the user asked for that.
 pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {

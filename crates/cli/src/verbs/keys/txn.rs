@@ -12,9 +12,9 @@ use self::parse::batch_of;
 use crate::args::{Global, TxnArgs};
 use crate::decode::{Coding, Decoded};
 use crate::error::{Failure, Result};
-use crate::human;
 use crate::output::Output;
 use crate::session::{self, Access};
+use crate::text::human;
 
 /// Commits the steps in the file. Fails if a condition does not hold.
 pub(crate) fn run(global: &Global, arguments: &TxnArgs) -> Result<()> {

@@ -8,8 +8,8 @@ use serde_json::json;
 
 use crate::args::Global;
 use crate::error::{Failure, Result};
-use crate::human::counted;
 use crate::output::Output;
+use crate::text::human::counted;
 
 /// Describes the data of the node, and makes the cluster if `yes` is set.
 pub(super) fn run(global: &Global, yes: bool) -> Result<()> {

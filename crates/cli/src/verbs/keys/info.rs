@@ -6,11 +6,11 @@ use serde_json::{Map, Value};
 
 use crate::args::{AsOf, Global, InfoArgs};
 use crate::error::Result;
-use crate::human;
-use crate::json::insert_bytes;
 use crate::output::Output;
 use crate::session;
-use crate::time::rfc3339;
+use crate::text::human;
+use crate::text::json::insert_bytes;
+use crate::text::time::rfc3339;
 
 /// Prints the metadata of a key's entry.
 pub(crate) fn run(global: &Global, arguments: &InfoArgs) -> Result<()> {

@@ -10,13 +10,13 @@ use super::backup::{object, refusal};
 use super::verify::{damage_line, damage_object};
 use crate::args::{Global, RestoreArgs};
 use crate::error::{Failure, Result};
-use crate::human;
 use crate::interrupt;
 use crate::node_directory::check_writable;
 use crate::output::{Output, warn};
 use crate::progress::Progress;
 use crate::repository::Repository;
-use crate::time::rfc3339;
+use crate::text::human;
+use crate::text::time::rfc3339;
 
 /// Makes the store. Fails if the backup is damaged.
 pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {

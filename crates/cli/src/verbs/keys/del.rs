@@ -8,11 +8,11 @@ use serde_json::{Map, Value, json};
 
 use crate::args::{DelArgs, Global};
 use crate::error::{Failure, Result};
-use crate::human;
-use crate::json::insert_bytes;
 use crate::output::Output;
 use crate::place::Place;
 use crate::session::{self, Access};
+use crate::text::human;
+use crate::text::json::insert_bytes;
 
 /// Deletes the existing keys. Fails if some were missing.
 pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {

@@ -1,0 +1,7 @@
+//! Converts bytes, numbers and times to text for the output, and parses typed keys and values.
+
+pub(crate) mod escape;
+pub(crate) mod human;
+pub(crate) mod json;
+pub(crate) mod time;
+pub(crate) mod typed;

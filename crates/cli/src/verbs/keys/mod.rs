@@ -1,0 +1,11 @@
+//! The verbs that read and write entries and namespaces.
+
+pub(crate) mod del;
+pub(crate) mod expire;
+pub(crate) mod get;
+pub(crate) mod incr;
+pub(crate) mod info;
+pub(crate) mod namespaces;
+pub(crate) mod put;
+pub(crate) mod scan;
+pub(crate) mod txn;

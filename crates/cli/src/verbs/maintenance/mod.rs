@@ -1,0 +1,8 @@
+//! The verbs that inspect, check, compact, back up and repair a whole store.
+
+pub(crate) mod backup;
+pub(crate) mod compact;
+pub(crate) mod repair;
+pub(crate) mod restore;
+pub(crate) mod stats;
+pub(crate) mod verify;

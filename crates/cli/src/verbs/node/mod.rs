@@ -1,0 +1,6 @@
+//! The verbs that run a node, and prepare its settings, certificates and tokens.
+
+pub(crate) mod certs;
+pub(crate) mod config;
+pub(crate) mod serve;
+pub(crate) mod token;

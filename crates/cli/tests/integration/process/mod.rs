@@ -1,0 +1,11 @@
+//! Tests the command as a process: signals, file descriptors, memory and locks.
+
+#[cfg(unix)]
+mod bus_error;
+#[cfg(unix)]
+mod descriptors;
+#[cfg(target_os = "linux")]
+mod large_value;
+#[cfg(unix)]
+mod signals;
+mod waiting;

@@ -1,0 +1,9 @@
+//! Tests `import`, `export` and `copy`, which move entries into and out of a store.
+
+mod columns;
+pub(crate) mod copy;
+mod exports;
+mod rows;
+mod saved;
+mod simd_r_drive;
+mod tree;
