@@ -61,7 +61,7 @@ def measure(store: Store, rows: list[Row], dice: random.Random) -> dict[str, flo
             store.write([row])
 
     return {
-        f"load, {BATCH:,} rows a commit": per_second(len(rows), load),
+        f"load, {BATCH:,} rows per commit": per_second(len(rows), load),
         "random get": per_second(len(rows), get),
         "whole scan, rows": per_second(len(rows), scan),
         f"ranges of {RANGE_ROWS} rows": per_second(RANGES, read_ranges),

@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 use crate::errors::{CancelledError, MismatchError, UnavailableError, of_engine};
 use crate::info::BackupInfo;
-use crate::interrupt::{Teller, interruptible, wait};
+use crate::interrupt::{Reporter, interruptible, wait};
 
 /// How long a node may take to begin: its snapshot waits for a compaction.
 const BEGIN_MAX: Duration = Duration::from_secs(300);
@@ -22,7 +22,7 @@ const BEGIN_MAX: Duration = Duration::from_secs(300);
 const NEXT_MAX: Duration = Duration::from_secs(60);
 
 /// Takes a backup into the directory `to`.
-pub(crate) fn take(client: &Client, to: &Path, teller: &mut Teller) -> PyResult<BackupInfo> {
+pub(crate) fn take(client: &Client, to: &Path, reporter: &mut Reporter) -> PyResult<BackupInfo> {
     // The calls below use the timers and sockets of the client's runtime.
     let _context = client.runtime().map(Handle::enter);
     let mut last = None;
@@ -30,7 +30,7 @@ pub(crate) fn take(client: &Client, to: &Path, teller: &mut Teller) -> PyResult<
         let patient = client.with_deadline(BEGIN_MAX);
         // If one node fails, another may succeed. A local failure would recur with every node.
         match wait(patient.cluster().backup_from(&address)) {
-            Ok(sent) => return receive(client, sent, to, teller),
+            Ok(sent) => return receive(client, sent, to, reporter),
             Err(error) => last = Some(error),
         }
     }
@@ -54,7 +54,12 @@ async fn in_order(client: &Client, to: &Path) -> Result<Vec<String>, Failure> {
     Ok(answering.into_iter().map(|(address, _)| address).collect())
 }
 
-fn receive(client: &Client, mut sent: BackupStream, to: &Path, teller: &mut Teller) -> PyResult<BackupInfo> {
+fn receive(
+    client: &Client,
+    mut sent: BackupStream,
+    to: &Path,
+    reporter: &mut Reporter,
+) -> PyResult<BackupInfo> {
     let cluster_id = <[u8; 16]>::try_from(&sent.cluster_id()[..])
         .map_err(|_| MismatchError::new_err("the node did not report its cluster id"))?;
     let former = interruptible(client.cluster().former_ids())?;
@@ -69,7 +74,7 @@ fn receive(client: &Client, mut sent: BackupStream, to: &Path, teller: &mut Tell
     let mut done = 0;
     while let Some(length) = write_next(&mut sent, &mut arriving)? {
         done += length;
-        if teller.tell(done, total).is_break() {
+        if reporter.report(done, total).is_break() {
             return Err(CancelledError::new_err("no backup was made"));
         }
     }

@@ -14,7 +14,7 @@ use crate::handle::Handle;
 static OPEN: Mutex<Vec<Weak<Handle>>> = Mutex::new(Vec::new());
 
 /// Registers an open store.
-pub(crate) fn note(store: &Arc<Handle>) {
+pub(crate) fn register(store: &Arc<Handle>) {
     let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
     open.retain(|store| store.strong_count() > 0);
     open.push(Arc::downgrade(store));

@@ -35,6 +35,7 @@ pub(crate) fn restore(
     number: Option<u64>,
     progress: Option<Py<PyAny>>,
 ) -> PyResult<BackupInfo> {
-    let report = run_long(py, progress, |tell| Backups::open(backups)?.restore(number, to, tell))?;
+    let report =
+        run_long(py, progress, |on_progress| Backups::open(backups)?.restore(number, to, on_progress))?;
     Ok(report.backup.into())
 }

@@ -14,7 +14,7 @@ use pyo3::prelude::*;
 use crate::errors::{of_engine, of_keyspace};
 
 /// How often a long call checks for signals.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(crate) const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs the signal handlers that are due, for a thread that is not attached.
 pub(crate) fn check_signals() -> PyResult<()> {
@@ -26,7 +26,7 @@ pub(crate) fn check_signals() -> PyResult<()> {
 pub(crate) fn interruptible<F: Future>(future: F) -> PyResult<F::Output> {
     let mut future = pin!(future);
     loop {
-        match wait_for(&mut future, LOOK_EVERY) {
+        match wait_for(&mut future, SIGNAL_CHECK_INTERVAL) {
             Some(output) => return Ok(output),
             None => check_signals()?,
         }
@@ -48,21 +48,22 @@ pub(crate) fn wait_on_thread<T: Send + 'static>(
 
 /// A progress callback that calls a Python function and checks for signals.
 #[derive(Debug)]
-pub(crate) struct Teller {
+pub(crate) struct Reporter {
     function: Option<Py<PyAny>>,
     last: Option<Instant>,
     raised: Option<PyErr>,
 }
 
-impl Teller {
+impl Reporter {
     /// Calls `function` with the bytes done and the total.
     pub(crate) fn new(function: Option<Py<PyAny>>) -> Self {
         Self { function, last: None, raised: None }
     }
 
     /// Reports progress, at a limited rate. Breaks if the function or a signal handler raised.
-    pub(crate) fn tell(&mut self, done_bytes: u64, total_bytes: u64) -> ControlFlow<()> {
-        let is_due = self.last.is_none_or(|last| last.elapsed() >= LOOK_EVERY) || done_bytes == total_bytes;
+    pub(crate) fn report(&mut self, done_bytes: u64, total_bytes: u64) -> ControlFlow<()> {
+        let is_due =
+            self.last.is_none_or(|last| last.elapsed() >= SIGNAL_CHECK_INTERVAL) || done_bytes == total_bytes;
         if !is_due {
             return ControlFlow::Continue(());
         }
@@ -95,9 +96,10 @@ pub(crate) fn run_long<T: Send>(
     function: Option<Py<PyAny>>,
     run: impl FnOnce(&mut dyn FnMut(Progress) -> ControlFlow<()>) -> pentad_engine::Result<T> + Send,
 ) -> PyResult<T> {
-    let mut teller = Teller::new(function);
-    let result = py.detach(|| run(&mut |progress| teller.tell(progress.done_bytes, progress.total_bytes)));
-    match teller.raised() {
+    let mut reporter = Reporter::new(function);
+    let result =
+        py.detach(|| run(&mut |progress| reporter.report(progress.done_bytes, progress.total_bytes)));
+    match reporter.raised() {
         Some(raised) => Err(raised),
         None => result.map_err(of_engine),
     }

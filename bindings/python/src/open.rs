@@ -143,11 +143,11 @@ pub(crate) fn open(
     settings.check(&address)?;
     match address {
         Address::Directory(path) => {
-            hand_out(py, Handle::of_directory(py.detach(|| open_directory(&path, &settings))?))
+            into_python(py, Handle::of_directory(py.detach(|| open_directory(&path, &settings))?))
         }
         Address::Cluster(addresses) => open_cluster(py, addresses, settings),
         Address::Bucket(url) => {
-            hand_out(py, Handle::new(py.detach(|| bucket::open(url, &settings))?, Place::Bucket))
+            into_python(py, Handle::new(py.detach(|| bucket::open(url, &settings))?, Place::Bucket))
         }
     }
 }
@@ -198,13 +198,13 @@ fn open_cluster(py: Python<'_>, addresses: Vec<String>, settings: Settings) -> P
 #[pyfunction]
 pub(crate) fn in_memory(py: Python<'_>) -> PyResult<Py<Store>> {
     let store = py.detach(pentad_engine::Store::in_memory).map_err(of_engine)?;
-    hand_out(py, Handle::of_directory(store))
+    into_python(py, Handle::of_directory(store))
 }
 
 /// Wraps a store and registers it to be closed when the interpreter exits.
-fn hand_out(py: Python<'_>, handle: Handle) -> PyResult<Py<Store>> {
+fn into_python(py: Python<'_>, handle: Handle) -> PyResult<Py<Store>> {
     let handle = Arc::new(handle);
-    exit::note(&handle);
+    exit::register(&handle);
     Store::of(py, handle)
 }
 

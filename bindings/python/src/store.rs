@@ -17,7 +17,7 @@ use crate::errors::of_engine;
 use crate::files::describe;
 use crate::handle::{Handle, Place};
 use crate::info::BackupInfo;
-use crate::interrupt::{Teller, run_long, wait};
+use crate::interrupt::{Reporter, run_long, wait};
 use crate::reader::Reader;
 use crate::snapshot::Snapshot;
 use crate::source::Source;
@@ -315,12 +315,12 @@ impl Store {
     #[pyo3(signature = (to, *, progress=None))]
     fn backup(&self, py: Python<'_>, to: PathBuf, progress: Option<Py<PyAny>>) -> PyResult<BackupInfo> {
         if let Place::Cluster(client) = self.handle.place()? {
-            let mut teller = Teller::new(progress);
-            let taken = py.detach(|| cluster_backup::take(client, &to, &mut teller));
-            return teller.raised().map_or(taken, Err);
+            let mut reporter = Reporter::new(progress);
+            let taken = py.detach(|| cluster_backup::take(client, &to, &mut reporter));
+            return reporter.raised().map_or(taken, Err);
         }
         let store = self.handle.directory()?;
-        Ok(run_long(py, progress, |tell| store.backup(to, tell))?.backup.into())
+        Ok(run_long(py, progress, |on_progress| store.backup(to, on_progress))?.backup.into())
     }
 
     /// Makes every commit so far durable, in a store that was opened with `durability="os"`.
@@ -335,7 +335,7 @@ impl Store {
     #[pyo3(signature = (*, progress=None))]
     fn compact(&self, py: Python<'_>, progress: Option<Py<PyAny>>) -> PyResult<()> {
         let store = self.handle.directory()?;
-        run_long(py, progress, |tell| store.compact_with(tell)).map(drop)
+        run_long(py, progress, |on_progress| store.compact_with(on_progress)).map(drop)
     }
 
     /// Reads everything and verifies the checksums. Returns one description for each damaged region; an empty
@@ -343,7 +343,7 @@ impl Store {
     #[pyo3(signature = (*, progress=None))]
     fn verify(&self, py: Python<'_>, progress: Option<Py<PyAny>>) -> PyResult<Vec<String>> {
         let store = self.handle.directory()?;
-        let report = run_long(py, progress, |tell| store.verify(tell))?;
+        let report = run_long(py, progress, |on_progress| store.verify(on_progress))?;
         Ok(report.damage.iter().map(describe).collect())
     }
 

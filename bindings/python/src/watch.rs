@@ -14,7 +14,7 @@ use crate::errors::{NotRetainedError, of_keyspace};
 use crate::fork::OfProcess;
 use crate::handle::{Handle, Place};
 use crate::info::time_of;
-use crate::interrupt::{LOOK_EVERY, wait};
+use crate::interrupt::{SIGNAL_CHECK_INTERVAL, wait};
 
 /// Changes as they are committed: an iterator that waits for the next commit.
 ///
@@ -51,7 +51,7 @@ impl Watch {
     fn wait(&self, py: Python<'_>, until: Option<Instant>) -> PyResult<Option<WatchEvent>> {
         while !self.is_over.load(Ordering::Relaxed) && !self.handle.is_closed() {
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
-            let time = left.map_or(LOOK_EVERY, |left| left.min(LOOK_EVERY));
+            let time = left.map_or(SIGNAL_CHECK_INTERVAL, |left| left.min(SIGNAL_CHECK_INTERVAL));
             match self.with(py, |events| wait_for(events.next(), time))? {
                 Some(Some(Ok(Event::Commit(commit)))) => {
                     return WatchEvent::of(py, commit, "delete").map(Some);

@@ -30,7 +30,7 @@ pub(crate) use self::backup::{BackupArgs, BackupsArgs, RestoreArgs};
 use self::bench::BENCH_AFTER_HELP;
 pub(crate) use self::bench::{BenchArgs, KeyShape};
 use self::cluster::{CLUSTER_AFTER_HELP, SERVE_AFTER_HELP};
-pub(crate) use self::cluster::{Certainty, ClusterArgs, ClusterVerb, LogForm, ServeArgs};
+pub(crate) use self::cluster::{ClusterArgs, ClusterVerb, ConsistencyLevel, LogFormat, ServeArgs};
 use self::config::CONFIG_AFTER_HELP;
 pub(crate) use self::config::{CompletionsArgs, ConfigArgs, ConfigVerb};
 use self::copy::COPY_AFTER_HELP;
@@ -72,7 +72,7 @@ pub(crate) struct Global {
     #[arg(long, value_name = "NAME", global = true)]
     namespace: Option<String>,
     /// How long to wait while another process has the store open, as in 30s or 5m; 0 does not wait
-    #[arg(id = "lock_timeout", long = "wait", value_name = "TIME", global = true, value_parser = patience, default_value = "10s")]
+    #[arg(id = "lock_timeout", long = "wait", value_name = "TIME", global = true, value_parser = wait_time, default_value = "10s")]
     lock_timeout: Duration,
     /// Compress the values that are written or compacted, with LZ4
     #[arg(long, global = true, conflicts_with = "endpoints")]
@@ -189,7 +189,7 @@ pub(crate) struct Reading {
     pub(crate) damaged: bool,
     /// With --endpoints: linearizable, lease, or eventual (needs no majority, may be stale) [default: linearizable]
     #[arg(long, value_enum, value_name = "LEVEL", hide_possible_values = true)]
-    pub(crate) consistency: Option<Certainty>,
+    pub(crate) consistency: Option<ConsistencyLevel>,
 }
 
 /// The commit at which a reading verb shows the store.
@@ -280,14 +280,14 @@ pub(crate) struct LogArgs {
 }
 
 /// A time, or 0.
-fn patience(text: &str) -> std::result::Result<Duration, String> {
+fn wait_time(text: &str) -> std::result::Result<Duration, String> {
     if text == "0" { Ok(Duration::ZERO) } else { entries::time(text) }
 }
 
 /// Stands in for the global option --wait in `serve`, where --wait has another meaning: clap leaves an option out of a verb that has one
 /// of the same id.
 fn no_lock_timeout() -> clap::Arg {
-    clap::Arg::new("lock_timeout").long("wait-for-store").hide(true).value_parser(patience)
+    clap::Arg::new("lock_timeout").long("wait-for-store").hide(true).value_parser(wait_time)
 }
 
 impl Global {
@@ -400,7 +400,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_is_put_together_soundly() {
+    fn the_argument_definitions_are_valid() {
         Arguments::command().debug_assert();
     }
 

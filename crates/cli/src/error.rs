@@ -139,7 +139,7 @@ impl From<pentad_engine::Error> for Failure {
 }
 
 /// Adds advice to the error of a missing store, for verbs that do not create one.
-pub(crate) fn not_there(error: pentad_engine::Error) -> Failure {
+pub(crate) fn with_creation_hint(error: pentad_engine::Error) -> Failure {
     if error.kind() == pentad_engine::ErrorKind::StoreNotFound {
         Failure::NoStore(error)
     } else {

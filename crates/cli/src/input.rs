@@ -20,7 +20,7 @@ use crate::progress::Progress;
 
 const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_AHEAD: usize = 8;
-const PATIENCE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The source of the bytes.
 #[derive(Debug)]
@@ -56,17 +56,17 @@ impl Input {
         Ok(Self { chunks, chunk: Vec::new(), position: 0, progress })
     }
 
-    /// The first `bytes` bytes, without consuming them; fewer at the end of the input or after `patience`.
+    /// The first `bytes` bytes, without consuming them; fewer at the end of the input or after `timeout`.
     /// Also returns whether this is the whole input.
-    pub(crate) fn look_ahead(&mut self, bytes: usize, patience: Duration) -> io::Result<(&[u8], bool)> {
-        let until = Instant::now() + patience;
+    pub(crate) fn look_ahead(&mut self, bytes: usize, timeout: Duration) -> io::Result<(&[u8], bool)> {
+        let until = Instant::now() + timeout;
         let mut is_whole = false;
         while self.chunk.len() - self.position < bytes && !is_whole {
             if interrupt::requested() {
                 return Err(io::Error::other("interrupted"));
             }
             let is_late = Instant::now() >= until && self.chunk.len() > self.position;
-            match self.chunks.recv_timeout(PATIENCE) {
+            match self.chunks.recv_timeout(POLL_INTERVAL) {
                 Ok(chunk) => {
                     let chunk = chunk?;
                     self.progress.add(chunk.len() as u64);
@@ -92,7 +92,7 @@ impl BufRead for Input {
             if interrupt::requested() {
                 return Err(io::Error::other("interrupted"));
             }
-            match self.chunks.recv_timeout(PATIENCE) {
+            match self.chunks.recv_timeout(POLL_INTERVAL) {
                 Ok(chunk) => {
                     self.chunk = chunk?;
                     self.position = 0;

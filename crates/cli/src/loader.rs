@@ -86,7 +86,7 @@ pub(crate) struct Loader<'a> {
     committed: Loaded,
     unsynced_batches: u64,
     /// Entries of a failed commit whose outcome is unknown.
-    doubtful: u64,
+    uncertain: u64,
     last_flush: Instant,
 }
 
@@ -106,7 +106,7 @@ impl<'a> Loader<'a> {
             durable: Loaded::default(),
             committed: Loaded::default(),
             unsynced_batches: 0,
-            doubtful: 0,
+            uncertain: 0,
             last_flush: Instant::now(),
         }
     }
@@ -211,7 +211,7 @@ impl<'a> Loader<'a> {
 
     /// Which entries were imported and which were not, for the message of a failure.
     fn state(&self) -> String {
-        let open = self.committed.entries - self.durable.entries + self.doubtful;
+        let open = self.committed.entries - self.durable.entries + self.uncertain;
         let counted_open = counted(open, "entry", "entries");
         match &self.durable.through {
             None if open == 0 => "nothing was imported".to_owned(),
@@ -242,7 +242,7 @@ impl<'a> Loader<'a> {
         let bytes = std::mem::take(&mut self.batch_bytes);
         let outcome = outcome.map_err(Failure::from).inspect_err(|failure| {
             if failure.is_outcome_unknown() {
-                self.doubtful = entries;
+                self.uncertain = entries;
             }
         })?;
         self.committed.entries += entries;

@@ -12,12 +12,12 @@ use std::os::unix::net::UnixDatagram;
 /// When the message cannot be sent. The service manager would then wait until its timeout.
 pub(crate) fn notify(state: &str) -> io::Result<()> {
     match std::env::var_os("NOTIFY_SOCKET") {
-        Some(socket) if !socket.is_empty() => tell(&socket, state),
+        Some(socket) if !socket.is_empty() => send(&socket, state),
         _ => Ok(()),
     }
 }
 
-fn tell(socket: &OsStr, state: &str) -> io::Result<()> {
+fn send(socket: &OsStr, state: &str) -> io::Result<()> {
     let sender = UnixDatagram::unbound()?;
     #[cfg(target_os = "linux")]
     if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
@@ -33,14 +33,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_manager_hears_it() {
+    fn a_service_manager_receives_the_state() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("notify");
         let manager = UnixDatagram::bind(&path).unwrap();
-        tell(path.as_os_str(), "READY=1").unwrap();
+        send(path.as_os_str(), "READY=1").unwrap();
         let mut heard = [0; 16];
         let bytes = manager.recv(&mut heard).unwrap();
         assert_eq!(&heard[..bytes], b"READY=1");
-        assert!(tell(directory.path().join("none").as_os_str(), "READY=1").is_err());
+        assert!(send(directory.path().join("none").as_os_str(), "READY=1").is_err());
     }
 }

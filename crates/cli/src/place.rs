@@ -1,7 +1,7 @@
 //! `Place`: the open keyspace of a verb, in a directory, a cluster or a bucket.
 //!
 //! Invariant: a verb about keys uses only the [`Keyspace`] and its view, so it has one implementation for all
-//! places. `session.rs` opens the place.
+//! backends. `session.rs` opens the place.
 
 use std::ops::Deref;
 use std::path::Path;
@@ -47,7 +47,7 @@ impl Place {
 
     /// The namespace `name`, in the same view if one is held. `create` allows a new namespace.
     pub(crate) fn part(&self, name: &str, create: bool) -> Result<Self> {
-        let absent = || self.lacks("namespace", name.as_bytes());
+        let absent = || self.not_found("namespace", name.as_bytes());
         // For a keyspace, the empty name means the main keyspace.
         match (name, create) {
             ("", true) => return Err(Failure::Usage("the name of a namespace cannot be empty".to_owned())),
@@ -92,7 +92,7 @@ impl Place {
     }
 
     /// The failure for a missing key or namespace.
-    pub(crate) fn lacks(&self, kind: &str, name: &[u8]) -> Failure {
+    pub(crate) fn not_found(&self, kind: &str, name: &[u8]) -> Failure {
         Failure::Absent(format!("there is no {kind} {} in {}", escape_key(name), self.shown))
     }
 

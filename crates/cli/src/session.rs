@@ -13,7 +13,7 @@ use pentad_local_backend::Directory;
 
 use crate::args::{AsOf, Global, Reading};
 use crate::bucket;
-use crate::error::{Failure, Result, not_there};
+use crate::error::{Failure, Result, with_creation_hint};
 use crate::node_directory::{check_writable, store_to_read};
 use crate::output::warn;
 use crate::place::Place;
@@ -109,7 +109,7 @@ impl<'a> Session<'a> {
     /// The level of `--consistency`, which only a cluster takes.
     pub(crate) fn consistency(
         &self,
-        level: Option<crate::args::Certainty>,
+        level: Option<crate::args::ConsistencyLevel>,
     ) -> Result<pentad_keyspace::Consistency> {
         if level.is_some() && !matches!(self.address, Address::Cluster(_)) {
             return Err(Failure::Usage("--consistency is for a cluster, --endpoints HOST:PORT".to_owned()));
@@ -156,7 +156,7 @@ impl<'a> Session<'a> {
         if matches!(access, Access::Write | Access::Create) {
             check_writable(named)?;
             let opened = options.create(access == Access::Create).open(named);
-            return opened.map_err(if access == Access::Create { Failure::from } else { not_there });
+            return opened.map_err(if access == Access::Create { Failure::from } else { with_creation_hint });
         }
         let path = &*store_to_read(named)?;
         let opened = match access {
@@ -172,7 +172,7 @@ impl<'a> Session<'a> {
                 "a node is running in {}; ask the cluster with --endpoints HOST:PORT, or stop the node first",
                 named.display()
             )),
-            _ => not_there(error),
+            _ => with_creation_hint(error),
         })
     }
 }

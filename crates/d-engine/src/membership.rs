@@ -35,13 +35,13 @@ struct Observation {
 
 impl Membership {
     /// An observation that ended at most `age_max` before this call.
-    async fn observe(&self, guest: &Guest, age_max: Duration) -> Result<Observation, Failure> {
+    async fn observe(&self, caller: &Guest, age_max: Duration) -> Result<Observation, Failure> {
         let asked = Instant::now();
         let mut last = self.last.lock().await;
         if let Some(recent) = last.as_ref().filter(|last| last.time + age_max > asked) {
             return Ok(recent.clone());
         }
-        let response = guest.members().await?;
+        let response = caller.members().await?;
         let ids = |votes: bool| -> Vec<u32> {
             let chosen =
                 response.members.iter().filter(|member| (member.status() == MemberStatus::Active) == votes);
@@ -51,7 +51,7 @@ impl Membership {
         let mut snapshot = last.take().map(|last| last.snapshot).unwrap_or_default();
         if snapshot.voters != voters || snapshot.learners != learners {
             let committed_index =
-                guest.status().committed_index.unwrap_or(0).max(snapshot.committed_index + 1);
+                caller.status().committed_index.unwrap_or(0).max(snapshot.committed_index + 1);
             snapshot = MembershipSnapshot { voters, learners, committed_index };
         }
         Ok(last.insert(Observation { time: Instant::now(), response, snapshot }).clone())
@@ -59,10 +59,10 @@ impl Membership {
 
     /// The members, all at `address`. A node that is cut off names no leader, so that the client tries its
     /// next endpoint.
-    pub(crate) async fn metadata(&self, guest: &Guest, address: &str) -> Result<ClusterMembership, Failure> {
-        let keys = guest.keyspace();
+    pub(crate) async fn metadata(&self, caller: &Guest, address: &str) -> Result<ClusterMembership, Failure> {
+        let keys = caller.keyspace();
         let (confirmation, observation) =
-            tokio::join!(timeout(CONFIRMATION_MAX, keys.view(At::NOW)), self.observe(guest, Duration::ZERO));
+            tokio::join!(timeout(CONFIRMATION_MAX, keys.view(At::NOW)), self.observe(caller, Duration::ZERO));
         let Observation { response, snapshot, .. } = observation?;
         let nodes = response.members.iter().map(|member| NodeMeta {
             id: member.id,
@@ -87,8 +87,8 @@ impl Membership {
             let (membership, gateway, token) = (Arc::clone(&self), gateway.clone(), token.clone());
             async move {
                 loop {
-                    let guest = gateway.admit(token.as_deref()).await?;
-                    let snapshot = membership.observe(&guest, POLL).await?.snapshot;
+                    let caller = gateway.admit(token.as_deref()).await?;
+                    let snapshot = membership.observe(&caller, POLL).await?.snapshot;
                     let index = Some(snapshot.committed_index);
                     if index != sent_index {
                         return Ok(Some((snapshot, index)));

@@ -36,8 +36,8 @@ impl Service {
     async fn admit<T>(&self, request: &Request<T>) -> Result<(Guest, String), Status> {
         let address =
             dialled(request).ok_or_else(|| Status::invalid_argument("the request has no :authority"))?;
-        let guest = self.gateway.admit(token(request)).await;
-        Ok((guest.map_err(|failure| errors::status(failure, &address))?, address))
+        let caller = self.gateway.admit(token(request)).await;
+        Ok((caller.map_err(|failure| errors::status(failure, &address))?, address))
     }
 }
 
@@ -70,25 +70,25 @@ impl RaftClientService for Service {
     type WatchMembershipStream = Messages<MembershipSnapshot>;
 
     async fn handle_client_write(&self, request: Request<WriteRequest>) -> Answer<ClientResponse> {
-        let (guest, address) = self.admit(&request).await?;
-        let written = keys::write(&*guest.keyspace(), request.into_inner()).await;
+        let (caller, address) = self.admit(&request).await?;
+        let written = keys::write(&*caller.keyspace(), request.into_inner()).await;
         answer(written.or_else(errors::in_response), &address)
     }
 
     async fn handle_client_read(&self, request: Request<ReadRequest>) -> Answer<ClientResponse> {
-        let (guest, address) = self.admit(&request).await?;
-        let read = keys::read(&*guest.keyspace(), request.into_inner()).await;
+        let (caller, address) = self.admit(&request).await?;
+        let read = keys::read(&*caller.keyspace(), request.into_inner()).await;
         answer(read.or_else(errors::in_response), &address)
     }
 
     async fn handle_client_scan(&self, request: Request<ScanRequest>) -> Answer<ScanResponse> {
-        let (guest, address) = self.admit(&request).await?;
-        answer(keys::scan(&*guest.keyspace(), &request.get_ref().prefix, MESSAGE_BYTES_MAX).await, &address)
+        let (caller, address) = self.admit(&request).await?;
+        answer(keys::scan(&*caller.keyspace(), &request.get_ref().prefix, MESSAGE_BYTES_MAX).await, &address)
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Answer<Self::WatchStream> {
-        let (guest, address) = self.admit(&request).await?;
-        let events = watch::start(&*guest.keyspace(), request.into_inner()).await;
+        let (caller, address) = self.admit(&request).await?;
+        let events = watch::start(&*caller.keyspace(), request.into_inner()).await;
         answer(events.map(|events| messages(events, address.clone())), &address)
     }
 

@@ -4,7 +4,7 @@ use pentad_client::Caller as _;
 use pentad_client::wire::{Consistency, ExtentRequest, Role, call};
 use tonic::{Request, Response, Status};
 
-use crate::fault;
+use crate::errors;
 use crate::session::{Session, header_now};
 use crate::wire::{
     AlarmRequest, AlarmResponse, AuthStatusRequest, AuthStatusResponse, AuthenticateRequest,
@@ -22,8 +22,8 @@ impl Cluster for Session {
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
-        let guest = self.guest(&request).await?;
-        let members = guest.members().await.map_err(fault::of)?.members;
+        let caller = self.caller(&request).await?;
+        let members = caller.members().await.map_err(errors::of)?.members;
         let members = members.into_iter().map(|member| Member {
             id: member.id.into(),
             name: format!("node-{}", member.id),
@@ -32,7 +32,7 @@ impl Cluster for Session {
             // Nodes do not know each other's etcd addresses.
             client_ur_ls: Vec::new(),
         });
-        Ok(Response::new(MemberListResponse { header: header_now(&guest), members: members.collect() }))
+        Ok(Response::new(MemberListResponse { header: header_now(&caller), members: members.collect() }))
     }
 }
 
@@ -49,20 +49,20 @@ impl Maintenance for Session {
     }
 
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
-        let guest = self.guest(&request).await?;
-        Ok(Response::new(AlarmResponse { header: header_now(&guest), alarms: Vec::new() }))
+        let caller = self.caller(&request).await?;
+        Ok(Response::new(AlarmResponse { header: header_now(&caller), alarms: Vec::new() }))
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        let guest = self.guest(&request).await?;
-        let status = guest.status();
+        let caller = self.caller(&request).await?;
+        let status = caller.status();
         let extent = call::Kind::Extent(ExtentRequest { consistency: Consistency::Eventual.into() });
-        let stats = guest.replica_for(&extent).await.map_err(fault::of)?.stats();
-        let shows_sizes = guest.covers_all_keys();
+        let stats = caller.replica_for(&extent).await.map_err(errors::of)?.stats();
+        let shows_sizes = caller.covers_all_keys();
         let bytes = |bytes: u64| if shows_sizes { i64::try_from(bytes).unwrap_or(i64::MAX) } else { 0 };
         let errors = (!status.puts_refused.is_empty()).then(|| status.puts_refused.clone());
         Ok(Response::new(StatusResponse {
-            header: header_now(&guest),
+            header: header_now(&caller),
             version: ETCD_VERSION.to_owned(),
             db_size: bytes(stats.disk_bytes),
             db_size_in_use: bytes(stats.live_bytes),
@@ -80,8 +80,8 @@ impl Maintenance for Session {
         &self,
         request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
-        let guest = self.guest(&request).await?;
-        Ok(Response::new(DefragmentResponse { header: header_now(&guest) }))
+        let caller = self.caller(&request).await?;
+        Ok(Response::new(DefragmentResponse { header: header_now(&caller) }))
     }
 }
 
@@ -97,7 +97,7 @@ impl Auth for Session {
         }
         let token = request.into_inner().password;
         match self.gateway.admit(Some(&token)).await {
-            Ok(guest) => Ok(Response::new(AuthenticateResponse { header: header_now(&guest), token })),
+            Ok(caller) => Ok(Response::new(AuthenticateResponse { header: header_now(&caller), token })),
             Err(_) => Err(Status::invalid_argument(
                 "etcdserver: authentication failed, invalid user ID or password",
             )),
@@ -108,8 +108,8 @@ impl Auth for Session {
         &self,
         request: Request<AuthStatusRequest>,
     ) -> Result<Response<AuthStatusResponse>, Status> {
-        let guest = self.guest(&request).await?;
+        let caller = self.caller(&request).await?;
         let enabled = self.gateway.needs_token();
-        Ok(Response::new(AuthStatusResponse { header: header_now(&guest), enabled, auth_revision: 1 }))
+        Ok(Response::new(AuthStatusResponse { header: header_now(&caller), enabled, auth_revision: 1 }))
     }
 }

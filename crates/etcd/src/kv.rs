@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pentad_keyspace::{At, Consistency, KeyRange, Keyspace, Scan, View, wait};
 use tonic::{Request, Response, Status};
 
-use crate::fault;
+use crate::errors;
 use crate::permission;
 use crate::ranges::{range_of, single_key};
 use crate::rows::{rows, view_at};
@@ -21,15 +21,15 @@ use crate::wire::{
 #[tonic::async_trait]
 impl Kv for Session {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        let guest = self.guest(&request).await?;
+        let caller = self.caller(&request).await?;
         let request = request.into_inner();
         let range = range_of(&request.key, &request.range_end)?;
-        permission::check_read(&guest, &range)?;
+        permission::check_read(&caller, &range)?;
         let consistency =
             if request.serializable { Consistency::Eventual } else { Consistency::Linearizable };
-        let present = self.unchecked.view(At::Now(consistency)).await.map_err(fault::of)?;
+        let present = self.unchecked.view(At::Now(consistency)).await.map_err(errors::of)?;
         // Clients watch from the revision after that of the header, so it must not be newer than the rows.
-        let header = header(&guest, revision(present.sequence()));
+        let header = header(&caller, revision(present.sequence()));
         let is_single = single_key(&range).is_some();
         let answering = answer(Arc::clone(&self.unchecked), present, range, request);
         let response = match is_single {
@@ -44,7 +44,7 @@ impl Kv for Session {
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
         match self.one(request, Op::RequestPut).await? {
             Answer::ResponsePut(response) => Ok(Response::new(response)),
-            _ => Err(unfit()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -54,46 +54,46 @@ impl Kv for Session {
     ) -> Result<Response<DeleteRangeResponse>, Status> {
         match self.one(request, Op::RequestDeleteRange).await? {
             Answer::ResponseDeleteRange(response) => Ok(Response::new(response)),
-            _ => Err(unfit()),
+            _ => Err(unexpected_response()),
         }
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        let guest = self.guest(&request).await?;
-        Ok(Response::new(perform(&guest, &self.unchecked, request.get_ref()).await?))
+        let caller = self.caller(&request).await?;
+        Ok(Response::new(perform(&caller, &self.unchecked, request.get_ref()).await?))
     }
 
     async fn compact(
         &self,
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
-        let guest = self.guest(&request).await?;
-        guest.may_prune().map_err(fault::of)?;
+        let caller = self.caller(&request).await?;
+        caller.may_prune().map_err(errors::of)?;
         let wanted = request.get_ref().revision;
-        let status = self.unchecked.status(Consistency::Linearizable).await.map_err(fault::of)?;
+        let status = self.unchecked.status(Consistency::Linearizable).await.map_err(errors::of)?;
         if wanted > revision(status.sequence) {
-            return Err(fault::future_revision());
+            return Err(errors::future_revision());
         }
         if Some(sequence(wanted)) < status.oldest_view || wanted <= 0 {
-            return Err(fault::compacted());
+            return Err(errors::compacted());
         }
-        guest.keyspace().prune(sequence(wanted)).await.map_err(fault::of)?;
-        Ok(Response::new(CompactionResponse { header: header_now(&guest) }))
+        caller.keyspace().prune(sequence(wanted)).await.map_err(errors::of)?;
+        Ok(Response::new(CompactionResponse { header: header_now(&caller) }))
     }
 }
 
 impl Session {
     /// Executes one operation as a transaction.
     async fn one<T>(&self, request: Request<T>, operation: impl FnOnce(T) -> Op) -> Result<Answer, Status> {
-        let guest = self.guest(&request).await?;
+        let caller = self.caller(&request).await?;
         let operation = RequestOp { request: Some(operation(request.into_inner())) };
         let request = TxnRequest { success: vec![operation], ..TxnRequest::default() };
-        let response = perform(&guest, &self.unchecked, &request).await?.responses.pop();
-        response.and_then(|ResponseOp { response }| response).ok_or_else(unfit)
+        let response = perform(&caller, &self.unchecked, &request).await?.responses.pop();
+        response.and_then(|ResponseOp { response }| response).ok_or_else(unexpected_response)
     }
 }
 
-fn unfit() -> Status {
+fn unexpected_response() -> Status {
     Status::internal("etcdserver: the transaction returned an unexpected kind of response")
 }
 
@@ -109,7 +109,7 @@ async fn answer(
     let limit = limit.filter(|_| is_in_order(&request) && !is_filtered(&request));
     let limit = if request.count_only { Some(0) } else { limit };
     let count = match limit {
-        Some(_) => Some(view.count(range.clone()).await.map_err(fault::of)?),
+        Some(_) => Some(view.count(range.clone()).await.map_err(errors::of)?),
         None => None,
     };
     let by_value = request.sort_target() == SortTarget::Value && !is_in_order(&request);

@@ -26,7 +26,7 @@ use crate::wire::{
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse, lease_server::Lease,
 };
-use crate::{fault, permission};
+use crate::{errors, permission};
 
 /// The namespace.
 pub(crate) const NAMESPACE: &str = "etcd-leases";
@@ -39,7 +39,7 @@ pub(crate) fn record(id: i64) -> Bytes {
 }
 
 /// The key of the attachment record that names a key's lease.
-pub(crate) fn note(key: &[u8]) -> Bytes {
+pub(crate) fn attachment_key(key: &[u8]) -> Bytes {
     [b"k", key].concat().into()
 }
 
@@ -58,7 +58,7 @@ fn named(kind: u8, id: i64, key: &[u8]) -> Bytes {
 
 /// Attaches keys to leases in the commit that writes them.
 pub(crate) async fn attach(
-    guest: &Guest,
+    caller: &Guest,
     view: &dyn View,
     batch: &mut Batch,
     leased: &[(Bytes, i64)],
@@ -66,25 +66,25 @@ pub(crate) async fn attach(
     if leased.is_empty() {
         return Ok(());
     }
-    let leases = view.namespace(NAMESPACE).await.map_err(fault::of)?.ok_or_else(fault::lease_not_found)?;
+    let leases = view.namespace(NAMESPACE).await.map_err(errors::of)?.ok_or_else(errors::lease_not_found)?;
     batch.in_namespace(NAMESPACE);
     for (key, id) in leased {
-        permission::check_lease(guest, *id)?;
-        written(&*leases, &record(*id)).await.map_err(fault::of)?.ok_or_else(fault::lease_not_found)?;
+        permission::check_lease(caller, *id)?;
+        written(&*leases, &record(*id)).await.map_err(errors::of)?.ok_or_else(errors::lease_not_found)?;
         batch.when(record(*id), Expect::Present);
-        batch.put(note(key), id.to_be_bytes()).put(named(b'a', *id, key), "");
+        batch.put(attachment_key(key), id.to_be_bytes()).put(named(b'a', *id, key), "");
     }
     Ok(())
 }
 
 /// The namespace; `None` before the first lease.
-pub(crate) async fn records(guest: &Guest) -> Result<Option<Arc<dyn Keyspace>>> {
-    guest.keyspace().namespace(NAMESPACE, false).await
+pub(crate) async fn records(caller: &Guest) -> Result<Option<Arc<dyn Keyspace>>> {
+    caller.keyspace().namespace(NAMESPACE, false).await
 }
 
 /// The current state of the namespace; `None` before the first lease.
-async fn present(guest: &Guest) -> Result<Option<Arc<dyn View>>> {
-    let Some(records) = records(guest).await? else { return Ok(None) };
+async fn present(caller: &Guest) -> Result<Option<Arc<dyn View>>> {
+    let Some(records) = records(caller).await? else { return Ok(None) };
     records.view(At::NOW).await.map(Some)
 }
 
@@ -122,8 +122,8 @@ async fn written(view: &dyn View, key: &[u8]) -> Result<Option<u64>> {
 }
 
 /// Deletes a lease, its keys and its attachments. The reaper deletes a key that is attached concurrently.
-pub(crate) async fn end(guest: &Guest, id: i64) -> Result<()> {
-    while let Some(leases) = present(guest).await? {
+pub(crate) async fn end(caller: &Guest, id: i64) -> Result<()> {
+    while let Some(leases) = present(caller).await? {
         let attachments = attachments(&*leases, id).await?;
         let mut batch = Batch::new();
         for Attachment { key, sequence, .. } in attachments.iter().filter(|it| it.is_held) {
@@ -131,12 +131,14 @@ pub(crate) async fn end(guest: &Guest, id: i64) -> Result<()> {
         }
         batch.in_namespace(NAMESPACE).delete(record(id));
         for Attachment { key, sequence, .. } in attachments {
-            let is_own_note = written(&*leases, &note(&key)).await? == Some(sequence);
-            for name in is_own_note.then(|| note(&key)).into_iter().chain([named(b'a', id, &key)]) {
+            let is_own_attachment = written(&*leases, &attachment_key(&key)).await? == Some(sequence);
+            for name in
+                is_own_attachment.then(|| attachment_key(&key)).into_iter().chain([named(b'a', id, &key)])
+            {
                 batch.when(&name, Expect::Unmodified(sequence)).delete(&name);
             }
         }
-        if guest.keyspace().commit(batch).await?.applied {
+        if caller.keyspace().commit(batch).await?.applied {
             break;
         }
     }
@@ -144,9 +146,9 @@ pub(crate) async fn end(guest: &Guest, id: i64) -> Result<()> {
 }
 
 /// The ids of leases that are gone while keys are still attached to them.
-pub(crate) async fn orphans(guest: &Guest) -> Result<Vec<i64>> {
+pub(crate) async fn orphans(caller: &Guest) -> Result<Vec<i64>> {
     let (mut orphans, mut range) = (Vec::new(), KeyRange::prefix("a"));
-    let Some(leases) = present(guest).await? else { return Ok(orphans) };
+    let Some(leases) = present(caller).await? else { return Ok(orphans) };
     // One row of each lease is enough.
     while let Some(row) = leases.scan(Scan { limit: 1, ..Scan::keys(range.clone()) }).try_next().await? {
         let Some(id) = row.key.get(1..9).and_then(id) else { break };
@@ -166,15 +168,15 @@ impl Lease for Session {
         &self,
         request: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
-        let guest = self.guest(&request).await?;
+        let caller = self.caller(&request).await?;
         let LeaseGrantRequest { ttl, id } = request.into_inner();
         if ttl > SECONDS_MAX {
-            return Err(fault::lease_too_long());
+            return Err(errors::lease_too_long());
         }
         // etcd has the same minimum.
         let seconds = u64::try_from(ttl).unwrap_or(0).max(1);
-        let keyspace = guest.keyspace();
-        keyspace.namespace(NAMESPACE, true).await.map_err(fault::of)?;
+        let keyspace = caller.keyspace();
+        keyspace.namespace(NAMESPACE, true).await.map_err(errors::of)?;
         loop {
             let chosen = match id {
                 0 => i64::from_be_bytes(getrandom::u64().unwrap_or(1).to_be_bytes()) & i64::MAX,
@@ -183,17 +185,17 @@ impl Lease for Session {
             let mut batch = Batch::new();
             batch.in_namespace(NAMESPACE).when(record(chosen), Expect::Absent);
             batch.put_expiring(record(chosen), seconds.to_string(), Duration::from_secs(seconds));
-            if keyspace.commit(batch).await.map_err(fault::of)?.applied {
+            if keyspace.commit(batch).await.map_err(errors::of)?.applied {
                 let ttl = i64::try_from(seconds).unwrap_or(i64::MAX);
                 return Ok(Response::new(LeaseGrantResponse {
-                    header: header_now(&guest),
+                    header: header_now(&caller),
                     id: chosen,
                     ttl,
                     error: String::new(),
                 }));
             }
             if id != 0 {
-                return Err(fault::lease_exists());
+                return Err(errors::lease_exists());
             }
         }
     }
@@ -202,11 +204,11 @@ impl Lease for Session {
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        let guest = self.guest(&request).await?;
+        let caller = self.caller(&request).await?;
         let id = request.get_ref().id;
-        granted(&guest, id).await?.ok_or_else(fault::lease_not_found)?;
-        end(&guest, id).await.map_err(fault::of)?;
-        Ok(Response::new(LeaseRevokeResponse { header: header_now(&guest) }))
+        granted(&caller, id).await?.ok_or_else(errors::lease_not_found)?;
+        end(&caller, id).await.map_err(errors::of)?;
+        Ok(Response::new(LeaseRevokeResponse { header: header_now(&caller) }))
     }
 
     type LeaseKeepAliveStream = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
@@ -215,14 +217,14 @@ impl Lease for Session {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let guest = self.guest(&request).await?;
+        let caller = self.caller(&request).await?;
         let answers = request.into_inner().then(move |asked| {
-            let guest = guest.clone();
+            let caller = caller.clone();
             async move {
                 let id = asked?.id;
                 // 0 means that the lease is gone.
-                let ttl = keep(&guest, id).await?;
-                Ok(LeaseKeepAliveResponse { header: header_now(&guest), id, ttl })
+                let ttl = renew(&caller, id).await?;
+                Ok(LeaseKeepAliveResponse { header: header_now(&caller), id, ttl })
             }
         });
         Ok(Response::new(Box::pin(answers)))
@@ -232,13 +234,13 @@ impl Lease for Session {
         &self,
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
-        let guest = self.guest(&request).await?;
+        let caller = self.caller(&request).await?;
         let LeaseTimeToLiveRequest { id, keys: with_keys } = request.into_inner();
-        let header = header_now(&guest);
-        let Some((leases, granted, left)) = granted(&guest, id).await? else {
+        let header = header_now(&caller);
+        let Some((leases, granted, left)) = granted(&caller, id).await? else {
             return Ok(Response::new(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
         };
-        let found = if with_keys { attachments(&*leases, id).await.map_err(fault::of)? } else { Vec::new() };
+        let found = if with_keys { attachments(&*leases, id).await.map_err(errors::of)? } else { Vec::new() };
         let keys = found.into_iter().filter(|it| it.is_held).map(|it| it.key).collect();
         Ok(Response::new(LeaseTimeToLiveResponse { header, id, ttl: left, granted_ttl: granted, keys }))
     }
@@ -247,21 +249,21 @@ impl Lease for Session {
         &self,
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
-        let guest = self.guest(&request).await?;
-        let ids = match present(&guest).await.map_err(fault::of)? {
-            Some(leases) => suffixes(&*leases, b"l").await.map_err(fault::of)?,
+        let caller = self.caller(&request).await?;
+        let ids = match present(&caller).await.map_err(errors::of)? {
+            Some(leases) => suffixes(&*leases, b"l").await.map_err(errors::of)?,
             None => Vec::new(),
         };
         let leases = ids.iter().filter_map(|bytes| id(bytes)).map(|id| LeaseStatus { id }).collect();
-        Ok(Response::new(LeaseLeasesResponse { header: header_now(&guest), leases }))
+        Ok(Response::new(LeaseLeasesResponse { header: header_now(&caller), leases }))
     }
 }
 
 /// A view with the lease, the seconds that it was granted for, and the seconds left; `None` if there is no such lease.
-async fn granted(guest: &Guest, id: i64) -> Result<Option<(Arc<dyn View>, i64, i64)>, Status> {
-    permission::check_lease(guest, id)?;
-    let Some(leases) = present(guest).await.map_err(fault::of)? else { return Ok(None) };
-    let Some((value, info)) = leases.entry(Lookup::Key(&record(id))).await.map_err(fault::of)? else {
+async fn granted(caller: &Guest, id: i64) -> Result<Option<(Arc<dyn View>, i64, i64)>, Status> {
+    permission::check_lease(caller, id)?;
+    let Some(leases) = present(caller).await.map_err(errors::of)? else { return Ok(None) };
+    let Some((value, info)) = leases.entry(Lookup::Key(&record(id))).await.map_err(errors::of)? else {
         return Ok(None);
     };
     let granted = std::str::from_utf8(&value).ok().and_then(|seconds| seconds.parse().ok()).unwrap_or(0);
@@ -270,11 +272,11 @@ async fn granted(guest: &Guest, id: i64) -> Result<Option<(Arc<dyn View>, i64, i
 }
 
 /// Renews a lease. Returns its time to live in seconds; 0 if the lease does not exist.
-async fn keep(guest: &Guest, id: i64) -> Result<i64, Status> {
-    let Some((_, granted, _)) = granted(guest, id).await? else { return Ok(0) };
+async fn renew(caller: &Guest, id: i64) -> Result<i64, Status> {
+    let Some((_, granted, _)) = granted(caller, id).await? else { return Ok(0) };
     let time = Duration::from_secs(u64::try_from(granted).unwrap_or(0));
     let mut batch = Batch::new();
     batch.in_namespace(NAMESPACE).set_expiry(record(id), time);
-    let renewed = guest.keyspace().commit(batch).await.map_err(fault::of)?.renewed;
+    let renewed = caller.keyspace().commit(batch).await.map_err(errors::of)?.renewed;
     Ok(if renewed == 1 { granted } else { 0 })
 }

@@ -17,9 +17,9 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
-mod fault;
-mod keeper;
+mod errors;
 mod kv;
+mod lease_reaper;
 mod leases;
 mod permission;
 mod ranges;

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use pentad_keyspace::{KeyRange, WatchFilter};
 use tonic::Status;
 
-use crate::fault;
+use crate::errors;
 
 /// Without `range_end` the range is one key. With a zero byte it has no end.
 pub(crate) fn range_of(key: &Bytes, range_end: &Bytes) -> Result<KeyRange, Status> {
     // A zero byte as the key stands for the first one.
     let start = if key[..] == [0] { Bytes::new() } else { key.clone() };
     let end = match &range_end[..] {
-        _ if key.is_empty() => return Err(fault::no_key()),
+        _ if key.is_empty() => return Err(errors::no_key()),
         [] => return Ok(KeyRange::only(key.clone())),
         [0] => Bound::Unbounded,
         _ => Bound::Excluded(range_end.max(&start).clone()),

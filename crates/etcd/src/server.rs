@@ -7,7 +7,7 @@ use pentad_client::MESSAGE_BYTES_MAX;
 use pentad_cluster_backend::{Connection, Gateway, Protocol};
 use tonic::service::Routes;
 
-use crate::keeper;
+use crate::lease_reaper;
 use crate::session::Session;
 use crate::wire::{
     auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer, lease_server::LeaseServer,
@@ -47,6 +47,6 @@ impl Protocol for Etcd {
     }
 
     async fn work(&self, gateway: Gateway) {
-        keeper::keep(gateway).await;
+        lease_reaper::run(gateway).await;
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// The authenticated client of a request.
-    pub(crate) async fn guest<T>(&self, request: &Request<T>) -> Result<Guest, Status> {
+    pub(crate) async fn caller<T>(&self, request: &Request<T>) -> Result<Guest, Status> {
         let token = request.metadata().get(TOKEN).and_then(|token| token.to_str().ok());
         let admitted = self.gateway.admit(token).await;
         admitted.map_err(|failure| {
@@ -36,16 +36,16 @@ impl Session {
 }
 
 /// The header of an answer as of a revision.
-pub(crate) fn header(guest: &Guest, revision: i64) -> Option<ResponseHeader> {
-    let status = guest.status();
+pub(crate) fn header(caller: &Guest, revision: i64) -> Option<ResponseHeader> {
+    let status = caller.status();
     let node = status.node.unwrap_or_default();
     let cluster_id = node.cluster_id.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
     Some(ResponseHeader { cluster_id, member_id: node.node_id.into(), revision, raft_term: status.term })
 }
 
 /// The header of an answer about the newest revision that this node has.
-pub(crate) fn header_now(guest: &Guest) -> Option<ResponseHeader> {
-    header(guest, revision(guest.status().applied_sequence))
+pub(crate) fn header_now(caller: &Guest) -> Option<ResponseHeader> {
+    header(caller, revision(caller.status().applied_sequence))
 }
 
 /// The revision of a commit. An empty store is at revision 1.

@@ -24,7 +24,7 @@ use crate::wire::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse, RequestOp,
     ResponseOp, TxnRequest, TxnResponse, compare, request_op::Request as Op, response_op::Response as Answer,
 };
-use crate::{fault, kv, leases, permission};
+use crate::{errors, kv, leases, permission};
 
 /// Comparisons, and operations in each branch, as in etcd.
 const OPERATIONS_MAX: usize = 128;
@@ -33,15 +33,15 @@ const OWN: i64 = i64::MAX;
 
 /// Executes a transaction.
 pub(crate) async fn perform(
-    guest: &Guest,
+    caller: &Guest,
     keyspace: &Arc<dyn Keyspace>,
     request: &TxnRequest,
 ) -> Result<TxnResponse, Status> {
     check(request)?;
-    permission::check(guest, request)?;
+    permission::check(caller, request)?;
     let consistency = if is_blind(request) { Consistency::Eventual } else { Consistency::Linearizable };
     let begin = || Transaction::begin_with(Arc::clone(keyspace), consistency);
-    let mut transaction = begin().await.map_err(fault::of)?;
+    let mut transaction = begin().await.map_err(errors::of)?;
     let (mut has_range_conditions, mut is_first) = (true, true);
     loop {
         let view = Arc::clone(transaction.view());
@@ -50,13 +50,13 @@ pub(crate) async fn perform(
         let mut work = Branches::new(&**keyspace, &view, request);
         let mut response = work.run(request, &mut path.iter()).await?;
         if !work.has_writes {
-            settle(&mut response, guest, revision(view.sequence()), 0);
+            settle(&mut response, caller, revision(view.sequence()), 0);
             return Ok(response);
         }
         for key in &work.kept {
-            transaction.info(key).await.map_err(fault::of)?;
+            transaction.info(key).await.map_err(errors::of)?;
         }
-        leases::attach(guest, &*view, &mut work.batch, &work.leased).await?;
+        leases::attach(caller, &*view, &mut work.batch, &work.leased).await?;
         let next = match transaction.commit_with(work.batch).await {
             // Other commits have deleted the reported rows first, so the answer has no revision.
             Ok(outcome) if outcome.sequence.is_none() && work.has_reports => transaction.again().await,
@@ -65,9 +65,9 @@ pub(crate) async fn perform(
                 if work.has_reports && sequence > view.sequence() + 1 {
                     response = report(&**keyspace, request, &path, sequence - 1)
                         .await
-                        .map_err(fault::answer_lost)?;
+                        .map_err(errors::answer_lost)?;
                 }
-                settle(&mut response, guest, revision(sequence), outcome.deleted);
+                settle(&mut response, caller, revision(sequence), outcome.deleted);
                 return Ok(response);
             }
             // After a conflict the comparison mostly fails, and the transaction needs no turn then.
@@ -85,7 +85,7 @@ pub(crate) async fn perform(
             }
             Err(error) => Err(error),
         };
-        transaction = next.map_err(fault::of)?;
+        transaction = next.map_err(errors::of)?;
     }
 }
 
@@ -111,7 +111,7 @@ async fn choose(
             drop(transaction.scan(Scan::keys(range)));
         } else {
             for key in found.iter().map(|row| &row.key).chain(single_key(&range)) {
-                transaction.info(key).await.map_err(fault::of)?;
+                transaction.info(key).await.map_err(errors::of)?;
             }
         }
         succeeded &= match found.is_empty() {
@@ -136,7 +136,7 @@ async fn report(
     path: &[bool],
     before: u64,
 ) -> Result<TxnResponse, Status> {
-    let view = keyspace.view(At::Commit(before)).await.map_err(fault::of)?;
+    let view = keyspace.view(At::Commit(before)).await.map_err(errors::of)?;
     Branches::new(keyspace, &view, request).run(request, &mut path.iter()).await
 }
 
@@ -217,13 +217,13 @@ impl<'a> Branches<'a> {
 
     async fn put(&mut self, put: &PutRequest) -> Result<PutResponse, Status> {
         if put.key.is_empty() {
-            return Err(fault::no_key());
+            return Err(errors::no_key());
         }
         if put.ignore_value && !put.value.is_empty() {
-            return Err(fault::value_provided());
+            return Err(errors::value_provided());
         }
         if put.ignore_lease && put.lease != 0 {
-            return Err(fault::lease_provided());
+            return Err(errors::lease_provided());
         }
         let keeps = put.ignore_value || put.ignore_lease;
         let before = match self.changed.get(&put.key) {
@@ -234,7 +234,7 @@ impl<'a> Branches<'a> {
         };
         let (mut value, mut lease) = (put.value.clone(), put.lease);
         if keeps {
-            let before = before.as_ref().ok_or_else(fault::key_not_found)?;
+            let before = before.as_ref().ok_or_else(errors::key_not_found)?;
             value = if put.ignore_value { before.value.clone() } else { value };
             lease = if put.ignore_lease { before.lease } else { lease };
             self.kept.push(put.key.clone());
@@ -314,7 +314,7 @@ fn holds(compare: &Compare, row: &KeyValue) -> bool {
 fn check(request: &TxnRequest) -> Result<(), Status> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     if longest > OPERATIONS_MAX {
-        return Err(fault::too_many_operations());
+        return Err(errors::too_many_operations());
     }
     for branch in [&request.success, &request.failure] {
         let (mut puts, mut deletes) = (Vec::new(), Vec::new());
@@ -322,7 +322,7 @@ fn check(request: &TxnRequest) -> Result<(), Status> {
         puts.sort_unstable();
         let is_twice = puts.windows(2).any(|pair| pair[0] == pair[1]);
         if is_twice || puts.iter().any(|put| deletes.iter().any(|range| range.holds(put))) {
-            return Err(fault::duplicate_key());
+            return Err(errors::duplicate_key());
         }
     }
     Ok(())
@@ -344,8 +344,8 @@ fn collect(branch: &[RequestOp], puts: &mut Vec<Bytes>, deletes: &mut Vec<KeyRan
 }
 
 /// Fills in the revision and the count of the commit.
-fn settle(response: &mut TxnResponse, guest: &Guest, committed: i64, deleted: u64) {
-    let header = header(guest, committed);
+fn settle(response: &mut TxnResponse, caller: &Guest, committed: i64, deleted: u64) {
+    let header = header(caller, committed);
     response.header.clone_from(&header);
     let known = |row: &mut KeyValue| {
         for revision in [&mut row.create_revision, &mut row.mod_revision] {
@@ -371,7 +371,7 @@ fn settle(response: &mut TxnResponse, guest: &Guest, committed: i64, deleted: u6
                 }
                 delete.prev_kvs.iter_mut().for_each(known);
             }
-            Some(Answer::ResponseTxn(inner)) => settle(inner, guest, committed, deleted),
+            Some(Answer::ResponseTxn(inner)) => settle(inner, caller, committed, deleted),
             None => {}
         }
     }

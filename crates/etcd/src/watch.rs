@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::fault;
+use crate::errors;
 use crate::ranges::{filter_of, range_of};
 use crate::rows::{row, view_at};
 use crate::session::{Session, header, header_now, revision, sequence};
@@ -55,16 +55,16 @@ impl Watch for Session {
         &self,
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let guest = self.guest(&request).await?;
+        let caller = self.caller(&request).await?;
         let (messages, sent) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(listen(guest, Arc::clone(&self.unchecked), request.into_inner(), messages));
+        tokio::spawn(listen(caller, Arc::clone(&self.unchecked), request.into_inner(), messages));
         Ok(Response::new(Box::pin(ReceiverStream::new(sent))))
     }
 }
 
 /// Follows the requests of a stream until the client ends it.
 async fn listen(
-    guest: Guest,
+    caller: Guest,
     unchecked: Arc<dyn Keyspace>,
     mut requests: Streaming<WatchRequest>,
     messages: Messages,
@@ -89,7 +89,7 @@ async fn listen(
                     let sent = Arc::new(AtomicI64::new(0));
                     let (answered, answer) = oneshot::channel::<()>();
                     let watch = watch(
-                        guest.clone(),
+                        caller.clone(),
                         Arc::clone(&unchecked),
                         id,
                         create,
@@ -102,12 +102,12 @@ async fn listen(
                     drop(answer.await);
                     None
                 } else {
-                    Some(refused(&guest, ALL, "mvcc: duplicate watch ID provided on the WatchStream"))
+                    Some(refused(&caller, ALL, "mvcc: duplicate watch ID provided on the WatchStream"))
                 }
             }
             Some(RequestUnion::CancelRequest(cancel)) => {
                 watches.remove(&cancel.watch_id).map(|_| WatchResponse {
-                    header: header_now(&guest),
+                    header: header_now(&caller),
                     watch_id: cancel.watch_id,
                     canceled: true,
                     ..WatchResponse::default()
@@ -117,7 +117,7 @@ async fn listen(
                 let sent = watches.values().map(|watch| watch.sent.load(Ordering::Acquire)).min();
                 // Report no progress while a watch has not begun: it may be about to send an older event.
                 sent.filter(|sent| (1..i64::MAX).contains(sent)).map(|sent| WatchResponse {
-                    header: header(&guest, sent),
+                    header: header(&caller, sent),
                     watch_id: ALL,
                     ..WatchResponse::default()
                 })
@@ -134,9 +134,9 @@ async fn listen(
     messages.closed().await;
 }
 
-fn refused(guest: &Guest, watch_id: i64, why: &str) -> WatchResponse {
+fn refused(caller: &Guest, watch_id: i64, why: &str) -> WatchResponse {
     WatchResponse {
-        header: header_now(guest),
+        header: header_now(caller),
         watch_id,
         created: true,
         canceled: true,
@@ -147,7 +147,7 @@ fn refused(guest: &Guest, watch_id: i64, why: &str) -> WatchResponse {
 
 /// Runs a watch. Drops `answered` when its first message is queued.
 async fn watch(
-    guest: Guest,
+    caller: Guest,
     unchecked: Arc<dyn Keyspace>,
     id: i64,
     create: WatchCreateRequest,
@@ -158,12 +158,12 @@ async fn watch(
     let range = match range_of(&create.key, &create.range_end) {
         Ok(range) => range,
         Err(status) => {
-            drop(messages.send(Ok(refused(&guest, id, status.message()))).await);
+            drop(messages.send(Ok(refused(&caller, id, status.message()))).await);
             return;
         }
     };
     let mut unanswered = Some(answered);
-    let end = Watcher { guest, unchecked, id, create, range, sent: Arc::clone(&sent), messages }
+    let end = Watcher { caller, unchecked, id, create, range, sent: Arc::clone(&sent), messages }
         .run(&mut unanswered)
         .await;
     // A watch that has ended does not hold back the progress of the stream.
@@ -176,7 +176,7 @@ async fn watch(
 
 /// A running watch.
 struct Watcher {
-    guest: Guest,
+    caller: Guest,
     unchecked: Arc<dyn Keyspace>,
     id: i64,
     create: WatchCreateRequest,
@@ -189,14 +189,14 @@ impl Watcher {
     /// Sends changes; returns the message that ends the watch, if the client is still there.
     async fn run(self, unanswered: &mut Option<oneshot::Sender<()>>) -> Option<(Messages, WatchResponse)> {
         let first = self.create.start_revision;
-        let now = revision(self.guest.status().applied_sequence);
+        let now = revision(self.caller.status().applied_sequence);
         // A watch of a future revision begins with the next one, and skips the events that are too early.
         // Revision 1 has no commit.
         let from = Some(sequence(if (1..=now).contains(&first) { first.max(2) } else { now + 1 }));
         let (filter, previous) = (filter_of(&self.range), self.create.prev_kv);
         let mut wanted = keyspace::WatchRequest { filter, from, previous, skip_lost: false };
         loop {
-            let mut watching = match self.guest.keyspace().watch(wanted.clone()).await {
+            let mut watching = match self.caller.keyspace().watch(wanted.clone()).await {
                 Ok(watching) => watching,
                 Err(error) if error.kind() == ErrorKind::NotRetained => {
                     if unanswered.is_some() && !self.send(self.created(now)).await {
@@ -205,7 +205,7 @@ impl Watcher {
                     return Some(self.compacted().await);
                 }
                 Err(error) => {
-                    let refused = refused(&self.guest, self.id, fault::of(error).message());
+                    let refused = refused(&self.caller, self.id, errors::of(error).message());
                     return Some((self.messages, refused));
                 }
             };
@@ -254,7 +254,7 @@ impl Watcher {
     }
 
     fn response(&self, at: i64) -> WatchResponse {
-        WatchResponse { header: header(&self.guest, at), watch_id: self.id, ..WatchResponse::default() }
+        WatchResponse { header: header(&self.caller, at), watch_id: self.id, ..WatchResponse::default() }
     }
 
     fn created(&self, at: i64) -> WatchResponse {
@@ -264,7 +264,7 @@ impl Watcher {
     /// Reports that the watch's revision has been compacted.
     async fn compacted(self) -> (Messages, WatchResponse) {
         let status = self.unchecked.status(Consistency::Eventual).await.ok();
-        let now = self.guest.status().applied_sequence;
+        let now = self.caller.status().applied_sequence;
         let oldest = status.and_then(|status| status.oldest_commit).unwrap_or(now);
         let compact_revision = revision(oldest);
         let response = WatchResponse { canceled: true, compact_revision, ..self.response(compact_revision) };
@@ -310,7 +310,7 @@ fn deleted(key: Bytes, at: i64, prev_kv: Option<KeyValue>) -> Event {
 /// The row of a key at a revision.
 async fn described(keyspace: &dyn Keyspace, at: i64, key: &Bytes, value: Bytes) -> Result<KeyValue, Status> {
     // Usually the key has not changed since.
-    let present = keyspace.view(At::Now(Consistency::Eventual)).await.map_err(fault::of)?;
+    let present = keyspace.view(At::Now(Consistency::Eventual)).await.map_err(errors::of)?;
     let row = match row(&*present, key).await? {
         Some(row) if row.mod_revision <= at => Some(row),
         _ => row(&*view_at(keyspace, &present, at).await?, key).await?,

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_place_is_refused_with_the_forms_that_do() {
+    fn an_invalid_url_is_refused_with_the_valid_forms() {
         for url in ["", "orders", "/srv/orders", "ftp://host/orders"] {
             assert!(refused(url).contains("s3://BUCKET/PREFIX"), "{}", refused(url));
         }

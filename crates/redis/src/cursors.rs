@@ -15,7 +15,7 @@ const CURSORS_MAX: usize = 10_000;
 
 /// The position at which a scan continues.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     /// The common prefix of the scanned keys.
     pub(crate) prefix: Bytes,
     /// The page token of the previous page.
@@ -25,12 +25,12 @@ pub(crate) struct Place {
 /// The cursors of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Cursors {
-    newest: Mutex<VecDeque<(u64, Place)>>,
+    newest: Mutex<VecDeque<(u64, Position)>>,
 }
 
 impl Cursors {
     /// A new cursor for a position.
-    pub(crate) fn add(&self, place: Place) -> u64 {
+    pub(crate) fn add(&self, place: Position) -> u64 {
         // Clients store cursors in signed integers, and 0 means the end.
         let cursor = (random::number() >> 1).max(1);
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
@@ -42,7 +42,7 @@ impl Cursors {
     }
 
     /// The position of a cursor; `None` if it was evicted.
-    pub(crate) fn find(&self, cursor: u64) -> Option<Place> {
+    pub(crate) fn find(&self, cursor: u64) -> Option<Position> {
         let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         newest.iter().rev().find(|(known, _)| *known == cursor).map(|(_, place)| place.clone())
     }

@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 mod arguments;
+mod batcher;
 mod commands;
 mod cursors;
 mod notifications;
@@ -26,7 +27,6 @@ mod random;
 mod refusal;
 mod reply;
 mod request;
-mod rounds;
 mod server;
 mod session;
 

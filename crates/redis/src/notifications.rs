@@ -13,7 +13,7 @@ use pentad_keyspace::{ErrorKind, Event, WatchRequest};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::pattern::fits;
+use crate::pattern::matches;
 use crate::reply::Reply;
 use crate::session::selected;
 
@@ -44,7 +44,7 @@ impl Subscriptions {
     }
 
     /// Adds a channel, or a pattern of channels.
-    pub(crate) fn add(&mut self, channel: &Bytes, is_pattern: bool, guest: &Guest, namespace: &Arc<str>) {
+    pub(crate) fn add(&mut self, channel: &Bytes, is_pattern: bool, caller: &Guest, namespace: &Arc<str>) {
         self.change(is_pattern, |of| {
             if !of.contains(channel) {
                 of.push(channel.clone());
@@ -52,7 +52,7 @@ impl Subscriptions {
         });
         if self.watching.is_none() {
             let (messages, waiting) = mpsc::channel(WAITING_MAX);
-            let watching = watch(guest.clone(), Arc::clone(namespace), Arc::clone(&self.channels), messages);
+            let watching = watch(caller.clone(), Arc::clone(namespace), Arc::clone(&self.channels), messages);
             self.watching = Some((waiting, tokio::spawn(watching)));
         }
     }
@@ -107,7 +107,7 @@ pub(crate) fn is_channel(name: &[u8], is_pattern: bool) -> bool {
 }
 
 async fn watch(
-    guest: Guest,
+    caller: Guest,
     namespace: Arc<str>,
     channels: Arc<Mutex<Channels>>,
     messages: mpsc::Sender<Reply>,
@@ -116,7 +116,7 @@ async fn watch(
     let mut from = None;
     loop {
         let request = WatchRequest { from, skip_lost: true, ..WatchRequest::default() };
-        let mut watching = match async { selected(&guest, &namespace).await?.watch(request).await }.await {
+        let mut watching = match async { selected(&caller, &namespace).await?.watch(request).await }.await {
             Ok(watching) => watching,
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
                 tracing::debug!(%error, "a subscription ended");
@@ -172,7 +172,7 @@ fn messages_of(channels: &Mutex<Channels>, database: &str, key: &Bytes, event: &
         if channels.names.contains(&channel) {
             messages.push(message("message", None));
         }
-        let patterns = channels.patterns.iter().filter(|pattern| fits(pattern, &channel));
+        let patterns = channels.patterns.iter().filter(|pattern| matches(pattern, &channel));
         messages.extend(patterns.map(|pattern| message("pmessage", Some(pattern))));
     }
     messages

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 /// Whether `text` matches `pattern`. The time is at most proportional to the product of their lengths.
-pub(crate) fn fits(pattern: &[u8], text: &[u8]) -> bool {
+pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut place) = (0, 0);
     // The last star, and how much of the text it matches.
     let mut star: Option<(usize, usize)> = None;
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_fit_as_in_redis() {
+    fn patterns_match_as_in_redis() {
         for (pattern, text) in [
             ("h?llo", "hello"),
             ("h*llo", "heeeello"),
@@ -91,7 +91,7 @@ mod tests {
             ("**", ""),
             ("", ""),
         ] {
-            assert!(fits(pattern.as_bytes(), text.as_bytes()), "{pattern} {text}");
+            assert!(matches(pattern.as_bytes(), text.as_bytes()), "{pattern} {text}");
         }
         for (pattern, text) in [
             ("h?llo", "hllo"),
@@ -103,7 +103,7 @@ mod tests {
             ("*a*b", "xaybz"),
             ("", "a"),
         ] {
-            assert!(!fits(pattern.as_bytes(), text.as_bytes()), "{pattern} {text}");
+            assert!(!matches(pattern.as_bytes(), text.as_bytes()), "{pattern} {text}");
         }
         assert_eq!(prefix(b"user:*:x"), "user:");
     }
@@ -111,6 +111,6 @@ mod tests {
     #[test]
     fn f24_a_hostile_pattern_takes_no_time() {
         let (pattern, text) = ("*a".repeat(1_000) + "b", "a".repeat(10_000));
-        assert!(!fits(pattern.as_bytes(), text.as_bytes()));
+        assert!(!matches(pattern.as_bytes(), text.as_bytes()));
     }
 }

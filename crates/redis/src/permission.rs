@@ -6,28 +6,30 @@
 use pentad_cluster_backend::Guest;
 use pentad_keyspace::{KeyRange, Result};
 
-use crate::commands::{Needs, set_depends};
-use crate::rounds::Asked;
+use crate::batcher::Invocation;
+use crate::commands::{Access, set_depends};
 
 /// Refuses a command unless the token permits it for all its keys.
-pub(crate) fn check(guest: &Guest, namespace: &str, asked: &Asked) -> Result<()> {
-    let keys = asked.command.keys_in(&asked.arguments).cloned().map(KeyRange::only);
-    match asked.command.needs {
+pub(crate) fn check(caller: &Guest, namespace: &str, invocation: &Invocation) -> Result<()> {
+    let keys = invocation.command.keys_in(&invocation.arguments).cloned().map(KeyRange::only);
+    match invocation.command.access {
         // These make ordinary calls, which the node checks.
-        Needs::Connection | Needs::Whole => Ok(()),
-        Needs::Reads => guest.may_read(namespace, keys),
-        Needs::Writes | Needs::Updates if reveals_contents(asked) => guest.may_update(namespace, keys),
-        Needs::Writes | Needs::Updates => guest.may_write(namespace, keys),
+        Access::Connection | Access::Namespace => Ok(()),
+        Access::Reads => caller.may_read(namespace, keys),
+        Access::Writes | Access::Updates if reveals_contents(invocation) => {
+            caller.may_update(namespace, keys)
+        }
+        Access::Writes | Access::Updates => caller.may_write(namespace, keys),
     }
 }
 
 /// Whether a write reveals more than the number of keys that it has changed.
-fn reveals_contents(Asked { command, arguments }: &Asked) -> bool {
+fn reveals_contents(Invocation { command, arguments }: &Invocation) -> bool {
     match command.name {
         "del" | "unlink" => false,
         "set" => set_depends(arguments),
         // Their options compare deadlines.
         "expire" | "pexpire" | "expireat" | "pexpireat" => arguments.len() > 2,
-        _ => command.needs == Needs::Updates,
+        _ => command.access == Access::Updates,
     }
 }

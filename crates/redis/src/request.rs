@@ -13,8 +13,8 @@ const BYTES_MAX: usize = MESSAGE_BYTES_MAX;
 /// The most bytes in a line: a length, or an inline command.
 const LINE_BYTES_MAX: usize = 64 << 10;
 /// The same limits for an unauthenticated client.
-const STRANGER_ARGUMENTS_MAX: usize = 10;
-const STRANGER_BYTES_MAX: usize = 16 << 10;
+const UNAUTHENTICATED_ARGUMENTS_MAX: usize = 10;
+const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 10;
 
 /// The protocol error for an HTTP request. Any web page can send one to a local port, with commands in its
 /// body.
@@ -46,7 +46,7 @@ impl Requests {
     pub(crate) fn next(
         &mut self,
         buffer: &mut BytesMut,
-        is_stranger: bool,
+        is_unauthenticated: bool,
     ) -> Result<Option<Request>, String> {
         loop {
             if self.missing == 0 {
@@ -62,7 +62,7 @@ impl Requests {
                     return Ok(Some(arguments));
                 };
                 let count = number(count).ok_or("Protocol error: invalid multibulk length")?;
-                if is_stranger && count > STRANGER_ARGUMENTS_MAX {
+                if is_unauthenticated && count > UNAUTHENTICATED_ARGUMENTS_MAX {
                     return Err("Protocol error: unauthenticated multibulk length".to_owned());
                 }
                 if count > ARGUMENTS_MAX {
@@ -85,7 +85,7 @@ impl Requests {
                     };
                     let length = number(length).ok_or("Protocol error: invalid bulk length")?;
                     self.bytes += length;
-                    if is_stranger && self.bytes > STRANGER_BYTES_MAX {
+                    if is_unauthenticated && self.bytes > UNAUTHENTICATED_BYTES_MAX {
                         return Err("Protocol error: unauthenticated bulk length".to_owned());
                     }
                     if self.bytes > BYTES_MAX {

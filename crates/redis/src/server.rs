@@ -8,8 +8,8 @@ use std::time::Instant;
 use pentad_cluster_backend::{Connection, Gateway, Protocol};
 use pentad_keyspace::Keyspace;
 
+use crate::batcher::Batcher;
 use crate::cursors::Cursors;
-use crate::rounds::Rounds;
 use crate::session::Session;
 
 /// The Redis protocol, for [`Node::serve_protocol`](pentad_cluster_backend::Node::serve_protocol).
@@ -19,7 +19,7 @@ pub struct Redis {
 }
 
 /// The token of the commands, and their namespace.
-type RoundsName = (String, String);
+type BatcherKey = (String, String);
 
 /// The state that connections share.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct Shared {
     pub(crate) cursors: Cursors,
     pub(crate) started: Instant,
     connections: AtomicU64,
-    rounds: Mutex<HashMap<RoundsName, Weak<Rounds>>>,
+    batcher: Mutex<HashMap<BatcherKey, Weak<Batcher>>>,
 }
 
 impl Default for Shared {
@@ -36,23 +36,23 @@ impl Default for Shared {
             cursors: Cursors::default(),
             started: Instant::now(),
             connections: AtomicU64::new(0),
-            rounds: Mutex::default(),
+            batcher: Mutex::default(),
         }
     }
 }
 
 impl Shared {
     /// The queue of the commands that come with `token`; without one it is empty.
-    pub(crate) fn rounds(&self, token: &str, keyspace: Arc<dyn Keyspace>) -> Arc<Rounds> {
-        let mut all = self.rounds.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn batcher(&self, token: &str, keyspace: Arc<dyn Keyspace>) -> Arc<Batcher> {
+        let mut all = self.batcher.lock().unwrap_or_else(PoisonError::into_inner);
         let name = (token.to_owned(), keyspace.name().to_owned());
-        if let Some(rounds) = all.get(&name).and_then(Weak::upgrade) {
-            return rounds;
+        if let Some(batcher) = all.get(&name).and_then(Weak::upgrade) {
+            return batcher;
         }
-        all.retain(|_, rounds| rounds.strong_count() > 0);
-        let rounds = Arc::new(Rounds::start(keyspace));
-        all.insert(name, Arc::downgrade(&rounds));
-        rounds
+        all.retain(|_, batcher| batcher.strong_count() > 0);
+        let batcher = Arc::new(Batcher::start(keyspace));
+        all.insert(name, Arc::downgrade(&batcher));
+        batcher
     }
 
     /// A new connection id.

@@ -10,13 +10,13 @@ use pentad_cluster_backend::{Connection, Gateway, Guest};
 use pentad_keyspace::{At, Error, ErrorKind, Keyspace, Lookup};
 use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use crate::commands::{Needs, answer_alone, find};
+use crate::batcher::{Batcher, Invocation, Job, Watched};
+use crate::commands::{Access, execute_on_namespace, find};
 use crate::notifications::Subscriptions;
 use crate::permission;
 use crate::refusal::{Outcome, text_of, wrong};
 use crate::reply::{Reply, Version};
 use crate::request::{HTTP_REFUSAL, Request, Requests};
-use crate::rounds::{Asked, Job, Rounds, Watched};
 use crate::server::Shared;
 
 mod connection;
@@ -31,17 +31,17 @@ const OUT_BYTES_MAX: usize = 1 << 20;
 /// Commands between MULTI and EXEC.
 #[derive(Debug, Default)]
 struct Block {
-    commands: Vec<Asked>,
+    commands: Vec<Invocation>,
     is_broken: bool,
 }
 
 impl Block {
-    fn add(&mut self, asked: Asked) -> Reply {
-        if asked.command.needs == Needs::Whole {
+    fn add(&mut self, invocation: Invocation) -> Reply {
+        if invocation.command.access == Access::Namespace {
             self.is_broken = true;
-            return Reply::error(format!("'{}' cannot be used in a MULTI block", asked.command.name));
+            return Reply::error(format!("'{}' cannot be used in a MULTI block", invocation.command.name));
         }
-        self.commands.push(asked);
+        self.commands.push(invocation);
         Reply::Simple("QUEUED".into())
     }
 }
@@ -56,9 +56,9 @@ pub(crate) struct Session {
     version: Version,
     token: String,
     /// `None` until the client has authenticated.
-    guest: Option<Guest>,
+    caller: Option<Guest>,
     namespace: Arc<str>,
-    rounds: Option<Arc<Rounds>>,
+    batcher: Option<Arc<Batcher>>,
     block: Option<Block>,
     watched: Vec<Watched>,
     subscriptions: Subscriptions,
@@ -74,9 +74,9 @@ impl Session {
             name: Bytes::new(),
             version: Version::default(),
             token: String::new(),
-            guest: None,
+            caller: None,
             namespace: Arc::from(""),
-            rounds: None,
+            batcher: None,
             block: None,
             watched: Vec::new(),
             subscriptions: Subscriptions::default(),
@@ -89,14 +89,14 @@ impl Session {
         let peer = connection.peer();
         let (mut input, mut output) = tokio::io::split(connection);
         if !self.gateway.needs_token() {
-            self.guest = self.gateway.admit(None).await.ok();
+            self.caller = self.gateway.admit(None).await.ok();
         }
         let (mut requests, mut buffer, mut out) = (Requests::default(), BytesMut::new(), BytesMut::new());
         while !self.has_ended {
             let mut group = Vec::new();
             let mut fault = None;
             while group.len() < GROUP_MAX {
-                match requests.next(&mut buffer, self.guest.is_none()) {
+                match requests.next(&mut buffer, self.caller.is_none()) {
                     Ok(Some(request)) => group.push(request),
                     Ok(None) => break,
                     Err(text) => {
@@ -150,8 +150,8 @@ impl Session {
         // Commands on keys that were not executed yet.
         let mut group = Vec::new();
         for request in requests {
-            let asked = match self.understand(request) {
-                Ok(asked) => asked,
+            let invocation = match self.parse_command(request) {
+                Ok(invocation) => invocation,
                 Err(text) => {
                     self.settle(&mut group, sink).await?;
                     if let Some(block) = &mut self.block {
@@ -161,27 +161,27 @@ impl Session {
                     continue;
                 }
             };
-            if asked.command.needs != Needs::Connection
+            if invocation.command.access != Access::Connection
                 && let Some(block) = &mut self.block
             {
-                sink.add(&block.add(asked)).await?;
+                sink.add(&block.add(invocation)).await?;
                 continue;
             }
-            match asked.command.needs {
-                Needs::Connection => {
+            match invocation.command.access {
+                Access::Connection => {
                     self.settle(&mut group, sink).await?;
-                    let replies = self.connection_command(&asked).await;
+                    let replies = self.connection_command(&invocation).await;
                     // The reply to HELLO already has the version that it selects.
                     sink.version = self.version;
                     for reply in replies {
                         sink.add(&reply).await?;
                     }
                 }
-                Needs::Whole => {
+                Access::Namespace => {
                     self.settle(&mut group, sink).await?;
-                    sink.add(&self.whole_command(&asked).await.unwrap_or_else(Reply::from)).await?;
+                    sink.add(&self.namespace_command(&invocation).await.unwrap_or_else(Reply::from)).await?;
                 }
-                Needs::Reads | Needs::Writes | Needs::Updates => group.push(asked),
+                Access::Reads | Access::Writes | Access::Updates => group.push(invocation),
             }
             if self.has_ended {
                 return Ok(());
@@ -191,7 +191,7 @@ impl Session {
     }
 
     /// The command of a request, if it exists and the client may use it.
-    fn understand(&self, request: Request) -> Result<Asked, String> {
+    fn parse_command(&self, request: Request) -> Result<Invocation, String> {
         let mut words = request.into_iter();
         let name = words.next().unwrap_or_default();
         let arguments: Vec<Bytes> = words.collect();
@@ -204,7 +204,7 @@ impl Session {
                 text(&name)
             ));
         };
-        if self.guest.is_none() && !matches!(command.name, "auth" | "hello" | "quit" | "reset") {
+        if self.caller.is_none() && !matches!(command.name, "auth" | "hello" | "quit" | "reset") {
             self.gateway.report_missing_token();
             return Err("NOAUTH Authentication required.".to_owned());
         }
@@ -221,24 +221,24 @@ impl Session {
                 command.name
             ));
         }
-        let asked = Asked { command, arguments };
-        if let Some(guest) = self.guest.as_ref().filter(|_| self.gateway.needs_token()) {
-            permission::check(guest, &self.namespace, &asked).map_err(|error| text_of(&error))?;
+        let invocation = Invocation { command, arguments };
+        if let Some(caller) = self.caller.as_ref().filter(|_| self.gateway.needs_token()) {
+            permission::check(caller, &self.namespace, &invocation).map_err(|error| text_of(&error))?;
         }
-        Ok(asked)
+        Ok(invocation)
     }
 
     /// Executes the commands that wait, and adds their replies.
     async fn settle<W: AsyncWrite + Unpin>(
         &mut self,
-        group: &mut Vec<Asked>,
+        group: &mut Vec<Invocation>,
         sink: &mut Sink<'_, W>,
     ) -> Sent {
         while !group.is_empty() {
             let job = Job::Each(group.clone());
-            let replies = match self.rounds().await {
-                Ok(rounds) if group.iter().any(Asked::is_update) => rounds.queue(job).await,
-                Ok(rounds) => rounds.answer(job).await,
+            let replies = match self.batcher().await {
+                Ok(batcher) if group.iter().any(Invocation::is_update) => batcher.queue(job).await,
+                Ok(batcher) => batcher.answer(job).await,
                 Err(error) => job.failed(&error),
             };
             group.drain(..replies.len().min(group.len()));
@@ -250,24 +250,30 @@ impl Session {
     }
 
     /// The queue for the token and the namespace of this connection.
-    async fn rounds(&mut self) -> Result<Arc<Rounds>, Error> {
-        if let Some(rounds) = &self.rounds {
-            return Ok(Arc::clone(rounds));
+    async fn batcher(&mut self) -> Result<Arc<Batcher>, Error> {
+        if let Some(batcher) = &self.batcher {
+            return Ok(Arc::clone(batcher));
         }
-        let keyspace = selected(&self.guest().preparing_writes(), &self.namespace).await?;
-        Ok(Arc::clone(self.rounds.insert(self.shared.rounds(&self.token, keyspace))))
+        let keyspace = selected(&self.caller().preparing_writes(), &self.namespace).await?;
+        Ok(Arc::clone(self.batcher.insert(self.shared.batcher(&self.token, keyspace))))
     }
 
-    fn guest(&self) -> &Guest {
-        self.guest.as_ref().expect("`understand` refuses the commands of a client without a token")
+    fn caller(&self) -> &Guest {
+        self.caller.as_ref().expect("`parse_command` refuses the commands of a client without a token")
     }
 
     async fn keyspace(&self) -> Result<Arc<dyn Keyspace>, Error> {
-        selected(self.guest(), &self.namespace).await
+        selected(self.caller(), &self.namespace).await
     }
 
-    async fn whole_command(&self, asked: &Asked) -> Outcome {
-        answer_alone(asked.command, &asked.arguments, &*self.keyspace().await?, &self.shared.cursors).await
+    async fn namespace_command(&self, invocation: &Invocation) -> Outcome {
+        execute_on_namespace(
+            invocation.command,
+            &invocation.arguments,
+            &*self.keyspace().await?,
+            &self.shared.cursors,
+        )
+        .await
     }
 
     async fn execute(&mut self) -> Outcome {
@@ -278,7 +284,7 @@ impl Session {
                 "EXECABORT Transaction discarded because of previous errors.".to_owned(),
             ));
         }
-        let mut replies = self.rounds().await?.queue(Job::Block { watched, commands: block.commands }).await;
+        let mut replies = self.batcher().await?.queue(Job::Block { watched, commands: block.commands }).await;
         Ok(replies.pop().unwrap_or(Reply::NullArray))
     }
 
@@ -297,10 +303,10 @@ impl Session {
     async fn log_in(&mut self, token: &[u8]) -> Result<(), Reply> {
         let text = String::from_utf8_lossy(token);
         match self.gateway.admit(Some(&text)).await {
-            Ok(guest) => {
-                self.guest = Some(guest);
+            Ok(caller) => {
+                self.caller = Some(caller);
                 self.token = text.into_owned();
-                self.rounds = None;
+                self.batcher = None;
                 Ok(())
             }
             Err(failure) => Err(Reply::Error(format!("WRONGPASS {}", failure.message))),
@@ -310,21 +316,21 @@ impl Session {
     async fn select(&mut self, database: &[u8]) -> Outcome {
         let Ok(name) = std::str::from_utf8(database) else { return wrong("invalid DB index") };
         let name = if name == "0" { "" } else { name };
-        let keyspace = self.guest().keyspace();
+        let keyspace = self.caller().keyspace();
         // A token that only reads may select an existing namespace.
         if !name.is_empty() && keyspace.namespace(name, false).await?.is_none() {
             keyspace.namespace(name, true).await?;
         }
         self.namespace = Arc::from(name);
-        self.rounds = None;
+        self.batcher = None;
         Ok(Reply::OK)
     }
 }
 
 /// The keyspace of a database.
-pub(crate) async fn selected(guest: &Guest, namespace: &str) -> Result<Arc<dyn Keyspace>, Error> {
+pub(crate) async fn selected(caller: &Guest, namespace: &str) -> Result<Arc<dyn Keyspace>, Error> {
     let missing = || Error::new(ErrorKind::KeyNotFound, format!("there is no namespace {namespace:?}"));
-    guest.keyspace().namespace(namespace, false).await?.ok_or_else(missing)
+    caller.keyspace().namespace(namespace, false).await?.ok_or_else(missing)
 }
 
 /// Whether the client still takes replies.

@@ -9,7 +9,7 @@ use pentad_traits::NodeStatus;
 use tempfile::TempDir;
 
 /// A time limit that only a hanging test reaches.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
@@ -41,7 +41,7 @@ impl Place {
 pub(crate) fn until(subject: &str, mut done: impl FnMut() -> bool) {
     let began = Instant::now();
     while !done() {
-        assert!(began.elapsed() < PATIENCE, "{subject}: not within {PATIENCE:?}");
+        assert!(began.elapsed() < TIMEOUT, "{subject}: not within {TIMEOUT:?}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -68,7 +68,7 @@ impl Site {
                 builder = builder.join(first);
             }
             let node = builder.start().unwrap();
-            site.runtime.block_on(node.ready(PATIENCE)).unwrap();
+            site.runtime.block_on(node.ready(TIMEOUT)).unwrap();
             site.addresses.push(node.address().unwrap().to_string());
             site.nodes.push(node);
         }
@@ -98,7 +98,7 @@ impl Site {
         self.database = Some(match self.place {
             Place::Node => Database::new(self.nodes[0].keyspace()),
             Place::NodeOfThree => Database::new(self.nodes[1].keyspace()),
-            _ => Options::new().cluster(Client::builder().deadline(PATIENCE)).open(self.address()).unwrap(),
+            _ => Options::new().cluster(Client::builder().deadline(TIMEOUT)).open(self.address()).unwrap(),
         });
     }
 
@@ -125,7 +125,7 @@ impl Site {
             });
             self.nodes.extend(started);
         }
-        self.nodes.iter().for_each(|node| self.runtime.block_on(node.ready(PATIENCE)).unwrap());
+        self.nodes.iter().for_each(|node| self.runtime.block_on(node.ready(TIMEOUT)).unwrap());
         self.open();
     }
 

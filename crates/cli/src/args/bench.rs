@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum, value_parser};
 use pentad_ycsb::{Distribution, Workload};
 
-use super::{Certainty, entries};
+use super::{ConsistencyLevel, entries};
 
 pub(super) const BENCH_AFTER_HELP: &str = "\
 Workloads of YCSB:
@@ -58,7 +58,7 @@ pub(crate) struct BenchArgs {
     pub(crate) no_sync: bool,
     /// With --endpoints: linearizable, lease or eventual [default: linearizable]
     #[arg(long, value_enum, value_name = "LEVEL", hide_possible_values = true)]
-    pub(crate) consistency: Option<Certainty>,
+    pub(crate) consistency: Option<ConsistencyLevel>,
 }
 
 /// The form of the keys.

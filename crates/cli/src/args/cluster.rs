@@ -114,13 +114,13 @@ pub(crate) struct ServeArgs {
     #[command(flatten)]
     pub(crate) limits: LimitArgs,
     /// The format of the log on standard error
-    #[arg(long, value_enum, value_name = "FORM", default_value_t = LogForm::Text)]
-    pub(crate) log: LogForm,
+    #[arg(long, value_enum, value_name = "FORM", default_value_t = LogFormat::Text)]
+    pub(crate) log: LogFormat,
 }
 
 /// The consistency level of a read from a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Certainty {
+pub(crate) enum ConsistencyLevel {
     /// Sees every acknowledged write; a majority confirms the read
     Linearizable,
     /// The same, as long as the leader's lease holds
@@ -129,19 +129,19 @@ pub(crate) enum Certainty {
     Eventual,
 }
 
-impl From<Certainty> for Consistency {
-    fn from(certainty: Certainty) -> Self {
-        match certainty {
-            Certainty::Linearizable => Self::Linearizable,
-            Certainty::Lease => Self::Lease,
-            Certainty::Eventual => Self::Eventual,
+impl From<ConsistencyLevel> for Consistency {
+    fn from(level: ConsistencyLevel) -> Self {
+        match level {
+            ConsistencyLevel::Linearizable => Self::Linearizable,
+            ConsistencyLevel::Lease => Self::Lease,
+            ConsistencyLevel::Eventual => Self::Eventual,
         }
     }
 }
 
 /// How a node writes its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum LogForm {
+pub(crate) enum LogFormat {
     /// Human-readable lines
     Text,
     /// One JSON object per line

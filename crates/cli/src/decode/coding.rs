@@ -6,7 +6,7 @@
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
 /// How many bytes are examined for UTF-16 without a byte-order mark.
-const LOOK_BYTES: usize = 4 << 10;
+const SAMPLE_BYTES: usize = 4 << 10;
 
 /// The encoding and the line ends of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,11 +73,11 @@ pub(crate) fn named(name: &str) -> Result<&'static Encoding, String> {
 
 /// UTF-16 if only that decodes to plausible text, else UTF-8.
 fn unmarked(start: &[u8], is_whole: bool) -> &'static Encoding {
-    let is_cut = start.len() > LOOK_BYTES || !is_whole;
+    let is_cut = start.len() > SAMPLE_BYTES || !is_whole;
     if !start.contains(&0) || !is_cut && start.len() % 2 == 1 {
         return UTF_8;
     }
-    let start = &start[..start.len().min(LOOK_BYTES) & !1];
+    let start = &start[..start.len().min(SAMPLE_BYTES) & !1];
     [UTF_16LE, UTF_16BE].into_iter().find(|encoding| is_text(encoding, start, is_cut)).unwrap_or(UTF_8)
 }
 
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_named() {
+    fn files_that_are_not_text_are_named() {
         for (start, name) in [
             (&b"PK\x03\x04..."[..], "workbook"),
             (b"\x1f\x8b\x08", "gzip"),

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_encoding_does_not_have_is_an_error_behind_the_text_before_it() {
+    fn invalid_bytes_are_an_error_after_the_valid_text() {
         let bytes = b"a\nb\xff\xff\n";
         let coding = Coding::find(bytes, true, Some(named("shift_jis").unwrap())).unwrap();
         let mut decoded = Decoded::new(&bytes[..], coding);

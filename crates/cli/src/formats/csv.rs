@@ -266,9 +266,8 @@ fn write_record(out: &mut dyn Write, fields: [&str; 2]) -> io::Result<()> {
 mod tests {
     use proptest::prelude::*;
 
-    use crate::formats::rows::tests::{read_all, write_all};
+    use crate::formats::rows::tests::{malformed, read_all, write_all};
     use crate::formats::{Dialect, Format};
-    use crate::verbs::import::feed::malformed;
 
     const ESCAPED: Dialect = Dialect { escaped: true, ..Dialect::EXACT };
     const PLAIN: Dialect = Dialect { header: Some(false), ..Dialect::EXACT };
@@ -281,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_recognized_unless_told_otherwise() {
+    fn a_header_is_recognized_by_default() {
         let text = b"key,value\na,b\n";
         assert_eq!(texts(&read_all(Format::Csv, Dialect::EXACT, text)), [("a", "b")]);
         assert_eq!(texts(&read_all(Format::Csv, PLAIN, text)), [("key", "value"), ("a", "b")]);
@@ -317,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_table_holds_beside_entries_is_refused_by_line() {
+    fn rows_that_are_not_entries_are_refused_by_line() {
         for (text, line, problem) in [
             ("# Exported: today\nkey,value\n", 1, "this one has 1: \"# Exported: today\""),
             ("Report,\n,\nkey,value\na,1\n", 3, "names the columns"),

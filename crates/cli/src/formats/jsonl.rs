@@ -280,8 +280,7 @@ mod tests {
 
     use super::*;
     use crate::formats::Format;
-    use crate::formats::rows::tests::{read_all, write_all};
-    use crate::verbs::import::feed::malformed;
+    use crate::formats::rows::tests::{malformed, read_all, write_all};
 
     #[test]
     fn strings_base64_and_deadlines_are_read() {
@@ -323,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_an_entry_is_named() {
+    fn invalid_entries_are_named() {
         for (text, problem) in [
             ("[1]", "not an object"),
             ("{\"key\": \"k\"", "not JSON"),

@@ -96,9 +96,8 @@ impl WriteRows for Writer {
 mod tests {
     use proptest::prelude::*;
 
-    use crate::formats::rows::tests::{read_all, write_all};
+    use crate::formats::rows::tests::{malformed, read_all, write_all};
     use crate::formats::{Dialect, Format};
-    use crate::verbs::import::feed::malformed;
 
     const ESCAPED: Dialect = Dialect { escaped: true, ..Dialect::EXACT };
 
@@ -132,7 +131,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_ends_in_a_newline_comes_back_as_it_was(mut text: Vec<u8>) {
+        fn input_that_ends_in_a_newline_round_trips(mut text: Vec<u8>) {
             if !text.is_empty() {
                 text.push(b'\n');
             }

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_refused_where_it_stands() {
+    fn a_non_object_is_refused_with_its_position() {
         for (text, line) in [("[1]", 1), ("// note\n{}", 1), ("[{}\n", 2), ("[{}]\n{}", 2), ("{}\n```\n", 2)]
         {
             assert_eq!(objects(text), Err(line), "{text}");

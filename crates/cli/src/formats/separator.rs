@@ -13,7 +13,7 @@ const ROWS_MAX: usize = 200;
 
 /// The shape of the first rows with one separator.
 #[derive(Clone, Copy, Debug, Default)]
-struct Look {
+struct Shape {
     /// Every row has two columns.
     fits: bool,
     /// Every row has the same number of columns, at least two.
@@ -32,12 +32,12 @@ pub(crate) fn separator(start: &[u8], is_whole: bool, is_wide: bool) -> Result<u
     if let Some(declared) = declared(start) {
         return Ok(declared);
     }
-    let looks = SEPARATORS.map(|separator| (separator, look(start, separator, is_whole)));
-    if let Some((separator, _)) = looks.iter().find(|(_, look)| look.names == Some(0)) {
+    let shapes = SEPARATORS.map(|separator| (separator, shape(start, separator, is_whole)));
+    if let Some((separator, _)) = shapes.iter().find(|(_, shape)| shape.names == Some(0)) {
         return Ok(*separator);
     }
     let even: Vec<_> =
-        looks.iter().filter(|(_, look)| look.is_even).map(|(separator, _)| *separator).collect();
+        shapes.iter().filter(|(_, shape)| shape.is_even).map(|(separator, _)| *separator).collect();
     match even[..] {
         [only] if is_wide => return Ok(only),
         [one, other, ..] if is_wide => {
@@ -46,15 +46,17 @@ pub(crate) fn separator(start: &[u8], is_whole: bool, is_wide: bool) -> Result<u
         }
         _ => {}
     }
-    let fits = |wanted: u8| looks.iter().any(|(separator, look)| *separator == wanted && look.fits);
+    let fits = |wanted: u8| shapes.iter().any(|(separator, shape)| *separator == wanted && shape.fits);
     if fits(b',') && fits(b';') && has_decimal_commas(start) {
         return Err(
             "the separator may be a comma or a semicolon; choose with --separator ',' or --separator ';'"
                 .to_owned(),
         );
     }
-    let found =
-        looks.iter().find(|(_, look)| look.fits).or(looks.iter().find(|(_, look)| look.names.is_some()));
+    let found = shapes
+        .iter()
+        .find(|(_, shape)| shape.fits)
+        .or(shapes.iter().find(|(_, shape)| shape.names.is_some()));
     Ok(found.map(|(separator, _)| *separator).or(even.first().copied()).unwrap_or(b','))
 }
 
@@ -68,7 +70,7 @@ pub(crate) fn declared(start: &[u8]) -> Option<u8> {
     }
 }
 
-fn look(start: &[u8], separator: u8, is_whole: bool) -> Look {
+fn shape(start: &[u8], separator: u8, is_whole: bool) -> Shape {
     let mut records = Records::new(start, separator, false);
     let mut widths = Vec::new();
     let mut names = None;
@@ -86,9 +88,9 @@ fn look(start: &[u8], separator: u8, is_whole: bool) -> Look {
         widths.pop();
     }
     let rows = || widths.iter().flatten();
-    let Some((_, first)) = rows().next() else { return Look { names, ..Look::default() } };
+    let Some((_, first)) = rows().next() else { return Shape { names, ..Shape::default() } };
     let is_even = *first > 1 && rows().all(|(_, width)| width == first);
-    Look { fits: rows().all(|(filled, _)| *filled == 2), is_even, names }
+    Shape { fits: rows().all(|(filled, _)| *filled == 2), is_even, names }
 }
 
 /// Whether every comma is between digits, as in decimal numbers.
@@ -105,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_rows_tell_the_separator() {
+    fn the_first_rows_determine_the_separator() {
         for (start, expected) in [
             ("key;value\ntea;3,5\n", b';'),
             ("tea;3\nsalt;9,5\n", b';'),

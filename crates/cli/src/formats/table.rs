@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_entry_is_refused() {
+    fn a_row_that_is_not_an_entry_is_refused() {
         assert!(take(&[("a", "1"), ("", "2")]).unwrap_err().1.contains("without a key"));
         let (line, what) = take(&[("Report", ""), ("", ""), ("a", "1")]).unwrap_err();
         assert!(line == 3 && what.contains("title on line 1"), "{what}");

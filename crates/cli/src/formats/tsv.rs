@@ -128,9 +128,8 @@ impl WriteRows for Writer {
 mod tests {
     use proptest::prelude::*;
 
-    use crate::formats::rows::tests::{read_all, write_all};
+    use crate::formats::rows::tests::{malformed, read_all, write_all};
     use crate::formats::{Dialect, Format};
-    use crate::verbs::import::feed::malformed;
 
     const ESCAPED: Dialect = Dialect { escaped: true, ..Dialect::EXACT };
     const TEXT: Dialect = Dialect { text: true, ..Dialect::EXACT };
@@ -163,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_raw_lines_cannot_hold_is_refused() {
+    fn entries_that_need_escapes_are_refused_in_raw_lines() {
         for (pair, problem) in [
             (("a\tb", "v"), "key contains a tab"),
             (("a\nb", "v"), "key contains a newline"),
@@ -177,7 +176,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_raw_lines_hold_comes_back(rows: Vec<(Vec<u8>, Vec<u8>)>) {
+        fn raw_lines_round_trip(rows: Vec<(Vec<u8>, Vec<u8>)>) {
             let fits = rows.iter().all(|(key, value)| {
                 !key.contains(&b'\t') && !key.contains(&b'\n') && !value.contains(&b'\n')
             });

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn f24_what_is_no_setting_is_refused_with_its_line() {
+    fn f24_an_invalid_setting_is_refused_with_its_line() {
         for (text, line, why) in [
             ("\nlisten = \"a\"\nlisen = \"b\"\n", 3, "there is no setting `lisen`; did you mean `listen`?"),
             ("[serve]\nlisten = \"a\"\n", 1, "there is no setting `serve`"),

@@ -21,7 +21,7 @@ fn served(typed: &[&str], file: &str, variables: &[(&str, &str)]) -> Result<(Arg
 }
 
 #[test]
-fn what_is_said_nearer_counts() {
+fn options_override_the_environment_which_overrides_the_file() {
     let file = "store = \"n1\"\nlisten = \"127.0.0.1:1\"\nhttp = \"127.0.0.1:2\"\nsnapshot-bytes = 3\ninsecure = true\nwait = true\n";
     let variables = [
         ("PENTAD_SERVE_LISTEN", "127.0.0.1:4"),

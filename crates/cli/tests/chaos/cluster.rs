@@ -14,7 +14,7 @@ use tonic::transport::{Channel, Endpoint};
 use crate::machine::Machine;
 use crate::node::Node;
 use crate::replica;
-use crate::settings::{self, PATIENCE};
+use crate::settings::{self, TIMEOUT};
 
 const NODES: usize = 4;
 
@@ -31,7 +31,7 @@ pub(crate) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, St
     loop {
         match attempt().await {
             Ok(result) => return result,
-            Err(error) => assert!(began.elapsed() < PATIENCE, "after {PATIENCE:?}: {error}"),
+            Err(error) => assert!(began.elapsed() < TIMEOUT, "after {TIMEOUT:?}: {error}"),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::machine::Machine;
-use crate::settings::{self, PATIENCE};
+use crate::settings::{self, TIMEOUT};
 
 /// The limits are small, so that a node that was away for seconds needs a snapshot.
 const SERVE: &str =
@@ -58,7 +58,7 @@ impl Node {
         self.signal(signal);
         let began = Instant::now();
         while self.exit_status().is_none() {
-            assert!(began.elapsed() < PATIENCE, "{} does not end after {signal:?}", self.address);
+            assert!(began.elapsed() < TIMEOUT, "{} does not end after {signal:?}", self.address);
             std::thread::sleep(Duration::from_millis(5));
         }
     }

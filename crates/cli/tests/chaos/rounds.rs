@@ -52,7 +52,9 @@ async fn run(directory: &Path, has_machines: bool) {
     let mut leader = cluster.wait_for_service().await;
     let (mut deck, mut summary) = (Vec::new(), BTreeMap::<Fault, (u64, Duration)>::new());
     let began = Instant::now();
-    for round in (0..).take_while(|round| settings::goes_on(*round, began.elapsed(), kinds.len() as u64)) {
+    for round in
+        (0..).take_while(|round| settings::has_next_round(*round, began.elapsed(), kinds.len() as u64))
+    {
         if deck.is_empty() {
             deck.clone_from(&kinds);
             load.take_new_keys();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::random::Random;
 
 /// The time limit for a cluster to recover once it can. Generous, because a slow machine is not a defect.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Another build of the command.
 const PROGRAM: &str = "PENTAD_CHAOS_PROGRAM";
@@ -27,7 +27,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// Whether another round follows. A run has `quick` rounds, unless the environment sets a length.
-pub(crate) fn goes_on(round: u64, elapsed: Duration, quick: u64) -> bool {
+pub(crate) fn has_next_round(round: u64, elapsed: Duration, quick: u64) -> bool {
     match number(MINUTES) {
         Some(minutes) => elapsed.as_secs() / 60 < minutes,
         None => round < number(ROUNDS).unwrap_or(quick),

@@ -23,7 +23,7 @@ const NAMESPACES: &[&[&str]] = &[&["--user", "--map-root-user", "--net"], &["--n
 /// Checks that `ip` can do what the test needs.
 const TRIAL: &str = "ip link add br0 type bridge && ip link add one type veth peer name other";
 /// The time limit for the cluster to do something by itself. On an idle machine it takes seconds.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(200);
 const ENDPOINTS: &str = "10.0.0.1:7420,10.0.0.2:7420,10.0.0.3:7420";
 
@@ -148,7 +148,7 @@ impl Drop for Machine {
 fn wait(what: &str, is_done: impl Fn() -> bool) {
     let begun = Instant::now();
     while !is_done() {
-        assert!(begun.elapsed() < PATIENCE, "{what} did not come");
+        assert!(begun.elapsed() < TIMEOUT, "{what} did not come");
         thread::sleep(PAUSE);
     }
 }

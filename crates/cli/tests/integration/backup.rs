@@ -77,7 +77,7 @@ fn f25_a_restoration_over_what_is_there_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn f03_a_backup_that_has_rotted_is_restored_only_when_that_is_asked_for() {
+fn f03_a_corrupt_backup_is_restored_only_on_request() {
     let sandbox = Sandbox::new();
     sandbox.done(&["put", "a", "the value that rots"]);
     sandbox.done(&["put", "b", "another"]);

@@ -163,7 +163,7 @@ fn the_log_is_listed_and_pruned_alike() {
 }
 
 #[test]
-fn what_is_about_files_is_refused_for_a_cluster() {
+fn verbs_on_files_are_refused_for_a_cluster() {
     let both = Both::new();
     for arguments in [
         &["repair", "new"][..],

@@ -14,7 +14,7 @@ fn filled() -> Sandbox {
 }
 
 #[test]
-fn what_is_put_is_got_byte_for_byte() {
+fn get_returns_the_bytes_of_put() {
     let sandbox = Sandbox::new();
     let every_byte: Vec<u8> = (0..=255).collect();
     assert_eq!(sandbox.run_with(&["put", "bytes", "-"], &every_byte).code, 0);
@@ -103,7 +103,7 @@ fn del_deletes_what_is_there_and_names_the_rest() {
 }
 
 #[test]
-fn put_tells_programs_its_sequence() {
+fn put_reports_its_sequence_as_json() {
     let sandbox = Sandbox::new();
     assert_eq!(sandbox.done(&["put", "a", "1", "--json"]).text(), "{\"sequence\":1}\n");
     assert_eq!(sandbox.done(&["put", "a", "2", "--json"]).text(), "{\"sequence\":2}\n");

@@ -238,7 +238,7 @@ fn pruning_forgets_commits_and_lets_compaction_free_everything() {
 }
 
 #[test]
-fn pruning_needs_to_be_told_how_much() {
+fn pruning_requires_a_bound() {
     let sandbox = filled();
     for arguments in [&["prune"][..], &["prune", "--keep", "1", "--before", "2"], &["prune", "--keep", "few"]]
     {

@@ -53,7 +53,7 @@ pub(crate) fn damage_registration(sandbox: &Sandbox, namespace: &str) {
 }
 
 #[test]
-fn f03_a_namespace_whose_registration_has_rotted_is_missed_and_comes_back_by_a_repair() {
+fn f03_a_namespace_with_a_corrupt_registration_is_reported_and_repaired() {
     let sandbox = Sandbox::new();
     sandbox.done(&["--namespace", "kept", "put", "k", "in kept"]);
     sandbox.done(&["--namespace", "lost", "put", "k", "in lost"]);

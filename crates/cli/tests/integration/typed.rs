@@ -30,7 +30,7 @@ fn escaped_values_are_read_with_a_note_which_an_option_keeps_away() {
 }
 
 #[test]
-fn a_key_that_loses_a_letter_to_an_escape_is_told_of() {
+fn a_key_that_loses_a_letter_to_an_escape_gets_a_note() {
     let sandbox = Sandbox::new();
     let put = sandbox.done(&["put", "C:\\x64", "v"]);
     assert!(put.errors.contains("\\x64") && put.errors.contains("--raw"), "{}", put.errors);

@@ -12,7 +12,7 @@ fn filled() -> Sandbox {
 }
 
 #[test]
-fn watch_tells_every_change_once_and_ends() {
+fn watch_reports_every_change_once_and_ends() {
     let sandbox = filled();
     assert_eq!(
         sandbox.done(&["watch"]).text(),
@@ -30,7 +30,7 @@ fn watch_tells_every_change_once_and_ends() {
 }
 
 #[test]
-fn watch_tells_programs_previous_values_and_times() {
+fn watch_reports_previous_values_and_times_as_json() {
     let sandbox = filled();
     let commits = sandbox.done(&["watch", "--json", "--previous", "--from", "3"]).json();
     assert_eq!(commits.len(), 2);

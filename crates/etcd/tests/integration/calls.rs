@@ -99,7 +99,7 @@ async fn next(watching: &mut tonic::Streaming<WatchResponse>) -> WatchResponse {
 }
 
 #[tokio::test]
-async fn a_watch_tells_old_and_new_changes_with_what_was_before() {
+async fn a_watch_reports_old_and_new_changes_with_previous_values() {
     let served = Served::start().await;
     let mut kv = served.kv();
     for (key, value) in [("a/1", "x"), ("b", "x"), ("a/1", "y")] {

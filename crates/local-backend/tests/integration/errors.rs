@@ -194,7 +194,7 @@ fn a_closed_store_says_so_in_every_interface() {
 }
 
 #[test]
-fn f14_limits_are_told_in_the_words_of_each_interface() {
+fn f14_limits_are_reported_in_the_error_type_of_each_interface() {
     let stores = Stores::new();
     let backend = stores.options().key_bytes_max(8).value_bytes_max(10).open(stores.new_path()).unwrap();
     block_on(async {
@@ -248,7 +248,7 @@ fn a_quota_of_keys_is_not_mistaken_for_a_full_disk_nor_the_other_way_round() {
 }
 
 #[test]
-fn what_is_no_number_is_told_with_the_engines_text() {
+fn an_invalid_number_is_reported_with_the_engines_text() {
     let stores = Stores::new();
     let backend = stores.new_store();
     block_on(async {

@@ -217,7 +217,7 @@ fn f03_a_damaged_value_is_neither_copied_nor_deleted() {
 /// next piece.
 #[test]
 fn a_copy_whose_future_is_dropped_leaves_nothing_in_the_target() {
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
     let stores = Stores::new();
     let (backend, target) = (stores.new_store(), stores.new_store());
     let payload = payload(STREAMED_BYTES);
@@ -226,7 +226,7 @@ fn a_copy_whose_future_is_dropped_leaves_nothing_in_the_target() {
     let wait_until = |what: &str, reached: &dyn Fn() -> bool| {
         let started = Instant::now();
         while !reached() {
-            assert!(started.elapsed() < PATIENCE, "{what}");
+            assert!(started.elapsed() < TIMEOUT, "{what}");
             thread::yield_now();
         }
     };

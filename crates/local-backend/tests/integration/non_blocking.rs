@@ -23,7 +23,7 @@ use pentad_local_backend::{
 };
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn open(gate: &Gate, path: &Path) -> LocalBackend {
     let environment = Environment { disk: Arc::new(gate.disk()), ..Environment::real() };
@@ -35,13 +35,13 @@ fn on_one_thread(gate: &Gate, test: impl Future<Output = ()>) {
     let (done, wait) = mpsc::channel::<()>();
     let watched = gate.clone();
     let watchdog = thread::spawn(move || {
-        let timed_out = wait.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Timeout);
+        let timed_out = wait.recv_timeout(TIMEOUT) == Err(RecvTimeoutError::Timeout);
         watched.open();
         timed_out
     });
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(test);
     drop(done);
-    assert!(!watchdog.join().unwrap(), "the only thread of the runtime was held for {PATIENCE:?}");
+    assert!(!watchdog.join().unwrap(), "the only thread of the runtime was held for {TIMEOUT:?}");
 }
 
 /// Yields to other tasks and threads until a sync waits at the gate.

@@ -99,7 +99,7 @@ impl Objects {
             );
         }
         if listing.newest() != self.generation {
-            return Err(self.overtaken());
+            return Err(self.fenced());
         }
         let generation = self.generation + 1;
         let (path, text) = (self.index_path(generation), Bytes::from(index.encode()));
@@ -108,7 +108,7 @@ impl Objects {
             Ok(_) => {}
             // A repeated request finds its own object if the first answer was lost.
             Err(object_store::Error::AlreadyExists { .. }) if self.get(&path)? == text => {}
-            Err(object_store::Error::AlreadyExists { .. }) => return Err(self.overtaken()),
+            Err(object_store::Error::AlreadyExists { .. }) => return Err(self.fenced()),
             Err(error) => return Err(self.failed("write to", &error)),
         }
         // Others may have created this generation and removed it again since the listing.
@@ -141,7 +141,7 @@ impl Objects {
     }
 
     fn check_newest(&self, generation: u64) -> Result<()> {
-        if self.list()?.newest() == generation { Ok(()) } else { Err(self.overtaken()) }
+        if self.list()?.newest() == generation { Ok(()) } else { Err(self.fenced()) }
     }
 
     fn list(&self) -> Result<Listing> {
@@ -190,7 +190,7 @@ impl Objects {
         Error::new(ErrorKind::Damaged, format!("the object {path} of {} {what}", self.location.name))
     }
 
-    fn overtaken(&self) -> Error {
+    fn fenced(&self) -> Error {
         let text = format!("another program has written to {} meanwhile; try again", self.location.name);
         Error::new(ErrorKind::Fenced, text)
     }

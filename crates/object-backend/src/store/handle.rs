@@ -12,9 +12,9 @@ use pentad_keyspace::{self as keyspace, KeyRange, Turn};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::batch::{self, Batch, Outcome};
-use super::follower;
 use super::layout::{Space, State};
 use super::queue::{Answer, Job, Request, Submitted, TurnGuard};
+use super::refresher;
 use super::snapshot::Snapshot;
 use super::source::Published;
 use super::stream::{Pieces, Stream};
@@ -58,7 +58,7 @@ pub(super) struct Opened {
 /// Whether a store was opened for writing or reading.
 pub(super) enum Side {
     Writer { requests: mpsc::UnboundedSender<Request>, pieces: Pieces, next_turn: AtomicU64 },
-    Reader { requests: mpsc::UnboundedSender<follower::Request> },
+    Reader { requests: mpsc::UnboundedSender<refresher::Request> },
 }
 
 impl fmt::Debug for Store {
@@ -134,7 +134,7 @@ impl Store {
     pub(crate) async fn catch_up(&self) -> Result<()> {
         match &self.shared.side {
             Side::Writer { .. } => Ok(()),
-            Side::Reader { requests } => self.ask(requests, follower::Request::CatchUp).await,
+            Side::Reader { requests } => self.ask(requests, refresher::Request::CatchUp).await,
         }
     }
 
@@ -286,7 +286,7 @@ impl Store {
         }
         match &self.shared.side {
             Side::Writer { .. } => self.wait(self.order(Job::Close)),
-            Side::Reader { requests } => self.wait(self.ask(requests, follower::Request::Close)),
+            Side::Reader { requests } => self.wait(self.ask(requests, refresher::Request::Close)),
         }
     }
 }

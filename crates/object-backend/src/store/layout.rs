@@ -251,7 +251,7 @@ impl Retention {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stored {
     /// A short value.
-    Here(Bytes),
+    Inline(Bytes),
     /// A long value in separate rows. Several entries and commits can refer to it.
     Long(Long),
 }
@@ -266,7 +266,7 @@ pub(crate) struct Long {
 impl Stored {
     pub(crate) fn length(&self) -> u64 {
         match self {
-            Self::Here(bytes) => bytes.len() as u64,
+            Self::Inline(bytes) => bytes.len() as u64,
             Self::Long(long) => long.length,
         }
     }
@@ -274,7 +274,7 @@ impl Stored {
     /// Writes a value at the end of a row.
     pub(super) fn write_last(&self, bytes: &mut Vec<u8>) {
         match self {
-            Self::Here(value) => {
+            Self::Inline(value) => {
                 bytes.put_u8(0);
                 bytes.extend_from_slice(value);
             }
@@ -288,7 +288,7 @@ impl Stored {
 
     pub(super) fn read_last(mut fields: Fields) -> Result<Self> {
         match fields.u8()? {
-            0 => Ok(Self::Here(fields.0)),
+            0 => Ok(Self::Inline(fields.0)),
             1 => Ok(Self::Long(Long { id: fields.u64()?, length: fields.u64()? })),
             kind => Err(damaged(format!("a value has the unknown encoding {kind}"))),
         }
@@ -326,7 +326,7 @@ impl Entry {
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let inline = if let Stored::Here(value) = &self.value { value.len() } else { 16 };
+        let inline = if let Stored::Inline(value) = &self.value { value.len() } else { 16 };
         let mut bytes = Vec::with_capacity(45 + inline);
         bytes.put_u64_le(self.position.sequence);
         bytes.put_u32_le(self.position.ordinal);
@@ -406,7 +406,7 @@ mod tests {
             writes: 8,
         };
         assert_eq!(State::from_bytes(state.to_bytes().into()), Ok(state));
-        for value in [Stored::Here(Bytes::from("v")), Stored::Long(Long { id: 3, length: 1 << 40 })] {
+        for value in [Stored::Inline(Bytes::from("v")), Stored::Long(Long { id: 3, length: 1 << 40 })] {
             let position = Position { sequence: 9, ordinal: 8 };
             let entry =
                 Entry { position, offset: 7, created: 6, versions: 5, checksum: 4, deadline_ns: 3, value };

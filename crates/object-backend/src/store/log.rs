@@ -59,7 +59,7 @@ impl LogWriter {
         write_bytes(part, key);
         part.put_u64_le(deadline_ns);
         match value {
-            Stored::Here(value) => {
+            Stored::Inline(value) => {
                 part.put_u8(0);
                 write_bytes(part, value);
             }
@@ -140,7 +140,7 @@ fn read_changes(mut fields: Fields, space: &mut Space, changes: &mut Vec<LoggedC
         let put = if kind == PUT {
             let deadline_ns = fields.u64()?;
             let value = match fields.u8()? {
-                0 => Stored::Here(read_bytes(&mut fields)?),
+                0 => Stored::Inline(read_bytes(&mut fields)?),
                 _ => Stored::Long(Long { id: fields.u64()?, length: fields.u64()? }),
             };
             Some((value, deadline_ns))
@@ -165,12 +165,12 @@ mod tests {
     #[test]
     fn changes_are_read_as_they_were_written_across_rows() {
         let long = Stored::Long(Long { id: 7, length: 1 << 33 });
-        let large = Stored::Here(vec![b'x'; PART_BYTES].into());
+        let large = Stored::Inline(vec![b'x'; PART_BYTES].into());
         let mut writer = LogWriter::new();
         let mut changes = Vec::new();
         for (space, key, put) in [
             (Space(3), "a", Some((large.clone(), NEVER))),
-            (Space(3), "", Some((Stored::Here(Bytes::new()), 5))),
+            (Space(3), "", Some((Stored::Inline(Bytes::new()), 5))),
             (Space::OWN, "a", None),
             (Space::OWN, "b", Some((large, 6))),
             (Space(4), "c", Some((long, NEVER))),

@@ -1,26 +1,26 @@
 //! A Pentad store in the rows of SlateDB: the layout, the write path and the read path.
 //!
-//! | file | what is in it |
+//! | file | contents |
 //! | --- | --- |
 //! | `layout.rs`, `log.rs` | the rows: entries, indexes, counters, the batch log |
-//! | `source.rs`, `reading.rs`, `view.rs` | reading them, at one moment |
-//! | `batch.rs`, `writer.rs`, `leader.rs` | from operations to rows, and from many commits to one write |
+//! | `source.rs`, `reading.rs`, `view.rs` | reads of one consistent state |
+//! | `batch.rs`, `writer.rs`, `committer.rs` | from operations to rows, and from many commits to one write |
 //! | `queue.rs` | the order of the writes, and the turns of transactions |
 //! | `stream.rs` | values that are longer than memory |
-//! | `open.rs`, `handle.rs`, `snapshot.rs` | opening, and the interface to all of it |
-//! | `block_cache.rs` | the memory that blocks are kept in |
-//! | `follower.rs`, `replica.rs` | the states of a reader |
+//! | `open.rs`, `handle.rs`, `snapshot.rs` | opening, and the public interface |
+//! | `block_cache.rs` | the in-memory block cache |
+//! | `refresher.rs`, `replica.rs` | the states of a reader |
 
 mod batch;
 mod block_cache;
-mod follower;
+mod committer;
 mod handle;
 mod layout;
-mod leader;
 mod log;
 mod open;
 mod queue;
 mod reading;
+mod refresher;
 mod replica;
 mod snapshot;
 mod source;

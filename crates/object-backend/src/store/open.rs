@@ -19,11 +19,11 @@ use slatedb::{Db, DbReaderMode};
 use tokio::sync::{mpsc, watch};
 
 use super::block_cache::BlockCache;
-use super::follower::{self, Follower};
+use super::committer::Committer;
 use super::handle::{Opened, Side, Store};
 use super::layout::{FORMAT, FORMAT_WITH_NAMESPACES};
-use super::leader::Leader;
 use super::reading;
+use super::refresher::{self, Refresher};
 use super::replica::Opener;
 use super::source::{Published, Source};
 use super::stream::{self, Pieces};
@@ -98,7 +98,7 @@ async fn writing_side(
     background: &Background,
 ) -> Result<Opened> {
     let name = &location.name;
-    mark(location, options.create).await?;
+    ensure_marker(location, options.create).await?;
     let failed = |error| Error::slate(format!("cannot open {name}"), &error);
     let settings = Settings {
         manifest_poll_interval: options.refresh,
@@ -127,7 +127,7 @@ async fn writing_side(
     let clock = Clock::new(Arc::clone(&options.clock), state.time_ns);
     let rows = Source::Snapshot(db.snapshot().map_err(failed)?);
     let (publisher, published) = watch::channel(Published { rows, state, failure: None });
-    let mut leader = Leader {
+    let mut committer = Committer {
         db: db.clone(),
         location: location.clone(),
         ids: Arc::clone(&ids),
@@ -139,9 +139,9 @@ async fn writing_side(
         purge: (state.format == FORMAT_WITH_NAMESPACES).then(Purge::default),
         failed: None,
     };
-    leader.load_retention(options.retention).await?;
+    committer.load_retention(options.retention).await?;
     let (requests, received) = mpsc::unbounded_channel();
-    background.spawn(leader.run(received));
+    background.spawn(committer.run(received));
     let pieces = Pieces { db, background: background.clone(), ids };
     Ok(Opened { side: Side::Writer { requests, pieces, next_turn: AtomicU64::new(1) }, published, clock })
 }
@@ -171,10 +171,10 @@ async fn reading_side(
     options: &ObjectOptions,
     background: &Background,
 ) -> Result<Opened> {
-    mark(location, false).await?;
+    ensure_marker(location, false).await?;
     let reader_options = DbReaderOptions {
         manifest_poll_interval: options.refresh,
-        checkpoint_lifetime: follower::checkpoint_lifetime(options.refresh),
+        checkpoint_lifetime: refresher::checkpoint_lifetime(options.refresh),
         object_store_cache_options: disk_cache(options.disk_cache.as_ref()),
         object_store_max_retries: Some(RETRIES),
         ..DbReaderOptions::default()
@@ -185,9 +185,9 @@ async fn reading_side(
         mode: if options.follows { DbReaderMode::ManagedCheckpoint } else { DbReaderMode::FollowLatest },
         cache: Arc::new(BlockCache::new(options.cache_bytes)),
     };
-    let (follower, published) = Follower::open(opener).await?;
+    let (refresher, published) = Refresher::open(opener).await?;
     let (requests, received) = mpsc::unbounded_channel();
-    background.spawn(follower.run(received, options.follows.then_some(options.refresh)));
+    background.spawn(refresher.run(received, options.follows.then_some(options.refresh)));
     Ok(Opened {
         side: Side::Reader { requests },
         published,
@@ -210,7 +210,7 @@ fn disk_cache(cache: Option<&(PathBuf, usize)>) -> ObjectStoreCacheOptions {
 }
 
 /// Checks the marker, or creates it in an empty location.
-async fn mark(location: &Location, create: bool) -> Result<()> {
+async fn ensure_marker(location: &Location, create: bool) -> Result<()> {
     let Location { objects, prefix, name, .. } = location;
     let marker = prefix.clone().join(MARKER);
     let failed = |error| Error::object(format!("cannot open {name}"), &error);

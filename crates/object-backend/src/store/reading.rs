@@ -146,7 +146,7 @@ pub(super) fn expired_by(now_ns: u64) -> RowBounds {
 /// All bytes of a value.
 pub(super) async fn value<R: DbReadOps + Sync>(rows: &R, stored: &Stored) -> Result<Bytes> {
     let long = match stored {
-        Stored::Here(bytes) => return Ok(bytes.clone()),
+        Stored::Inline(bytes) => return Ok(bytes.clone()),
         Stored::Long(long) => *long,
     };
     let length = usize::try_from(long.length).map_err(|_| too_long(long))?;

@@ -13,7 +13,7 @@ use slatedb::{Db, IterationOrder, WriteBatch};
 
 use super::layout::{self, Long};
 use super::reading;
-use super::writer::{HERE_BYTES_MAX, PIECE_BYTES, piece_row};
+use super::writer::{INLINE_BYTES_MAX, PIECE_BYTES, piece_row};
 use crate::background::Background;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -75,7 +75,7 @@ impl Stream {
     ///
     /// If the object store does not accept the piece, or if the store was closed.
     pub fn finish(mut self) -> Result<Staged> {
-        if self.staged.long.length == 0 && self.piece.len() <= HERE_BYTES_MAX {
+        if self.staged.long.length == 0 && self.piece.len() <= INLINE_BYTES_MAX {
             self.staged.long.length = self.piece.len() as u64;
             self.staged.short = Some(Bytes::copy_from_slice(&self.piece));
         } else if !self.piece.is_empty() {
@@ -157,7 +157,7 @@ impl Staged {
     }
 
     /// Keeps the pieces, because a commit refers to them, or may refer to them.
-    pub(super) fn let_go(&self) {
+    pub(super) fn keep_pieces(&self) {
         self.is_left_over.store(false, Ordering::Relaxed);
     }
 }

@@ -167,7 +167,7 @@ impl View {
     pub(crate) async fn pieces(&self, entry: Entry) -> Result<ValuePieces> {
         let left = entry.value.length();
         Ok(match entry.value {
-            Stored::Here(value) => ValuePieces { short: Some(value), rows: None, left },
+            Stored::Inline(value) => ValuePieces { short: Some(value), rows: None, left },
             Stored::Long(long) => {
                 ValuePieces { short: None, rows: Some(reading::pieces(&self.rows, long).await?), left }
             }

@@ -23,7 +23,7 @@ use crate::options::Retention;
 
 /// The row of an entry contains a value of up to this length, and so does the batch log. Longer values are stored once, in
 /// pieces, and both refer to them.
-pub(super) const HERE_BYTES_MAX: usize = 16 << 10;
+pub(super) const INLINE_BYTES_MAX: usize = 16 << 10;
 /// Length of a piece of a long value.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 /// The length of an operation in the log, without its key and value.
@@ -196,8 +196,8 @@ impl<'t> Writer<'t> {
             Content::Bytes(bytes) => bytes,
         };
         let checksum = crc32fast::hash(bytes);
-        if bytes.len() <= HERE_BYTES_MAX {
-            return Ok((Stored::Here(bytes.clone()), checksum));
+        if bytes.len() <= INLINE_BYTES_MAX {
+            return Ok((Stored::Inline(bytes.clone()), checksum));
         }
         let long = Long { id: self.ids.fetch_add(1, Ordering::Relaxed), length: bytes.len() as u64 };
         for (number, piece) in (0_u32..).zip(bytes.chunks(PIECE_BYTES)) {
@@ -210,7 +210,7 @@ impl<'t> Writer<'t> {
     /// Adds references to a staged value. Its clones can be put more than once.
     async fn adopt(&mut self, staged: &Staged, references: u32) -> Result<Stored> {
         if let Some(short) = &staged.short {
-            return Ok(Stored::Here(short.clone()));
+            return Ok(Stored::Inline(short.clone()));
         }
         let (value, unfinished) =
             (Stored::Long(staged.long), layout::numbered(layout::UNFINISHED, staged.long.id));
@@ -369,8 +369,8 @@ impl<'t> Writer<'t> {
             None => 0,
         };
         let sum = number.saturating_add(by);
-        let value = Stored::Here(sum.to_string().into());
-        let Stored::Here(bytes) = &value else { unreachable!("it was just made") };
+        let value = Stored::Inline(sum.to_string().into());
+        let Stored::Inline(bytes) = &value else { unreachable!("it was just made") };
         let checksum = crc32fast::hash(bytes);
         commit.log.put(commit.space, key, &value, NEVER);
         commit.outcome.counter = Some(sum);
@@ -479,7 +479,7 @@ fn pieces_of(length: u64) -> u32 {
 /// Parses a value as a number.
 fn number(key: &[u8], value: &Stored) -> Result<i64> {
     let shown = match value {
-        Stored::Here(bytes) => {
+        Stored::Inline(bytes) => {
             let text = str::from_utf8(bytes).ok();
             if let Some(number) = text.and_then(|text| text.parse().ok()) {
                 return Ok(number);

@@ -22,7 +22,7 @@ fn get(backend: &ObjectBackend, key: &str) -> Option<String> {
 }
 
 #[test]
-fn a_second_writer_shuts_out_the_first() {
+fn a_second_writer_fences_off_the_first() {
     for stores in [Stores::in_memory(), Stores::in_a_directory()] {
         let place = stores.new_place();
         let first = stores.open(&place);

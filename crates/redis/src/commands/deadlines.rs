@@ -51,7 +51,7 @@ pub(super) async fn set(keys: &mut Transaction, arguments: &[Bytes], name: &str)
     Ok(Reply::yes(true))
 }
 
-pub(super) async fn tell(keys: &mut Transaction, arguments: &[Bytes], name: &str) -> Outcome {
+pub(super) async fn get(keys: &mut Transaction, arguments: &[Bytes], name: &str) -> Outcome {
     let Some(entry) = keys.info(&arguments[0]).await? else { return Ok(Reply::Integer(-2)) };
     let now_ns = keys.view().time();
     let Some(end_ns) = end_ns(entry.expiry, now_ns) else { return Ok(Reply::Integer(-1)) };

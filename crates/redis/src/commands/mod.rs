@@ -1,24 +1,24 @@
 //! The commands on keys.
 //!
-//! | file | |
+//! | file | contents |
 //! | --- | --- |
-//! | `perform` | which function carries out which command |
-//! | `table` | names, numbers of arguments, and what each command needs |
-//! | `strings` | values |
-//! | `numbers` | values as numbers |
-//! | `keys` | keys, whatever their values are |
-//! | `deadlines` | when keys end |
-//! | `whole` | everything that is about all keys of a namespace |
+//! | `table` | the name, arity and access of each command |
+//! | `dispatch` | the function of each command |
+//! | `strings` | GET, SET and the other string commands |
+//! | `numbers` | INCR and its variants |
+//! | `keys` | DEL, EXISTS, TYPE, RENAME and COPY |
+//! | `deadlines` | EXPIRE, TTL and PERSIST |
+//! | `namespace` | KEYS, SCAN and the other commands on a whole namespace |
 
 mod deadlines;
+mod dispatch;
 mod keys;
+mod namespace;
 mod numbers;
-mod perform;
 mod strings;
 mod table;
-mod whole;
 
-pub(crate) use perform::perform;
+pub(crate) use dispatch::perform;
+pub(crate) use namespace::answer as execute_on_namespace;
 pub(crate) use strings::set_depends;
-pub(crate) use table::{COMMANDS, Command, Needs, find};
-pub(crate) use whole::answer as answer_alone;
+pub(crate) use table::{Access, COMMANDS, Command, find};

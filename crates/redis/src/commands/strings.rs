@@ -30,7 +30,7 @@ struct SetOptions {
     deadline: Option<Expiry>,
     keeps_deadline: bool,
     /// Whether the key must exist (XX) or must not exist (NX).
-    needs: Option<bool>,
+    must_exist: Option<bool>,
     gets: bool,
 }
 
@@ -40,8 +40,8 @@ impl SetOptions {
         while let [option, rest @ ..] = options {
             options = rest;
             let has_deadline = found.deadline.is_some() || found.keeps_deadline;
-            if (is(option, "NX") || is(option, "XX")) && found.needs.is_none() {
-                found.needs = Some(is(option, "XX"));
+            if (is(option, "NX") || is(option, "XX")) && found.must_exist.is_none() {
+                found.must_exist = Some(is(option, "XX"));
             } else if is(option, "GET") {
                 found.gets = true;
             } else if is(option, "KEEPTTL") && !has_deadline {
@@ -68,12 +68,12 @@ pub(super) async fn set(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome 
     check_length(keys, value.len())?;
     let mut deadline = options.deadline.unwrap_or(Expiry::Never);
     let mut before = None;
-    if options.needs.is_some() || options.keeps_deadline || options.gets {
+    if options.must_exist.is_some() || options.keeps_deadline || options.gets {
         let there = keys.info(key).await?;
         if options.gets {
             before = keys.get(key).await?;
         }
-        if options.needs.is_some_and(|needs| needs != there.is_some()) {
+        if options.must_exist.is_some_and(|must_exist| must_exist != there.is_some()) {
             return Ok(if options.gets { Reply::value(before) } else { Reply::Null });
         }
         if let Some(entry) = there.filter(|_| options.keeps_deadline) {

@@ -6,7 +6,7 @@ use crate::arguments::is;
 
 /// The access that a command needs, which decides how it is batched with others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Needs {
+pub(crate) enum Access {
     /// Only the connection.
     Connection,
     /// Keys to read.
@@ -16,7 +16,7 @@ pub(crate) enum Needs {
     /// Keys to write depending on their current state.
     Updates,
     /// All keys of a namespace. It runs alone, and not in a MULTI block.
-    Whole,
+    Namespace,
 }
 
 /// A command.
@@ -25,7 +25,7 @@ pub(crate) struct Command {
     pub(crate) name: &'static str,
     /// The number of words, including the name. A negative number means a minimum.
     pub(crate) arity: i64,
-    pub(crate) needs: Needs,
+    pub(crate) access: Access,
     /// Positions of the first and the last key, and the step between keys; a negative last one counts from
     /// the end.
     pub(crate) keys: [i64; 3],
@@ -51,8 +51,8 @@ pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| is(name, command.name))
 }
 
-const fn command(name: &'static str, arity: i64, needs: Needs, keys: [i64; 3]) -> Command {
-    Command { name, arity, needs, keys }
+const fn command(name: &'static str, arity: i64, access: Access, keys: [i64; 3]) -> Command {
+    Command { name, arity, access, keys }
 }
 
 const NONE: [i64; 3] = [0, 0, 0];
@@ -63,69 +63,69 @@ const PAIRS: [i64; 3] = [1, -1, 2];
 
 /// All commands. The most frequent ones come first, because the search is linear.
 pub(crate) const COMMANDS: &[Command] = &[
-    command("get", 2, Needs::Reads, ONE),
-    command("set", -3, Needs::Updates, ONE),
-    command("del", -2, Needs::Updates, ALL),
-    command("incr", 2, Needs::Updates, ONE),
-    command("mget", -2, Needs::Reads, ALL),
-    command("mset", -3, Needs::Writes, PAIRS),
-    command("exists", -2, Needs::Reads, ALL),
-    command("expire", -3, Needs::Updates, ONE),
-    command("setex", 4, Needs::Writes, ONE),
-    command("psetex", 4, Needs::Writes, ONE),
-    command("ttl", 2, Needs::Reads, ONE),
-    command("append", 3, Needs::Updates, ONE),
-    command("copy", -3, Needs::Updates, TWO),
-    command("decr", 2, Needs::Updates, ONE),
-    command("decrby", 3, Needs::Updates, ONE),
-    command("expireat", -3, Needs::Updates, ONE),
-    command("expiretime", 2, Needs::Reads, ONE),
-    command("getdel", 2, Needs::Updates, ONE),
-    command("getex", -2, Needs::Updates, ONE),
-    command("getrange", 4, Needs::Reads, ONE),
-    command("getset", 3, Needs::Updates, ONE),
-    command("incrby", 3, Needs::Updates, ONE),
-    command("incrbyfloat", 3, Needs::Updates, ONE),
-    command("msetnx", -3, Needs::Updates, PAIRS),
-    command("persist", 2, Needs::Updates, ONE),
-    command("pexpire", -3, Needs::Updates, ONE),
-    command("pexpireat", -3, Needs::Updates, ONE),
-    command("pexpiretime", 2, Needs::Reads, ONE),
-    command("pttl", 2, Needs::Reads, ONE),
-    command("rename", 3, Needs::Updates, TWO),
-    command("renamenx", 3, Needs::Updates, TWO),
-    command("setnx", 3, Needs::Updates, ONE),
-    command("setrange", 4, Needs::Updates, ONE),
-    command("strlen", 2, Needs::Reads, ONE),
-    command("substr", 4, Needs::Reads, ONE),
-    command("touch", -2, Needs::Reads, ALL),
-    command("type", 2, Needs::Reads, ONE),
-    command("unlink", -2, Needs::Updates, ALL),
-    command("dbsize", 1, Needs::Whole, NONE),
-    command("flushall", -1, Needs::Whole, NONE),
-    command("flushdb", -1, Needs::Whole, NONE),
-    command("keys", 2, Needs::Whole, NONE),
-    command("randomkey", 1, Needs::Whole, NONE),
-    command("scan", -2, Needs::Whole, NONE),
-    command("auth", -2, Needs::Connection, NONE),
-    command("client", -2, Needs::Connection, NONE),
-    command("command", -1, Needs::Connection, NONE),
-    command("config", -2, Needs::Connection, NONE),
-    command("discard", 1, Needs::Connection, NONE),
-    command("echo", 2, Needs::Connection, NONE),
-    command("exec", 1, Needs::Connection, NONE),
-    command("hello", -1, Needs::Connection, NONE),
-    command("info", -1, Needs::Connection, NONE),
-    command("multi", 1, Needs::Connection, NONE),
-    command("ping", -1, Needs::Connection, NONE),
-    command("psubscribe", -2, Needs::Connection, NONE),
-    command("punsubscribe", -1, Needs::Connection, NONE),
-    command("quit", -1, Needs::Connection, NONE),
-    command("reset", 1, Needs::Connection, NONE),
-    command("select", 2, Needs::Connection, NONE),
-    command("subscribe", -2, Needs::Connection, NONE),
-    command("time", 1, Needs::Connection, NONE),
-    command("unsubscribe", -1, Needs::Connection, NONE),
-    command("unwatch", 1, Needs::Connection, NONE),
-    command("watch", -2, Needs::Connection, ALL),
+    command("get", 2, Access::Reads, ONE),
+    command("set", -3, Access::Updates, ONE),
+    command("del", -2, Access::Updates, ALL),
+    command("incr", 2, Access::Updates, ONE),
+    command("mget", -2, Access::Reads, ALL),
+    command("mset", -3, Access::Writes, PAIRS),
+    command("exists", -2, Access::Reads, ALL),
+    command("expire", -3, Access::Updates, ONE),
+    command("setex", 4, Access::Writes, ONE),
+    command("psetex", 4, Access::Writes, ONE),
+    command("ttl", 2, Access::Reads, ONE),
+    command("append", 3, Access::Updates, ONE),
+    command("copy", -3, Access::Updates, TWO),
+    command("decr", 2, Access::Updates, ONE),
+    command("decrby", 3, Access::Updates, ONE),
+    command("expireat", -3, Access::Updates, ONE),
+    command("expiretime", 2, Access::Reads, ONE),
+    command("getdel", 2, Access::Updates, ONE),
+    command("getex", -2, Access::Updates, ONE),
+    command("getrange", 4, Access::Reads, ONE),
+    command("getset", 3, Access::Updates, ONE),
+    command("incrby", 3, Access::Updates, ONE),
+    command("incrbyfloat", 3, Access::Updates, ONE),
+    command("msetnx", -3, Access::Updates, PAIRS),
+    command("persist", 2, Access::Updates, ONE),
+    command("pexpire", -3, Access::Updates, ONE),
+    command("pexpireat", -3, Access::Updates, ONE),
+    command("pexpiretime", 2, Access::Reads, ONE),
+    command("pttl", 2, Access::Reads, ONE),
+    command("rename", 3, Access::Updates, TWO),
+    command("renamenx", 3, Access::Updates, TWO),
+    command("setnx", 3, Access::Updates, ONE),
+    command("setrange", 4, Access::Updates, ONE),
+    command("strlen", 2, Access::Reads, ONE),
+    command("substr", 4, Access::Reads, ONE),
+    command("touch", -2, Access::Reads, ALL),
+    command("type", 2, Access::Reads, ONE),
+    command("unlink", -2, Access::Updates, ALL),
+    command("dbsize", 1, Access::Namespace, NONE),
+    command("flushall", -1, Access::Namespace, NONE),
+    command("flushdb", -1, Access::Namespace, NONE),
+    command("keys", 2, Access::Namespace, NONE),
+    command("randomkey", 1, Access::Namespace, NONE),
+    command("scan", -2, Access::Namespace, NONE),
+    command("auth", -2, Access::Connection, NONE),
+    command("client", -2, Access::Connection, NONE),
+    command("command", -1, Access::Connection, NONE),
+    command("config", -2, Access::Connection, NONE),
+    command("discard", 1, Access::Connection, NONE),
+    command("echo", 2, Access::Connection, NONE),
+    command("exec", 1, Access::Connection, NONE),
+    command("hello", -1, Access::Connection, NONE),
+    command("info", -1, Access::Connection, NONE),
+    command("multi", 1, Access::Connection, NONE),
+    command("ping", -1, Access::Connection, NONE),
+    command("psubscribe", -2, Access::Connection, NONE),
+    command("punsubscribe", -1, Access::Connection, NONE),
+    command("quit", -1, Access::Connection, NONE),
+    command("reset", 1, Access::Connection, NONE),
+    command("select", 2, Access::Connection, NONE),
+    command("subscribe", -2, Access::Connection, NONE),
+    command("time", 1, Access::Connection, NONE),
+    command("unsubscribe", -1, Access::Connection, NONE),
+    command("unwatch", 1, Access::Connection, NONE),
+    command("watch", -2, Access::Connection, ALL),
 ];

@@ -7,20 +7,20 @@ use pentad_keyspace::{Consistency, KeyRange};
 
 use super::{Block, Session};
 use crate::arguments::is;
-use crate::commands::{COMMANDS, Command, Needs, find};
+use crate::batcher::Invocation;
+use crate::commands::{Access, COMMANDS, Command, find};
 use crate::notifications::is_channel;
 use crate::refusal::{Outcome, text_of};
 use crate::reply::{Reply, Version};
-use crate::rounds::Asked;
 
 /// The Redis version that the server reports. The supported commands follow this version.
 const REDIS_VERSION: &str = "7.2.0";
 
 impl Session {
     /// Executes a command. Subscriptions have a reply for each channel.
-    pub(super) async fn connection_command(&mut self, asked: &Asked) -> Vec<Reply> {
-        let arguments = &asked.arguments[..];
-        let name = asked.command.name;
+    pub(super) async fn connection_command(&mut self, invocation: &Invocation) -> Vec<Reply> {
+        let arguments = &invocation.arguments[..];
+        let name = invocation.command.name;
         vec![match name {
             "subscribe" | "psubscribe" => return self.subscribe(arguments, name == "psubscribe"),
             "unsubscribe" | "punsubscribe" => return self.unsubscribe(arguments, name == "punsubscribe"),
@@ -112,7 +112,7 @@ impl Session {
                 _ => return Reply::error("syntax error in HELLO"),
             };
         }
-        if self.guest.is_none() {
+        if self.caller.is_none() {
             self.gateway.report_missing_token();
             return Reply::Error(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> \
@@ -138,7 +138,7 @@ impl Session {
         let (shared, gateway, id) = (self.shared.clone(), self.gateway.clone(), self.id);
         *self = Self { id, ..Self::new(shared, gateway) };
         if !self.gateway.needs_token() {
-            self.guest = self.gateway.admit(None).await.ok();
+            self.caller = self.gateway.admit(None).await.ok();
         }
         Reply::Simple("RESET".into())
     }
@@ -188,7 +188,7 @@ impl Session {
     }
 
     fn subscribe(&mut self, channels: &[Bytes], are_patterns: bool) -> Vec<Reply> {
-        let guest = self.guest().clone();
+        let caller = self.caller().clone();
         if self.block.is_some() {
             return vec![Reply::error("subscriptions cannot be changed in a MULTI block")];
         }
@@ -198,13 +198,13 @@ impl Session {
                 "only keyspace notifications are supported: __keyspace@0__:KEY and __keyevent@0__:EVENT";
             return vec![Reply::error(format!("no channel '{other}'; {text}"))];
         }
-        if let Err(error) = guest.may_read(&self.namespace, [KeyRange::ALL]) {
+        if let Err(error) = caller.may_read(&self.namespace, [KeyRange::ALL]) {
             return vec![Reply::Error(text_of(&error))];
         }
         let kind = if are_patterns { "psubscribe" } else { "subscribe" };
         let mut replies = Vec::with_capacity(channels.len());
         for channel in channels {
-            self.subscriptions.add(channel, are_patterns, &guest, &self.namespace);
+            self.subscriptions.add(channel, are_patterns, &caller, &self.namespace);
             replies.push(self.subscribed(kind, Some(channel)));
         }
         replies
@@ -253,12 +253,12 @@ fn command(arguments: &[Bytes]) -> Reply {
 }
 
 fn description(command: &Command) -> Reply {
-    let flag = match command.needs {
-        Needs::Reads => "readonly",
-        Needs::Writes | Needs::Updates => "write",
-        Needs::Whole if command.name.starts_with("flush") => "write",
-        Needs::Whole => "readonly",
-        Needs::Connection => "fast",
+    let flag = match command.access {
+        Access::Reads => "readonly",
+        Access::Writes | Access::Updates => "write",
+        Access::Namespace if command.name.starts_with("flush") => "write",
+        Access::Namespace => "readonly",
+        Access::Connection => "fast",
     };
     let mut parts = vec![Reply::text(command.name), Reply::Integer(command.arity)];
     parts.push(Reply::Array(vec![Reply::Simple(flag.into())]));
@@ -272,12 +272,12 @@ fn config(arguments: &[Bytes]) -> Reply {
         [("appendonly", "yes"), ("appendfsync", "always"), ("save", ""), ("notify-keyspace-events", "KEg$x")];
     match arguments {
         [verb, names @ ..] if is(verb, "GET") => {
-            let asked = |name: &str| {
+            let is_wanted = |name: &str| {
                 names
                     .iter()
-                    .any(|pattern| crate::pattern::fits(&pattern.to_ascii_lowercase(), name.as_bytes()))
+                    .any(|pattern| crate::pattern::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
             };
-            let found = SETTINGS.iter().filter(|(name, _)| asked(name));
+            let found = SETTINGS.iter().filter(|(name, _)| is_wanted(name));
             Reply::Map(found.map(|(name, value)| (Reply::text(*name), Reply::text(*value))).collect())
         }
         // Programs switch notifications on before they subscribe. Here they are always on.

@@ -90,7 +90,7 @@ async fn keys_are_counted_moved_and_deleted() {
 }
 
 #[tokio::test]
-async fn keys_end() {
+async fn keys_expire() {
     check(&[
         ("TTL k", "(-2)"),
         ("SET k v", "OK"),

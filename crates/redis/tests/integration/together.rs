@@ -84,7 +84,7 @@ async fn many_large_values_are_read_in_one_go() {
 }
 
 #[tokio::test]
-async fn subscribers_hear_of_changes() {
+async fn subscribers_receive_changes() {
     let served = Served::start().await;
     let (mut listener, mut client) = (served.client().await, served.client().await);
     listener.send_words(&["SUBSCRIBE".into(), "__keyspace@0__:k".into()]).await;

@@ -29,7 +29,7 @@ fn run(suite: Suite, defect: Option<Defect>) -> Report {
 
 /// All rules hold for the reference store, and none is skipped. Each rule has at least one defect in the
 /// table, and is broken by every defect that the table lists for it.
-fn suite_is_sharp(suite: Suite) {
+fn suite_finds_every_defect(suite: Suite) {
     let sound = run(suite, None);
     sound.assert_conforms();
     for outcome in sound.outcomes() {
@@ -57,27 +57,27 @@ fn suite_is_sharp(suite: Suite) {
 
 #[test]
 fn the_reader_suite_catches_every_defect() {
-    suite_is_sharp(Suite::Reader);
+    suite_finds_every_defect(Suite::Reader);
 }
 
 #[test]
 fn the_writer_suite_catches_every_defect() {
-    suite_is_sharp(Suite::Writer);
+    suite_finds_every_defect(Suite::Writer);
 }
 
 #[test]
 fn the_store_engine_suite_catches_every_defect() {
-    suite_is_sharp(Suite::Engine);
+    suite_finds_every_defect(Suite::Engine);
 }
 
 #[test]
 fn the_kv_backend_suite_catches_every_defect() {
-    suite_is_sharp(Suite::Kv);
+    suite_finds_every_defect(Suite::Kv);
 }
 
 #[test]
 fn the_client_api_suite_catches_every_defect() {
-    suite_is_sharp(Suite::Client);
+    suite_finds_every_defect(Suite::Client);
 }
 
 #[test]

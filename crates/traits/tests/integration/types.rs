@@ -95,7 +95,7 @@ fn a_member_may_have_a_role_that_is_newer_than_the_client() {
 }
 
 #[test]
-fn reads_are_linearizable_unless_told_otherwise() {
+fn reads_are_linearizable_by_default() {
     assert_eq!(ReadConsistencyPolicy::default(), ReadConsistencyPolicy::LinearizableRead);
 }
 

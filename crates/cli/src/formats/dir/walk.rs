@@ -34,7 +34,7 @@ pub(crate) enum TreeEntry {
     /// A device, pipe or socket, which has no contents to import.
     Special(PathBuf),
     /// A `.gitignore` file has invalid lines, which were skipped.
-    Unclear(String),
+    BadIgnoreFile(String),
     /// A directory or one of its entries cannot be read.
     Unreadable(String),
 }
@@ -77,7 +77,7 @@ impl Tree {
             return Ok(None);
         };
         if kind.is_dir() {
-            return Ok(entry.error().map(|problem| TreeEntry::Unclear(problem.to_string())));
+            return Ok(entry.error().map(|problem| TreeEntry::BadIgnoreFile(problem.to_string())));
         }
         if kind.is_symlink() {
             return Ok(Some(TreeEntry::Link(path)));
@@ -182,7 +182,7 @@ mod tests {
             .filter_map(|found| match found.unwrap() {
                 TreeEntry::File { key, .. } => Some(String::from_utf8(key).unwrap()),
                 TreeEntry::Link(_) | TreeEntry::Special(_) => None,
-                TreeEntry::Unclear(problem) | TreeEntry::Unreadable(problem) => panic!("{problem}"),
+                TreeEntry::BadIgnoreFile(problem) | TreeEntry::Unreadable(problem) => panic!("{problem}"),
             })
             .collect()
     }
@@ -226,7 +226,10 @@ mod tests {
         fs::write(root.join("noise.log"), "").unwrap();
         let found: Vec<_> =
             Tree::new(root.clone(), Some(root.join("store")), false).map(|found| found.unwrap()).collect();
-        assert!(matches!(&found[0], TreeEntry::Unclear(problem) if problem.contains("[z-a]")), "{found:?}");
+        assert!(
+            matches!(&found[0], TreeEntry::BadIgnoreFile(problem) if problem.contains("[z-a]")),
+            "{found:?}"
+        );
         assert_eq!(found.len(), 3, "{found:?}");
         assert!(matches!(&found[2], TreeEntry::File { key, .. } if key == b"kept"));
     }

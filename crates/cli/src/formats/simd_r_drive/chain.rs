@@ -24,15 +24,15 @@ const SEARCHES_MAX: u64 = 4;
 
 /// A contiguous range of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stretch {
+pub(super) enum Region {
     /// A payload that passes its checksum.
-    Sound(Payload),
+    Valid(Payload),
     /// The deletion of the key with this hash.
     Deleted { hash: u64 },
     /// An entry whose payload fails its checksum.
     Damaged { hash: u64, from: u64 },
     /// Bytes that contain no recognizable entry.
-    Unclear { from: u64, to: u64 },
+    Unrecognized { from: u64, to: u64 },
 }
 
 /// The location of a value.
@@ -82,7 +82,7 @@ impl<'f> Chain<'f> {
     pub(super) fn walk(
         mut self,
         progress: &Progress,
-        each: &mut dyn FnMut(Stretch) -> io::Result<()>,
+        each: &mut dyn FnMut(Region) -> io::Result<()>,
     ) -> io::Result<()> {
         let mut at = 0;
         let mut known = 0;
@@ -94,24 +94,24 @@ impl<'f> Chain<'f> {
             // The end of the file is the last known end, so another one follows `at`.
             let is_linked = self.ends[known] == at;
             let next = self.ends[known + usize::from(is_linked)];
-            let linked = if is_linked { self.check(at, next)?.map(|sound| (sound, next)) } else { None };
-            let sound = if linked.is_some() { linked } else { self.search(at, next)? };
-            let (stretch, end) = match sound {
-                Some(sound) => sound,
+            let linked = if is_linked { self.check(at, next)?.map(|valid| (valid, next)) } else { None };
+            let valid = if linked.is_some() { linked } else { self.search(at, next)? };
+            let (region, end) = match valid {
+                Some(valid) => valid,
                 None => (self.fault(at, next)?, next),
             };
-            each(stretch)?;
+            each(region)?;
             at = end;
         }
         Ok(())
     }
 
     /// Classifies the bytes between `at` and `next`, where no valid entry begins.
-    fn fault(&mut self, at: u64, next: u64) -> io::Result<Stretch> {
+    fn fault(&mut self, at: u64, next: u64) -> io::Result<Region> {
         let trailer = self.trailer(next)?.filter(|trailer| trailer.previous == at);
         Ok(match trailer {
-            Some(trailer) => Stretch::Damaged { hash: trailer.hash, from: at },
-            None => Stretch::Unclear { from: at, to: next },
+            Some(trailer) => Region::Damaged { hash: trailer.hash, from: at },
+            None => Region::Unrecognized { from: at, to: next },
         })
     }
 
@@ -125,7 +125,7 @@ impl<'f> Chain<'f> {
     }
 
     /// The entry between `at` and `end`, if it is valid.
-    fn check(&mut self, at: u64, end: u64) -> io::Result<Option<Stretch>> {
+    fn check(&mut self, at: u64, end: u64) -> io::Result<Option<Region>> {
         let Some(trailer) = self.trailer(end)?.filter(|trailer| trailer.previous == at) else {
             return Ok(None);
         };
@@ -139,20 +139,20 @@ impl<'f> Chain<'f> {
                 offset += piece as u64;
             }
             if hasher.finalize() == trailer.checksum {
-                return self.stretch(start, length, trailer).map(Some);
+                return self.region(start, length, trailer).map(Some);
             }
         }
         Ok(None)
     }
 
     /// The next valid entry that begins at `at`, of any length, and its end.
-    fn search(&mut self, at: u64, next: u64) -> io::Result<Option<(Stretch, u64)>> {
+    fn search(&mut self, at: u64, next: u64) -> io::Result<Option<(Region, u64)>> {
         let is_worth_it = self.searched < self.length.saturating_mul(SEARCHES_MAX);
         let until = if is_worth_it { self.length } else { next };
         for start in starts(at) {
             if let Some((length, trailer)) = self.search_payload(at, start, until)? {
                 let end = start + length + TRAILER_BYTES;
-                return Ok(Some((self.stretch(start, length, trailer)?, end)));
+                return Ok(Some((self.region(start, length, trailer)?, end)));
             }
             self.searched += until.saturating_sub(start);
         }
@@ -187,12 +187,12 @@ impl<'f> Chain<'f> {
         Ok(None)
     }
 
-    fn stretch(&mut self, start: u64, length: u64, trailer: Trailer) -> io::Result<Stretch> {
+    fn region(&mut self, start: u64, length: u64, trailer: Trailer) -> io::Result<Region> {
         let Trailer { hash, checksum, .. } = trailer;
         if length == 1 && self.window.at(start, 1)?[0] == 0 {
-            return Ok(Stretch::Deleted { hash });
+            return Ok(Region::Deleted { hash });
         }
-        Ok(Stretch::Sound(Payload { hash, start, length, checksum }))
+        Ok(Region::Valid(Payload { hash, start, length, checksum }))
     }
 }
 

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 
 use crc32fast::Hasher;
 
-use super::chain::{Chain, Payload, Stretch};
+use super::chain::{Chain, Payload, Region};
 use crate::interrupt;
 use crate::progress::Progress;
 use crate::text::human::{count, counted};
@@ -38,7 +38,7 @@ pub(crate) struct Contents {
     /// The key hashes whose newest value is damaged, each with the value's offset.
     pub(crate) damaged: Vec<(u64, u64)>,
     /// The byte ranges that contain no recognizable entry.
-    pub(crate) unclear: Vec<(u64, u64)>,
+    pub(crate) unrecognized: Vec<(u64, u64)>,
 }
 
 impl Contents {
@@ -49,24 +49,24 @@ impl Contents {
     /// I/O errors, and [`io::ErrorKind::InvalidData`] if a non-empty file contains no entry.
     pub(crate) fn read(file: &File, length: u64, progress: &Progress) -> io::Result<Self> {
         let mut newest = HashMap::new();
-        let mut unclear = Vec::new();
+        let mut unrecognized = Vec::new();
         let mut is_container = length == 0;
-        Chain::new(file, length)?.walk(progress, &mut |stretch| {
+        Chain::new(file, length)?.walk(progress, &mut |region| {
             if interrupt::requested() {
                 return Err(io::Error::other("interrupted"));
             }
-            is_container |= matches!(stretch, Stretch::Sound(_) | Stretch::Deleted { .. });
-            match stretch {
-                Stretch::Sound(Payload { hash, start, length, checksum }) => {
+            is_container |= matches!(region, Region::Valid(_) | Region::Deleted { .. });
+            match region {
+                Region::Valid(Payload { hash, start, length, checksum }) => {
                     newest.insert(hash, Ok(Stored { hash, offset: start, length, checksum }));
                 }
-                Stretch::Deleted { hash } => {
+                Region::Deleted { hash } => {
                     newest.remove(&hash);
                 }
-                Stretch::Damaged { hash, from } => {
+                Region::Damaged { hash, from } => {
                     newest.insert(hash, Err(from));
                 }
-                Stretch::Unclear { from, to } => unclear.push((from, to)),
+                Region::Unrecognized { from, to } => unrecognized.push((from, to)),
             }
             Ok(())
         })?;
@@ -86,7 +86,7 @@ impl Contents {
         }
         stored.sort_unstable_by_key(|stored| stored.offset);
         damaged.sort_unstable_by_key(|&(_, offset)| offset);
-        Ok(Self { stored, damaged, unclear })
+        Ok(Self { stored, damaged, unrecognized })
     }
 
     /// One line for each region that cannot be trusted. `name` shows the key of a hash.
@@ -94,7 +94,7 @@ impl Contents {
         let damaged = self.damaged.iter().map(move |&(hash, offset)| {
             format!("{}: its newest value, at byte {}, fails its checksum", name(hash), count(offset))
         });
-        let unclear = self.unclear.iter().map(|&(from, to)| {
+        let unrecognized = self.unrecognized.iter().map(|&(from, to)| {
             format!(
                 "{} from byte {} on, which are not a complete entry; keys written there may have older \
                  values now",
@@ -102,7 +102,7 @@ impl Contents {
                 count(from)
             )
         });
-        damaged.chain(unclear)
+        damaged.chain(unrecognized)
     }
 }
 

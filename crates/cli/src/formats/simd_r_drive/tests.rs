@@ -61,7 +61,7 @@ fn containers_of_every_version_are_read() {
         let contents = read(&container.bytes);
         let expected = [(3, vec![0, 0]), (1, vec![7; 600_000]), (4, b"last".to_vec())];
         assert_eq!(values(&container.bytes, &contents), expected, "aligned to {alignment}");
-        assert_eq!((contents.damaged.len(), contents.unclear.len()), (0, 0));
+        assert_eq!((contents.damaged.len(), contents.unrecognized.len()), (0, 0));
     }
     assert!(read(&[]).stored.is_empty());
 }
@@ -73,7 +73,7 @@ fn f02_a_container_that_was_cut_loses_only_its_last_entry() {
     for cut in ends[98] + 1..bytes.len() {
         let contents = read(&bytes[..cut]);
         assert_eq!(contents.stored.len(), 99, "cut at {cut}");
-        assert_eq!(contents.unclear, [(ends[98] as u64, cut as u64)]);
+        assert_eq!(contents.unrecognized, [(ends[98] as u64, cut as u64)]);
     }
 }
 
@@ -83,7 +83,7 @@ fn f02_zeros_behind_the_last_entry_are_not_taken_for_one() {
     let whole = bytes.len() as u64;
     bytes.resize(bytes.len() + 5_000, 0);
     let contents = read(&bytes);
-    assert_eq!((contents.stored.len(), contents.unclear), (100, vec![(whole, whole + 5_000)]));
+    assert_eq!((contents.stored.len(), contents.unrecognized), (100, vec![(whole, whole + 5_000)]));
 }
 
 /// Whichever byte of an entry is flipped, no value is altered, and the entries around it are read.
@@ -94,7 +94,7 @@ fn f03_a_flipped_bit_costs_one_entry_and_is_reported() {
         let mut damaged = bytes.clone();
         damaged[at] ^= 4;
         let contents = read(&damaged);
-        let reported = contents.damaged.len() + contents.unclear.len();
+        let reported = contents.damaged.len() + contents.unrecognized.len();
         let start = ends[49].next_multiple_of(64);
         let hash = ends[50] - 20..ends[50] - 12;
         // No checksum covers the hashes, and the padding is ignored.

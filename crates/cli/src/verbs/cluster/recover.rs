@@ -22,11 +22,11 @@ pub(super) fn run(global: &Global, yes: bool) -> Result<()> {
         return Err(Failure::Refused(text));
     }
     if !yes {
-        tell(global, id, &membership, &last, false)?;
+        print_state(global, id, &membership, &last, false)?;
         return Err(Failure::Refused(warning(id, &membership)));
     }
     survivor.recover()?;
-    tell(global, id, &membership, &last, true)?;
+    print_state(global, id, &membership, &last, true)?;
     if !global.json {
         let mut output = Output::new();
         output.line(&format!(
@@ -43,7 +43,13 @@ fn is_voter(membership: &Membership, member: &MemberInfo) -> bool {
     membership.voters.iter().any(|voters| voters.ids.contains(&member.id))
 }
 
-fn tell(global: &Global, id: u32, membership: &Membership, last: &LogId, is_recovered: bool) -> Result<()> {
+fn print_state(
+    global: &Global,
+    id: u32,
+    membership: &Membership,
+    last: &LogId,
+    is_recovered: bool,
+) -> Result<()> {
     let mut output = Output::new();
     if global.json {
         let members = membership.members.iter().map(|member| {

@@ -79,7 +79,7 @@ pub(crate) fn feed_tree(
     for found in tree {
         interrupt::check()?;
         let found = found?;
-        files += u64::from(!matches!(found, TreeEntry::Unclear(_) | TreeEntry::Unreadable(_)));
+        files += u64::from(!matches!(found, TreeEntry::BadIgnoreFile(_) | TreeEntry::Unreadable(_)));
         match found {
             TreeEntry::File { key, path } => {
                 check_lengths(key.len(), 0)
@@ -109,7 +109,7 @@ pub(crate) fn feed_tree(
             TreeEntry::Unreadable(why) => {
                 note(progress, &mut skipped.unreadable, "file that cannot be read", &why);
             }
-            TreeEntry::Unclear(problem) => {
+            TreeEntry::BadIgnoreFile(problem) => {
                 progress.note(&format!("skipped part of an ignore file: {problem}"))
             }
         }

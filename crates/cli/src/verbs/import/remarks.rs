@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_been_meant_otherwise_is_said_with_its_line() {
+    fn ambiguous_rows_get_a_note_with_their_line() {
         for (format, rows, said) in [
             (
                 Format::Csv,

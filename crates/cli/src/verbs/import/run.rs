@@ -54,7 +54,7 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
     let mut examples = Examples::default();
     let (loaded, skipped, named) = session::open(global, Access::Create, |place| {
         if let Some(directory) = place.directory() {
-            source.keep_off(&real_path(directory)?)?;
+            source.check_outside(&real_path(directory)?)?;
         }
         let (loaded, skipped) = load(global, arguments, (source, plan), place, &mut examples)?;
         Ok((loaded, skipped, name_of(global, place)))

@@ -126,7 +126,7 @@ impl Source {
     }
 
     /// Refuses an input that is the store itself or inside it.
-    pub(crate) fn keep_off(&self, store: &Path) -> Result<()> {
+    pub(crate) fn check_outside(&self, store: &Path) -> Result<()> {
         let path = match self {
             Self::Tree(root) => root.clone(),
             Self::Rows { name, origin: Origin::File(_), .. } => real_path(name)?,

@@ -15,7 +15,7 @@ pub(crate) fn run(global: &Global, arguments: &ExpireArgs) -> Result<()> {
         let mut batch = Batch::new();
         batch.set_expiry(&key, arguments.ttl.map_or(Expiry::Never, Expiry::After));
         let done = place.commit_blocking(batch)?;
-        if done.renewed > 0 { Ok(done) } else { Err(place.lacks("key", &key)) }
+        if done.renewed > 0 { Ok(done) } else { Err(place.not_found("key", &key)) }
     })?;
     let mut output = Output::new();
     if global.json {

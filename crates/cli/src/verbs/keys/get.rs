@@ -13,7 +13,7 @@ use crate::text::json::write_row;
 pub(crate) fn run(global: &Global, arguments: &GetArgs) -> Result<()> {
     let key = global.bytes("key", &arguments.key)?;
     session::read(global, arguments.reading, arguments.as_of, |place| {
-        let absent = || place.lacks("key", &key);
+        let absent = || place.not_found("key", &key);
         let mut output = Output::new();
         if global.json {
             let value = wait(place.held()?.get(Lookup::Key(&key)))?.ok_or_else(absent)?;

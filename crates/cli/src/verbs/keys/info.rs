@@ -16,7 +16,7 @@ use crate::text::time::rfc3339;
 pub(crate) fn run(global: &Global, arguments: &InfoArgs) -> Result<()> {
     let key = global.bytes("key", &arguments.key)?;
     let info = session::read(global, arguments.reading, AsOf::default(), |place| {
-        wait(place.held()?.info(Lookup::Key(&key)))?.ok_or_else(|| place.lacks("key", &key))
+        wait(place.held()?.info(Lookup::Key(&key)))?.ok_or_else(|| place.not_found("key", &key))
     })?;
     let (checksum, hash) = (info.checksum, key_hash(&key));
     let expires = info.deadline.map(Timestamp).map(rfc3339);

@@ -40,7 +40,7 @@ fn drop(global: &Global, name: &str) -> Result<()> {
         let mut batch = Batch::new();
         batch.drop_namespace(name);
         let done = place.commit_blocking(batch)?;
-        if done.deleted > 0 { Ok(done) } else { Err(place.lacks("namespace", name.as_bytes())) }
+        if done.deleted > 0 { Ok(done) } else { Err(place.not_found("namespace", name.as_bytes())) }
     })?;
     let mut output = Output::new();
     if global.json {

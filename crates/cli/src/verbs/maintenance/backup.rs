@@ -1,6 +1,6 @@
 //! `backup` and `backups`: takes a backup of the store, and lists the existing ones.
 
-mod of_cluster;
+mod cluster;
 
 use pentad_engine::{BackupInfo, BackupReport, ErrorKind};
 use serde_json::{Map, Value};
@@ -21,7 +21,7 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
     let to = Repository::at(global, &arguments.to, true)?;
     let progress = Progress::new("backing up", Some(0));
     let taken = match global.endpoints() {
-        Some(endpoints) => of_cluster::take(global, endpoints, &to, &progress),
+        Some(endpoints) => cluster::take(global, endpoints, &to, &progress),
         None => session::files(global, to.options.clone(), Access::Read, |store| {
             let taken = store.backup(to.path, &mut |done| {
                 progress.set(done.done_bytes, done.total_bytes);

@@ -42,7 +42,7 @@ pub(crate) fn run(global: &Global, arguments: &CompactArgs) -> Result<()> {
     let printed = print(global, None, &report, pruned);
     match report.damaged_segments {
         0 => printed,
-        segments => Err(left_alone(path, segments, report.held_back_segments)),
+        segments => Err(not_compacted(path, segments, report.held_back_segments)),
     }
 }
 
@@ -118,7 +118,7 @@ fn summary(report: &CompactReport) -> String {
     )
 }
 
-fn left_alone(path: &Path, segments: u64, behind: u64) -> Failure {
+fn not_compacted(path: &Path, segments: u64, behind: u64) -> Failure {
     let held_back = match behind {
         0 => String::new(),
         _ => format!(", and {} after that because the log must have no gap", human::count(behind)),
@@ -152,10 +152,12 @@ mod tests {
     #[test]
     fn f03_segments_that_damage_kept_from_compaction_are_not_passed_over_in_silence() {
         assert_eq!(
-            left_alone(Path::new("demo"), 1, 0).to_string(),
+            not_compacted(Path::new("demo"), 1, 0).to_string(),
             "1 segment of demo not compacted because of damaged values; `pentad verify` lists them, `pentad repair` copies the \
              rest into a new store"
         );
-        assert!(left_alone(Path::new("demo"), 1, 3).to_string().contains("values, and 3 after that because"));
+        assert!(
+            not_compacted(Path::new("demo"), 1, 3).to_string().contains("values, and 3 after that because")
+        );
     }
 }

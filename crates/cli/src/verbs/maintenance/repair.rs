@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::verify::{damage_line, damage_object};
 use crate::args::{Global, RepairArgs};
-use crate::error::{Failure, Result, not_there};
+use crate::error::{Failure, Result, with_creation_hint};
 use crate::interrupt;
 use crate::node_directory::store_to_read;
 use crate::output::Output;
@@ -35,7 +35,7 @@ pub(crate) fn run(global: &Global, arguments: &RepairArgs) -> Result<()> {
             Failure::Interrupted.after(format!("{} was not created", arguments.new.display()))
         }
         ErrorKind::InvalidInput => Failure::Refused(error.to_string()),
-        _ => not_there(error),
+        _ => with_creation_hint(error),
     })?;
     let mut output = Output::new();
     if global.json {

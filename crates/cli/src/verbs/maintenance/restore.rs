@@ -26,7 +26,7 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
     interrupt::watch()?;
     let backups = Repository::at(global, &arguments.from, false)?.backups().map_err(refusal)?;
     let progress = Progress::new("restoring", Some(0));
-    let mut tell = |done: pentad_engine::Progress| {
+    let mut on_progress = |done: pentad_engine::Progress| {
         progress.set(done.done_bytes, done.total_bytes);
         interrupt::flow()
     };
@@ -36,11 +36,13 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
         _ => refusal(error),
     };
     let report = if arguments.cluster {
-        Node::restore(path, |store| backups.restore(arguments.number, store, &mut tell).map_err(failure))
+        Node::restore(path, |store| {
+            backups.restore(arguments.number, store, &mut on_progress).map_err(failure)
+        })
     } else if arguments.damaged {
-        backups.restore_damaged(arguments.number, path, &mut tell).map_err(failure)
+        backups.restore_damaged(arguments.number, path, &mut on_progress).map_err(failure)
     } else {
-        backups.restore(arguments.number, path, &mut tell).map_err(failure)
+        backups.restore(arguments.number, path, &mut on_progress).map_err(failure)
     };
     progress.clear();
     let report = report?;

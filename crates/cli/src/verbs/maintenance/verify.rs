@@ -8,7 +8,7 @@ use pentad_engine::{Damage, ErrorKind, Sequence, TornTail, VerifyReport, escape_
 use serde_json::{Map, Value, json};
 
 use crate::args::Global;
-use crate::error::{Failure, Result, not_there};
+use crate::error::{Failure, Result, with_creation_hint};
 use crate::interrupt;
 use crate::node_directory::store_to_read;
 use crate::nodes::Nodes;
@@ -38,7 +38,7 @@ pub(crate) fn run(global: &Global) -> Result<()> {
     progress.clear();
     let report = report.map_err(|error| match error.kind() {
         ErrorKind::Cancelled => Failure::Interrupted.after("not everything was read".to_owned()),
-        _ => not_there(error),
+        _ => with_creation_hint(error),
     })?;
     let printed = print(global, None, &report, begun.elapsed());
     match report.damage.len() as u64 {

@@ -56,13 +56,13 @@ fn make_cas(dir: &Path, valid: Duration) -> Result<()> {
     }
     make_directory(dir)?;
     for (name, certificate, key) in [(CLIENTS_NAME, CA, CA_KEY), (NODES_NAME, NODE_CA, NODE_CA_KEY)] {
-        let pair = KeyPair::generate().map_err(unmade)?;
-        let signed = ca(name, valid)?.self_signed(&pair).map_err(unmade)?;
+        let pair = KeyPair::generate().map_err(generation_failure)?;
+        let signed = ca(name, valid)?.self_signed(&pair).map_err(generation_failure)?;
         write(&dir.join(key), &pair.serialize_pem(), true)?;
         write(&dir.join(certificate), &signed.pem(), false)?;
     }
     let shown = shell_word(&dir.display().to_string());
-    say(&[
+    print_lines(&[
         &format!(
             "created the CAs in {shown}; its keys admit nodes to the cluster, so keep this directory off \
              the nodes"
@@ -84,8 +84,8 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
         trust(&ca_dir.join(name), &out.join(name))?;
     }
     for (issuer, certificate, key) in [(clients, SERVER, SERVER_KEY), (nodes, NODE, NODE_KEY)] {
-        let pair = KeyPair::generate().map_err(unmade)?;
-        let mut params = CertificateParams::new(names.clone()).map_err(unmade)?;
+        let pair = KeyPair::generate().map_err(generation_failure)?;
+        let mut params = CertificateParams::new(names.clone()).map_err(generation_failure)?;
         limit(&mut params, valid)?;
         params.distinguished_name.push(DnType::CommonName, hosts[0].as_str());
         params.use_authority_key_identifier_extension = true;
@@ -94,7 +94,7 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
         if certificate == NODE {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         }
-        let signed = params.signed_by(&pair, &issuer).map_err(unmade)?;
+        let signed = params.signed_by(&pair, &issuer).map_err(generation_failure)?;
         // A node that reads the files in between finds a key and a certificate that do not match, and waits.
         write(&out.join(key), &pair.serialize_pem(), true)?;
         write(&out.join(certificate), &signed.pem(), false)?;
@@ -109,7 +109,7 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
         })?;
     }
     let shown = shell_word(&out.display().to_string());
-    say(&[
+    print_lines(&[
         &format!(
             "created the certificates for {} in {shown}, valid until {}",
             hosts.join(", "),
@@ -253,13 +253,13 @@ fn write(path: &Path, text: &str, is_secret: bool) -> Result<()> {
     fs::rename(&unfinished, path).map_err(failed)
 }
 
-fn say(lines: &[&str]) -> Result<()> {
+fn print_lines(lines: &[&str]) -> Result<()> {
     let mut output = Output::new();
     lines.iter().try_for_each(|line| output.line(line))?;
     output.finish()
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it stands where a function of an error is asked for")]
-fn unmade(error: rcgen::Error) -> Failure {
+fn generation_failure(error: rcgen::Error) -> Failure {
     Failure::Refused(format!("cannot create the certificate: {error}"))
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-use crate::args::{Global, LogForm, ServeArgs};
+use crate::args::{Global, LogFormat, ServeArgs};
 use crate::error::{Failure, Result};
 use crate::interrupt;
 use crate::notify::notify;
@@ -87,8 +87,8 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
             let address = node.serve_protocol(address, DEngine::default()).await?;
             tracing::info!(%address, "clients of d-engine are served");
         }
-        say_where(global, &node)?;
-        say_to_manager("READY=1");
+        print_address(global, &node)?;
+        notify_manager("READY=1");
         let ended = tokio::select! {
             error = node.failed() => Err(Failure::from(error)),
             () = next(Some(&mut terminate)) => Ok(()),
@@ -96,7 +96,7 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
             () = next(hangup.as_mut()) => Ok(()),
         };
         tracing::info!("the node is shutting down");
-        say_to_manager("STOPPING=1");
+        notify_manager("STOPPING=1");
         node.shutdown().await;
         ended
     })
@@ -121,13 +121,13 @@ async fn next(signal: Option<&mut Result<tokio::signal::unix::Signal>>) {
 }
 
 /// Notifies systemd, which starts dependent services when the node is ready.
-fn say_to_manager(state: &str) {
+fn notify_manager(state: &str) {
     if let Err(error) = notify(state) {
         tracing::warn!(%error, "cannot notify the service manager");
     }
 }
 
-fn say_where(global: &Global, node: &Node) -> Result<()> {
+fn print_address(global: &Global, node: &Node) -> Result<()> {
     let address = node.address().map(|address| address.to_string()).unwrap_or_default();
     let id = node.status().node.map(|node| node.node_id).filter(|id| *id != 0);
     let mut output = Output::new();
@@ -165,7 +165,7 @@ fn security(global: &Global, arguments: &ServeArgs) -> Result<Security> {
     Ok(security)
 }
 
-fn start_log(form: LogForm) {
+fn start_log(form: LogFormat) {
     // openraft logs errors whenever nodes come and go. The node itself reports an error that ends it.
     let filter =
         EnvFilter::try_from_env("PENTAD_LOG").unwrap_or_else(|_| EnvFilter::new("info,openraft=off"));
@@ -174,7 +174,7 @@ fn start_log(form: LogForm) {
     let log = log.log_internal_errors(false);
     // Fails if a log has been started already, which then continues.
     drop(match form {
-        LogForm::Text => log.with_ansi(false).try_init(),
-        LogForm::Json => log.json().try_init(),
+        LogFormat::Text => log.with_ansi(false).try_init(),
+        LogFormat::Json => log.json().try_init(),
     });
 }

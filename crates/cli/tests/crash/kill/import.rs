@@ -133,6 +133,6 @@ fn f13_killed_imports_lose_nothing_that_was_acknowledged() {
 
 /// The signal may come before the import watches for it, during a commit, or while the store is closed.
 #[test]
-fn f25_imports_told_to_end_at_any_moment_lose_nothing_that_was_acknowledged() {
+fn f25_imports_terminated_at_any_moment_lose_nothing_that_was_acknowledged() {
     stop_imports("kill::import (SIGTERM)", Signal::TERM, settings::rounds(4));
 }

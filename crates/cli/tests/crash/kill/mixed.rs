@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::load::{Load, Past};
+use crate::load::{History, Load};
 use crate::settings;
 use crate::support::Sandbox;
 
@@ -20,21 +20,21 @@ fn f13_f11_kills_amid_a_mixed_load_lose_nothing_that_was_acknowledged() {
     let rounds = settings::rounds(8);
     let sandbox = Sandbox::new();
     let path = sandbox.path("store");
-    let mut past = Past::new(seed);
+    let mut history = History::new(seed);
     let (mut steps, mut unopened, mut compactions) = (0, 0, 0);
     for round in 0..rounds {
         let delay = Duration::from_millis(random.below(LIFE_MAX));
         let head_start = if (rounds - round) % 2 == 1 { STEPS_MIN } else { 0 };
-        let told = Load::start(&path, seed, round).after_steps(head_start).kill_after(delay);
+        let reports = Load::start(&path, seed, round).after_steps(head_start).kill_after(delay);
         let recover = random.percent(60);
-        past.check(&path, round, &told, recover);
+        history.check(&path, round, &reports, recover);
         if path.exists() && recover {
             let verified = sandbox.pentad(&["verify"]).output().unwrap();
             assert!(verified.status.success(), "seed {seed}, round {round}: {verified:?}");
         }
-        steps += told.acknowledged();
-        unopened += u64::from(!told.opened);
-        compactions += told.compactions;
+        steps += reports.acknowledged();
+        unopened += u64::from(!reports.opened);
+        compactions += reports.compactions;
     }
     println!(
         "{name}: {rounds} kills, {unopened} of them before the store was open, {steps} acknowledged steps, {compactions} \

@@ -24,7 +24,7 @@ const CHILD: &str = "load::process::child_process_that_does_the_load";
 const COMMITS_KEPT: u64 = 300;
 const KILLED: i32 = 9;
 /// A child that takes this long for a few steps hangs.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The options of both processes. Segments are small, so that everything that happens to segments happens
 /// often.
@@ -32,7 +32,7 @@ pub(crate) fn options() -> Options {
     Options::new().segment_bytes(256 << 10).retention(Retention::All)
 }
 
-fn tell(words: &str) {
+fn report(words: &str) {
     // A single write per line, so that a line arrives completely or not at all.
     let mut line = String::from(words);
     line.push('\n');
@@ -49,13 +49,13 @@ fn child_process_that_does_the_load() {
     let (seed, round) = numbers.split_once('/').unwrap();
     let (seed, round) = (seed.parse().unwrap(), round.parse().unwrap());
     let store = options().open(&dir).unwrap();
-    tell("\nopened");
+    report("\nopened");
     thread::scope(|scope| {
         for thread in 0..THREADS {
             let store = &store;
             scope.spawn(move || write(store, seed, round, thread));
         }
-        scope.spawn(|| keep_house(&store, &mut Random::of(&[seed, round])));
+        scope.spawn(|| maintain(&store, &mut Random::of(&[seed, round])));
     });
 }
 
@@ -70,20 +70,20 @@ fn write(store: &Store, seed: u64, round: u64, thread: u64) {
         let step = Step::of(seed, round, thread, number);
         let outcome = step.batch(store).and_then(|batch| store.commit(batch));
         let outcome = outcome.unwrap_or_else(|error| stop(number, error));
-        tell(&format!("done {thread} {number} {}", outcome.sequence.unwrap_or_default()));
+        report(&format!("done {thread} {number} {}", outcome.sequence.unwrap_or_default()));
     }
 }
 
 /// Prunes and compacts.
-fn keep_house(store: &Store, random: &mut Random) {
+fn maintain(store: &Store, random: &mut Random) {
     let run = |random: &mut Random| -> pentad_engine::Result<()> {
         thread::sleep(Duration::from_millis(random.below(15)));
-        let floor = Sequence(store.sequence().0.saturating_sub(COMMITS_KEPT));
-        tell(&format!("pruning {floor}"));
-        store.prune(floor)?;
-        tell(&format!("pruned {floor}"));
+        let retained_from = Sequence(store.sequence().0.saturating_sub(COMMITS_KEPT));
+        report(&format!("pruning {retained_from}"));
+        store.prune(retained_from)?;
+        report(&format!("pruned {retained_from}"));
         if random.percent(50) {
-            tell(&format!("compacted {}", store.compact()?.segments_before));
+            report(&format!("compacted {}", store.compact()?.segments_before));
         }
         Ok(())
     };
@@ -103,7 +103,7 @@ pub(crate) struct Reports {
     /// The sequences of the steps of each thread; 0 for a step that changed nothing.
     pub(crate) steps: Vec<Vec<u64>>,
     /// The lowest and the highest start of the batch log that are possible.
-    pub(crate) floors: (u64, u64),
+    pub(crate) prune_bounds: (u64, u64),
     /// Compactions that found something to compact.
     pub(crate) compactions: u64,
 }
@@ -114,18 +114,21 @@ impl Reports {
         self.steps.iter().map(Vec::len).sum()
     }
 
-    fn hear(&mut self, line: &str) {
+    fn record(&mut self, line: &str) {
         let words: Vec<&str> = line.split(' ').collect();
-        let number = |word: &str| word.parse::<u64>().unwrap_or_else(|_| panic!("the child told {line:?}"));
+        let number =
+            |word: &str| word.parse::<u64>().unwrap_or_else(|_| panic!("the child reported {line:?}"));
         match words[..] {
             ["opened"] => self.opened = true,
             ["done", thread, step, sequence] => {
                 let steps = &mut self.steps[usize::try_from(number(thread)).unwrap()];
                 steps.push(number(sequence));
-                assert_eq!(steps.len() as u64, number(step), "steps are told in order");
+                assert_eq!(steps.len() as u64, number(step), "steps are reported in order");
             }
-            ["pruning", floor] => self.floors.1 = self.floors.1.max(number(floor)),
-            ["pruned", floor] => self.floors.0 = self.floors.0.max(number(floor)),
+            ["pruning", retained_from] => {
+                self.prune_bounds.1 = self.prune_bounds.1.max(number(retained_from))
+            }
+            ["pruned", retained_from] => self.prune_bounds.0 = self.prune_bounds.0.max(number(retained_from)),
             ["compacted", segments] => self.compactions += u64::from(number(segments) > 0),
             // Output of the test runner.
             _ => {}
@@ -137,7 +140,7 @@ impl Reports {
 pub(crate) struct Load {
     child: Child,
     lines: Receiver<String>,
-    told: Reports,
+    reports: Reports,
 }
 
 impl Load {
@@ -163,22 +166,22 @@ impl Load {
                 }
             }
         });
-        let told =
+        let reports =
             Reports { steps: vec![Vec::new(); usize::try_from(THREADS).unwrap()], ..Reports::default() };
-        Self { child, lines, told }
+        Self { child, lines, reports }
     }
 
     /// Waits until the child has acknowledged this many steps, however slow the machine is.
     pub(crate) fn after_steps(mut self, steps: usize) -> Self {
         let begun = Instant::now();
-        while self.told.acknowledged() < steps {
+        while self.reports.acknowledged() < steps {
             let line =
-                PATIENCE.checked_sub(begun.elapsed()).and_then(|left| self.lines.recv_timeout(left).ok());
+                TIMEOUT.checked_sub(begun.elapsed()).and_then(|left| self.lines.recv_timeout(left).ok());
             let Some(line) = line else {
                 let done = self.kill_after(Duration::ZERO).acknowledged();
-                panic!("the load acknowledged only {done} of {steps} steps in {PATIENCE:?}");
+                panic!("the load acknowledged only {done} of {steps} steps in {TIMEOUT:?}");
             };
-            self.told.hear(&line);
+            self.reports.record(&line);
         }
         self
     }
@@ -188,7 +191,7 @@ impl Load {
         let begun = Instant::now();
         while let Some(left) = delay.checked_sub(begun.elapsed()) {
             match self.lines.recv_timeout(left) {
-                Ok(line) => self.told.hear(&line),
+                Ok(line) => self.reports.record(&line),
                 Err(mpsc::RecvTimeoutError::Timeout) => break,
                 Err(mpsc::RecvTimeoutError::Disconnected) => break,
             }
@@ -196,13 +199,13 @@ impl Load {
         self.child.kill().unwrap();
         let status = self.child.wait().unwrap();
         for line in &self.lines {
-            self.told.hear(&line);
+            self.reports.record(&line);
         }
         assert_eq!(
             status.signal(),
             Some(KILLED),
             "the load ended by itself, with {status}; its words are above"
         );
-        self.told
+        self.reports
     }
 }

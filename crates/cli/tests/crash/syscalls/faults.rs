@@ -143,14 +143,14 @@ fn only_these_may_be_passed_over(hits: &[Hit], optional: &[&str]) {
 }
 
 #[test]
-fn f07_every_failing_sync_of_the_program_is_told_and_loses_nothing() {
+fn f07_every_failing_sync_of_the_program_is_reported_and_loses_nothing() {
     let faults = [fault("fdatasync", "error=EIO", EIO), fault("fsync", "error=EIO", EIO)];
     let hits = inject("syscalls::syncs", &faults, false);
     only_these_may_be_passed_over(&hits, &["/reserve>"]);
 }
 
 #[test]
-fn f08_every_failing_interrupted_or_short_write_of_the_program_is_told_or_done_again() {
+fn f08_every_failing_interrupted_or_short_write_of_the_program_is_reported_or_retried() {
     let faults = [
         fault("pwrite64", "error=EIO", EIO),
         fault("pwrite64", "error=EINTR", May::Nothing),
@@ -168,7 +168,7 @@ fn f08_every_failing_interrupted_or_short_write_of_the_program_is_told_or_done_a
 }
 
 #[test]
-fn f09_every_call_that_finds_the_disk_full_is_told_and_loses_nothing() {
+fn f09_every_call_that_finds_the_disk_full_is_reported_and_loses_nothing() {
     let faults = [
         fault("pwrite64", "error=ENOSPC", ENOSPC),
         fault("fallocate", "error=ENOSPC", ENOSPC),
@@ -182,7 +182,7 @@ fn f09_every_call_that_finds_the_disk_full_is_told_and_loses_nothing() {
 }
 
 #[test]
-fn f10_every_failing_read_of_the_program_is_told_and_nothing_altered_comes_out() {
+fn f10_every_failing_read_of_the_program_is_reported_and_returns_no_altered_data() {
     let faults = [
         fault("pread64", "error=EIO", EIO),
         fault("pread64", "error=EINTR", May::Nothing),
@@ -197,7 +197,7 @@ fn f10_every_failing_read_of_the_program_is_told_and_nothing_altered_comes_out()
 }
 
 #[test]
-fn f11_every_failing_rename_and_removal_of_the_program_is_told_or_made_up_for() {
+fn f11_every_failing_rename_and_removal_of_the_program_is_reported_or_repaired() {
     let faults = [
         fault("renameat", "error=EIO", EIO),
         fault("unlinkat", "error=EIO", EIO),
@@ -209,7 +209,7 @@ fn f11_every_failing_rename_and_removal_of_the_program_is_told_or_made_up_for() 
 }
 
 #[test]
-fn f25_running_out_of_descriptors_memory_locks_or_threads_at_any_call_is_told_and_loses_nothing() {
+fn f25_running_out_of_descriptors_memory_locks_or_threads_is_reported_and_loses_nothing() {
     let faults = [
         fault("openat", "error=EMFILE", May::Refuse("Too many open files")),
         fault("openat", "error=ENFILE", May::Refuse("Too many open files in system")),

@@ -3,9 +3,9 @@
 #[path = "../../support/replica.rs"]
 mod replica;
 
-mod getting_back;
 mod maintenance;
 mod processes;
+mod recovery;
 mod scenarios;
 mod secure;
 mod views;

@@ -98,7 +98,7 @@ fn a_rolling_restart_loses_nothing_and_the_lead_is_passed_on() {
 }
 
 #[test]
-fn f25_a_leader_that_is_told_to_end_hands_over_first() {
+fn f25_a_terminated_leader_transfers_leadership_first() {
     let mut processes = Processes::three();
     for _ in 0..2 {
         let leader = processes.leader();

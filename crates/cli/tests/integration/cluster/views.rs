@@ -9,7 +9,7 @@ use std::time::Duration;
 use pentad_client::wire::Bounds;
 use pentad_client::{Batch, Client, Expiry, PageRequest};
 
-use super::processes::{Processes, SOON, free_address, until};
+use super::processes::{Processes, TIMEOUT, free_address, until};
 use crate::run::Ran;
 
 /// Enough rows for several pages, and for a checkpoint when a node stops.
@@ -72,7 +72,7 @@ fn check_listings_while_writing(cluster: &Processes, rows: &str) {
 
 fn redis(address: &str, command: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(SOON)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let words: Vec<_> = command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
     write!(stream, "*{}\r\n{}", words.len(), words.concat()).unwrap();
     let mut reply = String::new();

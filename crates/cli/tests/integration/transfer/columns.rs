@@ -1,6 +1,6 @@
 //! Imports files with other columns than `key` and `value`, and tests the notes on every guess.
 
-use super::saved::refusal;
+use super::spreadsheets::refusal;
 use crate::support::Sandbox;
 
 const TEA_AND_SALT: &str = "salt\tsea\ntea\tgreen\n";

@@ -4,6 +4,6 @@ mod columns;
 pub(crate) mod copy;
 mod exports;
 mod rows;
-mod saved;
 mod simd_r_drive;
+mod spreadsheets;
 mod tree;

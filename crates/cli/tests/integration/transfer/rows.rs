@@ -163,7 +163,7 @@ fn the_form_of_the_input_must_be_known() {
 }
 
 #[test]
-fn what_a_format_cannot_hold_is_refused_by_name_and_leaves_no_file() {
+fn an_entry_that_a_format_cannot_hold_is_refused_by_name_and_leaves_no_file() {
     let sandbox = Sandbox::new();
     sandbox.done(&["put", "a\\x09b", "v\\x0aw\\xff"]);
     for (file, message) in [

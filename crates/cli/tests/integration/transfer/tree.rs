@@ -108,7 +108,7 @@ fn ignored_files_are_counted_with_the_option_that_takes_them() {
 /// A single file of another user once ended the import of a home directory.
 #[cfg(unix)]
 #[test]
-fn what_cannot_be_read_is_named_and_the_rest_goes_in() {
+fn unreadable_files_are_named_and_the_rest_is_imported() {
     use std::os::unix::fs::PermissionsExt as _;
     use std::os::unix::process::CommandExt as _;
     /// Any user but root, who can read every file.

@@ -18,7 +18,7 @@ use super::writing::{Deleter, Writer};
 use crate::stores::Stores;
 
 #[test]
-fn what_each_interface_writes_every_other_reads() {
+fn every_interface_reads_the_writes_of_every_other() {
     let stores = Stores::new();
     let mut backend = stores.new_store();
     for when in ["at once", "after reopening"] {
@@ -56,7 +56,7 @@ fn each_interface_overwrites_what_each_wrote() {
 }
 
 #[test]
-fn what_each_interface_deletes_no_other_reads() {
+fn every_interface_sees_the_deletes_of_every_other() {
     let stores = Stores::new();
     let backend = stores.new_store();
     block_on(async {
@@ -144,7 +144,7 @@ fn an_entry_without_a_key_is_seen_by_its_own_interface_alone() {
 #[test]
 fn f13_a_batch_read_of_entries_with_and_without_a_key_is_of_one_commit() {
     const COMMITS_SEEN_MIN: usize = 50;
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TIMEOUT: Duration = Duration::from_secs(30);
     let stores = Stores::new();
     let backend = stores.new_store();
     let hash = key_hash(b"hash-only");
@@ -161,7 +161,7 @@ fn f13_a_batch_read_of_entries_with_and_without_a_key_is_of_one_commit() {
     let look = || {
         let mut seen = BTreeSet::new();
         let started = Instant::now();
-        while seen.len() < COMMITS_SEEN_MIN && started.elapsed() < PATIENCE {
+        while seen.len() < COMMITS_SEEN_MIN && started.elapsed() < TIMEOUT {
             let by_key = block_on(backend.batch_read(&[b"hash-only", b"keyed", b"hash-only"])).unwrap();
             let by_hash =
                 block_on(backend.batch_read_hashed_keys(&[key_hash(b"keyed"), hash], None)).unwrap();

@@ -136,7 +136,7 @@ pub(super) async fn dropping_the_future_leaves_nothing_visible<F: DataStoreFacto
 pub(super) async fn other_writers_are_not_held_up_by_a_slow_reader<F: DataStoreFactory>(
     factory: &F,
 ) -> Check {
-    const PATIENCE: Duration = Duration::from_secs(5);
+    const TIMEOUT: Duration = Duration::from_secs(5);
     let store = factory.create().await;
     let payload = payload(300_000);
     let (begin, begun) = mpsc::channel();
@@ -145,7 +145,7 @@ pub(super) async fn other_writers_are_not_held_up_by_a_slow_reader<F: DataStoreF
     let mut reader = Pieces::new(&payload, 50_000, |place| {
         if place == 150_000 {
             begin.send(()).map_err(Error::other)?;
-            held_up.set(finished.recv_timeout(PATIENCE).is_err());
+            held_up.set(finished.recv_timeout(TIMEOUT).is_err());
         }
         Ok(())
     });
@@ -154,7 +154,7 @@ pub(super) async fn other_writers_are_not_held_up_by_a_slow_reader<F: DataStoreF
         let writer = scope.spawn(move || {
             // This times out if the reader is not drained during the call.
             begun
-                .recv_timeout(PATIENCE)
+                .recv_timeout(TIMEOUT)
                 .map_err(|_| Unmet::broken("write_stream did not drain the reader"))?;
             let result = factory.block_on(store.write(b"other", b"v"));
             // If the write took too long, the receiver is gone, and the reader reports the delay.
@@ -166,7 +166,7 @@ pub(super) async fn other_writers_are_not_held_up_by_a_slow_reader<F: DataStoreF
     });
     written.map_err(|_| Unmet::broken("the writing thread panicked"))??;
     works("write_stream", streamed.await)?;
-    ensure(!held_up.get(), format_args!("a write was held up for {PATIENCE:?} by the reader of a stream"))?;
+    ensure(!held_up.get(), format_args!("a write was held up for {TIMEOUT:?} by the reader of a stream"))?;
     reads(&store, b"other", Some(b"v")).await?;
     reads(&store, b"k", Some(&payload)).await
 }

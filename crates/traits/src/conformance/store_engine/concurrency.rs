@@ -16,7 +16,7 @@ use crate::conformance::check::{Check, Unmet, ensure, works};
 const KEYS: [&[u8]; 4] = [b"a", b"b", b"c", b"d"];
 /// The number of different commits that a reader must see.
 const COMMITS_SEEN_MIN: u64 = 20;
-const LOOKS_MIN: u64 = 100;
+const READS_MIN: u64 = 100;
 /// The writer pauses after this many commits until the reader has seen one more. Neither then starves the
 /// other, however fast the store or busy the machine is.
 const COMMITS_PER_COMMIT_SEEN: u64 = 20;
@@ -29,15 +29,15 @@ struct Progress {
     stop: AtomicBool,
 }
 
-/// Writes one commit after the other, each with its number as the value, while `look` reads the store. `look`
+/// Writes one commit after the other, each with its number as the value, while `read` reads the store. `read`
 /// returns the number of the newest commit that it saw. That number must not be below the last commit
 /// acknowledged before.
-fn watch_writer<S: StoreEngine>(store: &S, look: impl Fn() -> Result<u64, Unmet>) -> Check {
+fn watch_writer<S: StoreEngine>(store: &S, read: impl Fn() -> Result<u64, Unmet>) -> Check {
     let progress = Progress::default();
     thread::scope(|scope| {
-        let writer = scope.spawn(|| write_on(store, &progress));
+        let writer = scope.spawn(|| keep_writing(store, &progress));
         // The writer must be stopped even if this panics.
-        let seen = catch_unwind(AssertUnwindSafe(|| look_on(look, &progress, || writer.is_finished())));
+        let seen = catch_unwind(AssertUnwindSafe(|| keep_reading(read, &progress, || writer.is_finished())));
         progress.stop.store(true, Ordering::SeqCst);
         let written = writer.join().map_err(|_| Unmet::broken("the writing thread panicked"))?;
         written?;
@@ -45,7 +45,7 @@ fn watch_writer<S: StoreEngine>(store: &S, look: impl Fn() -> Result<u64, Unmet>
     })
 }
 
-fn write_on<S: StoreEngine>(store: &S, progress: &Progress) -> Check {
+fn keep_writing<S: StoreEngine>(store: &S, progress: &Progress) -> Check {
     for number in 1.. {
         while !progress.stop.load(Ordering::SeqCst)
             && number > COMMITS_PER_COMMIT_SEEN * (progress.commits_seen.load(Ordering::SeqCst) + 1)
@@ -64,15 +64,15 @@ fn write_on<S: StoreEngine>(store: &S, progress: &Progress) -> Check {
 }
 
 /// Reads until enough commits were seen.
-fn look_on(
-    look: impl Fn() -> Result<u64, Unmet>,
+fn keep_reading(
+    read: impl Fn() -> Result<u64, Unmet>,
     progress: &Progress,
     writer_ended: impl Fn() -> bool,
 ) -> Check {
-    let (mut looks, mut newest) = (0, 0);
-    while looks < LOOKS_MIN || progress.commits_seen.load(Ordering::SeqCst) < COMMITS_SEEN_MIN {
+    let (mut reads, mut newest) = (0, 0);
+    while reads < READS_MIN || progress.commits_seen.load(Ordering::SeqCst) < COMMITS_SEEN_MIN {
         let acknowledged = progress.acknowledged.load(Ordering::SeqCst);
-        let number = look()?;
+        let number = read()?;
         ensure(
             number >= acknowledged,
             format_args!(
@@ -86,7 +86,7 @@ fn look_on(
             // On a busy machine the writer may be waiting for this core.
             thread::yield_now();
         }
-        looks += 1;
+        reads += 1;
         if writer_ended() {
             // The writer ends early only with an error, which its result reports.
             break;

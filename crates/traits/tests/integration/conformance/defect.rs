@@ -162,7 +162,7 @@ defects! {
     ReopenEmptiesTheLog: Engine the_log_survives_reopening;
     SequencesSkipOne: Engine sequences_count_from_one_without_holes;
     RefusalTakesSequence: Engine a_failed_write_leaves_no_hole;
-    SequenceIsToldEarly: Engine a_sequence_is_readable_once_it_is_told;
+    SequenceIsReportedEarly: Engine a_sequence_is_readable_once_it_is_told;
     OldestIsAlwaysOne: Engine the_oldest_is_the_first_in_the_log;
     PruneTakesTheCutoffToo: Engine pruning_drops_what_is_below_the_cutoff;
     PruneCountsUpToTheCutoff: Engine pruning_again_drops_nothing;

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused_with_its_line() {
+    fn invalid_steps_are_refused_with_their_line() {
         for (line, word) in [
             ("[]", "not an object"),
             ("{", "not JSON"),

@@ -15,7 +15,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 use super::certs::{Certs, done};
-use crate::cluster::processes::{Processes, SOON, free_address};
+use crate::cluster::processes::{Processes, TIMEOUT, free_address};
 
 /// A single-node cluster.
 pub(super) struct Served {
@@ -60,7 +60,7 @@ impl Served {
     /// An encrypted connection for gRPC.
     pub(super) async fn channel(&self, address: &str) -> Channel {
         let credentials = Credentials::load(&Security::new().certs(self.certs.client()), Role::Client);
-        let connector = Connector::new(credentials.unwrap().unwrap(), None, SOON);
+        let connector = Connector::new(credentials.unwrap().unwrap(), None, TIMEOUT);
         Endpoint::from_shared(format!("http://{address}"))
             .unwrap()
             .connect_with_connector(connector)
@@ -79,7 +79,7 @@ impl Served {
         let config = config.with_root_certificates(roots).with_no_client_auth();
         let tls = ClientConnection::new(Arc::new(config), "127.0.0.1".try_into().unwrap()).unwrap();
         let tcp = TcpStream::connect(&self.redis).unwrap();
-        tcp.set_read_timeout(Some(SOON)).unwrap();
+        tcp.set_read_timeout(Some(TIMEOUT)).unwrap();
         Redis(BufReader::new(StreamOwned::new(tls, tcp)))
     }
 
@@ -101,7 +101,7 @@ impl Served {
 /// The HTTP response to a request for `path`; empty if the node closes the connection.
 pub(super) fn fetch(address: &str, path: &str) -> String {
     let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
-    stream.set_read_timeout(Some(SOON)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     let answered = stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut response));
     answered.map_or(String::new(), |_| response)

@@ -11,7 +11,7 @@ use tonic::transport::Endpoint;
 
 use super::certs::{Certs, refused};
 use super::protocols::{Served, fetch, field, metric};
-use crate::cluster::processes::{SOON, free_address, pentad_at, until};
+use crate::cluster::processes::{TIMEOUT, free_address, pentad_at, until};
 
 /// The limit of open files for a node.
 const DESCRIPTORS: usize = 100;
@@ -61,7 +61,7 @@ async fn f25_idle_connections_on_any_listener_leave_descriptors_for_the_files_of
         };
         let mut idle: Vec<_> = (0..DESCRIPTORS).map(connect).collect();
         let last = idle.last_mut().unwrap();
-        last.set_read_timeout(Some(SOON)).unwrap();
+        last.set_read_timeout(Some(TIMEOUT)).unwrap();
         let read = last.read(&mut [0]).map_err(|error| error.kind());
         assert!(
             matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)),

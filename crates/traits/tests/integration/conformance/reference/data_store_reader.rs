@@ -154,7 +154,7 @@ impl AsyncDataStoreReader for Store {
             true => state.live_entries(now_ns).next_back(),
             false => state.live_entries(now_ns).max_by_key(|(_, entry)| entry.order),
         };
-        let forgotten = state.has(D::LastIsForgottenWhenDeleted) && !state.graves.is_empty();
+        let forgotten = state.has(D::LastIsForgottenWhenDeleted) && !state.deleted_keys.is_empty();
         let id = last.filter(|_| !forgotten).map(|(id, _)| id.clone());
         self.handle(&mut state, id)
     }

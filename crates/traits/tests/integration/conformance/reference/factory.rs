@@ -31,10 +31,10 @@ impl ReferenceFactory {
     }
 
     fn open(&self, state: State, options: OptionLimits, unanswered: bool) -> Store {
-        let (clock, limits, told_early) =
+        let (clock, limits, reported_early) =
             (Arc::clone(&self.clock), self.small_limits(), AtomicBool::new(false));
         let state = Mutex::new(State { defect: self.defect, ..state });
-        Store { inner: Arc::new(Inner { state, clock, limits, options, unanswered, told_early }) }
+        Store { inner: Arc::new(Inner { state, clock, limits, options, unanswered, reported_early }) }
     }
 
     /// Low enough to be exceeded quickly, high enough for everything that the suites write.
@@ -60,7 +60,7 @@ impl ReferenceFactory {
             state.sequence = last.saturating_sub(1);
         }
         if state.has(D::ReopenRevivesDeleted) {
-            for key in std::mem::take(&mut state.graves) {
+            for key in std::mem::take(&mut state.deleted_keys) {
                 state.commit(vec![Change::put(Id::Key(key), b"back again")], 0);
             }
         }

@@ -87,7 +87,7 @@ pub(crate) struct State {
     /// The flags of overwritten and deleted entries, for the defects that invalidate handles.
     pub(crate) retired: Vec<Arc<AtomicBool>>,
     /// Deleted keys, for the defects that bring them back.
-    pub(crate) graves: BTreeSet<Bytes>,
+    pub(crate) deleted_keys: BTreeSet<Bytes>,
     /// The state before the last commit, for the defects that return to it.
     pub(crate) before_last: Option<Box<State>>,
     pub(crate) puts: usize,
@@ -217,7 +217,7 @@ impl State {
                     deadline = old;
                 }
                 if let Id::Key(key) = &id {
-                    self.graves.remove(key);
+                    self.deleted_keys.remove(key);
                 }
                 self.puts += 1;
                 self.grow(payload.len().try_into().expect("a length fits u64"));
@@ -230,7 +230,7 @@ impl State {
             _ => {
                 self.entries.remove(&id);
                 if let Id::Key(key) = id {
-                    self.graves.insert(key);
+                    self.deleted_keys.insert(key);
                 }
             }
         }

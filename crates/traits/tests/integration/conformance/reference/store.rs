@@ -27,7 +27,7 @@ pub(crate) struct Inner {
     pub(crate) options: OptionLimits,
     pub(crate) unanswered: bool,
     /// Whether the store reports a commit before it is applied; only a defect does.
-    pub(crate) told_early: AtomicBool,
+    pub(crate) reported_early: AtomicBool,
 }
 
 impl Store {

@@ -20,7 +20,7 @@ type Rows = Vec<(Bytes, Bytes)>;
 
 impl Store {
     /// Removes expired entries in commits of their own; only a defect does.
-    fn bury_expired(&self) {
+    fn delete_expired(&self) {
         let now_ns = self.now_ns();
         let mut state = self.lock();
         if state.has(D::ExpiryTakesSequence) {
@@ -89,12 +89,12 @@ impl StoreEngine for Store {
         if self.has(D::BatchIsAppliedInSteps) {
             return self.put_in_steps(changes);
         }
-        if self.has(D::SequenceIsToldEarly) {
-            self.inner.told_early.store(true, Ordering::SeqCst);
+        if self.has(D::SequenceIsReportedEarly) {
+            self.inner.reported_early.store(true, Ordering::SeqCst);
             thread::sleep(A_MOMENT);
         }
         let sequence = self.commit(changes);
-        self.inner.told_early.store(false, Ordering::SeqCst);
+        self.inner.reported_early.store(false, Ordering::SeqCst);
         if self.has(D::BuffersOfTheCallerAreKept)
             && let Ok(sequence) = sequence
         {
@@ -104,7 +104,7 @@ impl StoreEngine for Store {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        self.bury_expired();
+        self.delete_expired();
         Ok(self.lock().live(&Id::key(key), self.now_ns()).map(|entry| entry.payload.to_vec()))
     }
 
@@ -117,7 +117,7 @@ impl StoreEngine for Store {
         };
         let mut limit = if limit == 0 && state.has(D::LimitZeroIsNoLimit) { usize::MAX } else { limit };
         if state.has(D::DeletedKeysUseUpTheLimit) {
-            limit = limit.saturating_sub(state.graves.len());
+            limit = limit.saturating_sub(state.deleted_keys.len());
         }
         let rows = between(&state, start, end, now_ns).map(row);
         let whole = state.has(D::ScanReadsTheWholeRange)
@@ -173,7 +173,7 @@ impl StoreEngine for Store {
     fn current_sequence(&self) -> u64 {
         // The flag signals a commit that the state does not have yet, so lock the state first.
         let state = self.lock();
-        state.sequence + u64::from(self.inner.told_early.load(Ordering::SeqCst))
+        state.sequence + u64::from(self.inner.reported_early.load(Ordering::SeqCst))
     }
 
     fn get_batch(&self, sequence_number: u64) -> Result<Option<Rows>, String> {
@@ -218,7 +218,7 @@ impl StoreEngine for Store {
     }
 
     fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<(Vec<u8>, Option<Vec<u8>>)>, String> {
-        self.bury_expired();
+        self.delete_expired();
         let now_ns = self.now_ns();
         if self.has(D::GetManyIsTorn) {
             // Like the default method, but with a pause between the reads.

@@ -40,7 +40,7 @@ pub(super) fn take(
         let members = in_order(&client, to).await?;
         let former = client.cluster().former_ids().await;
         for address in members {
-            match bring(&client, &address, &former, to, progress).await {
+            match fetch(&client, &address, &former, to, progress).await {
                 // Another node may succeed.
                 Err(Failure::Remote(failure)) if failure.kind() != FailureKind::InvalidInput => {
                     let message = format!("{address}: {}", failure.message);
@@ -76,7 +76,7 @@ async fn in_order(client: &Client, to: &Repository<'_>) -> Result<Vec<String>> {
 }
 
 /// Copies the replica at `address`. `former` has the ids that its cluster had before its recoveries.
-async fn bring(
+async fn fetch(
     client: &Client,
     address: &str,
     former: &[[u8; 16]],

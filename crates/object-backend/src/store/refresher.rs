@@ -31,7 +31,7 @@ pub(super) enum Request {
     Close(Answer<()>),
 }
 
-pub(super) struct Follower {
+pub(super) struct Refresher {
     opener: Opener,
     visible: Replica,
     /// The replicas that were visible before. Views may still refer to them.
@@ -39,7 +39,7 @@ pub(super) struct Follower {
     published: watch::Sender<Published>,
 }
 
-impl Follower {
+impl Refresher {
     pub(super) async fn open(opener: Opener) -> Result<(Self, watch::Receiver<Published>)> {
         let visible = opener.open().await?;
         let (published, receiver) = watch::channel(visible.published());

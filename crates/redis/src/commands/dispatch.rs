@@ -43,7 +43,7 @@ pub(crate) async fn perform(
             deadlines::set(transaction, arguments, command.name).await
         }
         "ttl" | "pttl" | "expiretime" | "pexpiretime" => {
-            deadlines::tell(transaction, arguments, command.name).await
+            deadlines::get(transaction, arguments, command.name).await
         }
         "persist" => deadlines::clear(transaction, arguments).await,
         name => wrong(format!("'{name}' cannot be used here")),

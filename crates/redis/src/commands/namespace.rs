@@ -6,8 +6,8 @@ use pentad_keyspace::{At, Batch, Consistency, KeyRange, Keyspace, Scan, page};
 
 use super::table::Command;
 use crate::arguments::{integer, is};
-use crate::cursors::{Cursors, Place};
-use crate::pattern::{fits, prefix};
+use crate::cursors::{Cursors, Position};
+use crate::pattern::{matches, prefix};
 use crate::random;
 use crate::refusal::{Outcome, wrong};
 use crate::reply::Reply;
@@ -52,7 +52,7 @@ async fn list(keys: &dyn Keyspace, pattern: &[u8]) -> Outcome {
     let mut rows = keys.view(At::NOW).await?.scan(Scan::keys(KeyRange::prefix(prefix(pattern))));
     let mut found = Vec::new();
     while let Some(row) = rows.try_next().await? {
-        if fits(pattern, &row.key) {
+        if matches(pattern, &row.key) {
             found.push(Reply::Bulk(row.key));
         }
         if found.len() > LISTED_MAX {
@@ -117,13 +117,13 @@ async fn scan(keys: &dyn Keyspace, arguments: &[Bytes], cursors: &Cursors) -> Ou
     };
     // A scan keeps the bounds that it began with, because its position is only valid within them.
     let (prefix, token) = match place {
-        Some(Place { prefix, token }) => (prefix, Some(token)),
+        Some(Position { prefix, token }) => (prefix, Some(token)),
         None => (prefix(&pattern), None),
     };
     let scan = Scan { limit: count, ..Scan::keys(KeyRange::prefix(&prefix)) };
     let page = page(&*keys.view(At::NOW).await?, scan, token.as_deref()).await?;
-    let next = page.next.map_or(0, |token| cursors.add(Place { prefix, token }));
-    let fitting = page.rows.into_iter().filter(|row| is_string && fits(&pattern, &row.key));
-    let found = fitting.map(|row| Reply::Bulk(row.key)).collect();
+    let next = page.next.map_or(0, |token| cursors.add(Position { prefix, token }));
+    let matching = page.rows.into_iter().filter(|row| is_string && matches(&pattern, &row.key));
+    let found = matching.map(|row| Reply::Bulk(row.key)).collect();
     Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(found)]))
 }

@@ -33,7 +33,7 @@ const PRUNED_MAX: u64 = 1_024;
 const PURGED_MAX: usize = 256;
 
 /// The writing side of a store.
-pub(super) struct Leader {
+pub(super) struct Committer {
     pub(super) db: Db,
     pub(super) location: Location,
     pub(super) ids: Arc<AtomicU64>,
@@ -56,7 +56,7 @@ struct Pending {
     result: Option<Result<Outcome>>,
 }
 
-impl Leader {
+impl Committer {
     /// Takes the recorded retention, or records the `wanted` one durably.
     pub(super) async fn load_retention(&mut self, wanted: Option<Retention>) -> Result<()> {
         let row = reading::get(&self.db, &[layout::RETENTION]).await?;
@@ -124,7 +124,7 @@ impl Leader {
                 let may_be_there =
                     result.as_ref().map_or_else(Error::is_outcome_unknown, |outcome| outcome.applied);
                 if may_be_there {
-                    let_go_of_streams(&batch, &self.ids);
+                    keep_staged_pieces(&batch, &self.ids);
                 }
                 (answer, result)
             })
@@ -300,12 +300,12 @@ fn is_refusal(error: &Error) -> bool {
     )
 }
 
-fn let_go_of_streams(batch: &Batch, ids: &AtomicU64) {
+fn keep_staged_pieces(batch: &Batch, ids: &AtomicU64) {
     for (_, value) in batch.steps.iter().filter_map(stored_by) {
         if let Some(Content::Staged(staged)) = value
             && let Ok(staged) = Staged::of_receipt(staged, ids)
         {
-            staged.let_go();
+            staged.keep_pieces();
         }
     }
 }

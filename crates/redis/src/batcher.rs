@@ -10,15 +10,15 @@ use bytes::Bytes;
 use pentad_keyspace::{Consistency, Error, ErrorKind, Keyspace, Result, Transaction};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::commands::{Command, Needs, perform, set_depends};
+use crate::commands::{Access, Command, perform, set_depends};
 use crate::refusal::{Refusal, text_of};
 use crate::reply::Reply;
 
 /// The capacity of the job queue; further connections wait.
 const WAITING_MAX: usize = 1_024;
 /// The limits on words and bytes of a batch with more than one job.
-const ROUND_WORDS_MAX: usize = 10_000;
-const ROUND_BYTES_MAX: usize = 4 << 20;
+const BATCH_WORDS_MAX: usize = 10_000;
+const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The bytes of values that a batch reads and writes before its remaining commands move to the next batch.
 const VALUE_BYTES_MAX: u64 = 16 << 20;
 /// The same limit for one MULTI block, which cannot be split.
@@ -26,15 +26,15 @@ const BLOCK_BYTES_MAX: u64 = 256 << 20;
 
 /// A command and its arguments.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct Invocation {
     pub(crate) command: &'static Command,
     pub(crate) arguments: Vec<Bytes>,
 }
 
-impl Asked {
+impl Invocation {
     /// Whether the command writes depending on the current state.
     pub(crate) fn is_update(&self) -> bool {
-        self.command.needs == Needs::Updates && (self.command.name != "set" || set_depends(&self.arguments))
+        self.command.access == Access::Updates && (self.command.name != "set" || set_depends(&self.arguments))
     }
 }
 
@@ -46,13 +46,13 @@ pub(crate) type Watched = (Bytes, Option<u64>);
 pub(crate) enum Job {
     /// Each has a reply of its own, and fails alone. There may be fewer replies than commands; the other
     /// commands were not executed.
-    Each(Vec<Asked>),
+    Each(Vec<Invocation>),
     /// A MULTI block: one reply, and no other command in between.
-    Block { watched: Vec<Watched>, commands: Vec<Asked> },
+    Block { watched: Vec<Watched>, commands: Vec<Invocation> },
 }
 
 impl Job {
-    fn commands(&self) -> &[Asked] {
+    fn commands(&self) -> &[Invocation] {
         match self {
             Self::Each(commands) | Self::Block { commands, .. } => commands,
         }
@@ -60,7 +60,8 @@ impl Job {
 
     /// Whether the job reads nothing.
     fn is_blind(&self) -> bool {
-        let is_blind = |asked: &Asked| asked.command.needs != Needs::Reads && !asked.is_update();
+        let is_blind =
+            |invocation: &Invocation| invocation.command.access != Access::Reads && !invocation.is_update();
         matches!(self, Self::Each(commands) if commands.iter().all(is_blind))
     }
 
@@ -74,11 +75,11 @@ impl Job {
     }
 
     fn words(&self) -> usize {
-        self.commands().iter().map(|asked| asked.arguments.len()).sum()
+        self.commands().iter().map(|invocation| invocation.arguments.len()).sum()
     }
 
     fn bytes(&self) -> usize {
-        self.commands().iter().flat_map(|asked| &asked.arguments).map(Bytes::len).sum()
+        self.commands().iter().flat_map(|invocation| &invocation.arguments).map(Bytes::len).sum()
     }
 }
 
@@ -89,12 +90,12 @@ struct Waiting {
 
 /// The queue of a token and a namespace.
 #[derive(Debug)]
-pub(crate) struct Rounds {
+pub(crate) struct Batcher {
     waiting: mpsc::Sender<Waiting>,
     keyspace: Arc<dyn Keyspace>,
 }
 
-impl Rounds {
+impl Batcher {
     /// A queue for commands on `keyspace`. It ends with its last user.
     pub(crate) fn start(keyspace: Arc<dyn Keyspace>) -> Self {
         let (waiting, jobs) = mpsc::channel(WAITING_MAX);
@@ -117,7 +118,7 @@ impl Rounds {
 
     /// Runs a job at once, and returns its replies. The job only reads, or writes unconditionally.
     pub(crate) async fn answer(&self, job: Job) -> Vec<Reply> {
-        carry_out(&self.keyspace, std::slice::from_ref(&job)).await.pop().unwrap_or_default()
+        execute_batch(&self.keyspace, std::slice::from_ref(&job)).await.pop().unwrap_or_default()
     }
 }
 
@@ -133,18 +134,18 @@ async fn work(mut jobs: mpsc::Receiver<Waiting>, keyspace: Arc<dyn Keyspace>) {
         };
         let Waiting { job, done } = first;
         let (mut words, mut bytes) = (job.words(), job.bytes());
-        let (mut round, mut waiting) = (vec![job], vec![done]);
-        while words < ROUND_WORDS_MAX && bytes < ROUND_BYTES_MAX {
+        let (mut batch, mut waiting) = (vec![job], vec![done]);
+        while words < BATCH_WORDS_MAX && bytes < BATCH_BYTES_MAX {
             let Ok(more) = jobs.try_recv() else { break };
             (words, bytes) = (words + more.job.words(), bytes + more.job.bytes());
-            if words > ROUND_WORDS_MAX || bytes > ROUND_BYTES_MAX {
+            if words > BATCH_WORDS_MAX || bytes > BATCH_BYTES_MAX {
                 next = Some(more);
                 break;
             }
-            round.push(more.job);
+            batch.push(more.job);
             waiting.push(more.done);
         }
-        for (done, replies) in waiting.into_iter().zip(carry_out(&keyspace, &round).await) {
+        for (done, replies) in waiting.into_iter().zip(execute_batch(&keyspace, &batch).await) {
             // The connection may have ended.
             drop(done.send(replies));
         }
@@ -152,7 +153,7 @@ async fn work(mut jobs: mpsc::Receiver<Waiting>, keyspace: Arc<dyn Keyspace>) {
 }
 
 /// The replies to each of the jobs, all of them in one transaction if that is possible.
-async fn carry_out(keyspace: &Arc<dyn Keyspace>, jobs: &[Job]) -> Vec<Vec<Reply>> {
+async fn execute_batch(keyspace: &Arc<dyn Keyspace>, jobs: &[Job]) -> Vec<Vec<Reply>> {
     match together(keyspace, jobs).await {
         Ok(replies) => replies,
         // One job may have caused the failure, for example with a key that is too long.
@@ -196,7 +197,7 @@ async fn run(keys: &mut Transaction, job: &Job, reply_bytes: &mut u64) -> Result
         }
     }
     let mut replies = Vec::with_capacity(job.commands().len());
-    for Asked { command, arguments } in job.commands() {
+    for Invocation { command, arguments } in job.commands() {
         let bytes = *reply_bytes + keys.written_bytes();
         if !is_block && bytes > VALUE_BYTES_MAX {
             break;
@@ -206,7 +207,7 @@ async fn run(keys: &mut Transaction, job: &Job, reply_bytes: &mut u64) -> Result
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
         // The commit depends on the plain reads of a block too.
-        for key in command.keys_in(arguments).filter(|_| is_block && command.needs == Needs::Reads) {
+        for key in command.keys_in(arguments).filter(|_| is_block && command.access == Access::Reads) {
             keys.info(key).await?;
         }
         let reply = match perform(command, arguments, keys).await {

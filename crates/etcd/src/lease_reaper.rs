@@ -12,24 +12,24 @@ use pentad_keyspace::{Event, Result, WatchFilter, WatchRequest};
 use crate::leases::{end, orphans, records};
 
 /// The interval between full scans of the leases, which catch expiries that no watch reported.
-const ROUND: Duration = Duration::from_secs(10);
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a follower waits for the leader to act.
 const AFTER_LEADER: Duration = Duration::from_secs(2);
 /// The pause while the leases cannot be watched, for example before the first one is granted.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Runs as long as the node.
-pub(crate) async fn keep(gateway: Gateway) {
-    let guest = gateway.trusted();
+pub(crate) async fn run(gateway: Gateway) {
+    let caller = gateway.trusted();
     loop {
         // The watch begins before the scan, so that no lease expires unnoticed between the two.
         let request = WatchRequest { filter: WatchFilter::prefix("l"), ..WatchRequest::default() };
-        let watching = async { records(&guest).await.ok()??.watch(request).await.ok() };
+        let watching = async { records(&caller).await.ok()??.watch(request).await.ok() };
         let Some(mut watching) = watching.await else {
             tokio::time::sleep(RETRY).await;
             continue;
         };
-        if let Err(failure) = round(&guest).await {
+        if let Err(failure) = reap(&caller).await {
             tracing::debug!(%failure, "cannot delete the keys of expired leases; retrying");
         }
         let expiry = async {
@@ -40,16 +40,16 @@ pub(crate) async fn keep(gateway: Gateway) {
             }
             tokio::time::sleep(RETRY).await;
         };
-        drop(tokio::time::timeout(ROUND, expiry).await);
+        drop(tokio::time::timeout(SCAN_INTERVAL, expiry).await);
     }
 }
 
-async fn round(guest: &Guest) -> Result<()> {
-    if guest.status().role() != Role::Leader {
+async fn reap(caller: &Guest) -> Result<()> {
+    if caller.status().role() != Role::Leader {
         tokio::time::sleep(AFTER_LEADER).await;
     }
-    for id in orphans(guest).await? {
-        end(guest, id).await?;
+    for id in orphans(caller).await? {
+        end(caller, id).await?;
     }
     Ok(())
 }

@@ -15,28 +15,28 @@ use crate::health::{self, Rows, difference};
 
 /// The history of one store.
 #[derive(Debug)]
-pub(crate) struct Past {
+pub(crate) struct History {
     seed: u64,
     models: Vec<Model>,
     count: u64,
     sequence: u64,
-    floor: u64,
+    retained_from: u64,
 }
 
-impl Past {
+impl History {
     /// The history of a store that does not exist yet.
     pub(crate) fn new(seed: u64) -> Self {
         let models = vec![Model::new(); usize::try_from(THREADS).unwrap()];
-        Self { seed, models, count: 0, sequence: 0, floor: 1 }
+        Self { seed, models, count: 0, sequence: 0, retained_from: 1 }
     }
 
     /// Checks the store that a killed child left behind, and uses its contents as the starting point of the
     /// next round. With `recover`, opens the store for writing and closes it; otherwise the next child finds
     /// it unrecovered.
-    pub(crate) fn check(&mut self, path: &Path, round: u64, told: &Reports, recover: bool) {
+    pub(crate) fn check(&mut self, path: &Path, round: u64, reports: &Reports, recover: bool) {
         let context = &format!("seed {}, round {round}", self.seed);
         if !path.exists() {
-            assert!(!told.opened && self.sequence == 0, "{context}: the store is gone");
+            assert!(!reports.opened && self.sequence == 0, "{context}: the store is gone");
             return;
         }
         std::thread::sleep(SHORT_LIFE);
@@ -47,9 +47,9 @@ impl Past {
         } else {
             options.open_read_only(path).unwrap_or_else(|error| panic!("{context}: open: {error}"))
         };
-        self.check_rows(&store, round, told, context);
-        self.check_counter(&store, round, told, context);
-        self.check_batch_log(&store, round, told, context);
+        self.check_rows(&store, round, reports, context);
+        self.check_counter(&store, round, reports, context);
+        self.check_batch_log(&store, round, reports, context);
         if recover {
             health::no_orphans(&store, context);
         }
@@ -64,19 +64,19 @@ impl Past {
     }
 
     /// Each thread must be at its last reported step, or one step further.
-    fn check_rows(&mut self, store: &Store, round: u64, told: &Reports, context: &str) {
-        for (thread, steps) in told.steps.iter().enumerate() {
+    fn check_rows(&mut self, store: &Store, round: u64, reports: &Reports, context: &str) {
+        for (thread, steps) in reports.steps.iter().enumerate() {
             let mut model = self.models[thread].clone();
             for number in 1..=steps.len() {
                 self.step(round, thread, number).apply(&mut model);
             }
             let found = health::rows(store, &prefix(thread as u64), context);
-            let told_rows = rows_of(&model);
-            if let Some(before) = difference(&told_rows, &found) {
+            let reported_rows = rows_of(&model);
+            if let Some(before) = difference(&reported_rows, &found) {
                 self.step(round, thread, steps.len() + 1).apply(&mut model);
                 if let Some(after) = difference(&rows_of(&model), &found) {
                     panic!(
-                        "{context}: thread {thread} was told {} steps; compared with these, {before}; with one more, {after}",
+                        "{context}: thread {thread} reported {} steps; compared with these, {before}; with one more, {after}",
                         steps.len()
                     );
                 }
@@ -89,9 +89,9 @@ impl Past {
         }
     }
 
-    fn check_counter(&mut self, store: &Store, round: u64, told: &Reports, context: &str) {
+    fn check_counter(&mut self, store: &Store, round: u64, reports: &Reports, context: &str) {
         let (mut least, mut most) = (self.count, self.count);
-        for (thread, steps) in told.steps.iter().enumerate() {
+        for (thread, steps) in reports.steps.iter().enumerate() {
             let counted =
                 (1..=steps.len()).filter(|number| self.step(round, thread, *number).counts()).count();
             least += counted as u64;
@@ -103,22 +103,23 @@ impl Past {
                 .parse::<u64>()
                 .unwrap_or_else(|_| panic!("{context}: {value:?}"))
         });
-        assert!((least..=most).contains(&found), "{context}: counted {found}, told {least} to {most}");
+        assert!((least..=most).contains(&found), "{context}: counted {found}, reported {least} to {most}");
         self.count = found;
     }
 
     /// The retained commits must be consecutive, from a requested retention watermark to the last commit, and
     /// contain the reported steps.
-    fn check_batch_log(&mut self, store: &Store, round: u64, told: &Reports, context: &str) {
+    fn check_batch_log(&mut self, store: &Store, round: u64, reports: &Reports, context: &str) {
         let last = store.sequence().0;
-        let highest = told.steps.iter().flatten().copied().max().unwrap_or(0).max(self.sequence);
-        assert!(last >= highest, "{context}: the store is at {last}, {highest} was told");
+        let highest = reports.steps.iter().flatten().copied().max().unwrap_or(0).max(self.sequence);
+        assert!(last >= highest, "{context}: the store is at {last}, {highest} was reported");
         assert!(
             last <= highest + THREADS,
             "{context}: the store is at {last}, more than each thread's next step after {highest}"
         );
         let oldest = store.oldest_batch().map_or(last + 1, |oldest| oldest.0);
-        let (least, most) = (self.floor.max(told.floors.0), self.floor.max(told.floors.1));
+        let (least, most) =
+            (self.retained_from.max(reports.prune_bounds.0), self.retained_from.max(reports.prune_bounds.1));
         assert!(
             (least..=most).contains(&oldest),
             "{context}: the oldest commit is {oldest}, not {least} to {most}"
@@ -135,9 +136,9 @@ impl Past {
         assert_eq!(expected, last + 1, "{context}: the batch log ends early");
 
         let mut seen = BTreeSet::new();
-        for (thread, steps) in told.steps.iter().enumerate() {
+        for (thread, steps) in reports.steps.iter().enumerate() {
             for (number, sequence) in (1..).zip(steps).filter(|(_, sequence)| **sequence > 0) {
-                assert!(seen.insert(*sequence), "{context}: commit {sequence} was told twice");
+                assert!(seen.insert(*sequence), "{context}: commit {sequence} was reported twice");
                 assert!(*sequence > self.sequence, "{context}: commit {sequence} was there before the round");
                 let Some(index) = sequence.checked_sub(oldest) else { continue };
                 let record = &records[usize::try_from(index).unwrap()];
@@ -148,7 +149,7 @@ impl Past {
             }
         }
         self.sequence = last;
-        self.floor = oldest;
+        self.retained_from = oldest;
     }
 }
 

@@ -130,7 +130,7 @@ fn an_export_says_when_only_exact_gives_it_back() {
 }
 
 #[test]
-fn what_cannot_be_told_is_refused_with_its_line_and_the_way_out() {
+fn ambiguous_input_is_refused_with_its_line_and_a_remedy() {
     for (name, contents, said) in [
         (
             "in.csv",
@@ -168,7 +168,7 @@ fn a_file_is_read_through_before_anything_is_stored() {
 }
 
 #[test]
-fn what_scan_prints_comes_back() {
+fn the_output_of_scan_can_be_imported() {
     let sandbox = Sandbox::new();
     for (key, value) in [("path", "C:\\temp\\x"), ("json", "{\"a\":\"b\\nc\"}"), ("plain", "é")] {
         sandbox.done(&["put", key, value]);
