@@ -22,9 +22,9 @@ pub(crate) enum Error {
     Answer { command: String, status: ExitStatus, output: String },
     /// A program exceeded its time limit and was stopped.
     #[error("`{command}` did not end within {seconds} s and was stopped")]
-    Overdue { command: String, seconds: u64 },
+    Timeout { command: String, seconds: u64 },
     /// The output of a program could not be read or forwarded.
-    #[error("the output of `{command}` could not be passed on: {source}")]
+    #[error("the output of `{command}` could not be forwarded: {source}")]
     Output { command: String, source: io::Error },
     /// A test run matched no test, so it proves nothing.
     #[error("`{command}` ran no test at all, so it proved nothing: were the tests renamed or removed?")]
@@ -43,7 +43,7 @@ pub(crate) enum Error {
     Metadata(#[from] cargo_metadata::Error),
     /// `cargo metadata` did not return something that was requested.
     #[error("cargo metadata gave no {0}")]
-    MetadataLacks(&'static str),
+    MissingMetadata(&'static str),
     /// A file could not be read, or a directory could not be created.
     #[error("{}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },
@@ -51,15 +51,15 @@ pub(crate) enum Error {
     #[error("{path}: {message}")]
     Manifest { path: String, message: String },
     /// The machine lacks a requirement.
-    #[error("{what} is missing: {mend}")]
-    Missing { what: String, mend: String },
+    #[error("{requirement} is missing: {remedy}")]
+    Missing { requirement: String, remedy: String },
     /// There is no fuzz target with this name.
     #[error("there is no fuzz target `{name}`; there are {known}")]
     NoTarget { name: String, known: String },
     /// A fuzz target failed on an input, which was saved.
     #[error(
         "the fuzz target `{target}` failed on {file}, as shown above\n  to run it again: cargo xtask fuzz {target} --input {file}\n  \
-         when it is mended: copy the file into fuzz/corpus/{target}, and write its story as a test of its own"
+         when it is fixed: copy the file into fuzz/corpus/{target}, and write a regression test"
     )]
     FuzzFinding { target: String, file: String },
     /// A check of `ci` has failed. The failure and its remedy were printed.

@@ -14,9 +14,9 @@ pub(crate) struct Finding {
     /// The short name of the rule, which exceptions use.
     pub(crate) rule: &'static str,
     /// The defect.
-    pub(crate) what: String,
+    pub(crate) problem: String,
     /// The remedy.
-    pub(crate) mend: String,
+    pub(crate) remedy: String,
 }
 
 impl Finding {
@@ -25,21 +25,21 @@ impl Finding {
         rule: &'static str,
         path: &str,
         line: usize,
-        what: impl Into<String>,
-        mend: impl Into<String>,
+        problem: impl Into<String>,
+        remedy: impl Into<String>,
     ) -> Self {
-        Self { path: path.to_owned(), line, rule, what: what.into(), mend: mend.into() }
+        Self { path: path.to_owned(), line, rule, problem: problem.into(), remedy: remedy.into() }
     }
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}: {}: {}: {}", self.path, self.line, self.rule, self.what, self.mend)
+        write!(f, "{}:{}: {}: {}: {}", self.path, self.line, self.rule, self.problem, self.remedy)
     }
 }
 
 /// Prints the findings, sorted by place. Fails if there are any.
-pub(crate) fn settle(check: &'static str, mut findings: Vec<Finding>) -> Result<()> {
+pub(crate) fn report_findings(check: &'static str, mut findings: Vec<Finding>) -> Result<()> {
     findings.sort();
     for finding in &findings {
         println!("{finding}");
@@ -49,18 +49,18 @@ pub(crate) fn settle(check: &'static str, mut findings: Vec<Finding>) -> Result<
 
 #[cfg(test)]
 mod tests {
-    use super::{Finding, settle};
+    use super::{Finding, report_findings};
 
     #[test]
-    fn a_finding_reads_as_place_rule_defect_and_mend() {
+    fn a_finding_reads_as_place_rule_problem_and_remedy() {
         let finding = Finding::new("length", "crates/a/src/b.rs", 501, "501 lines", "split it");
         assert_eq!(finding.to_string(), "crates/a/src/b.rs:501: length: 501 lines: split it");
     }
 
     #[test]
     fn findings_are_an_error_and_none_are_not() {
-        assert!(settle("tidy", Vec::new()).is_ok());
-        let error = settle("tidy", vec![Finding::new("names", "a.rs", 1, "x", "y")]).unwrap_err();
+        assert!(report_findings("tidy", Vec::new()).is_ok());
+        let error = report_findings("tidy", vec![Finding::new("names", "a.rs", 1, "x", "y")]).unwrap_err();
         assert_eq!(error.to_string(), "tidy: 1 finding(s), listed above");
     }
 }

@@ -85,7 +85,7 @@ enum Task {
     Examples,
     /// Build the package for Python, and run all its checks and tests
     Python(python::Arguments),
-    /// Write the golden store images anew; only after an intended change of the format
+    /// Rewrite the golden store images; only after an intended change of the format
     Golden,
 }
 
@@ -138,29 +138,29 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
     match task {
         Task::Ci(arguments) => ci::perform(workspace, arguments),
         Task::Fix => fix::perform(workspace),
-        Task::Tidy => commands::tell(tidy::check(workspace)),
-        Task::Layers => commands::tell(layers::check(workspace)),
+        Task::Tidy => commands::print_passed(tidy::check(workspace)),
+        Task::Layers => commands::print_passed(layers::check(workspace)),
         Task::Faults { write } => {
             if *write {
                 faults::write_list(workspace)?;
             }
-            commands::tell(faults::report(workspace))
+            commands::print_passed(faults::report(workspace))
         }
-        Task::Doc => commands::tell(doc::check(workspace)),
-        Task::Packages => commands::tell(packages::check(workspace)),
-        Task::Loom(arguments) => commands::tell(loom::perform(workspace, arguments)),
-        Task::Sim(arguments) => commands::tell(sim::perform(workspace, arguments)),
-        Task::OverTime(arguments) => commands::tell(over_time::perform(workspace, arguments)),
-        Task::Crash(arguments) => commands::tell(crash::perform(workspace, arguments)),
-        Task::Chaos(arguments) => commands::tell(chaos::perform(workspace, arguments)),
-        Task::Fuzz(arguments) => commands::tell(fuzz::perform(workspace, arguments)),
-        Task::Sanitize(arguments) => commands::tell(sanitize::perform(workspace, arguments)),
-        Task::Object(arguments) => commands::tell(object::perform(workspace, arguments)),
-        Task::Planted(arguments) => commands::tell(planted::perform(workspace, arguments)),
+        Task::Doc => commands::print_passed(doc::check(workspace)),
+        Task::Packages => commands::print_passed(packages::check(workspace)),
+        Task::Loom(arguments) => commands::print_passed(loom::perform(workspace, arguments)),
+        Task::Sim(arguments) => commands::print_passed(sim::perform(workspace, arguments)),
+        Task::OverTime(arguments) => commands::print_passed(over_time::perform(workspace, arguments)),
+        Task::Crash(arguments) => commands::print_passed(crash::perform(workspace, arguments)),
+        Task::Chaos(arguments) => commands::print_passed(chaos::perform(workspace, arguments)),
+        Task::Fuzz(arguments) => commands::print_passed(fuzz::perform(workspace, arguments)),
+        Task::Sanitize(arguments) => commands::print_passed(sanitize::perform(workspace, arguments)),
+        Task::Object(arguments) => commands::print_passed(object::perform(workspace, arguments)),
+        Task::Planted(arguments) => commands::print_passed(planted::perform(workspace, arguments)),
         Task::Bench(arguments) => bench::perform(workspace, arguments),
-        Task::Interop(arguments) => commands::tell(interop::perform(workspace, arguments)),
-        Task::Examples => commands::tell(examples::check(workspace)),
-        Task::Python(arguments) => commands::tell(python::perform(workspace, arguments)),
+        Task::Interop(arguments) => commands::print_passed(interop::perform(workspace, arguments)),
+        Task::Examples => commands::print_passed(examples::check(workspace)),
+        Task::Python(arguments) => commands::print_passed(python::perform(workspace, arguments)),
         Task::Golden => golden::perform(workspace),
     }
 }

@@ -194,7 +194,7 @@ impl Task {
     }
 
     /// Runs the command and forwards its output. Stops it after `limit`.
-    pub(crate) fn run_within(mut self, limit: Duration) -> Result<()> {
+    pub(crate) fn run_with_timeout(mut self, limit: Duration) -> Result<()> {
         println!("+ {}", self.shown);
         let started = Instant::now();
         let mut child = self.command.spawn().map_err(|source| self.cannot_start(source))?;
@@ -208,7 +208,7 @@ impl Task {
             }
             if started.elapsed() > limit {
                 child.kill().and_then(|()| child.wait()).map_err(|source| self.lost_output(source))?;
-                return Err(Error::Overdue { command: self.shown, seconds: limit.as_secs() });
+                return Err(Error::Timeout { command: self.shown, seconds: limit.as_secs() });
             }
             thread::sleep(Duration::from_millis(20));
         }

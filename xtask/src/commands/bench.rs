@@ -45,7 +45,7 @@ pub(crate) struct Arguments {
     /// The directory for the data during a run [default: target/bench]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Write the tables to docs/benchmarks/figures.md, with the charts and results.json beside it
+    /// Write the tables to docs/benchmarks, with the charts and the results as JSON
     #[arg(long)]
     publish: bool,
     /// Run three nodes instead of the stores of one machine, beside etcd if it is installed: minutes
@@ -76,11 +76,11 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()
     let with_rocksdb = arguments.engines.iter().any(|name| name.eq_ignore_ascii_case(ROCKSDB));
     let missing = missing(with_rocksdb || arguments.d_engine, &|name| is_on_path(name), &has_libclang);
     if !missing.is_empty() {
-        let mend = "nothing is installed by itself".to_owned();
-        return Err(Error::Missing { what: missing.join("; "), mend });
+        let remedy = "install it; this task installs nothing".to_owned();
+        return Err(Error::Missing { requirement: missing.join("; "), remedy });
     }
     let manifest = workspace.root().join("bench").join("Cargo.toml");
-    let manifest = manifest.to_str().ok_or(Error::MetadataLacks("workspace root that is UTF-8"))?;
+    let manifest = manifest.to_str().ok_or(Error::MissingMetadata("workspace root that is UTF-8"))?;
     // Without `--locked`, because the lock file of that workspace also lists the crates of this one and must
     // follow them.
     let mut line: Vec<String> =
@@ -117,8 +117,8 @@ fn program_arguments(workspace: &Workspace, arguments: &Arguments) -> Result<Vec
     option("passes", arguments.passes.map(|passes| passes.to_string()));
     let directory = arguments.dir.clone().unwrap_or_else(|| workspace.target().join("bench"));
     option("dir", Some(text(&directory)?));
-    let page =
-        arguments.publish.then(|| text(&workspace.root().join("docs").join("benchmarks").join("figures.md")));
+    let page = if arguments.cluster { "docs/benchmarks/cluster.md" } else { "docs/benchmarks/figures.md" };
+    let page = arguments.publish.then(|| text(&workspace.root().join(page)));
     option("publish", page.transpose()?);
     if arguments.quick {
         line.push("--quick".to_owned());
@@ -132,7 +132,7 @@ fn text(path: &Path) -> Result<String> {
     let path = env::current_dir()
         .map(|directory| directory.join(path))
         .map_err(|source| Error::File { path: path.to_owned(), source })?;
-    path.to_str().map(str::to_owned).ok_or(Error::MetadataLacks("path that is UTF-8"))
+    path.to_str().map(str::to_owned).ok_or(Error::MissingMetadata("path that is UTF-8"))
 }
 
 /// The missing build requirements, each with the reason.
@@ -149,7 +149,7 @@ fn missing(
         missing.push("a C++ compiler (c++, g++ or clang++), for RocksDB".to_owned());
     }
     if with_rocksdb && !has_libclang() {
-        let where_to = "set LIBCLANG_PATH to its directory if it lies in an unusual place";
+        let where_to = "set LIBCLANG_PATH to its directory if it is in an unusual place";
         missing.push(format!("libclang.so, for RocksDB's bindings ({where_to})"));
     }
     missing
@@ -191,11 +191,11 @@ mod tests {
     use super::missing;
 
     #[test]
-    fn what_is_missing_is_named_and_only_what_the_run_needs() {
+    fn only_missing_requirements_of_the_run_are_named() {
         let nothing = |_: &str| false;
         let found = missing(true, &nothing, &|| false).join("\n");
-        for what in ["C compiler", "C++ compiler", "libclang"] {
-            assert!(found.contains(what), "{found}");
+        for problem in ["C compiler", "C++ compiler", "libclang"] {
+            assert!(found.contains(problem), "{found}");
         }
         assert_eq!(missing(false, &|name| name == "gcc", &|| false), [""; 0]);
         assert_eq!(missing(true, &|_| true, &|| true), [""; 0]);

@@ -10,8 +10,8 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 
 use crate::commands::{
-    bench, chaos, clippy, crash, examples, fetch, format, fuzz, interop, loom, object, packages, python,
-    tell, test,
+    bench, chaos, clippy, crash, examples, fetch, format, fuzz, interop, loom, object, packages,
+    print_passed, python, test,
 };
 use crate::error::{Error, Result};
 use crate::passed::Passed;
@@ -42,68 +42,68 @@ pub(crate) struct Arguments {
 /// A check: its name, the remedy for a failure, and the function, which returns a note for the summary.
 struct Step {
     name: &'static str,
-    mend: &'static str,
+    remedy: &'static str,
     check: fn(&Workspace) -> Result<String>,
 }
 
 const STEPS: &[Step] = &[
-    Step { name: "format", mend: "`cargo xtask fix` formats every file", check: format::check },
+    Step { name: "format", remedy: "`cargo xtask fix` formats every file", check: format::check },
     Step {
         name: "tidy",
-        mend: "each line above says how; `cargo xtask tidy` repeats this check alone",
+        remedy: "each line above names its remedy; `cargo xtask tidy` repeats this check alone",
         check: tidy::check,
     },
     Step {
         name: "layers",
-        mend: "each line above says how; the tables are in xtask/src/layers, `cargo xtask layers` repeats this check",
+        remedy: "each line above names its remedy; the tables are in xtask/src/layers, `cargo xtask layers` repeats this check",
         check: layers::check,
     },
     Step {
         name: "faults",
-        mend: "each line above says how; `cargo xtask faults` prints every case with its tests",
+        remedy: "each line above names its remedy; `cargo xtask faults` prints every case with its tests",
         check: faults::check,
     },
     Step {
         name: "clippy",
-        mend: "`cargo xtask fix` applies what clippy suggests; the rest by hand, or `#[expect(lint, reason = \"…\")]`",
+        remedy: "`cargo xtask fix` applies clippy's suggestions; fix the rest by hand, or add `#[expect(lint, reason = \"…\")]`",
         check: clippy::check,
     },
-    Step { name: "build", mend: "the compiler says how above", check: test::build },
+    Step { name: "build", remedy: "see the errors of the compiler above", check: test::build },
 ];
 
 /// These checks run at the same time, because each of them leaves processors idle.
 const SIDE_BY_SIDE: &[Step] = &[
     Step {
         name: "test",
-        mend: "run the failing test alone: `cargo test --workspace NAME`; a failing crash test prints its seed for \
+        remedy: "run the failing test alone: `cargo test --workspace NAME`; a failing crash test prints its seed for \
                `cargo xtask sim --seed S`; a planted bug that is not caught means that the crash tests have become \
-               weaker; `INSTA_UPDATE=always` takes over a changed snapshot",
+               weaker; `INSTA_UPDATE=always` accepts a changed snapshot",
         check: test::check,
     },
     Step {
         name: "crash",
-        mend: "the seed stands above, and `cargo xtask crash --quick --seed S PART` does the same work again",
+        remedy: "the seed is printed above, and `cargo xtask crash --quick --seed S PART` repeats the run",
         check: crash::check,
     },
     Step {
         name: "chaos",
-        mend: "the seed stands above, and `cargo xtask chaos --quick --seed S` repeats the faults",
+        remedy: "the seed is printed above, and `cargo xtask chaos --quick --seed S` repeats the faults",
         check: chaos::check,
     },
     Step {
         name: "loom",
-        mend: "docs/internals/testing.md, `Loom`, says how to replay a model",
+        remedy: "docs/internals/fault-injection.md#loom explains how to replay a model",
         check: loom::check,
     },
     Step {
         name: "examples",
-        mend: "run it by hand: `cargo run --package CRATE --example NAME`; one that needs input is named in its crate's \
+        remedy: "run it by hand: `cargo run --package CRATE --example NAME`; one that needs input is named in its crate's \
                [package.metadata.examples]",
         check: examples::check,
     },
     Step {
         name: "packages",
-        mend: "a missing file lies outside of its crate; dead code is used by tests alone; `cargo xtask doc` repeats \
+        remedy: "a missing file is outside its crate; dead code is used only by tests; `cargo xtask doc` repeats \
                the warnings of rustdoc, and `cargo xtask packages` the whole check",
         check: packages::check,
     },
@@ -112,7 +112,7 @@ const SIDE_BY_SIDE: &[Step] = &[
 /// The first check of `--all`.
 const FETCH: &[Step] = &[Step {
     name: "fetch",
-    mend: "`cargo xtask fix` brings every lock file up to date",
+    remedy: "`cargo xtask fix` brings every lock file up to date",
     check: fetch::check,
 }];
 
@@ -123,13 +123,13 @@ const INSTALL: &str = "see above; .ci/install installs missing programs and libr
 const FURTHER: &[Step] = &[
     Step {
         name: "python",
-        mend: "`cargo xtask python -- -k NAME` repeats a test; ruff and mypy are in target/python/environment/bin",
+        remedy: "`cargo xtask python -- -k NAME` repeats a test; ruff and mypy are in target/python/environment/bin",
         check: python::check,
     },
-    Step { name: "fuzz", mend: INSTALL, check: fuzz::check },
-    Step { name: "bench", mend: INSTALL, check: bench::check },
-    Step { name: "interop", mend: INSTALL, check: interop::check },
-    Step { name: "object", mend: INSTALL, check: object::check },
+    Step { name: "fuzz", remedy: INSTALL, check: fuzz::check },
+    Step { name: "bench", remedy: INSTALL, check: bench::check },
+    Step { name: "interop", remedy: INSTALL, check: interop::check },
+    Step { name: "object", remedy: INSTALL, check: object::check },
 ];
 
 /// The stages of a run. The steps of one stage run at once.
@@ -146,7 +146,7 @@ fn all() -> impl Iterator<Item = &'static Step> {
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     let passed = Passed::of(workspace);
     if let Some(step) = all().find(|step| arguments.only.as_deref() == Some(step.name)) {
-        return tell(attempt(step, || (step.check)(workspace), &passed, arguments));
+        return print_passed(attempt(step, || (step.check)(workspace), &passed, arguments));
     }
     let stages = stages(arguments.all);
     let duration = if arguments.all { DURATION_OF_ALL } else { DURATION };
@@ -169,7 +169,7 @@ fn attempt(
 
 /// Runs a check in a process of its own, and prints its output in one piece.
 fn run_apart(step: &Step) -> Result<String> {
-    let program = std::env::args_os().next().ok_or(Error::MetadataLacks("path of xtask"))?;
+    let program = std::env::args_os().next().ok_or(Error::MissingMetadata("path of xtask"))?;
     let output = Task::program(program, &["ci", "--only", step.name]).run_apart()?;
     // The note names the skipped tests, so an output without its last line must not pass.
     let note = output
@@ -202,7 +202,7 @@ fn walk(
             let line = match &outcome {
                 Ok(note) => format!("ok      {:<10} {took:>12}  {note}", step.name),
                 Err(error) => {
-                    format!("FAILED  {:<10} {took:>12}  {error}\nto mend: {}", step.name, step.mend)
+                    format!("FAILED  {:<10} {took:>12}  {error}\nto fix: {}", step.name, step.remedy)
                 }
             };
             println!("{}", line.trim_end());

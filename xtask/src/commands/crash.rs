@@ -59,7 +59,7 @@ mod tests {
     use super::{Tests, note};
 
     #[test]
-    fn what_was_skipped_is_said_with_its_reason() {
+    fn a_skip_is_reported_with_its_reason() {
         let skipped = vec!["disk::full: no namespaces".to_owned(), "syscalls: no strace".to_owned()];
         let tests = Tests { passed: 3, ignored: 2, skipped };
         assert_eq!(note(&tests), "3 passed, 2 skipped: disk::full: no namespaces; syscalls: no strace");

@@ -40,7 +40,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
                 path: std::env::temp_dir().join("(a new directory)"),
                 source,
             })?;
-            Task::program(&program.path, &[]).directory(place.path()).run_within(LIMIT)?;
+            Task::program(&program.path, &[]).directory(place.path()).run_with_timeout(LIMIT)?;
             ran += 1;
         }
     }

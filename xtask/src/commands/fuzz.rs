@@ -95,7 +95,10 @@ fn chosen(known: &[String], name: Option<&str>) -> Result<Vec<String>> {
 
 /// Checks for a C++ compiler, because libFuzzer is C++ source and its build would fail less clearly.
 fn demand_compiler() -> Result<()> {
-    let missing = |what: &str, mend: &str| Error::Missing { what: what.to_owned(), mend: mend.to_owned() };
+    let missing = |requirement: &str, remedy: &str| Error::Missing {
+        requirement: requirement.to_owned(),
+        remedy: remedy.to_owned(),
+    };
     if cfg!(not(unix)) {
         return Err(missing(
             "a Unix system",
@@ -104,8 +107,8 @@ fn demand_compiler() -> Result<()> {
     }
     let compiler = std::env::var("CXX").unwrap_or_else(|_| "c++".to_owned());
     Task::program(&compiler, &["--version"]).answer().map(drop).map_err(|error| {
-        let mend = format!("libFuzzer is C++; install g++ or clang++, or name one with CXX ({error})");
-        missing(&format!("a C++ compiler (`{compiler}`)"), &mend)
+        let remedy = format!("libFuzzer is C++; install g++ or clang++, or name one with CXX ({error})");
+        missing(&format!("a C++ compiler (`{compiler}`)"), &remedy)
     })
 }
 
@@ -166,7 +169,7 @@ fn text(path: &Path) -> Result<String> {
     let text = path.to_str().map(str::to_owned);
     text.ok_or_else(|| Error::File {
         path: path.to_owned(),
-        source: std::io::Error::other("the path is not UTF-8, which an argument has to be"),
+        source: std::io::Error::other("an argument must be UTF-8, and this path is not"),
     })
 }
 
@@ -189,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_is_not_there_is_refused_with_those_that_are() {
+    fn an_unknown_target_is_refused_with_the_known_ones() {
         let known = ["one", "two"].map(str::to_owned);
         assert_eq!(chosen(&known, None).unwrap(), known);
         assert_eq!(chosen(&known, Some("two")).unwrap(), ["two"]);

@@ -11,7 +11,7 @@ pub(crate) fn perform(workspace: &Workspace) -> Result<()> {
         .variable("PENTAD_WRITE_GOLDEN", "1")
         .run_tests()?;
     println!(
-        "Written. See what changed with `git status` and say in docs/format.md why; then run `cargo xtask ci`."
+        "Wrote the images. Check the changes with `git status`, and explain them in docs/format.md; then run `cargo xtask ci`."
     );
     Ok(())
 }

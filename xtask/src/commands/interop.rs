@@ -82,10 +82,9 @@ fn install_needs(names: &[String]) -> Result<()> {
     }
     let install = Task::program("apt-get", &[&["install", "--yes", "-qq"], &missing[..]].concat());
     let advice = format!("run `sudo {}`, or install the same for your system", install.shown());
-    Task::program("apt-get", &["update", "-qq"])
-        .run()
-        .and_then(|()| install.run())
-        .map_err(|error| Error::Missing { what: missing.join(", "), mend: format!("{advice} ({error})") })
+    Task::program("apt-get", &["update", "-qq"]).run().and_then(|()| install.run()).map_err(|error| {
+        Error::Missing { requirement: missing.join(", "), remedy: format!("{advice} ({error})") }
+    })
 }
 
 fn package(directory: &str) -> String {

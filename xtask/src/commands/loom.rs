@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
 /// The models that `arguments` select, and the bound of the search.
 fn task(workspace: &Workspace, arguments: &Arguments) -> Result<(Task, String)> {
     let target = workspace.target().join("loom");
-    let target = target.to_str().ok_or(Error::MetadataLacks("target directory that is UTF-8"))?;
+    let target = target.to_str().ok_or(Error::MissingMetadata("target directory that is UTF-8"))?;
     let bound = env::var("LOOM_MAX_PREEMPTIONS").unwrap_or_else(|_| MAX_PREEMPTIONS.to_owned());
     let mut line = vec![
         "test",

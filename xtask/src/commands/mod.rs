@@ -19,10 +19,10 @@ pub(crate) mod object;
 pub(crate) mod over_time;
 pub(crate) mod packages;
 pub(crate) mod planted;
+mod print_passed;
 pub(crate) mod python;
 pub(crate) mod sanitize;
 pub(crate) mod sim;
-mod tell;
 pub(crate) mod test;
 
-pub(crate) use tell::tell;
+pub(crate) use print_passed::print_passed;

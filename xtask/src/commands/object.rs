@@ -46,7 +46,8 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     let built = programs::built_by(cargo, &["build", "--all-targets"], |artifact| {
         !artifact.target.is_kind(TargetKind::Bin)
     })?;
-    let example = |name| built.iter().find(|program| program.name == name).ok_or(Error::MetadataLacks(name));
+    let example =
+        |name| built.iter().find(|program| program.name == name).ok_or(Error::MissingMetadata(name));
     if let Some(url) = &arguments.measure {
         Task::program(&example("measure")?.path, &[url, MEASURED[0], MEASURED[1]]).run()?;
         return Ok(format!("the store stays at {url}"));

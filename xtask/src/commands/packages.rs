@@ -33,7 +33,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     if place.exists() {
         fs::remove_dir_all(&place).map_err(|source| Error::File { path: place.clone(), source })?;
     }
-    let directory = place.to_str().ok_or(Error::MetadataLacks("target directory that is UTF-8"))?;
+    let directory = place.to_str().ok_or(Error::MissingMetadata("target directory that is UTF-8"))?;
     let pack = ["package", "--workspace", "--exclude", "xtask", "--no-verify", "--allow-dirty", "--locked"];
     workspace.cargo(&[&pack[..], &["--quiet", "--target-dir", directory]].concat()).run()?;
 
@@ -62,7 +62,8 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     manifest.push_str(&workspace.profiles()?);
     write(&place.join("Cargo.toml"), &manifest)?;
     write(&place.join("Cargo.lock"), &read(&workspace.root().join("Cargo.lock"))?)?;
-    let target = workspace.target().to_str().ok_or(Error::MetadataLacks("target directory that is UTF-8"))?;
+    let target =
+        workspace.target().to_str().ok_or(Error::MissingMetadata("target directory that is UTF-8"))?;
     Task::cargo(&["check", "--workspace", "--target-dir", target]).directory(&place).run()?;
     Task::cargo(&["doc", "--workspace", "--no-deps", "--target-dir", target]).directory(&place).run()?;
     Ok(format!("{} packages", packages.len()))

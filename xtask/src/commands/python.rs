@@ -137,8 +137,11 @@ impl Environment {
         let is_new_enough = "import sys; print(sys.version_info >= (3, 11))";
         let answer = Task::program(python, &["-c", is_new_enough]).answer();
         if !answer.as_deref().is_ok_and(|answer| answer.trim() == "True") {
-            let what = format!("Python {OLDEST} or later (`{python}`)");
-            return Err(Error::Missing { what, mend: "install it, or name one with --python".to_owned() });
+            let requirement = format!("Python {OLDEST} or later (`{python}`)");
+            return Err(Error::Missing {
+                requirement,
+                remedy: "install it, or name one with --python".to_owned(),
+            });
         }
         let name = if cfg!(windows) { "Scripts/python.exe" } else { "bin/python" };
         let inside = directory.join(name);
@@ -154,10 +157,10 @@ impl Environment {
     }
 
     /// Installs packages that `pyproject.toml` names.
-    fn install(&self, home: &Path, what: &[&str]) -> Result<()> {
+    fn install(&self, home: &Path, problem: &[&str]) -> Result<()> {
         // Groups came with pip 25.1.
         self.run(home, &["-m", "pip", "install", "--quiet", "--upgrade", "pip>=25.1"]).run()?;
-        self.run(home, &[&["-m", "pip", "install", "--quiet"], what].concat()).run()
+        self.run(home, &[&["-m", "pip", "install", "--quiet"], problem].concat()).run()
     }
 }
 
@@ -166,5 +169,5 @@ fn text(path: &Path) -> Result<String> {
     let path = env::current_dir()
         .map(|directory| directory.join(path))
         .map_err(|source| Error::File { path: path.to_owned(), source })?;
-    path.to_str().map(str::to_owned).ok_or(Error::MetadataLacks("path that is UTF-8"))
+    path.to_str().map(str::to_owned).ok_or(Error::MissingMetadata("path that is UTF-8"))
 }

@@ -124,14 +124,18 @@ impl Sanitizer {
             .any(|name| name.contains(&format!("_rt.{}", self.library)));
         if !found {
             return Err(Error::Missing {
-                what: format!("the run-time library of the {} sanitizer in {}", self.name, sysroot.trim()),
-                mend: format!("use a toolchain from rustup for {TARGET}, which brings it along"),
+                requirement: format!(
+                    "the run-time library of the {} sanitizer in {}",
+                    self.name,
+                    sysroot.trim()
+                ),
+                remedy: format!("use a toolchain from rustup for {TARGET}, which includes it"),
             });
         }
         // Without symbols, no suppression works and no report is readable.
         Task::program("llvm-symbolizer", &["--version"]).answer().map(drop).map_err(|_| Error::Missing {
-            what: "llvm-symbolizer on the path".to_owned(),
-            mend: "install LLVM's tools (Debian: `apt-get install llvm`)".to_owned(),
+            requirement: "llvm-symbolizer on the path".to_owned(),
+            remedy: "install LLVM's tools (Debian: `apt-get install llvm`)".to_owned(),
         })
     }
 
@@ -142,7 +146,7 @@ impl Sanitizer {
         println!("+ {}", task.shown());
         match task.answer() {
             Err(Error::Answer { output, .. }) if output.contains(report) => {
-                println!("reported, as it has to be: {report}");
+                println!("reported as expected: {report}");
                 Ok(())
             }
             Err(error) => Err(error),
@@ -152,7 +156,7 @@ impl Sanitizer {
 
     fn cargo(&self, workspace: &Workspace, arguments: &[&str]) -> Result<Task> {
         let target = workspace.target().join(self.library);
-        let target = target.to_str().ok_or(Error::MetadataLacks("target directory that is UTF-8"))?;
+        let target = target.to_str().ok_or(Error::MissingMetadata("target directory that is UTF-8"))?;
         let mut line = vec!["test", "--package", "pentad-engine", "--release", "--locked"];
         line.extend(["--target", TARGET, "--target-dir", target]);
         line.extend(arguments);
@@ -178,11 +182,11 @@ impl Sanitizer {
 fn miri(workspace: &Workspace) -> Result<String> {
     let line = ["+nightly", "miri", "--version"];
     Task::program("cargo", &line).directory(workspace.root()).answer().map_err(|_| Error::Missing {
-        what: "Miri".to_owned(),
-        mend: "`rustup toolchain install nightly --component miri,rust-src`".to_owned(),
+        requirement: "Miri".to_owned(),
+        remedy: "`rustup toolchain install nightly --component miri,rust-src`".to_owned(),
     })?;
     let target = workspace.target().join("miri");
-    let target = target.to_str().ok_or(Error::MetadataLacks("target directory that is UTF-8"))?;
+    let target = target.to_str().ok_or(Error::MissingMetadata("target directory that is UTF-8"))?;
     let line = [
         "+nightly",
         "miri",

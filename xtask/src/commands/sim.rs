@@ -113,7 +113,7 @@ mod tests {
     use super::Seeds;
 
     #[test]
-    fn what_the_tests_say_is_added_up_and_other_lines_are_not() {
+    fn the_counts_of_seeds_are_added_up_and_other_lines_are_not() {
         let mut seeds = Seeds::default();
         for line in [
             "test a::b ... ok",

@@ -34,7 +34,7 @@ pub(super) fn command(workspace: &Workspace, variable: &str) -> Result<String> {
     let built = programs::of(workspace, &[BUILD, &["--test", "chaos"]].concat(), |artifact| {
         artifact.target.is_kind(TargetKind::Bin) && artifact.target.name == "pentad"
     })?;
-    let program = built.first().ok_or(Error::MetadataLacks("program `pentad`"))?;
+    let program = built.first().ok_or(Error::MissingMetadata("program `pentad`"))?;
     Ok(program.path.to_string_lossy().into_owned())
 }
 

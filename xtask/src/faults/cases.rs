@@ -24,9 +24,9 @@ pub(super) fn of_page(tree: &Tree) -> (Vec<Case>, Vec<Finding>) {
     let cases: Vec<Case> = (1..).zip(text.lines()).filter_map(|(line, text)| of_row(text, line)).collect();
     let is_expected = |(number, case): (u32, &Case)| case.id == number;
     let found = if cases.is_empty() || !(1..).zip(&cases).all(is_expected) {
-        let what = "the cases are not numbered F01, F02, F03 … without a hole".to_owned();
-        let mend = "write them as rows `| F01 | fault | expected | not tested |`";
-        vec![Finding::new("cases", PAGE, cases.first().map_or(1, |case| case.line), what, mend)]
+        let problem = "the cases are not numbered F01, F02, F03 … without a gap".to_owned();
+        let remedy = "write them as rows `| F01 | fault | expected | not tested |`";
+        vec![Finding::new("cases", PAGE, cases.first().map_or(1, |case| case.line), problem, remedy)]
     } else {
         Vec::new()
     };
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_or_an_empty_page_is_found() {
+    fn a_gap_or_an_empty_page_is_found() {
         assert_eq!(read("| F01 | a | b | |\n| F03 | a | b | |\n").1, 1);
         assert_eq!(read("").1, 1);
     }

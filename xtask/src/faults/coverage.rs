@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::faults::cases::{self, Case, PAGE};
 use crate::faults::guarantees;
 use crate::faults::test_names::{Test, of_tree};
-use crate::finding::{Finding, settle};
+use crate::finding::{Finding, report_findings};
 use crate::tidy::Tree;
 use crate::workspace::Workspace;
 
@@ -31,7 +31,7 @@ fn examine(tree: &Tree) -> Result<String> {
     let (cases, mut found) = cases::of_page(tree);
     found.extend(findings(&cases, &tests));
     found.extend(guarantees::findings(tree, &all));
-    settle("faults", found)?;
+    report_findings("faults", found)?;
     Ok(format!("{} cases, {} tests", cases.len(), tests.iter().filter(|test| !test.ignored).count()))
 }
 
@@ -46,15 +46,15 @@ fn findings(cases: &[Case], tests: &[Test]) -> Vec<Finding> {
     let mut found = Vec::new();
     for case in cases {
         if !tests.iter().any(|test| !test.ignored && test.ids().contains(&case.id)) {
-            let what = format!("F{:02} ({}) has no test that runs", case.id, case.fault);
-            let mend = format!("write one whose name holds `f{:02}`", case.id);
-            found.push(Finding::new("case", PAGE, case.line, what, mend));
+            let problem = format!("F{:02} ({}) has no test that runs", case.id, case.fault);
+            let remedy = format!("write a test whose name contains `f{:02}`", case.id);
+            found.push(Finding::new("case", PAGE, case.line, problem, remedy));
         }
     }
     for test in tests {
         for id in test.ids().into_iter().filter(|id| cases.iter().all(|case| case.id != *id)) {
-            let what = format!("`{}` names F{id:02}, and there is no such case", test.name);
-            found.push(Finding::new("id", &test.path, test.line, what, format!("name a case of {PAGE}")));
+            let problem = format!("`{}` names F{id:02}, and there is no such case", test.name);
+            found.push(Finding::new("id", &test.path, test.line, problem, format!("name a case of {PAGE}")));
         }
     }
     found
@@ -110,21 +110,24 @@ mod tests {
         Test { name: name.to_owned(), path: "crates/a/tests/b.rs".to_owned(), line: 7, ignored: false }
     }
 
-    fn whats(tests: &[Test]) -> Vec<String> {
-        findings(&two(), tests).into_iter().map(|finding| finding.what).collect()
+    fn problems(tests: &[Test]) -> Vec<String> {
+        findings(&two(), tests).into_iter().map(|finding| finding.problem).collect()
     }
 
     #[test]
     fn a_case_without_a_test_that_runs_is_found() {
-        assert_eq!(whats(&[test("f01_f02_x")]), [""; 0]);
-        assert_eq!(whats(&[test("f01_x")]), ["F02 (second) has no test that runs"]);
+        assert_eq!(problems(&[test("f01_f02_x")]), [""; 0]);
+        assert_eq!(problems(&[test("f01_x")]), ["F02 (second) has no test that runs"]);
         let ignored = Test { ignored: true, ..test("f02_x") };
-        assert_eq!(whats(&[test("f01_x"), ignored]), ["F02 (second) has no test that runs"]);
+        assert_eq!(problems(&[test("f01_x"), ignored]), ["F02 (second) has no test that runs"]);
     }
 
     #[test]
     fn a_test_of_a_case_that_does_not_exist_is_found() {
-        assert_eq!(whats(&[test("f01_f02_f03_x")]), ["`f01_f02_f03_x` names F03, and there is no such case"]);
+        assert_eq!(
+            problems(&[test("f01_f02_f03_x")]),
+            ["`f01_f02_f03_x` names F03, and there is no such case"]
+        );
     }
 
     #[test]

@@ -140,7 +140,7 @@ mod tests {
 
     fn problems(files: &[(&str, &str)], tests: &[Test]) -> Vec<String> {
         let found = findings(&Tree::of(files), tests);
-        found.into_iter().map(|finding| format!("{}: {}", finding.line, finding.what)).collect()
+        found.into_iter().map(|finding| format!("{}: {}", finding.line, finding.problem)).collect()
     }
 
     /// The problems of a second page, beside a valid first page and a fresh list.

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ignored_test_is_told_apart() {
+    fn an_ignored_test_is_marked() {
         let found = tests("#[test]\n#[ignore = \"slow\"]\nfn a() {}\n#[test]\nfn b() {}\n");
         assert_eq!(found.iter().map(|test| test.ignored).collect::<Vec<_>>(), [true, false]);
         assert_eq!(found.iter().map(|test| test.line).collect::<Vec<_>>(), [3, 5]);

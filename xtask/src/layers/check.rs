@@ -1,7 +1,7 @@
 //! Runs the check of crates and the check of folders, and reports the findings of both together.
 
 use crate::error::Result;
-use crate::finding::settle;
+use crate::finding::report_findings;
 use crate::layers::{crates, folders};
 use crate::tidy::Tree;
 use crate::workspace::Workspace;
@@ -10,7 +10,7 @@ use crate::workspace::Workspace;
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     let (crates, mut findings) = crates::check(workspace)?;
     findings.extend(folders::findings(&Tree::of_git(workspace.root())?, folders::ORDERS));
-    settle("layers", findings)?;
+    report_findings("layers", findings)?;
     let modules: usize = folders::ORDERS.iter().map(|order| order.modules.len()).sum();
     Ok(format!("{crates} crates, {modules} modules"))
 }

@@ -159,12 +159,13 @@ fn findings(graph: &Graph, layers: &[Layer]) -> Vec<Finding> {
     let names: BTreeSet<&str> = graph.members.iter().map(|member| member.name.as_str()).collect();
     let mut found = Vec::new();
     for member in &graph.members {
-        let mut report =
-            |what: String, mend: String| found.push(Finding::new("layers", &member.manifest, 1, what, mend));
+        let mut report = |problem: String, remedy: String| {
+            found.push(Finding::new("layers", &member.manifest, 1, problem, remedy))
+        };
         let Some(layer) = layers.iter().find(|layer| layer.package == member.name) else {
             report(
                 format!("{} has no layer", member.name),
-                format!("add a row to {TABLE} that says what it may use"),
+                format!("add a row to {TABLE} with the crates that it may use"),
             );
             continue;
         };
@@ -173,9 +174,9 @@ fn findings(graph: &Graph, layers: &[Layer]) -> Vec<Finding> {
             let allowed = layer.uses.contains(&to) || (edge.only_tests && layer.tests_use.contains(&to));
             if names.contains(to) && !allowed {
                 let tests = if edge.only_tests { "the tests of " } else { "" };
-                let mend =
+                let remedy =
                     format!("remove the dependency, or decide otherwise in {TABLE} and docs/architecture.md");
-                report(format!("{tests}{} must not use {to}", member.name), mend);
+                report(format!("{tests}{} must not use {to}", member.name), remedy);
             } else if !names.contains(to)
                 && !edge.only_tests
                 && layer.only.is_some_and(|only| !only.contains(&to))
@@ -185,10 +186,9 @@ fn findings(graph: &Graph, layers: &[Layer]) -> Vec<Finding> {
             }
         }
         for (never, path) in graph.reached_from(&member.name, layer.never) {
-            let mend = format!(
-                "it comes by way of {path}: use another crate, or switch off the feature that brings it"
-            );
-            report(format!("{} must do without {never}", member.name), mend);
+            let remedy =
+                format!("it comes through {path}: use another crate, or disable the feature that adds it");
+            report(format!("{} must do without {never}", member.name), remedy);
         }
     }
     found

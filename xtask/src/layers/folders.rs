@@ -61,8 +61,8 @@ impl Order {
         for name in self.modules {
             let path = [self.folder, &[*name]].concat();
             if !modules.contains(&path) {
-                let what = format!("{} has no module `{}`", self.source, path.join("::"));
-                found.push(Finding::new("folders", TABLE, 1, what, "remove it from the table"));
+                let problem = format!("{} has no module `{}`", self.source, path.join("::"));
+                found.push(Finding::new("folders", TABLE, 1, problem, "remove it from the table"));
             }
         }
         found
@@ -79,9 +79,10 @@ impl Order {
                     && rank(user).zip(rank(used)).is_some_and(|(user, used)| user < used)
                 {
                     found.entry((module.file, used)).or_insert_with(|| {
-                        let what = format!("`{user}` must not use `{used}` ({})", reference.path.join("::"));
+                        let problem =
+                            format!("`{user}` must not use `{used}` ({})", reference.path.join("::"));
                         let fix = format!("move the shared code down, or change the order in {TABLE}");
-                        Finding::new("folders", module.file, reference.line, what, fix)
+                        Finding::new("folders", module.file, reference.line, problem, fix)
                     });
                 }
             }
@@ -103,8 +104,14 @@ fn large_folders(tree: &Tree, source: &str) -> Vec<Finding> {
         }
     }
     let finding = |(folder, count)| {
-        let what = format!("{count} Rust files, {FILES_MAX} at most");
-        Finding::new("folders", folder, 1, what, "join the fragments of one idea, or split the folder by job")
+        let problem = format!("{count} Rust files, {FILES_MAX} at most");
+        Finding::new(
+            "folders",
+            folder,
+            1,
+            problem,
+            "join the fragments of one idea, or split the folder by job",
+        )
     };
     counts.into_iter().filter(|(_, count)| *count > FILES_MAX).map(finding).collect()
 }

@@ -23,7 +23,7 @@ fn a_missing_program_is_an_error_that_names_it() {
 }
 
 #[test]
-fn an_answer_is_what_was_written() {
+fn the_output_of_a_program_is_returned() {
     assert!(Task::cargo(&["--version"]).answer().unwrap().starts_with("cargo "));
     let error = Task::cargo(&["no-such-subcommand-of-cargo"]).answer().unwrap_err();
     assert!(error.to_string().contains("no such command"), "{error}");
@@ -64,8 +64,8 @@ fn a_run_without_a_test_is_an_error() {
 #[cfg(unix)]
 #[test]
 fn a_program_that_does_not_end_is_stopped() {
-    let error = Task::program("sleep", &["600"]).run_within(Duration::from_millis(50)).unwrap_err();
-    assert!(matches!(error, Error::Overdue { .. }), "{error:?}");
+    let error = Task::program("sleep", &["600"]).run_with_timeout(Duration::from_millis(50)).unwrap_err();
+    assert!(matches!(error, Error::Timeout { .. }), "{error:?}");
 }
 
 #[cfg(unix)]
@@ -73,7 +73,7 @@ fn a_program_that_does_not_end_is_stopped() {
 fn a_program_that_reads_its_input_finds_the_end_of_it() {
     const AGAIN: &str = "PENTAD_INPUT_IS_OPEN";
     if env::var_os(AGAIN).is_some() {
-        Task::program("cat", &[]).run_within(Duration::from_secs(5)).unwrap();
+        Task::program("cat", &[]).run_with_timeout(Duration::from_secs(5)).unwrap();
         return;
     }
     // The test runner's own standard input may be closed already. So this test runs itself again with an open

@@ -3,7 +3,7 @@
 use cargo_metadata::TargetKind;
 
 use crate::error::Result;
-use crate::finding::{Finding, settle};
+use crate::finding::{Finding, report_findings};
 use crate::tidy::tree::Tree;
 use crate::tidy::{
     committed, covered, dependencies, exceptions, links, manifests, names, pages, roots, rust, skips,
@@ -19,7 +19,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     found.extend(unsafety::without_forbid(&tree, &crate_roots(workspace)?));
     found.extend(committed::findings(workspace.root())?);
     found.extend(covered::findings(&tree, &known_manifests(workspace)?));
-    settle("tidy", exceptions::apply(exceptions::EXCEPTIONS, found))?;
+    report_findings("tidy", exceptions::apply(exceptions::EXCEPTIONS, found))?;
     Ok(format!("{} Rust files", tree.rust().count()))
 }
 

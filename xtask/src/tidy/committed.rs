@@ -22,8 +22,8 @@ const CRATE_FILES_MAX: u64 = 200;
 pub(crate) fn findings(root: &Path) -> Result<Vec<Finding>> {
     let mut found = Vec::new();
     for path in git_paths(root, &["ls-files", "--cached", "--ignored", "--exclude-standard", "-z"])? {
-        let mend = "`git rm --cached` it, or change .gitignore";
-        found.push(Finding::new("committed", &path, 1, "is committed although it is ignored", mend));
+        let remedy = "`git rm --cached` it, or change .gitignore";
+        found.push(Finding::new("committed", &path, 1, "is committed although it is ignored", remedy));
     }
     let mut sizes = Vec::new();
     for staged in git_paths(root, &["ls-files", "--stage", "-z"])? {
@@ -31,12 +31,12 @@ pub(crate) fn findings(root: &Path) -> Result<Vec<Finding>> {
         let Some((facts, path)) = staged.split_once('\t') else { continue };
         match &facts[..facts.len().min(6)] {
             "120000" => {
-                let mend = "commit a plain file: links break in archives and on other systems";
-                found.push(Finding::new("committed", path, 1, "is a link", mend));
+                let remedy = "commit a plain file: links break in archives and on other systems";
+                found.push(Finding::new("committed", path, 1, "is a link", remedy));
             }
             "160000" => {
-                let mend = "commit the files, or depend on it as a crate";
-                found.push(Finding::new("committed", path, 1, "is another repository", mend));
+                let remedy = "commit the files, or depend on it as a crate";
+                found.push(Finding::new("committed", path, 1, "is another repository", remedy));
             }
             _ => match fs::symlink_metadata(root.join(path)) {
                 Ok(metadata) => sizes.push((path.to_owned(), metadata.len())),
@@ -55,8 +55,8 @@ fn too_big(files: &[(String, u64)]) -> Vec<Finding> {
     let mut crates: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     for (path, bytes) in files {
         if *bytes > FILE_BYTES_MAX {
-            let what = format!("{bytes} bytes, {FILE_BYTES_MAX} at most");
-            found.push(Finding::new("committed", path, 1, what, "let a test or a task make it instead"));
+            let problem = format!("{bytes} bytes, {FILE_BYTES_MAX} at most");
+            found.push(Finding::new("committed", path, 1, problem, "let a test or a task make it instead"));
         }
         if let Some(end) = path.strip_prefix("crates/").and_then(|inside| inside.find('/')) {
             let (count, sum) = crates.entry(&path[.."crates/".len() + end]).or_default();
@@ -65,15 +65,15 @@ fn too_big(files: &[(String, u64)]) -> Vec<Finding> {
     }
     for (path, (count, sum)) in crates {
         if count > CRATE_FILES_MAX || sum > CRATE_BYTES_MAX {
-            let what = format!(
+            let problem = format!(
                 "{count} files besides Rust source, {sum} bytes; {CRATE_FILES_MAX} files, {CRATE_BYTES_MAX} bytes at most"
             );
             found.push(Finding::new(
                 "committed",
                 path,
                 1,
-                what,
-                "let tests make their data, or divide the crate",
+                problem,
+                "let tests make their data, or split the crate",
             ));
         }
     }
@@ -101,7 +101,7 @@ mod tests {
         git(&["add", "--force", "."]);
         let found = findings(place.path()).unwrap();
         let seen: Vec<_> =
-            found.iter().map(|finding| (finding.path.as_str(), finding.what.as_str())).collect();
+            found.iter().map(|finding| (finding.path.as_str(), finding.problem.as_str())).collect();
         assert_eq!(seen, [("demo.pentad", "is committed although it is ignored"), ("link.rs", "is a link")]);
     }
 

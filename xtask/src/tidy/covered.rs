@@ -10,8 +10,8 @@ const PYTHON_TESTS: &str = "bindings/python/tests/";
 /// The uncovered files. `manifests` has the manifests of all known workspaces and of their members.
 pub(crate) fn findings(tree: &Tree, manifests: &Manifests) -> Vec<Finding> {
     let finding = |file: &File| {
-        let (what, mend) = defect(file, manifests)?;
-        Some(Finding::new("covered", &file.path, 1, what, mend))
+        let (problem, remedy) = defect(file, manifests)?;
+        Some(Finding::new("covered", &file.path, 1, problem, remedy))
     };
     tree.files().filter_map(finding).collect()
 }

@@ -39,27 +39,27 @@ pub(crate) fn findings(tree: &Tree) -> Result<Vec<Finding>> {
     let mut found = Vec::new();
     for (path, dependency) in &declared {
         if !used.contains(&dependency.name) {
-            let what = format!("no crate uses {}", dependency.name);
+            let problem = format!("no crate uses {}", dependency.name);
             found.push(Finding::new(
                 "dependencies",
                 path,
                 dependency.line,
-                what,
+                problem,
                 "remove it here and from the page",
             ));
         }
     }
     for (path, dependency) in &outside {
         if !explained.iter().any(|(_, name)| *name == dependency.name) {
-            let what = format!("{} is not explained", dependency.name);
-            let mend = format!("add a row to {PAGE}: what it does here, what was rejected and why");
-            found.push(Finding::new("dependencies", path, dependency.line, what, mend));
+            let problem = format!("{} is not explained", dependency.name);
+            let remedy = format!("add a row to {PAGE}: its purpose, and the rejected alternatives");
+            found.push(Finding::new("dependencies", path, dependency.line, problem, remedy));
         }
     }
     for (line, name) in explained {
         if !outside.iter().any(|(_, dependency)| dependency.name == name) {
-            let what = format!("{name} is explained but not declared in a workspace");
-            found.push(Finding::new("dependencies", PAGE, line, what, "remove the row"));
+            let problem = format!("{name} is explained but not declared in a workspace");
+            found.push(Finding::new("dependencies", PAGE, line, problem, "remove the row"));
         }
     }
     Ok(found)
@@ -91,11 +91,15 @@ mod tests {
             ("crates/b/Cargo.toml", member),
             ("docs/dependencies.md", page),
         ]);
-        findings(&tree).unwrap().into_iter().map(|f| format!("{}:{}: {}", f.path, f.line, f.what)).collect()
+        findings(&tree)
+            .unwrap()
+            .into_iter()
+            .map(|f| format!("{}:{}: {}", f.path, f.line, f.problem))
+            .collect()
     }
 
     #[test]
-    fn what_is_declared_used_and_explained_passes() {
+    fn a_declared_used_and_explained_dependency_passes() {
         assert_eq!(found(ROOT, MEMBER, PAGE), [""; 0]);
     }
 

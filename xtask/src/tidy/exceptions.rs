@@ -28,7 +28,7 @@ pub(crate) const EXCEPTIONS: &[Exception] = &[
     Exception {
         rule: "unsafe",
         path: "crates/engine/src/env/fs/store_file.rs",
-        reason: "promises for the files of a store what the maps of the two files above ask for, and says why it holds",
+        reason: "upholds the safety contracts of the maps for the files of a store",
     },
     Exception {
         rule: "unsafe",
@@ -38,7 +38,7 @@ pub(crate) const EXCEPTIONS: &[Exception] = &[
     Exception {
         rule: "unsafe",
         path: "crates/engine/src/env/memory/allocator.rs",
-        reason: "sets two numbers of the C library's allocator; one block",
+        reason: "sets two options of the C library's allocator; one block",
     },
     Exception {
         rule: "unsafe",
@@ -48,7 +48,7 @@ pub(crate) const EXCEPTIONS: &[Exception] = &[
     Exception {
         rule: "unsafe",
         path: "crates/engine/src/env/memory/simd.rs",
-        reason: "vector instructions, which the language lets be called in such blocks alone; one block",
+        reason: "vector instructions, which Rust allows only in unsafe code; one block",
     },
     Exception {
         rule: "unsafe",
@@ -91,12 +91,13 @@ pub(crate) fn apply(exceptions: &[Exception], found: Vec<Finding>) -> Vec<Findin
         exceptions.iter().filter(|exception| !found.iter().any(|finding| excuses(exception, finding)));
     let mut left: Vec<Finding> = unneeded
         .map(|exception| {
-            let what = format!("breaks `{}` no more, but is excused ({})", exception.rule, exception.reason);
+            let problem =
+                format!("no longer breaks `{}`, but has an exception ({})", exception.rule, exception.reason);
             Finding::new(
                 "exceptions",
                 exception.path,
                 1,
-                what,
+                problem,
                 "remove the row from xtask/src/tidy/exceptions.rs",
             )
         })
@@ -128,7 +129,7 @@ mod tests {
     fn an_exception_that_excuses_nothing_is_found() {
         let left = apply(ONE, Vec::new());
         assert!(
-            left.len() == 1 && left[0].rule == "exceptions" && left[0].what.contains("because"),
+            left.len() == 1 && left[0].rule == "exceptions" && left[0].problem.contains("because"),
             "{left:?}"
         );
     }

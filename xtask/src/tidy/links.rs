@@ -80,7 +80,7 @@ mod tests {
 
     fn problems(path: &str, text: &str) -> Vec<String> {
         let tree = Tree::of(&[("docs/a.md", "# One page\n"), ("src/lib.rs", ""), (path, text)]);
-        findings(&tree).into_iter().map(|finding| format!("{}: {}", finding.line, finding.what)).collect()
+        findings(&tree).into_iter().map(|finding| format!("{}: {}", finding.line, finding.problem)).collect()
     }
 
     #[test]

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_toml_is_an_error_that_names_the_file() {
+    fn invalid_toml_is_an_error_that_names_the_file() {
         let file = File::new("crates/a/Cargo.toml", "[package\n".to_owned());
         assert!(Manifest::of(&file).unwrap_err().to_string().starts_with("crates/a/Cargo.toml: "));
     }

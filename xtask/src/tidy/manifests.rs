@@ -15,31 +15,32 @@ pub(crate) fn findings(tree: &Tree) -> Result<Vec<Finding>> {
         let manifest = Manifest::of(file)?;
         for key in INHERITED.iter().filter(|key| !manifest.inherits("package", key)) {
             let line = manifest.line("package");
-            let what = format!("has a `{key}` of its own");
+            let problem = format!("has a `{key}` of its own");
             found.push(Finding::new(
                 "manifests",
                 manifest.path,
                 line,
-                what,
+                problem,
                 format!("write `{key}.workspace = true`"),
             ));
         }
         if !manifest.inherits_table("lints") {
-            let mend = "write `[lints]` with `workspace = true`";
+            let remedy = "write `[lints]` with `workspace = true`";
             found.push(Finding::new(
                 "manifests",
                 manifest.path,
                 manifest.line("lints"),
                 "has lints of its own",
-                mend,
+                remedy,
             ));
         }
         for dependency in manifest.all_dependencies() {
             // A crate that enables one of its own features for its tests must name itself by path.
             if !dependency.inherited && dependency.path.as_deref() != Some(".") {
-                let what = format!("{} has a version of its own", dependency.name);
-                let mend = "put it in [workspace.dependencies] of the root and write `workspace = true` here";
-                found.push(Finding::new("manifests", manifest.path, dependency.line, what, mend));
+                let problem = format!("{} has a version of its own", dependency.name);
+                let remedy =
+                    "put it in [workspace.dependencies] of the root and write `workspace = true` here";
+                found.push(Finding::new("manifests", manifest.path, dependency.line, problem, remedy));
             }
         }
     }
@@ -57,7 +58,7 @@ mod tests {
 
     fn found(text: &str) -> Vec<String> {
         let tree = Tree::of(&[("crates/a/Cargo.toml", text), ("Cargo.toml", "[workspace]\n")]);
-        findings(&tree).unwrap().into_iter().map(|finding| finding.what).collect()
+        findings(&tree).unwrap().into_iter().map(|finding| finding.problem).collect()
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use crate::finding::Finding;
 use crate::tidy::tree::File;
 
-const DRAWERS: &[&str] = &["util", "utils", "common", "helper", "helpers", "misc", "stuff"];
+const VAGUE_NAMES: &[&str] = &["util", "utils", "common", "helper", "helpers", "misc", "stuff"];
 
 /// The defects of one path.
 pub(crate) fn findings(file: &File) -> Vec<Finding> {
@@ -12,22 +12,22 @@ pub(crate) fn findings(file: &File) -> Vec<Finding> {
     for part in file.path.split('/') {
         let stem = part.strip_suffix(".rs").unwrap_or(part);
         let words: Vec<&str> = stem.split(['_', '-']).collect();
-        if let Some(drawer) = words.iter().find(|word| DRAWERS.contains(word)) {
-            let what = format!("`{drawer}` does not say what is inside");
+        if let Some(vague) = words.iter().find(|word| VAGUE_NAMES.contains(word)) {
+            let problem = format!("`{vague}` is a vague name");
             found.push(Finding::new(
                 "names",
                 &file.path,
                 1,
-                what,
-                "name it after the one idea in it, or divide it",
+                problem,
+                "name it after the one idea in it, or split it",
             ));
         }
         let edition = words.last().and_then(|word| word.strip_prefix('v'));
         if words.len() > 1
             && edition.is_some_and(|n| !n.is_empty() && n.bytes().all(|byte| byte.is_ascii_digit()))
         {
-            let what = format!("`{stem}` is an edition, not a name");
-            found.push(Finding::new("names", &file.path, 1, what, "name it after what it does differently"));
+            let problem = format!("`{stem}` ends in a version number");
+            found.push(Finding::new("names", &file.path, 1, problem, "name it after its difference"));
         }
     }
     found
@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn drawers_and_editions_are_found_as_files_and_as_folders() {
+    fn vague_and_versioned_names_are_found_as_files_and_as_folders() {
         for path in [
             "a/src/utils.rs",
             "a/tests/common/mod.rs",

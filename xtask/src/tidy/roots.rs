@@ -10,9 +10,9 @@ pub(crate) fn findings(file: &File) -> Vec<Finding> {
     if let (Some(source), "lib.rs" | "mod.rs") = (&file.source, file.name()) {
         for item in items(source.code()) {
             if !item.is_declaration {
-                let what = format!("`{}` in a file of declarations", item.opening);
-                let mend = "move it to a file named after it, and re-export it here";
-                found.push(Finding::new("roots", &file.path, source.line_of(item.offset), what, mend));
+                let problem = format!("`{}` in a file of declarations", item.opening);
+                let remedy = "move it to a file named after it, and re-export it here";
+                found.push(Finding::new("roots", &file.path, source.line_of(item.offset), problem, remedy));
             }
         }
     }
@@ -107,7 +107,7 @@ mod tests {
 
     fn found(path: &str, text: &str) -> Vec<(usize, String)> {
         let found = findings(&File::new(path, text.to_owned()));
-        found.into_iter().map(|finding| (finding.line, finding.what)).collect()
+        found.into_iter().map(|finding| (finding.line, finding.problem)).collect()
     }
 
     #[test]
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_hold_what_they_like() {
+    fn other_files_may_hold_code() {
         assert_eq!(found("crates/x/src/main.rs", "fn main() {}"), []);
         assert_eq!(found("crates/x/src/libs.rs", "fn f() {}"), []);
     }

@@ -11,18 +11,18 @@ pub(crate) fn findings(file: &File) -> Vec<Finding> {
     let mut found = Vec::new();
     let opening = file.text.lines().next().unwrap_or_default();
     if opening.strip_prefix("//!").is_none_or(|words| words.trim().is_empty()) {
-        let mend = "open it with `//!`: what it is, the invariant that it owns, what it leaves to others";
-        found.push(Finding::new("head", &file.path, 1, "does not say what it is", mend));
+        let remedy = "open it with `//!`: its purpose and the invariant that it owns";
+        found.push(Finding::new("head", &file.path, 1, "has no header comment", remedy));
     }
     let lines = file.text.lines().count();
     if lines > LINES_MAX {
-        let mend = "split it by idea; long unit tests go to a child module file";
+        let remedy = "split it by idea; long unit tests go to a child module file";
         found.push(Finding::new(
             "length",
             &file.path,
             LINES_MAX + 1,
             format!("{lines} lines, {LINES_MAX} at most"),
-            mend,
+            remedy,
         ));
     }
     found
@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_head_is_found() {
+    fn a_file_without_a_header_is_found() {
         assert_eq!(rules("use std::io;\n"), ["head"]);
         assert_eq!(rules(""), ["head"]);
         assert_eq!(rules("//!\nfn f() {}\n"), ["head"]);

@@ -9,9 +9,9 @@ pub(crate) fn findings(file: &File) -> Vec<Finding> {
     let mut found = Vec::new();
     if let Some(source) = &file.source {
         for place in source.places_of("unsafe") {
-            let mend =
+            let remedy =
                 "write it safely, or behind the safe interface of crates/engine/src/env/memory/mapping.rs";
-            found.push(Finding::new("unsafe", &file.path, source.line_of(place), "unsafe code", mend));
+            found.push(Finding::new("unsafe", &file.path, source.line_of(place), "unsafe code", remedy));
         }
     }
     found
@@ -24,9 +24,9 @@ pub(crate) fn without_forbid(tree: &Tree, roots: &[String]) -> Vec<Finding> {
         code.contains("#![forbid(unsafe_code)]")
     };
     let lacking = roots.iter().filter(|root| !tree.file(root).is_some_and(forbids));
-    let mend = "add `#![forbid(unsafe_code)]` below its `//!` lines";
+    let remedy = "add `#![forbid(unsafe_code)]` below its `//!` lines";
     lacking
-        .map(|root| Finding::new("forbid-unsafe", root, 1, "the crate does not forbid unsafe code", mend))
+        .map(|root| Finding::new("forbid-unsafe", root, 1, "the crate does not forbid unsafe code", remedy))
         .collect()
 }
 
@@ -36,7 +36,7 @@ mod tests {
     use crate::tidy::tree::{File, Tree};
 
     #[test]
-    fn unsafe_code_is_found_with_its_line_and_talk_of_it_is_not() {
+    fn unsafe_code_is_found_with_its_line_and_a_mention_of_it_is_not() {
         let text = "//! Not unsafe.\n#![deny(unsafe_code)]\nconst S: &str = \"unsafe\";\nunsafe fn f() {}\n";
         let found = findings(&File::new("a.rs", text.to_owned()));
         assert!(found.len() == 1 && found[0].line == 4, "{found:?}");

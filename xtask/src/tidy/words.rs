@@ -78,9 +78,9 @@ fn unfinished_work(file: &File) -> Vec<Finding> {
     let mut found = Vec::new();
     for comment in file.source.iter().flat_map(|source| source.comments()) {
         for word in BANNED.iter().filter(|word| !places_of(&comment.text, word).is_empty()) {
-            let what = format!("a comment says `{word}`");
-            let mend = "finish it, or say plainly what holds and why";
-            found.push(Finding::new("words", &file.path, comment.line, what, mend));
+            let problem = format!("a comment says `{word}`");
+            let remedy = "finish the work, or state the limit and its reason";
+            found.push(Finding::new("words", &file.path, comment.line, problem, remedy));
         }
     }
     found
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn jargon_is_found_in_pages_and_paths_and_gets_the_fields_term() {
         let found = findings(&File::new("steward/a.md", "\nThe lookout.\n".to_owned()));
-        let advice: Vec<_> = found.iter().map(|finding| (finding.line, finding.mend.as_str())).collect();
+        let advice: Vec<_> = found.iter().map(|finding| (finding.line, finding.remedy.as_str())).collect();
         assert_eq!(
             advice,
             [(1, "use the field's term: maintenance tasks"), (2, "use the field's term: health monitor")]

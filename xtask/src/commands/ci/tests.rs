@@ -12,7 +12,7 @@ use crate::run::{Task, Tests};
 use crate::workspace::Workspace;
 use crate::workspaces;
 
-const GOOD: Step = Step { name: "one", mend: "", check: |_| Ok("7 tests".to_owned()) };
+const GOOD: Step = Step { name: "one", remedy: "", check: |_| Ok("7 tests".to_owned()) };
 const BAD: Step = Step { check: |_| Err(Error::Findings { check: "one", count: 2 }), ..GOOD };
 const NEVER: Step = Step { check: |_| panic!("a check was run that should not have been"), ..GOOD };
 const SKIPS: Step = Step {
@@ -124,7 +124,7 @@ fn a_skipped_test_fails_a_run_of_all_checks() {
     repository.ci(&[GOOD], ALL).unwrap();
 }
 
-/// A defect was mended during a run, and the pass was recorded for the files with the defect.
+/// A defect was fixed during a run, and the pass was recorded for the files with the defect.
 #[test]
 fn a_pass_is_not_remembered_if_a_file_changed_meanwhile() {
     let repository = Repository::new();
@@ -147,8 +147,8 @@ fn every_workspace_has_a_check_that_the_script_runs() {
 }
 
 #[test]
-fn every_step_says_how_to_mend() {
-    assert!(all().all(|step| !step.mend.is_empty()));
+fn every_step_says_how_to_fix() {
+    assert!(all().all(|step| !step.remedy.is_empty()));
 }
 
 #[test]

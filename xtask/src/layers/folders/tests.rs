@@ -8,7 +8,7 @@ const LIB: &str = "mod high;\nmod low;\npub use high::{Store, Inner as Outer};\n
 
 fn found(files: &[(&str, &str)], orders: &[Order]) -> Vec<String> {
     let found = findings(&Tree::of(files), orders);
-    found.iter().map(|finding| format!("{}:{}: {}", finding.path, finding.line, finding.what)).collect()
+    found.iter().map(|finding| format!("{}:{}: {}", finding.path, finding.line, finding.problem)).collect()
 }
 
 /// The findings if `code` is a file inside the lower of two modules.

@@ -3,7 +3,7 @@
 use crate::error::Result;
 
 /// Prints the note of a check that has passed.
-pub(crate) fn tell(note: Result<String>) -> Result<()> {
+pub(crate) fn print_passed(note: Result<String>) -> Result<()> {
     match note?.as_str() {
         "" => println!("passed"),
         note => println!("passed: {note}"),
