@@ -1,4 +1,6 @@
-//! The settings of a store, and the ways to open one.
+//! The options of a store, their defaults, and the wait for a locked store.
+//!
+//! Invariant: the defaults work. An open checks the options before it touches the disk.
 
 use std::time::Duration;
 
@@ -6,6 +8,12 @@ use crate::compression::Compression;
 use crate::env::Environment;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::limits::{Alignment, BATCH_OPERATIONS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+
+/// The first pause in the wait for a lock. Each further pause doubles, up to the greatest.
+const LOCK_PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// The greatest pause, which is about as long as a store is open for a single commit.
+const LOCK_PAUSE_MAX: Duration = Duration::from_millis(16);
 
 /// How safe a commit is before it is acknowledged and visible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -136,8 +144,8 @@ impl Options {
         self
     }
 
-    /// The retention of a store that has none recorded, unless [`Options::retention`] sets one. The store does
-    /// not record it. Default [`Retention::Automatic`].
+    /// The retention of a store that has none recorded, unless [`Options::retention`] sets one. The store
+    /// does not record it. Default [`Retention::Automatic`].
     pub fn default_retention(mut self, retention: Retention) -> Self {
         self.default_retention = retention;
         self
@@ -146,8 +154,8 @@ impl Options {
     /// The most bytes of replaced, deleted and expired entries that are kept so that [`Store::at`] can read
     /// older sequences. 0 keeps none; `u64::MAX` keeps all that the batch log reaches back to. Each kept
     /// version takes about 40 bytes of memory besides its entry on disk. The store records the limit as it
-    /// records the retention. Default: the recorded limit, or else 64 MiB, or a quarter of the live data if that
-    /// is more.
+    /// records the retention. Default: the recorded limit, or else 64 MiB, or a quarter of the live data if
+    /// that is more.
     pub fn history_bytes(mut self, bytes: u64) -> Self {
         self.history_bytes = Some(bytes);
         self
@@ -228,13 +236,13 @@ impl Options {
         self
     }
 
-    /// The most memory for the ordered index, which has 16 bytes per key, for deadlines and the history, and for
-    /// the long lists of opens, merges, compactions and repairs. The rest lives in unnamed, mapped files beside
-    /// the store, of which the system keeps the pages in use. Default: a sixteenth of the memory of the machine
-    /// or its control group, at most 512 MiB; no limit for a store that is open for reading only.
+    /// The most memory for the ordered index, which has 16 bytes per key, for deadlines and the history, and
+    /// for the long lists of opens, merges, compactions and repairs. The rest lives in unnamed, mapped files
+    /// beside the store, of which the system keeps the pages in use. Default: a sixteenth of the memory of
+    /// the machine or its control group, at most 512 MiB; no limit for a store that is open for reading only.
     ///
-    /// The limit does not cover the slot table (12 to 23 bytes per key), which lets a `get` go straight to its
-    /// entry. Nor does it cover arrays below 1 MiB, some megabytes for the newest deadlines and older
+    /// The limit does not cover the slot table (12 to 23 bytes per key), which lets a `get` go straight to
+    /// its entry. Nor does it cover arrays below 1 MiB, some megabytes for the newest deadlines and older
     /// versions, and one bit per 8 bytes of the segments that were read.
     ///
     /// The files need Linux and a file system that overwrites in place, such as ext4 or XFS. Elsewhere, and
@@ -246,7 +254,7 @@ impl Options {
     }
 
     /// Verifies the checksums of the whole store in the background, again and again, and reads at most this
-    /// many bytes a second. A pass begins at most once an hour. The findings are in
+    /// many bytes per second. A pass begins at most once an hour. The findings are in
     /// [`Stats::scrub`](crate::Stats::scrub) only: the scrub repairs nothing and makes no read fail. It reads
     /// with `pread`, so pages in the page cache are verified there and not on the disk. Default 0: no scrub.
     /// A store that is open for reading only is not scrubbed.
@@ -267,8 +275,8 @@ impl Options {
         self
     }
 
-    /// How many bytes of commits can wait in the queue. Further commits wait for room; an empty queue accepts
-    /// a commit of any size. Default 256 MiB.
+    /// How many bytes of commits can wait in the queue. Further commits wait for space; an empty queue
+    /// accepts a commit of any size. Default 256 MiB.
     pub fn queue_bytes_max(mut self, bytes: u64) -> Self {
         self.queue_bytes_max = bytes;
         self
@@ -278,7 +286,7 @@ impl Options {
     /// [`ErrorKind::Locked`]. `verify`, `repair` and backup directories wait as long. Default 0: fail at
     /// once.
     ///
-    /// Waiting opens are not queued: the first one that looks after the store was closed gets it.
+    /// Waiting opens are not queued: the first one that tries after the close gets the store.
     pub fn lock_timeout(mut self, time: Duration) -> Self {
         self.lock_timeout = time;
         self
@@ -307,14 +315,12 @@ impl Options {
         }
         Ok(())
     }
-}
 
-impl Options {
     /// Repeats `attempt` while it fails because of a lock, for as long as these options permit.
     pub(crate) fn while_locked<T>(&self, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
         let clock = &*self.environment.clock;
         let begun = clock.monotonic_ns();
-        let mut pause = PAUSE_MIN;
+        let mut pause = LOCK_PAUSE_MIN;
         loop {
             let refused = match attempt() {
                 Err(error) if error.kind() == ErrorKind::Locked => error,
@@ -322,23 +328,17 @@ impl Options {
             };
             let waited = Duration::from_nanos(clock.monotonic_ns().saturating_sub(begun));
             let Some(left) = self.lock_timeout.checked_sub(waited).filter(|left| !left.is_zero()) else {
-                return Err(self.with_time(refused));
+                return Err(self.with_wait_time(refused));
             };
             clock.sleep(pause.min(left));
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = (pause * 2).min(LOCK_PAUSE_MAX);
         }
     }
 
-    fn with_time(&self, refused: Error) -> Error {
+    fn with_wait_time(&self, refused: Error) -> Error {
         if self.lock_timeout.is_zero() {
             return refused;
         }
         Error::new(ErrorKind::Locked, format!("{refused} (waited {:?} for it)", self.lock_timeout))
     }
 }
-
-/// The first pause. Each further one is twice as long, up to the greatest.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-
-/// The greatest pause, which is about as long as a store is open for a single commit.
-const PAUSE_MAX: Duration = Duration::from_millis(16);

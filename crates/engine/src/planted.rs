@@ -2,7 +2,8 @@
 //!
 //! Invariant: without the feature `sim`, `planted` is the constant `false`, so only test builds can contain a
 //! bug. With the feature, a bug exists only within [`with`], on the calling thread. One test plants each of
-//! [`names`] and demands that it is caught. Each call of `planted` marks the place of a bug in the code.
+//! [`names`] and demands that it is caught. Each use of `planted` or `inject!` marks the place of a bug in
+//! the code.
 
 /// Declares the enum and its list together, so that no bug can be missing from the tests.
 macro_rules! bugs {
@@ -44,7 +45,7 @@ bugs! {
     NoSyncBeforeRename,
     /// Ends the log at any bad frame during recovery, even an acknowledged one.
     TrimOnAnyError,
-    /// Treats every bad frame as rot and refuses the store, even after an unfinished write.
+    /// Treats every bad frame as corruption and refuses the store, even after an unfinished write.
     RefuseOnAnyGap,
     /// Publishes a commit before its frame is written, and does not undo that if the write fails.
     PublishBeforeWrite,
@@ -76,17 +77,18 @@ bugs! {
     PrunePastReader,
     /// Drops versions in a merge of index runs that a live snapshot sees.
     MergeDropsPinned,
-    /// Does not tell the ordered index the new address of a compacted entry.
+    /// Does not update the address of a compacted entry in the ordered index.
     RelocationLost,
     /// Removes a tombstone from the slot table while a live snapshot still sees the deleted entry.
     TombstoneForgottenEarly,
     /// Drops versions that only the history needs.
     HistoryNotHeld,
-    /// Computes lineages from the state before the group, although the group may write a key several times.
+    /// Computes key revisions from the state before the group, although the group may write a key several
+    /// times.
     CountFromBeforeTheGroup,
     /// Starts a watch with live changes, without the commits between its position and the newest one.
     WatchGap,
-    /// Reports the commit twice with which a watch catches up.
+    /// Reports a commit twice when a watch catches up.
     WatchRepeat,
     /// Lets a commit refer to a stream segment that is not durable.
     StreamNotSynced,
@@ -135,7 +137,7 @@ bugs! {
     RangeRetiredTooEarly,
     /// Ignores range tombstones at open.
     RangeForgotten,
-    /// Writes packed entries without announcing them, so that older programs take them for damage.
+    /// Writes packed entries without their feature flag, so that older programs take them for damage.
     PackingNotAnnounced,
     /// Leaves the items of a growing array behind when it moves into a file.
     SpillLosesItems,
@@ -203,6 +205,17 @@ pub use active::{names, with, with_named};
 pub(crate) const fn planted(_bug: impl Into<&'static str> + Copy) -> bool {
     false
 }
+
+/// Plants a bug in one line, beside code that reads as if it had none: `inject!(bug, effect)` runs `effect`
+/// only while `bug` is planted.
+macro_rules! inject {
+    ($bug:expr, $effect:expr) => {
+        if $crate::planted::planted($bug) {
+            $effect;
+        }
+    };
+}
+pub(crate) use inject;
 
 #[cfg(all(test, feature = "sim"))]
 mod tests {

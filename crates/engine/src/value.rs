@@ -26,9 +26,7 @@ impl Value {
         assert!(map.slice(start, length).is_some(), "a value lies within its map");
         Self { map, start, length }
     }
-}
 
-impl Value {
     /// The value as a slice of `T`, without a copy. Returns `None` if the length is not a multiple of the
     /// size of `T`, or if the start is not aligned for `T`. Values are aligned as the store is: the default
     /// of 8 bytes suits every type up to `u64` and `f64`;
@@ -41,7 +39,7 @@ impl Value {
     /// let numbers: Vec<u8> = [1.5_f64, 2.5].iter().flat_map(|number| number.to_le_bytes()).collect();
     /// store.put("numbers", numbers)?;
     /// let value = store.get("numbers")?.unwrap();
-    /// // As the machine reads them: on one that is big-endian the bytes would have to be turned round.
+    /// // The slice has the machine's byte order. A big-endian machine would have to swap the bytes.
     /// assert_eq!(value.slice_of::<f64>(), Some(&[1.5, 2.5][..]));
     /// assert_eq!(value.slice_of::<[u8; 5]>(), None);
     /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -16,7 +16,7 @@ pub(crate) const OFFSET_END: u64 = UNIT << OFFSET_BITS;
 /// The most segments that a segment table can hold at once.
 pub(crate) const SLOTS: u32 = 1 << SLOT_BITS;
 
-/// The position of an entry; see the module.
+/// The position of an entry: the slot of its segment, and its offset there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Address(u64);
 

@@ -1,4 +1,4 @@
-//! The two files that are specific to a directory of backups: the mark of the repository, and the record of
+//! The two files that are specific to a directory of backups: the `repository` file, and the record of
 //! one backup (`docs/format.md` §12).
 
 use super::bytes::{array_at, is_zero, length_u64, put_at, u32_at, u64_at};
@@ -8,10 +8,10 @@ use super::{NUMBERS_END, VERSION, checksum, magic};
 
 const REPOSITORY_MAGIC: [u8; 16] = magic(b"REPO");
 const BACKUP_MAGIC: [u8; 16] = magic(b"BKUP");
-/// The length of the mark in bytes.
+/// The length of the `repository` file in bytes.
 pub(crate) const REPOSITORY_LENGTH: usize = 64;
 const HEAD: usize = 64;
-const FOOT: usize = 8;
+const FOOTER: usize = 8;
 
 /// Why bytes are not a valid file of this kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,13 +34,14 @@ pub(crate) enum Owner {
     Cluster([u8; 16]),
 }
 
-/// The version of the mark for backups of a cluster. Programs that know only the first version refuse them.
+/// The version of the `repository` file for backups of a cluster. Programs that know only the first version
+/// refuse them.
 const OF_CLUSTER: u32 = 2;
 
 /// The version of a record with linked segments.
 const WITH_LINKED: u32 = 2;
 
-/// Encodes the mark of a repository.
+/// Encodes the `repository` file.
 pub(crate) fn encode_repository(owner: Owner) -> [u8; REPOSITORY_LENGTH] {
     let (version, id) = match owner {
         Owner::Store(id) => (VERSION, id),
@@ -55,14 +56,14 @@ pub(crate) fn encode_repository(owner: Owner) -> [u8; REPOSITORY_LENGTH] {
     bytes
 }
 
-/// Decodes the mark of a repository.
+/// Decodes the `repository` file.
 pub(crate) fn decode_repository(bytes: &[u8]) -> Result<Owner, BackupFault> {
     let is_of_cluster = match begins_with(bytes, REPOSITORY_MAGIC) {
         Err(BackupFault::Version(OF_CLUSTER)) => true,
         begins => begins.map(|()| false)?,
     };
     if bytes.len() != REPOSITORY_LENGTH
-        || !foot_holds(bytes)
+        || !footer_is_valid(bytes)
         || !is_zero(&bytes[20..32])
         || !is_zero(&bytes[48..60])
     {
@@ -90,12 +91,12 @@ impl BackupRecord {
     /// The file length that a record with this beginning claims; `None` if it is not the record of a backup.
     pub(crate) fn claimed_length(head: &[u8]) -> Option<u64> {
         let is_one = head.len() >= HEAD && head[..16] == BACKUP_MAGIC;
-        is_one.then(|| u64_at(head, 40).checked_add(length_u64(HEAD + FOOT))).flatten()
+        is_one.then(|| u64_at(head, 40).checked_add(length_u64(HEAD + FOOTER))).flatten()
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let catalog = self.catalog.encode();
-        let mut bytes = vec![0; HEAD + catalog.len() + FOOT];
+        let mut bytes = vec![0; HEAD + catalog.len() + FOOTER];
         put_at(&mut bytes, 0, &BACKUP_MAGIC);
         let has_linked = self.catalog.of_kind(SegmentKind::Linked).next().is_some();
         put_at(&mut bytes, 16, &if has_linked { WITH_LINKED } else { VERSION }.to_le_bytes());
@@ -115,18 +116,18 @@ impl BackupRecord {
             begins => begins?,
         }
         let claimed = Self::claimed_length(bytes);
-        if claimed != Some(length_u64(bytes.len())) || !foot_holds(bytes) {
+        if claimed != Some(length_u64(bytes.len())) || !footer_is_valid(bytes) {
             return Err(BackupFault::Damaged);
         }
-        let end = bytes.len() - FOOT;
+        let end = bytes.len() - FOOTER;
         if !is_zero(&bytes[20..24]) || !is_zero(&bytes[48..HEAD]) || !is_zero(&bytes[end..end + 4]) {
             return Err(BackupFault::Damaged);
         }
         let catalog = Catalog::decode(&bytes[HEAD..end]).ok_or(BackupFault::Damaged)?;
         let record = Self { number: u64_at(bytes, 24), taken_ns: u64_at(bytes, 32), catalog };
         let is_whole = record.catalog.segments.iter().all(|segment| segment.sealed.is_some());
-        let is_sound = is_whole && (1..NUMBERS_END).contains(&record.number);
-        if is_sound { Ok(record) } else { Err(BackupFault::Damaged) }
+        let is_valid = is_whole && (1..NUMBERS_END).contains(&record.number);
+        if is_valid { Ok(record) } else { Err(BackupFault::Damaged) }
     }
 
     /// The total size of its segments in bytes.
@@ -147,13 +148,13 @@ fn begins_with(bytes: &[u8], magic: [u8; 16]) -> Result<(), BackupFault> {
     match u32_at(bytes, 16) {
         VERSION => Ok(()),
         // If the checksum fails, the version cannot be trusted, so the file is damaged.
-        version if foot_holds(bytes) => Err(BackupFault::Version(version)),
+        version if footer_is_valid(bytes) => Err(BackupFault::Version(version)),
         _ => Err(BackupFault::Damaged),
     }
 }
 
 /// Whether the last four bytes are the checksum of the bytes before them.
-fn foot_holds(bytes: &[u8]) -> bool {
+fn footer_is_valid(bytes: &[u8]) -> bool {
     let sum_at = bytes.len() - 4;
     checksum::plain(&bytes[..sum_at]) == u32_at(bytes, sum_at)
 }
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn f04_every_flipped_bit_of_the_mark_is_noticed() {
+    fn f04_every_flipped_bit_of_the_repository_file_is_noticed() {
         for owner in [Owner::Store([9; 16]), Owner::Cluster([9; 16])] {
             let good = encode_repository(owner);
             assert_eq!(decode_repository(&good), Ok(owner));
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn f05_a_newer_version_is_told_from_damage() {
+    fn f05_a_newer_version_is_not_reported_as_damage() {
         let mut newer = encode_repository(Owner::Store([9; 16]));
         newer[16] = 3;
         assert_eq!(decode_repository(&newer), Err(BackupFault::Damaged));

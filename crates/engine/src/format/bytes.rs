@@ -1,6 +1,7 @@
 //! Reads and writes fields in byte slices.
 //!
-//! The readers of fixed-size fields panic if a field is outside the slice, so callers must check the length first.
+//! The readers of fixed-size fields panic if a field is outside the slice, so callers must check the length
+//! first.
 
 /// The 2 bytes at `at`.
 #[inline]
@@ -63,7 +64,7 @@ pub(crate) fn is_zero(bytes: &[u8]) -> bool {
 }
 
 /// Tests this many bytes at a time, with one branch per piece instead of one per byte.
-const TOGETHER: usize = 256;
+const BLOCK_BYTES: usize = 256;
 
 fn is_zero_throughout(piece: &[u8]) -> bool {
     piece.iter().fold(0, |all, byte| all | byte) == 0
@@ -72,14 +73,14 @@ fn is_zero_throughout(piece: &[u8]) -> bool {
 /// The number of zeros at the beginning.
 pub(crate) fn leading_zeros(bytes: &[u8]) -> usize {
     let whole: usize =
-        bytes.chunks(TOGETHER).take_while(|piece| is_zero_throughout(piece)).map(<[u8]>::len).sum();
+        bytes.chunks(BLOCK_BYTES).take_while(|piece| is_zero_throughout(piece)).map(<[u8]>::len).sum();
     whole + bytes[whole..].iter().take_while(|&&byte| byte == 0).count()
 }
 
 /// The number of zeros at the end.
 pub(crate) fn trailing_zeros(bytes: &[u8]) -> usize {
     let whole: usize =
-        bytes.rchunks(TOGETHER).take_while(|piece| is_zero_throughout(piece)).map(<[u8]>::len).sum();
+        bytes.rchunks(BLOCK_BYTES).take_while(|piece| is_zero_throughout(piece)).map(<[u8]>::len).sum();
     whole + bytes[..bytes.len() - whole].iter().rev().take_while(|&&byte| byte == 0).count()
 }
 
@@ -90,11 +91,11 @@ pub(crate) fn length_u64(length: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{TOGETHER, leading_zeros, trailing_zeros};
+    use super::{BLOCK_BYTES, leading_zeros, trailing_zeros};
 
     #[test]
     fn zeros_at_both_ends_are_counted_to_the_byte() {
-        for length in [0, 1, 7, TOGETHER - 1, TOGETHER, TOGETHER + 1, 3 * TOGETHER + 5] {
+        for length in [0, 1, 7, BLOCK_BYTES - 1, BLOCK_BYTES, BLOCK_BYTES + 1, 3 * BLOCK_BYTES + 5] {
             assert_eq!((leading_zeros(&vec![0; length]), trailing_zeros(&vec![0; length])), (length, length));
             for at in 0..length {
                 let mut bytes = vec![0; length];

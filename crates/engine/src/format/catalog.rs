@@ -10,7 +10,7 @@ use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 const MAGIC: [u8; 16] = magic(b"CATL");
 const HEAD: usize = 256;
 const RECORD: usize = 96;
-const FOOT: usize = 8;
+const FOOTER: usize = 8;
 const CLOSED: u32 = 1;
 
 /// One generation of the catalog.
@@ -20,7 +20,7 @@ pub(crate) struct Catalog {
     /// A copy of the identity file.
     pub(crate) identity: [u8; identity::LENGTH],
     pub(crate) epoch: u32,
-    /// Whether the store was closed properly. If so, the active segment ends at `active_end` and is durable.
+    /// Whether the store was closed cleanly. If so, the active segment ends at `active_end` and is durable.
     pub(crate) closed: bool,
     pub(crate) last_frame: FrameNumber,
     pub(crate) last_sequence: Sequence,
@@ -72,11 +72,11 @@ impl Catalog {
 
     /// Length of the encoded catalog in bytes.
     pub(crate) fn encoded_length(&self) -> u64 {
-        length_u64(HEAD + RECORD * self.segments.len() + FOOT)
+        length_u64(HEAD + RECORD * self.segments.len() + FOOTER)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let length = HEAD + RECORD * self.segments.len() + FOOT;
+        let length = HEAD + RECORD * self.segments.len() + FOOTER;
         let mut bytes = vec![0; length];
         let count = u32::try_from(self.segments.len()).expect("fewer than 2^32 segments");
         put_at(&mut bytes, 0, &MAGIC);
@@ -105,10 +105,10 @@ impl Catalog {
 
     /// Decodes a catalog file; `None` if it is incomplete or damaged.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        if bytes.len() < HEAD + FOOT || bytes[..16] != MAGIC || u32_at(bytes, 16) != VERSION {
+        if bytes.len() < HEAD + FOOTER || bytes[..16] != MAGIC || u32_at(bytes, 16) != VERSION {
             return None;
         }
-        let body = bytes.len() - HEAD - FOOT;
+        let body = bytes.len() - HEAD - FOOTER;
         let count = usize::try_from(u32_at(bytes, 20)).ok()?;
         if u64_at(bytes, 32) != length_u64(bytes.len())
             || !body.is_multiple_of(RECORD)
@@ -122,7 +122,7 @@ impl Catalog {
         let flags = u32_at(bytes, 172);
         if flags & !CLOSED != 0
             || !is_zero(&bytes[240..HEAD])
-            || !is_zero(&bytes[bytes.len() - FOOT..bytes.len() - 4])
+            || !is_zero(&bytes[bytes.len() - FOOTER..bytes.len() - 4])
         {
             return None;
         }
@@ -146,18 +146,18 @@ impl Catalog {
             history: Sequence(u64_at(bytes, 232)),
             segments,
         };
-        (ascending && catalog.is_sound()).then_some(catalog)
+        (ascending && catalog.is_valid()).then_some(catalog)
     }
 
     /// Checks the rules for a valid catalog: at most one active log segment, which must be the last; ids
     /// below the next id.
-    fn is_sound(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let mut logs = self.segments.iter().filter(|s| s.kind == SegmentKind::Log).rev();
         logs.next();
         logs.all(|s| s.sealed.is_some())
             && self.segments.iter().all(|s| s.kind == SegmentKind::Log || s.sealed.is_some())
             && self.segments.last().is_none_or(|s| s.id < self.next_segment)
-            && self.segments.iter().all(SegmentRecord::is_sound)
+            && self.segments.iter().all(SegmentRecord::is_valid)
             && [self.last_frame.0, self.last_sequence.0, self.mark.0, self.floor.0, self.history.0]
                 .iter()
                 .all(|&number| number < NUMBERS_END)
@@ -197,14 +197,14 @@ impl SegmentRecord {
         }
     }
 
-    /// Whether `header` is that of this segment in the store with this id.
+    /// Whether `header` belongs to this segment in the store with this id.
     pub(crate) fn has_header(&self, header: &SegmentHeader, store_id: [u8; 16]) -> bool {
         let is_own = (header.id, header.store_id) == (self.id, store_id);
         header.nonce == self.nonce && (is_own || self.kind == SegmentKind::Linked)
     }
 
     /// Whether the numbers do not contradict each other and are small enough to calculate with.
-    fn is_sound(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let small = [self.base.0, self.first_frame.0, self.payload_length].iter().all(|&n| n < NUMBERS_END);
         let Some(sealed) = self.sealed else { return small && self.first_frame.0 > 0 };
         small

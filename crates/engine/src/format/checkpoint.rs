@@ -35,7 +35,7 @@ pub(crate) struct Head {
     pub(crate) generation: u64,
     /// The last covered frame. The next fields are as of this frame:
     pub(crate) frame: FrameNumber,
-    /// the last commit, the greatest time, the epoch, the floor of the batch log,
+    /// the last commit, the greatest time, the epoch, the retention watermark,
     pub(crate) sequence: Sequence,
     pub(crate) time: Timestamp,
     pub(crate) epoch: u32,
@@ -95,7 +95,7 @@ pub(crate) enum SectionKind {
     HashRun,
     /// Pairs of a deadline and a key hash, ascending.
     Deadlines,
-    /// The keys of crowded hashes: hash, address, sequence, and number within the commit.
+    /// The keys whose hashes collide: hash, address, sequence, and number within the commit.
     Crowds,
     /// Tombstones in the slot table that are no longer needed: hash and address.
     Tombstones,

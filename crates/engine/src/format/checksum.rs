@@ -61,13 +61,13 @@ pub(crate) fn combine(chunks: impl IntoIterator<Item = (u32, u64)>) -> u32 {
 
 /// Collects short pieces and hashes them together. Below a few hundred bytes, the constant cost of a CRC call
 /// dominates.
-pub(crate) struct Gathered {
+pub(crate) struct BufferedHasher {
     hasher: crc32fast::Hasher,
     waiting: [u8; Self::BYTES],
     count: usize,
 }
 
-impl Gathered {
+impl BufferedHasher {
     const BYTES: usize = 512;
 
     /// Continues with `hasher`.
@@ -99,7 +99,7 @@ impl Gathered {
 
 #[cfg(test)]
 mod tests {
-    use super::{Gathered, Salt, combine, finish_salted, plain};
+    use super::{BufferedHasher, Salt, combine, finish_salted, plain};
     use crate::numbers::FrameNumber;
 
     #[test]
@@ -129,14 +129,14 @@ mod tests {
     fn pieces_that_are_gathered_have_the_sum_of_all() {
         let bytes: Vec<u8> = (0..20_000u32).map(|n| u8::try_from(n * n % 251).unwrap()).collect();
         for lengths in [[1, 4, 28], [0, 255, 256], [257, 511, 512], [513, 3, 5_000]] {
-            let mut gathered = Gathered::new(crc32fast::Hasher::new());
+            let mut buffered = BufferedHasher::new(crc32fast::Hasher::new());
             let (mut rest, mut lengths) = (&bytes[..], lengths.iter().cycle());
             while !rest.is_empty() {
                 let (piece, behind) = rest.split_at(rest.len().min(*lengths.next().unwrap()));
-                gathered.update(piece);
+                buffered.update(piece);
                 rest = behind;
             }
-            assert_eq!(gathered.finish().finalize(), crc32fast::hash(&bytes));
+            assert_eq!(buffered.finish().finalize(), crc32fast::hash(&bytes));
         }
     }
 }

@@ -1,12 +1,16 @@
-//! Entries: the fixed part, the optional fields that its flags announce, and the key (`docs/format.md` §6).
-//! This module does not touch values.
+//! Entries: the fixed part, the optional fields that its flags select, and the key (`docs/format.md` §6).
+//! This module does not touch values. [`plain`] is the fast path for common entries, and [`packed`] is the
+//! short form of moved ones.
+//!
+//! Invariant: a head whose fields contradict each other does not decode.
 
+mod packed;
 mod plain;
 
+use self::packed::Packed;
 pub(crate) use self::plain::Plain;
 use super::bytes::{array_at, put_at, u16_at, u32_at, u64_at};
 use super::keyspace::Keyspace;
-use super::packed::Packed;
 use super::{CHUNK_BYTES, NUMBERS_END, UNIT, align_up};
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 
@@ -23,11 +27,11 @@ const LINEAGE: u16 = 1 << 11;
 const LINKED: u16 = 1 << 12;
 /// The only codec id.
 const LZ4: u16 = 1;
-/// A tombstone has no payload, so in a packed entry with one that flag announces a codec.
+/// A tombstone has no payload, so in a packed entry with one that flag means a codec.
 const PACKED_CODEC: u16 = TOMBSTONE;
-/// Every packed entry is a moved one, so that flag announces its lineage instead.
+/// Every packed entry is a moved one, so that flag means a key revision instead.
 const PACKED_LINEAGE: u16 = MOVED;
-/// The length of the fields of a moved entry that is not packed. The lineage is at their end.
+/// The length of the fields of a moved entry that is not packed. The key revision is at their end.
 const MOVED_BYTES: u64 = 32;
 const KNOWN: u16 =
     TOMBSTONE | DEADLINE | MOVED | NAMESPACE | HASH_ONLY | EXTERNAL | CHUNKED | CODEC | LINEAGE | LINKED;
@@ -94,7 +98,7 @@ impl LinkedPlace {
         u64::from(self.start) + u64::from(self.length)
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_valid(&self) -> bool {
         self.segment.0 < NUMBERS_END && self.length > 0 && u32::try_from(self.end()).is_ok()
     }
 }
@@ -109,7 +113,8 @@ pub(crate) struct Moved {
     pub(crate) ordinal: u32,
 }
 
-/// The lineage of an entry: which version of its key it is, counted since the key was last absent.
+/// The key revision of an entry: the commit that created its key, and the number of versions since. They are
+/// `create_revision` and `version` in etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Lineage {
     /// The commit that created the key; 0 if unknown.
@@ -119,18 +124,18 @@ pub(crate) struct Lineage {
 }
 
 impl Lineage {
-    /// The length of an encoded lineage.
+    /// The length of an encoded key revision.
     pub(crate) const BYTES: u64 = 12;
-    /// The lineage is unknown, because this entry or an earlier version was written by a program that did not
-    /// record it.
+    /// The key revision is unknown, because this entry or an earlier version was written by a program that
+    /// did not record it.
     pub(crate) const UNKNOWN: Self = Self { created: Sequence(0), versions: 0 };
 
-    /// The lineage of a first version that this commit wrote.
+    /// The key revision of a first version that this commit wrote.
     pub(crate) fn first(created: Sequence) -> Self {
         Self { created, versions: 1 }
     }
 
-    /// The lineage of the next version.
+    /// The key revision of the next version.
     pub(crate) fn next(self) -> Self {
         let versions = if self.versions == 0 { 0 } else { self.versions.saturating_add(1) };
         Self { versions, ..self }
@@ -148,7 +153,7 @@ impl Lineage {
         bytes
     }
 
-    /// Decodes a lineage; `None` if its two fields contradict each other.
+    /// Decodes a key revision; `None` if its two fields contradict each other.
     #[inline]
     pub(crate) fn decode(bytes: &[u8; 12]) -> Option<Self> {
         let lineage = Self { created: Sequence(u64_at(bytes, 0)), versions: u32_at(bytes, 8) };
@@ -164,8 +169,8 @@ pub(crate) struct EntryHead<'a> {
     pub(crate) place: Place,
     pub(crate) deadline: Option<Timestamp>,
     pub(crate) moved: Option<Moved>,
-    /// The recorded lineage. If there is none, in a log segment whose frame keeps lineages, the entry is the
-    /// first version of its key. A moved entry always has one.
+    /// The recorded key revision. If there is none, in a log segment whose frame keeps key revisions, the
+    /// entry is the first version of its key. A moved entry always has one.
     pub(crate) lineage: Option<Lineage>,
 }
 
@@ -255,9 +260,9 @@ impl Fixed {
 /// The parts of a head that only a packed entry has.
 struct Packing {
     word: Packed,
-    /// The rank, if the word has no room for it.
+    /// The rank, if the word has no space for it.
     rank: Option<u64>,
-    /// The lineage, unless it is the implied one.
+    /// The key revision, unless it is the implied one.
     lineage: Option<Lineage>,
 }
 
@@ -271,7 +276,7 @@ impl<'a> EntryHead<'a> {
         }
     }
 
-    /// Whether the entry is a value of a user, which alone has a lineage.
+    /// Whether the entry is a value of a user, which alone has a key revision.
     fn counts_versions(&self) -> bool {
         !self.is_tombstone() && !matches!(self.subject, Subject::System(_))
     }
@@ -488,7 +493,7 @@ impl<'a> EntryHead<'a> {
                 let word = word.to_le_bytes();
                 let place =
                     LinkedPlace { segment, start: u32_at(&word, 0), length: u32_at(&word, 4), checksum };
-                Place::Linked(Some(place).filter(LinkedPlace::is_sound).ok_or(EntryFault::Malformed)?)
+                Place::Linked(Some(place).filter(LinkedPlace::is_valid).ok_or(EntryFault::Malformed)?)
             }
             Some((segment, length)) => Place::External { segment, length, checksum },
             None if has(CODEC) => Place::Compressed { length: inline, checksum },

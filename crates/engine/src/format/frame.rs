@@ -1,4 +1,7 @@
-//! The header of a frame (`docs/format.md` §5).
+//! The header of a frame (`docs/format.md` §5). A frame is the atomic unit of the log: a commit, a sync
+//! marker, or another [`FrameKind`].
+//!
+//! Invariant: a header verifies only in the segment and at the offset where it was written.
 
 use super::bytes::{put_at, u16_at, u32_at, u64_at};
 use super::checksum::{Nonce, Salt, finish_salted};
@@ -11,7 +14,7 @@ use crate::numbers::{FrameNumber, Sequence, Timestamp};
 pub(crate) const LENGTH: u64 = BYTES as u64;
 /// The same, as a length in memory.
 pub(crate) const BYTES: usize = 64;
-/// Flag: the entries of the frame record lineages.
+/// Flag: the entries of the frame record key revisions.
 const LINEAGES: u8 = 1 << 1;
 
 /// The contents of a frame.
@@ -19,9 +22,9 @@ const LINEAGES: u8 = 1 << 1;
 pub(crate) enum FrameKind {
     /// The entries of one commit.
     Commit,
-    /// No contents: the header carries the mark and the time.
+    /// No contents: the header carries the durable watermark and the time.
     Mark,
-    /// A new floor of the batch log, or of the records in a record log.
+    /// A new retention watermark of the batch log, or of the records in a record log.
     Floor,
     /// The system entries of a commit that changes nothing else and has no sequence.
     Metadata,
@@ -29,7 +32,7 @@ pub(crate) enum FrameKind {
     Records,
     /// Entries that compaction has moved.
     Moved,
-    /// The number from which on the earlier records of a record log are void.
+    /// A truncation of a record log: the number of the first removed record.
     Truncate,
     /// Small records of a record log, each with its key.
     Small,
@@ -93,10 +96,11 @@ pub(crate) struct FrameHeader {
     /// 0 unless the frame is a commit.
     pub(crate) sequence: Sequence,
     pub(crate) time: Timestamp,
+    /// Every frame up to this one was durable when this frame was written.
     pub(crate) mark: FrameNumber,
     pub(crate) body_length: u64,
     pub(crate) epoch: u32,
-    /// An entry without a recorded lineage is the first version of its key. Set for commits only.
+    /// An entry without a recorded key revision is the first version of its key. Set for commits only.
     pub(crate) keeps_lineages: bool,
 }
 

@@ -15,9 +15,9 @@ pub(crate) const MAGIC: [u8; 16] = magic(b"IDEN");
 pub(crate) struct FormatVersion(u32);
 
 impl FormatVersion {
-    /// Entries have no lineage.
+    /// Entries have no key revision.
     pub(crate) const FIRST: Self = Self(1);
-    /// Entries and commit frames may record lineages.
+    /// Entries and commit frames may record key revisions.
     pub(crate) const LINEAGES: Self = Self(2);
     /// Range tombstones may occur.
     pub(crate) const RANGE_TOMBSTONES: Self = Self(3);

@@ -1,11 +1,24 @@
-//! Keyspaces: the store's own keyspace and its namespaces, each with a number.
+//! Keys: their hash, their keyspace, and the bounds of their ranges. A keyspace is the store's default one or
+//! a namespace, and has a number.
 //!
 //! Invariant: the *full* form of a key in a namespace is the namespace's number in 4 big-endian bytes,
-//! followed by the key. Full keys are distinct across namespaces and sort as keys do within each namespace.
-//! In the store's own keyspace, a key is its own full form.
+//! followed by the key. Full keys differ across namespaces, and sort like the keys within each one. In the
+//! default keyspace, the full form is the key itself.
 
 use std::borrow::Cow;
 use std::ops::{Bound, RangeBounds};
+
+/// The 64-bit XXH3 hash (seed 0) of a key. It never changes, because entries can be stored under the hash
+/// alone.
+///
+/// Source: <https://github.com/Cyan4973/xxHash>, XXH3_64bits.
+#[inline]
+pub fn key_hash(key: &[u8]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(key)
+}
+
+/// The bounds of a range.
+pub(crate) type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 /// The number of a keyspace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -14,7 +27,7 @@ pub(crate) struct Keyspace(u32);
 impl Keyspace {
     /// The store's own keyspace.
     pub(crate) const OWN: Self = Self(0);
-    /// The keyspace of system entries. No handle leads there.
+    /// The keyspace of system entries. No public handle gives access to it.
     pub(crate) const SYSTEM: Self = Self(u32::MAX);
     /// The length of the number in front of a full key of a namespace.
     pub(crate) const BYTES: usize = 4;
@@ -90,18 +103,6 @@ impl Keyspace {
         [&self.0.to_be_bytes(), key].concat()
     }
 }
-
-/// The 64-bit XXH3 hash (seed 0) of a key. It never changes, because entries can be stored under the hash
-/// alone.
-///
-/// Source: <https://github.com/Cyan4973/xxHash>, XXH3_64bits.
-#[inline]
-pub fn key_hash(key: &[u8]) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(key)
-}
-
-/// The bounds of a range.
-pub(crate) type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 /// The bounds of all keys that start with `prefix`: from `prefix` to the least key that is greater than all
 /// of them.

@@ -1,4 +1,6 @@
-//! The limits on keys, values and batches, and the alignment of values.
+//! The public limits on keys, values and batches, and the alignment of values.
+//!
+//! Invariant: every length within these limits fits its field in an entry, so the encoders cannot fail.
 
 /// Longest key in bytes.
 pub const KEY_BYTES_MAX: usize = 65_535;

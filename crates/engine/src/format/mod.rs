@@ -1,6 +1,13 @@
 //! The format of the files, as in `docs/format.md`: encoding and decoding only, without input or output.
 //!
-//! Invariant: a decoder accepts what its encoder writes, and nothing else. Every decoded length is compared
+//! | part | modules |
+//! | --- | --- |
+//! | whole files | [`identity`], [`catalog`], [`checkpoint`], [`backup`], and their [`names`] |
+//! | contents of a segment | [`segment_header`], [`frame`], [`entry`], [`range`] |
+//! | keys and positions | [`keyspace`], [`space`], [`address`] |
+//! | basics | [`bytes`], [`checksum`], [`limits`], [`units`] |
+//!
+//! Invariant: a decoder accepts the output of its encoder and nothing else. Every decoded length is compared
 //! with the available bytes before it is used.
 
 pub(crate) mod address;
@@ -15,7 +22,6 @@ pub(crate) mod identity;
 pub(crate) mod keyspace;
 pub(crate) mod limits;
 pub(crate) mod names;
-mod packed;
 pub(crate) mod range;
 pub(crate) mod segment_header;
 pub(crate) mod space;

@@ -20,6 +20,54 @@ pub(crate) const DELETED_KEYS: &[u8] = b"pentad/deleted-keys";
 /// Sequence, number, namespace, length of the lower bound, and whether there is an upper bound.
 const FIXED: usize = 8 + 4 + 4 + 4 + 1;
 
+/// The commit that wrote a range tombstone, and the number of the tombstone in it.
+pub(crate) type RangeId = (Sequence, u32);
+
+/// A half-open range of keys in one space.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct KeySpan {
+    pub(crate) space: Space,
+    /// The inclusive lower bound, in its full form.
+    pub(crate) lower: Vec<u8>,
+    /// The exclusive upper bound; `None` if there is none.
+    pub(crate) upper: Option<Vec<u8>>,
+}
+
+impl KeySpan {
+    /// The range with these bounds.
+    pub(crate) fn new(space: Space, (lower, upper): Bounds) -> Self {
+        let next = |mut key: Vec<u8>| {
+            key.push(0);
+            key
+        };
+        let lower = match lower {
+            Bound::Unbounded => Vec::new(),
+            Bound::Included(key) => key,
+            Bound::Excluded(key) => next(key),
+        };
+        let upper = match upper {
+            Bound::Unbounded => None,
+            Bound::Included(key) => Some(next(key)),
+            Bound::Excluded(key) => Some(key),
+        };
+        Self { space, lower, upper }
+    }
+
+    /// Whether the range contains a key.
+    #[inline]
+    pub(crate) fn holds(&self, space: Space, key: &[u8]) -> bool {
+        self.space == space
+            && self.lower.as_slice() <= key
+            && self.upper.as_ref().is_none_or(|upper| key < upper.as_slice())
+    }
+
+    /// The same as bounds.
+    pub(crate) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
+        let upper = self.upper.as_ref().map_or(Bound::Unbounded, |upper| Bound::Excluded(upper.as_slice()));
+        (Bound::Included(&self.lower), upper)
+    }
+}
+
 /// The key of a range tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RangeKey {
@@ -162,54 +210,6 @@ impl<'a> DeletedKeys<'a> {
 /// At most three bytes, because a key has fewer than 2^21.
 fn take_length(bytes: &mut &[u8]) -> Option<usize> {
     usize::try_from(take_varint(bytes, 3)?).ok()
-}
-
-/// The commit that wrote a range tombstone, and the number of the tombstone in it.
-pub(crate) type RangeId = (Sequence, u32);
-
-/// The keys of one space from a first one to the one behind the last.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct KeySpan {
-    pub(crate) space: Space,
-    /// The first key, as the index names it.
-    pub(crate) lower: Vec<u8>,
-    /// The first key behind it; `None` where it has no end.
-    pub(crate) upper: Option<Vec<u8>>,
-}
-
-impl KeySpan {
-    /// The keys between some bounds.
-    pub(crate) fn new(space: Space, (lower, upper): Bounds) -> Self {
-        let next = |mut key: Vec<u8>| {
-            key.push(0);
-            key
-        };
-        let lower = match lower {
-            Bound::Unbounded => Vec::new(),
-            Bound::Included(key) => key,
-            Bound::Excluded(key) => next(key),
-        };
-        let upper = match upper {
-            Bound::Unbounded => None,
-            Bound::Included(key) => Some(next(key)),
-            Bound::Excluded(key) => Some(key),
-        };
-        Self { space, lower, upper }
-    }
-
-    /// Whether a key is one of them.
-    #[inline]
-    pub(crate) fn holds(&self, space: Space, key: &[u8]) -> bool {
-        self.space == space
-            && self.lower.as_slice() <= key
-            && self.upper.as_ref().is_none_or(|upper| key < upper.as_slice())
-    }
-
-    /// The same as bounds.
-    pub(crate) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
-        let upper = self.upper.as_ref().map_or(Bound::Unbounded, |upper| Bound::Excluded(upper.as_slice()));
-        (Bound::Included(&self.lower), upper)
-    }
 }
 
 #[cfg(test)]

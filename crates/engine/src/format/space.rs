@@ -1,6 +1,6 @@
-//! The spaces of the index: the five kinds of key that an entry can have.
+//! The five kinds of key that an entry can have. The index keeps each kind in a separate *space*.
 //!
-//! Invariant: a key always has the same hash in its space.
+//! Invariant: the space and the key alone determine the hash.
 
 use super::entry::Subject;
 use super::keyspace::{Keyspace, key_hash};
@@ -10,8 +10,8 @@ use super::keyspace::{Keyspace, key_hash};
 pub(crate) enum Space {
     /// Ordinary keys of the store's own keyspace.
     Keys,
-    /// Entries that were stored under a 64-bit key hash alone: their key is the hash as 8 big-endian bytes. They
-    /// never show in ranges.
+    /// Entries that were stored under a 64-bit key hash alone: their key is the hash as 8 big-endian bytes.
+    /// They never show in ranges.
     Hashes,
     /// System entries. Only the newest version of each counts, for every view. A replaced version is dropped
     /// at once.
@@ -23,7 +23,7 @@ pub(crate) enum Space {
 }
 
 impl Space {
-    /// All of them, in their order.
+    /// All spaces, in order.
     pub(crate) const ALL: [Self; 5] =
         [Self::Keys, Self::Hashes, Self::System, Self::Named, Self::NamedHashes];
 
@@ -36,14 +36,14 @@ impl Space {
     /// The hash by which a key is found.
     pub(crate) fn hash(self, key: &[u8]) -> u64 {
         // Bytes that do not encode a hash are not a key in a space of hashes.
-        let spelled = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).unwrap_or_default();
+        let decode = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).unwrap_or_default();
         let namespace = Keyspace::of_full(key);
         match self {
             Self::Keys => key_hash(key),
-            Self::Hashes => spelled(key),
+            Self::Hashes => decode(key),
             Self::System => Keyspace::SYSTEM.hash(key),
             Self::Named => namespace.hash(namespace.strip(key)),
-            Self::NamedHashes => namespace.mixed(spelled(namespace.strip(key))),
+            Self::NamedHashes => namespace.mixed(decode(namespace.strip(key))),
         }
     }
 
@@ -72,13 +72,13 @@ impl Space {
 }
 
 impl Keyspace {
-    /// Where its keys are.
+    /// The space of its keys.
     #[inline]
     pub(crate) fn keys(self) -> Space {
         if self.is_own() { Space::Keys } else { Space::Named }
     }
 
-    /// Where its entries without keys are.
+    /// The space of its hash-only entries.
     pub(crate) fn hashes(self) -> Space {
         if self.is_own() { Space::Hashes } else { Space::NamedHashes }
     }

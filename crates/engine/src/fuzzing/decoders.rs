@@ -3,8 +3,8 @@
 //! Properties: no decoder panics. If a decoder accepts bytes, its encoder writes the same bytes again. So two
 //! different byte strings never have the same meaning, and no part of a file is ignored.
 
+use super::checksums::{fix_catalog, fix_frame_header, fix_identity, fix_segment_header};
 use super::source::Source;
-use super::sums::{mend_catalog, mend_frame_header, mend_identity, mend_segment_header};
 use crate::format::bytes::{u32_at, u64_at};
 use crate::format::catalog::Catalog;
 use crate::format::checksum::Salt;
@@ -27,32 +27,32 @@ const OFFSET_MAX: u64 = 1 << 40;
 /// When a decoder panics, or accepts bytes that its encoder would not write.
 pub fn decoders(input: &[u8]) {
     let mut source = Source::new(input);
-    let (what, mended) = (source.byte() % 6, source.byte() % 2 == 1);
+    let (what, fixed) = (source.byte() % 6, source.byte() % 2 == 1);
     match what {
-        0 => identity(&mut source, mended),
-        1 => catalog(&mut source, mended),
-        2 => segment_header(&mut source, mended),
-        3 => frame_header(&mut source, mended),
+        0 => identity(&mut source, fixed),
+        1 => catalog(&mut source, fixed),
+        2 => segment_header(&mut source, fixed),
+        3 => frame_header(&mut source, fixed),
         4 => entry(&mut source),
         _ => name(&mut source),
     }
 }
 
-fn identity(source: &mut Source<'_>, mended: bool) {
+fn identity(source: &mut Source<'_>, fixed: bool) {
     let mut bytes = source.rest().to_vec();
-    if mended {
+    if fixed {
         bytes.resize(identity::LENGTH, 0);
-        mend_identity(&mut bytes);
+        fix_identity(&mut bytes);
     }
     if let Ok(identity) = Identity::decode(&bytes) {
         assert_eq!(identity.encode()[..], bytes[..], "{identity:?}");
     }
 }
 
-fn catalog(source: &mut Source<'_>, mended: bool) {
+fn catalog(source: &mut Source<'_>, fixed: bool) {
     let mut bytes = source.rest().to_vec();
-    if mended {
-        mend_catalog(&mut bytes);
+    if fixed {
+        fix_catalog(&mut bytes);
     }
     let claimed = Catalog::claimed_length(&bytes);
     if let Some(catalog) = Catalog::decode(&bytes) {
@@ -62,25 +62,25 @@ fn catalog(source: &mut Source<'_>, mended: bool) {
     }
 }
 
-fn segment_header(source: &mut Source<'_>, mended: bool) {
+fn segment_header(source: &mut Source<'_>, fixed: bool) {
     let mut bytes = source.rest().to_vec();
-    if mended {
+    if fixed {
         bytes.resize(segment_header::BYTES, 0);
-        mend_segment_header(&mut bytes);
+        fix_segment_header(&mut bytes);
     }
     if let Some(header) = SegmentHeader::decode(&bytes) {
         assert_eq!(header.encode()[..], bytes[..segment_header::BYTES], "{header:?}");
     }
 }
 
-fn frame_header(source: &mut Source<'_>, mended: bool) {
+fn frame_header(source: &mut Source<'_>, fixed: bool) {
     let nonce = [source.byte(); 16];
     let offset = source.number() % OFFSET_MAX;
     let mut bytes = source.rest().to_vec();
-    if mended {
+    if fixed {
         bytes.resize(frame::BYTES, 0);
         let salt = Salt { nonce, epoch: u32_at(&bytes, 56), number: FrameNumber(u64_at(&bytes, 16)), offset };
-        mend_frame_header(&mut bytes, salt);
+        fix_frame_header(&mut bytes, salt);
     }
     if let Some((header, body_checksum)) = FrameHeader::decode(&bytes, nonce, offset) {
         let mut again = [0; frame::BYTES];

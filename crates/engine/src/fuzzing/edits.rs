@@ -55,7 +55,7 @@ pub(super) fn edit(image: &mut Image, source: &mut Source<'_>) {
         _ => {
             let donor = image.values().nth(source.below(image.len())).cloned().unwrap_or_default();
             if let Some(bytes) = image.get_mut(&path) {
-                within(bytes, &donor, action, source);
+                edit_bytes(bytes, &donor, action, source);
                 bytes.truncate(FILE_BYTES_MAX);
             }
         }
@@ -67,7 +67,7 @@ fn named(source: &mut Source<'_>) -> PathBuf {
 }
 
 /// Changes bytes of one file. `donor` is a file to copy from.
-fn within(bytes: &mut Vec<u8>, donor: &[u8], action: u8, source: &mut Source<'_>) {
+fn edit_bytes(bytes: &mut Vec<u8>, donor: &[u8], action: u8, source: &mut Source<'_>) {
     let at = source.below(bytes.len() + 1);
     // Fields begin on multiples of four or eight.
     let aligned = at & !7;

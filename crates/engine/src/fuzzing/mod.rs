@@ -8,15 +8,15 @@
 //! and applies every operation of a store; [`record_log_image`] does the same for a record log. Other targets
 //! use [`Source`] and [`Mutator`] too.
 
+mod checksums;
 mod decoders;
 mod edits;
 mod mutator;
-mod reading;
+mod read_back;
 mod record_log_image;
 mod seeds;
 mod source;
 mod store_image;
-mod sums;
 
 pub use decoders::decoders;
 pub use mutator::Mutator;

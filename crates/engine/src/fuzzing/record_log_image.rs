@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::reading::check_unchanged;
+use super::checksums::Sums;
+use super::edits;
+use super::read_back::check_unchanged;
 use super::seeds::{self, Image, STORE};
 use super::source::Source;
-use super::{edits, sums::Sums};
 use crate::env::Environment;
 use crate::env::sim::{SimClock, SimDisk, SimRandom};
 use crate::error::{Error, ErrorKind, Result};
@@ -37,7 +38,7 @@ pub fn record_log_image(input: &[u8]) {
         }
         edits::edit(&mut image, &mut source);
     }
-    sums.mend(&mut image);
+    sums.fix(&mut image);
     let disk = SimDisk::from_image(1, &image);
     disk.set_capacity(Some(DISK_BYTES));
     let log = match open(&disk) {

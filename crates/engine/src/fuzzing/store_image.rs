@@ -7,10 +7,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::reading::{check_error, check_unchanged, look, read_all};
+use super::checksums::Sums;
+use super::edits;
+use super::read_back::{check_error, check_unchanged, permitted, read_all};
 use super::seeds::{self, Image, STORE};
 use super::source::Source;
-use super::{edits, sums::Sums};
 use crate::api::store::Store;
 use crate::check::verify::verify;
 use crate::env::Environment;
@@ -45,7 +46,7 @@ pub fn store_image(input: &[u8]) {
         }
         edits::edit(&mut image, &mut source);
     }
-    sums.mend(&mut image);
+    sums.fix(&mut image);
     let verify = if choice & 0x40 == 0 { VerifyReads::FirstTouch } else { VerifyReads::Always };
     let retention = if choice & 0x80 == 0 { Retention::All } else { Retention::Commits(2) };
     let options = Options::new()
@@ -161,13 +162,13 @@ fn written(image: &Image, options: &Options, seen: Option<(Sequence, Option<usiz
 fn write_to(store: &Store) {
     let before = store.sequence();
     store.put("fuzzed", "first").expect("a put on a sound disk");
-    look(store.prune(before));
-    look(store.compact());
+    permitted(store.prune(before));
+    permitted(store.compact());
     store.put("fuzzed", vec![b'x'; 5_000]).expect("a put into a new segment");
     store.delete("fuzzed").expect("a delete on a sound disk");
     store.put("fuzzed", "second").expect("a put after a delete");
-    store.maintain().expect("a mark on a sound disk");
-    look(store.compact());
+    store.maintain().expect("a sync marker on a working disk");
+    permitted(store.compact());
     read_all(store);
     assert_eq!(store.sequence().0, before.0 + 4, "each of the commits took one sequence");
 }

@@ -1,7 +1,7 @@
-//! Announces in the identity that a store uses features which older versions of the program do not know.
+//! Format feature flags: the identity file records each feature that older versions of Pentad do not know.
 //!
-//! Invariant: an announcement is durable in the identity, and in its copies in both catalogs, before the
-//! feature is first used. So an older version refuses the store and says why, instead of reporting damage.
+//! Invariant: a flag is durable in the identity, and in its copies in both catalogs, before the feature is
+//! first used. So an older version refuses the store with the reason, and does not report damage.
 
 use std::path::Path;
 use std::sync::PoisonError;
@@ -15,12 +15,12 @@ use crate::error::Error;
 use crate::format::identity::{Features, FormatVersion, Identity};
 use crate::format::names;
 
-/// A feature that older versions of the program do not know.
+/// A format feature that older versions of Pentad do not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum News {
     /// Entries can belong to a namespace.
     NamedEntries,
-    /// Entries and commit frames can record lineages.
+    /// Entries and commit frames can record key revisions.
     Lineages,
     /// Range tombstones can delete whole ranges.
     RangeTombstones,
@@ -44,7 +44,7 @@ impl News {
         }
     }
 
-    fn put_into(self, identity: &mut Identity) {
+    fn add_to(self, identity: &mut Identity) {
         match self {
             Self::NamedEntries => identity.features.incompatible |= Features::NAMED_ENTRIES,
             Self::PackedEntries => identity.features.incompatible |= Features::PACKED_ENTRIES,
@@ -56,10 +56,10 @@ impl News {
     }
 }
 
-/// The announcements of an open store.
+/// The feature flags of an open store.
 #[derive(Debug)]
 pub(crate) struct Announced {
-    /// The identity with all announcements so far.
+    /// The identity with all flags so far.
     identity: Mutex<Identity>,
     named_entries: AtomicBool,
     lineages: AtomicBool,
@@ -70,19 +70,19 @@ pub(crate) struct Announced {
 }
 
 impl Announced {
-    /// The features that the identity and its copy in the catalog both announce.
+    /// The flags that are set in both the identity and its copy in the catalog.
     pub(crate) fn by(identity: &Identity, catalog: &CatalogFile) -> Self {
         let copy = Identity::decode(&catalog.current().identity);
-        let both_say =
+        let is_in_both =
             |news: News| AtomicBool::new(news.is_in(identity) && copy.is_ok_and(|copy| news.is_in(&copy)));
         Self {
             identity: Mutex::new(*identity),
-            named_entries: both_say(News::NamedEntries),
-            lineages: both_say(News::Lineages),
-            range_tombstones: both_say(News::RangeTombstones),
-            packed_entries: both_say(News::PackedEntries),
-            compressed_values: both_say(News::CompressedValues),
-            linked_segments: both_say(News::LinkedSegments),
+            named_entries: is_in_both(News::NamedEntries),
+            lineages: is_in_both(News::Lineages),
+            range_tombstones: is_in_both(News::RangeTombstones),
+            packed_entries: is_in_both(News::PackedEntries),
+            compressed_values: is_in_both(News::CompressedValues),
+            linked_segments: is_in_both(News::LinkedSegments),
         }
     }
 
@@ -97,14 +97,14 @@ impl Announced {
         }
     }
 
-    /// Whether a feature is announced.
+    /// Whether a feature is enabled.
     pub(crate) fn has(&self, news: News) -> bool {
         self.flag(news).load(Ordering::Acquire)
     }
 
-    /// Announces a feature, unless that is done already. The caller must be allowed to write to the log. If
-    /// this fails with [`Failure::Refused`], the store is unchanged, or announces a feature that it does not
-    /// use.
+    /// Enables a feature, unless it is enabled already. The caller must be allowed to write to the log. If
+    /// this fails with [`Failure::Refused`], the store is unchanged, or has the flag of a feature that it
+    /// does not use.
     pub(crate) fn say(
         &self,
         news: News,
@@ -117,7 +117,7 @@ impl Announced {
         }
         let mut current = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         let mut wanted = *current;
-        news.put_into(&mut wanted);
+        news.add_to(&mut wanted);
         let bytes = wanted.encode();
         let (path, temporary) = (dir.join(names::IDENTITY), dir.join(names::IDENTITY_NEW));
         write_file(disk, &temporary, &bytes, true).map_err(|error| {
@@ -125,7 +125,7 @@ impl Announced {
             Failure::Refused(error)
         })?;
         disk.rename(&temporary, &path).map_err(|e| Failure::Fatal(Error::io("replace", &path, &e)))?;
-        // The new identity may be on disk from here on, and the next announcement must not undo it.
+        // The new identity may be on disk from here on, and the next flag must not undo it.
         *current = wanted;
         uninterrupted(|| disk.sync_dir(dir))
             .map_err(|e| Failure::Fatal(Error::io("sync the directory", dir, &e)))?;

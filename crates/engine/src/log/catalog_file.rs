@@ -81,7 +81,7 @@ pub(crate) fn load(disk: &dyn Disk, dir: &Path) -> Result<Loaded> {
 }
 
 /// Reads a whole file; `None` if it does not exist. Reads at most one byte more than `most`, because a longer
-/// file may belong to somebody else.
+/// file may belong to another program.
 pub(crate) fn read_file(disk: &dyn Disk, path: &Path, most: u64) -> Result<Option<Vec<u8>>> {
     let read = || {
         let file = match disk.open(path, Access::Read) {

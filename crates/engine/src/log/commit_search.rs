@@ -99,7 +99,7 @@ impl CommitSearch {
     /// The first commit at or after `offset` in the `at`-th log segment, or in a later one.
     fn walk(&self, at: usize, mut offset: u64) -> Result<Option<CommitPlace>> {
         for segment in self.table.logs().get(at..).unwrap_or_default() {
-            if let Some(found) = commit_within(segment, offset)? {
+            if let Some(found) = next_commit_in(segment, offset)? {
                 return Ok(Some(found));
             }
             offset = segment_header::LENGTH;
@@ -109,7 +109,7 @@ impl CommitSearch {
 }
 
 /// The first commit at or after `offset` in a segment.
-fn commit_within(segment: &Segment, mut offset: u64) -> Result<Option<CommitPlace>> {
+fn next_commit_in(segment: &Segment, mut offset: u64) -> Result<Option<CommitPlace>> {
     let end = segment.end();
     let map = segment.map()?;
     // Only headers are read, and these do not depend on the alignment of values.
@@ -134,8 +134,8 @@ fn count_before(count: usize, is_before: impl Fn(usize) -> Option<bool>) -> usiz
     let (mut low, mut high) = (0, count);
     while low < high {
         let middle = low + (high - low) / 2;
-        let telling = (middle..high).find_map(|at| Some((at, is_before(at)?)));
-        match telling {
+        let readable = (middle..high).find_map(|at| Some((at, is_before(at)?)));
+        match readable {
             Some((at, true)) => low = at + 1,
             _ => high = middle,
         }

@@ -43,39 +43,39 @@ pub(crate) fn find_or_create(
             let text = format!("there is no {name} at {}", path.display());
             return Err(Error::new(ErrorKind::StoreNotFound, text));
         }
-        Directory::Missing => create_beside(environment, path, plan)?,
-        Directory::Empty => create_inside(environment, path, plan)?,
+        Directory::Missing => create_in_sibling(environment, path, plan)?,
+        Directory::Empty => create_in_place(environment, path, plan)?,
     }
     match inspect_for(disk, path, plan.kind)? {
         Directory::Store(identity) => Ok(identity),
         _ => {
-            let text = format!("{} was removed while it was made", path.display());
+            let text = format!("{} was removed while it was being created", path.display());
             Err(Error::new(ErrorKind::NotAStore, text))
         }
     }
 }
 
 /// Creates a store at `path`, where nothing exists yet.
-fn create_beside(environment: &Environment, path: &Path, plan: Plan) -> Result<()> {
+fn create_in_sibling(environment: &Environment, path: &Path, plan: Plan) -> Result<()> {
     let disk = &*environment.disk;
     let name = path.file_name().ok_or_else(|| {
         Error::new(
             ErrorKind::InvalidInput,
-            format!("{} has no name for a store to be made under", path.display()),
+            format!("{} does not end in a name for the new store", path.display()),
         )
     })?;
     let parent = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent.to_path_buf(),
         _ => PathBuf::from("."),
     };
-    if disk.kind(&parent).map_err(|e| Error::io("look at", &parent, &e))?.is_none() {
+    if disk.kind(&parent).map_err(|e| Error::io("inspect", &parent, &e))?.is_none() {
         return Err(Error::new(
             ErrorKind::StoreNotFound,
-            format!("cannot make {}: the directory {} does not exist", path.display(), parent.display()),
+            format!("cannot create {}: the directory {} does not exist", path.display(), parent.display()),
         ));
     }
     let mut suffix = [0; 8];
-    environment.random.fill(&mut suffix).map_err(|e| Error::io("draw a name for", path, &e))?;
+    environment.random.fill(&mut suffix).map_err(|e| Error::io("generate a temporary name for", path, &e))?;
     let sibling = parent.join(format!("{}{:016x}", names::CREATING_SIBLING, u64::from_le_bytes(suffix)));
     disk.create_dir(&sibling).map_err(|e| Error::io("create", &sibling, &e))?;
     let made = fill(environment, &sibling, plan).and_then(|()| {
@@ -120,17 +120,17 @@ pub(crate) fn remove_known(disk: &dyn Disk, dir: &Path) {
 
 /// Creates a store in `path`, which is empty or holds an interrupted attempt. The lock excludes other
 /// processes that do the same. If one of them has finished, its store stays.
-fn create_inside(environment: &Environment, path: &Path, plan: Plan) -> Result<()> {
+fn create_in_place(environment: &Environment, path: &Path, plan: Plan) -> Result<()> {
     let (path, environment) = &hold(environment, path, names::IDENTITY)?;
     let disk = &*environment.disk;
     let note = path.join(names::CREATING);
-    write_note(disk, &note)?;
+    write_creation_marker(disk, &note)?;
     sync_dir(disk, path)?;
     let lock_path = path.join(names::LOCK);
     make_lock(disk, &lock_path)?;
     let lock = disk.lock(&lock_path, LockMode::Exclusive).map_err(|e| Error::io("lock", &lock_path, &e))?;
     let Some(_lock) = lock else {
-        let text = format!("a store is being made or used in {} by someone else", path.display());
+        let text = format!("another process or handle is creating or using a store in {}", path.display());
         return Err(Error::new(ErrorKind::Locked, text));
     };
     // The state may have changed before the lock was taken.
@@ -156,7 +156,7 @@ pub(crate) fn sync_name(disk: &dyn Disk, path: &Path) -> Result<()> {
 
 /// Writes the note that a store is being created. An existing note is never removed, because without it the
 /// other files do not count as an unfinished store.
-fn write_note(disk: &dyn Disk, path: &Path) -> Result<()> {
+fn write_creation_marker(disk: &dyn Disk, path: &Path) -> Result<()> {
     let write = || {
         let file = match disk.open(path, Access::CreateNew) {
             Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => disk.open(path, Access::Write)?,
@@ -181,7 +181,7 @@ fn fill(environment: &Environment, dir: &Path, plan: Plan) -> Result<()> {
     let disk = &*environment.disk;
     let mut random = [[0; 16]; 3];
     for bytes in &mut random {
-        environment.random.fill(bytes).map_err(|e| Error::io("draw an identity for", dir, &e))?;
+        environment.random.fill(bytes).map_err(|e| Error::io("generate an identity for", dir, &e))?;
     }
     let [store_id, incarnation, secret] = random;
     let identity = Identity {
@@ -259,14 +259,14 @@ pub(crate) struct SegmentPlan {
 pub(crate) struct Lengths {
     /// A shorter file would be useless.
     pub(crate) least: u64,
-    /// The length to reserve at first; less if the disk has too little room.
+    /// The length to reserve at first; less if the disk has too little free space.
     pub(crate) first: u64,
     /// The greatest length.
     pub(crate) longest: u64,
 }
 
 impl Lengths {
-    /// For a segment with room for `bytes` after the header, which grows with its contents.
+    /// For a segment with space for `bytes` after the header, which grows with its contents.
     pub(crate) fn growing(bytes: u64, longest: u64) -> Self {
         let least = align_up(segment_header::LENGTH + bytes, PAGE_BYTES);
         let longest = align_up(longest, PAGE_BYTES).max(least);
@@ -289,8 +289,8 @@ fn ahead_of(length: u64) -> u64 {
     align_up(length + (length / 4).max(AHEAD_BYTES), PAGE_BYTES)
 }
 
-/// Reserves blocks up to `end` in a file that has `capacity`, and further ones up to `longest` if there is
-/// room. Returns how many bytes have blocks now.
+/// Reserves blocks up to `end` in a file that has `capacity`, and further ones up to `longest` if the disk
+/// has space. Returns how many bytes have blocks now.
 pub(crate) fn grow(file: &dyn File, capacity: u64, end: u64, longest: u64) -> std::io::Result<u64> {
     let least = align_up(end, PAGE_BYTES);
     let mut wanted = ahead_of(least).min(longest).max(least);
@@ -303,8 +303,8 @@ pub(crate) fn grow(file: &dyn File, capacity: u64, end: u64, longest: u64) -> st
     }
 }
 
-/// Creates the file of a log or compacted segment. If the disk has too little room, tries half the length,
-/// and so on. Leaves nothing behind if it fails.
+/// Creates the file of a log or compacted segment. If the disk has too little free space, tries half the
+/// length, and so on. Leaves nothing behind if it fails.
 pub(crate) fn create_segment(
     environment: &Environment,
     dir: &Path,
@@ -374,7 +374,7 @@ fn create_whole_segment(
 /// A random nonce for the segment at `path`.
 pub(crate) fn new_nonce(environment: &Environment, path: &Path) -> Result<Nonce> {
     let mut nonce = [0; 16];
-    environment.random.fill(&mut nonce).map_err(|e| Error::io("draw a nonce for", path, &e))?;
+    environment.random.fill(&mut nonce).map_err(|e| Error::io("generate a nonce for", path, &e))?;
     Ok(nonce)
 }
 

@@ -1,4 +1,8 @@
-//! Identifies the contents of a path before anything there is changed, and holds and locks the directory.
+//! The directory of a store: identifies its contents, locks it, and keeps it open across renames. Also checks
+//! the target of a copy.
+//!
+//! Invariant: a path is identified before anything there changes. A directory that is neither empty nor a
+//! known store is refused untouched.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,7 +41,7 @@ pub(crate) fn inspect_for(disk: &dyn Disk, path: &Path, wanted: LogKind) -> Resu
     let text = |what: &str| format!("{} is not a Pentad {name}: {what}", path.display());
     let not_a_store = |what: &str| Err(Error::new(ErrorKind::NotAStore, text(what)));
     let newer = |what: &str| Err(Error::newer_format(text(what)));
-    match disk.kind(path).map_err(|e| Error::io("look at", path, &e))? {
+    match disk.kind(path).map_err(|e| Error::io("inspect", path, &e))? {
         None => return Ok(Directory::Missing),
         Some(PathKind::Directory) => {}
         Some(PathKind::File) => return not_a_store(&format!("it is a file; a {name} is a directory")),
@@ -48,7 +52,7 @@ pub(crate) fn inspect_for(disk: &dyn Disk, path: &Path, wanted: LogKind) -> Resu
         return match Identity::decode(&bytes) {
             Ok(identity) if identity.log_kind() == wanted => Ok(Directory::Store(Box::new(identity))),
             Ok(_) if wanted == LogKind::Commits => {
-                not_a_store("it holds the record log of a node of a cluster, which opens it itself")
+                not_a_store("it holds the record log of a node of a cluster; only that node opens it")
             }
             Ok(_) => not_a_store("it is a store"),
             Err(IdentityFault::Foreign) => not_a_store("its `identity` file was written by another program"),
@@ -97,7 +101,7 @@ pub(crate) fn inspect_damaged(disk: &dyn Disk, path: &Path, policy: &mut Policy)
         Err(error) if matches!(error.kind(), ErrorKind::Damaged | ErrorKind::NotAStore) => error,
         known => return known,
     };
-    if disk.kind(path).map_err(|e| Error::io("look at", path, &e))? != Some(PathKind::Directory) {
+    if disk.kind(path).map_err(|e| Error::io("inspect", path, &e))? != Some(PathKind::Directory) {
         return Err(refusal);
     }
     let identity_path = path.join(names::IDENTITY);
@@ -115,7 +119,7 @@ pub(crate) fn inspect_damaged(disk: &dyn Disk, path: &Path, policy: &mut Policy)
         Some(_) => "the identity cannot be read; the copy in the catalog is used",
         None => "the identity is missing; the copy in the catalog is used",
     };
-    policy.made_up_for(Skipped::at(identity_path, 0, what));
+    policy.report_recovered(Skipped::at(identity_path, 0, what));
     Ok(Directory::Store(Box::new(identity)))
 }
 
@@ -174,15 +178,15 @@ pub(crate) fn free_parent(
     let refused = |why: &str| {
         Err(Error::new(ErrorKind::InvalidInput, format!("cannot {action} {}: {why}", to.display())))
     };
-    if disk.kind(to).map_err(|e| Error::io("look at", to, &e))?.is_some() {
+    if disk.kind(to).map_err(|e| Error::io("inspect", to, &e))?.is_some() {
         return refused("something is there already; name a new directory");
     }
     if to.file_name().is_none() {
-        return refused("the path ends in no name");
+        return refused("the path does not end in a name");
     }
     let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    if disk.kind(parent).map_err(|e| Error::io("look at", parent, &e))?.is_none() {
-        return refused("the directory that it is to be in does not exist");
+    if disk.kind(parent).map_err(|e| Error::io("inspect", parent, &e))?.is_none() {
+        return refused("its parent directory does not exist");
     }
     let parent = disk.canonicalize(parent).map_err(|e| Error::io("resolve", parent, &e))?;
     if parent.starts_with(source.0) { refused(source.1) } else { Ok(parent) }

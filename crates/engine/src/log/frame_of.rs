@@ -1,8 +1,9 @@
-//! Finds the frame around an entry.
+//! Finds the frame around an entry, and with it the entry's commit and key revision.
 //!
-//! An entry that compaction has not moved does not record its commit. But each segment remembers some frame
-//! starts (`frame_starts.rs`), from which this module reads header by header. The search for commits
-//! (`commit_search.rs`) begins at the same starts.
+//! Only moved entries record their commit, which keeps the others short. Each segment remembers some frame
+//! starts (`segment/frame_starts.rs`), and this module reads header by header from the nearest one.
+//!
+//! Invariant: every result comes from a header that passed its checksum.
 
 use std::io;
 
@@ -76,11 +77,11 @@ pub(crate) fn sequence_around(segment: &Segment, alignment: u64, offset: u64) ->
     Some(header.sequence).filter(|sequence| sequence.0 > 0)
 }
 
-/// The lineage of the entry at `offset`, which does not record it. Unknown if the frame is no longer
+/// The key revision of the entry at `offset`, which does not record it. Unknown if the frame is no longer
 /// readable.
 ///
 /// This is called for every value that is overwritten for the first time. So each header is verified only
-/// once, like a value, and is not read at all if its lineage is cached.
+/// once, like a value, and is not read at all if its key revision is cached.
 pub(crate) fn lineage_of_silent(segment: &Segment, offset: u64) -> Lineage {
     let nearest = segment.frame_starts().nearest(offset);
     nearest.lineage.or_else(|| lineage_on_the_way(segment, nearest.start, offset)).unwrap_or(Lineage::UNKNOWN)
@@ -101,7 +102,7 @@ fn lineage_on_the_way(segment: &Segment, mut start: u64, offset: u64) -> Option<
         if end > offset {
             let lineage =
                 if header.keeps_lineages { Lineage::first(header.sequence) } else { Lineage::UNKNOWN };
-            segment.frame_starts().learn(start, end, lineage);
+            segment.frame_starts().cache_revision(start, end, lineage);
             return Some(lineage);
         }
         start = end;

@@ -1,4 +1,8 @@
-//! Assembles the frames of a group, so that they can be written in a few large pieces.
+//! Encodes the frames of a group into a buffer, so that a few large writes suffice. Also defines the owned
+//! and the borrowed form of an entry to be written.
+//!
+//! Invariant: an entry never takes more than [`FrameEntry::bytes_max`], so the space that the caller reserved
+//! suffices.
 
 use std::ops::{Deref, Range};
 
@@ -14,7 +18,8 @@ use crate::format::{CHUNK_BYTES, CHUNK_SIZE, UNIT, align_up};
 use crate::numbers::{SegmentId, Timestamp};
 use crate::value::Value;
 
-/// Values up to this length are copied into the buffer; longer ones are written from their own memory.
+/// Values up to this length are copied into the buffer, which saves a system call each. Longer ones are
+/// written from their own memory.
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
 /// The bytes of a value, owned or in a memory map.
@@ -193,7 +198,7 @@ impl<'a> FrameEntry<'a> {
         let payload = self.inline_bytes();
         let table =
             if payload > crate::format::CHUNKED_ABOVE { 4 * payload.div_ceil(CHUNK_BYTES) + UNIT } else { 0 };
-        // An entry has either the fields of a moved entry or a lineage, and the former are longer.
+        // An entry has either the fields of a moved entry or a key revision, and the former are longer.
         12 + 8 + 32 + 16 + self.content_bytes() + alignment + UNIT + table
     }
 }
@@ -211,8 +216,8 @@ pub(crate) struct Standing {
 #[derive(Debug, Default)]
 pub(crate) struct Buffers {
     bytes: Vec<u8>,
-    covered: Vec<Range<usize>>,
-    summed: Vec<u8>,
+    unhashed: Vec<Range<usize>>,
+    hash_buffer: Vec<u8>,
 }
 
 impl Buffers {
@@ -240,15 +245,16 @@ pub(crate) struct FrameWriter<'a> {
     /// The long values, each with the position in the buffer before which it belongs.
     payloads: Vec<(usize, &'a [u8])>,
     payload_bytes: u64,
-    /// The parts of the buffer that the checksum of the current frame has yet to take, and the start of the next.
-    covered: Vec<Range<usize>>,
-    sum_from: usize,
-    /// Room to join these parts, because a checksum call has a high fixed cost.
-    summed: Vec<u8>,
+    /// The parts of the buffer that the checksum of the current frame has yet to take, and the start of the
+    /// next.
+    unhashed: Vec<Range<usize>>,
+    hash_from: usize,
+    /// A buffer to join these parts, because a checksum call has a high fixed cost.
+    hash_buffer: Vec<u8>,
 }
 
 /// How many parts of the buffer to hash at a time.
-const SUMMED_PARTS: usize = 64;
+const HASHED_PARTS: usize = 64;
 
 impl<'a> FrameWriter<'a> {
     /// Begins without frames, at `start` of a segment.
@@ -258,15 +264,16 @@ impl<'a> FrameWriter<'a> {
 
     /// The same with reused buffers.
     pub(crate) fn within(buffers: Buffers, nonce: Nonce, alignment: u64, start: u64) -> Self {
-        let Buffers { bytes: mut buffer, covered, summed } = buffers;
+        let Buffers { bytes: mut buffer, unhashed, hash_buffer } = buffers;
         buffer.clear();
-        let (payloads, payload_bytes, sum_from) = (Vec::new(), 0, 0);
-        Self { nonce, alignment, start, buffer, payloads, payload_bytes, covered, summed, sum_from }
+        let (payloads, payload_bytes, hash_from) = (Vec::new(), 0, 0);
+        Self { nonce, alignment, start, buffer, payloads, payload_bytes, unhashed, hash_buffer, hash_from }
     }
 
     /// Returns the buffers for reuse.
     pub(crate) fn into_buffers(self) -> Buffers {
-        let mut buffers = Buffers { bytes: self.buffer, covered: self.covered, summed: self.summed };
+        let mut buffers =
+            Buffers { bytes: self.buffer, unhashed: self.unhashed, hash_buffer: self.hash_buffer };
         buffers.trim(Buffers::BUSY_BYTES_MAX);
         buffers
     }
@@ -316,16 +323,16 @@ impl<'a> FrameWriter<'a> {
         self.finish(FrameHeader { entries: 0, ..header }, offset, at, hasher);
     }
 
-    /// Leaves room for a header. Returns its offset in the segment and its position in the buffer.
+    /// Leaves space for a header. Returns its offset in the segment and its position in the buffer.
     fn begin(&mut self) -> (u64, usize) {
         let (offset, at) = (self.position(), self.buffer.len());
         self.buffer.extend_from_slice(&[0; frame::BYTES]);
-        self.sum_from = self.buffer.len();
+        self.hash_from = self.buffer.len();
         (offset, at)
     }
 
     fn finish(&mut self, header: FrameHeader, offset: u64, at: usize, mut hasher: crc32fast::Hasher) {
-        self.cover(&mut hasher);
+        self.queue_for_checksum(&mut hasher);
         self.sum(&mut hasher);
         let header = FrameHeader { body_length: self.position() - offset - frame::LENGTH, ..header };
         header.encode(&mut self.buffer[at..], finish_salted(hasher), self.nonce, offset);
@@ -333,18 +340,18 @@ impl<'a> FrameWriter<'a> {
 
     /// Notes the new bytes for the checksum. Reading them right after they were written would stall.
     #[inline(always)]
-    fn cover(&mut self, hasher: &mut crc32fast::Hasher) {
-        self.covered.push(self.sum_from..self.buffer.len());
-        self.sum_from = self.buffer.len();
-        if self.covered.len() == SUMMED_PARTS {
+    fn queue_for_checksum(&mut self, hasher: &mut crc32fast::Hasher) {
+        self.unhashed.push(self.hash_from..self.buffer.len());
+        self.hash_from = self.buffer.len();
+        if self.unhashed.len() == HASHED_PARTS {
             self.sum(hasher);
         }
     }
 
     fn sum(&mut self, hasher: &mut crc32fast::Hasher) {
-        self.summed.clear();
-        self.covered.drain(..).for_each(|part| self.summed.extend_from_slice(&self.buffer[part]));
-        hasher.update(&self.summed);
+        self.hash_buffer.clear();
+        self.unhashed.drain(..).for_each(|part| self.hash_buffer.extend_from_slice(&self.buffer[part]));
+        hasher.update(&self.hash_buffer);
     }
 
     #[inline(always)]
@@ -365,7 +372,7 @@ impl<'a> FrameWriter<'a> {
         head.encode(&mut self.buffer);
         self.pad_to(payload);
         if let FrameValue::Inline(bytes) | FrameValue::Compressed(bytes) = entry.value {
-            self.cover(hasher);
+            self.queue_for_checksum(hasher);
             self.payload(bytes);
             self.pad_to(align_up(payload + payload_length, UNIT));
             if table.is_some() {
@@ -394,9 +401,9 @@ impl<'a> FrameWriter<'a> {
         let plain = Plain::encode((start, self.alignment), lineage, facts, &mut self.buffer);
         self.buffer.extend_from_slice(key);
         self.pad_to(plain.payload);
-        self.cover(hasher);
+        self.queue_for_checksum(hasher);
         self.buffer.extend_from_slice(bytes);
-        self.sum_from = self.buffer.len();
+        self.hash_from = self.buffer.len();
         self.pad_to(plain.end());
         Standing { start, end: plain.end(), linked_bytes: 0 }
     }
@@ -405,7 +412,7 @@ impl<'a> FrameWriter<'a> {
     fn payload(&mut self, bytes: &'a [u8]) {
         if bytes.len() <= COPIED_BYTES_MAX {
             self.buffer.extend_from_slice(bytes);
-            self.sum_from = self.buffer.len();
+            self.hash_from = self.buffer.len();
         } else {
             self.payloads.push((self.buffer.len(), bytes));
             self.payload_bytes += bytes.len() as u64;

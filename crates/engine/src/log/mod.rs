@@ -1,7 +1,21 @@
-//! The log: segment files, the catalog, writing and reading of frames, and recovery.
+//! The log: the files of a store, and the code that writes, reads and recovers them.
 //!
-//! Lock order: first the commit leadership (`commit::queue`), then the reserve, then the catalog. Readers
-//! take none of these locks.
+//! The log is the data; there is no separate write-ahead log. A commit is written once, as one frame, and
+//! stays there until compaction moves its entries. A *segment* is one file. The *catalog* lists the segments,
+//! like the manifest of other stores. The *durable watermark* is the last frame that is known to be synced.
+//!
+//! | task | modules |
+//! | --- | --- |
+//! | find, lock and create a store | [`directory`], [`create`] |
+//! | record the segments and the features in use | [`catalog_file`], [`announce`] |
+//! | append | [`writer`], [`frame_writer`], [`step_writer`] |
+//! | work on a full disk | [`reserve`] |
+//! | keep the segments of an open store | [`segment`], [`segment_table`] |
+//! | read frames, commits and values | [`scan`], [`frame_of`], [`commit_search`], [`payload`] |
+//! | open after a close or a crash | [`recovery`], [`checkpoint`] |
+//!
+//! Lock order: first the leadership of group commit (`write::queue`), then the reserve, then the catalog.
+//! Readers take none of these locks.
 
 pub(crate) mod announce;
 pub(crate) mod catalog_file;

@@ -75,7 +75,7 @@ pub(crate) struct InPlace<'a> {
 }
 
 impl<'a> InPlace<'a> {
-    /// The bytes if they match their checksum. If not, the caller takes the long way, which reports the
+    /// The bytes if they match their checksum. If not, the caller takes the general path, which reports the
     /// error.
     #[inline(always)]
     pub(crate) fn verified(&self, policy: VerifyReads) -> Option<&'a [u8]> {
@@ -191,7 +191,7 @@ impl PayloadRef {
             // The system reads ahead in streams by itself.
             let bytes = if self.segment.kept_map().is_some() { requested(bytes) } else { bytes };
             if !chunk_holds(bytes, table, index) {
-                return Err(self.rotten(mark));
+                return Err(self.corruption_error(mark));
             }
             self.segment.touched().insert(mark..mark + chunk_length);
         }
@@ -204,9 +204,9 @@ impl PayloadRef {
         let part = self.mark..end;
         if self.must_verify(part.clone()) && self.table_holds.get().is_none() {
             if checksum::plain(requested(self.bytes(self.start, self.length)?)) != self.checksum {
-                return Err(self.rotten(self.start));
+                return Err(self.corruption_error(self.start));
             }
-            // Marks take memory, and compaction reads each value once.
+            // The bitmap takes memory, and compaction reads each value once.
             if self.policy == VerifyReads::FirstTouch {
                 self.segment.touched().insert(part);
             }
@@ -231,7 +231,7 @@ impl PayloadRef {
                 (sum, CHUNK_BYTES.min(self.length - index * CHUNK_BYTES))
             });
             if checksum::combine(sums) != self.checksum {
-                return Err(self.rotten(at));
+                return Err(self.corruption_error(at));
             }
             self.table_holds.get_or_init(|| ());
         }
@@ -246,7 +246,7 @@ impl PayloadRef {
         }
     }
 
-    fn rotten(&self, offset: u64) -> Error {
+    fn corruption_error(&self, offset: u64) -> Error {
         let name = escape_key(&self.name);
         let known = self.sequence.or_else(|| sequence_at(&self.segment, self.alignment, self.mark));
         let sequence = known.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());

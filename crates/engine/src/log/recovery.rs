@@ -1,6 +1,14 @@
-//! Reads the segments of a store at open, and decides whether missing parts are a tear or rot.
+//! Recovery: reads the segments at open, and distinguishes a torn write from corruption.
 //!
-//! This module writes nothing. `docs/format.md` §8 has the rules and the terms; W is the highest mark.
+//! The highest durable watermark decides. An invalid frame above it is a torn write: nobody acknowledged it,
+//! and the log ends there. An invalid frame at or below it is corruption. Valid frames above it are
+//! *undecided*: they may exist only in the page cache. `docs/format.md` §8 has the rules.
+//!
+//! This file reads the sealed segments, and [`active`] reads the last one. [`policy`] refuses or skips
+//! corruption. [`without_catalog`] reads a store that has lost both catalogs. [`end_numbers`] refuses numbers
+//! that could overflow. [`resume`] then makes the log writable.
+//!
+//! Invariant: only [`resume`] changes the disk.
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -24,12 +32,12 @@ use crate::numbers::{FrameNumber, Sequence, Timestamp};
 
 mod active;
 pub(crate) mod end_numbers;
-mod headless;
 pub(crate) mod policy;
 pub(crate) mod resume;
+mod without_catalog;
 
 pub(crate) use self::active::ActiveTail;
-use self::active::{Reading, read_active};
+use self::active::{ActiveScan, read_active};
 
 /// Receives the frames and entries of a store at open: first the compacted segments, then the log in order.
 pub(crate) trait Replay {
@@ -37,7 +45,8 @@ pub(crate) trait Replay {
     fn frame(&mut self, segment: &Arc<Segment>, offset: u64, header: &FrameHeader);
     /// An entry of the last frame.
     fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout);
-    /// The number in the last frame. Floors need no handling, because the state of the log tracks them.
+    /// The number in the last frame. Retention watermarks need no handling, because the state of the log
+    /// tracks them.
     fn number(&mut self, _segment: &Arc<Segment>, _kind: FrameKind, _number: u64) {}
 }
 
@@ -54,8 +63,8 @@ pub(crate) struct Recovered {
 /// The facts from the checkpoints of a store.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpointed {
-    /// The highest mark in any valid checkpoint. It is true even if that checkpoint does not match the
-    /// catalog.
+    /// The highest durable watermark in any valid checkpoint. It is true even if that checkpoint does not
+    /// match the catalog.
     pub(crate) mark: FrameNumber,
     /// The checkpoint from which the open continues.
     pub(crate) covered: Option<Covered>,
@@ -89,15 +98,15 @@ pub(crate) fn recover(
     let Some(catalog) = loaded.catalog else {
         let what = if loaded.damaged.is_empty() { "is missing" } else { "is damaged" };
         let path = dir.join(names::CATALOGS[0]);
-        policy.found(Skipped::at(path, 0, format!("the catalog {what}, both copies")))?;
-        return headless::recover(disk, dir, identity, policy, replay);
+        policy.report(Skipped::at(path, 0, format!("the catalog {what}, both copies")))?;
+        return without_catalog::recover(disk, dir, identity, policy, replay);
     };
     for (path, what) in faults {
-        policy.made_up_for(Skipped::at(path, 0, what));
+        policy.report_recovered(Skipped::at(path, 0, what));
     }
     let mut segments = Vec::new();
     let mut state = LogState { time: catalog.time, floor: catalog.floor, ..LogState::default() };
-    let mut highest_mark = catalog.mark.max(checkpoint.mark);
+    let mut highest_watermark = catalog.mark.max(checkpoint.mark);
     let covered = checkpoint.covered.as_ref();
 
     for record in catalog.of_kind(SegmentKind::Stream) {
@@ -126,7 +135,7 @@ pub(crate) fn recover(
             // The record of a sealed segment in the catalog is valid even without the file.
             if let Some(sealed) = record.sealed {
                 (state.last_frame, state.last_sequence) = (sealed.last_frame, sealed.last_sequence);
-                highest_mark = highest_mark.max(sealed.last_frame);
+                highest_watermark = highest_watermark.max(sealed.last_frame);
             }
             continue;
         };
@@ -153,12 +162,12 @@ pub(crate) fn recover(
         };
         if record.sealed.is_some() {
             replay_sealed(&segment, record, start, identity, &mut state, policy, replay)?;
-            highest_mark = highest_mark.max(state.last_frame);
+            highest_watermark = highest_watermark.max(state.last_frame);
         } else {
-            state.mark = highest_mark;
+            state.mark = highest_watermark;
             let recorded = catalog.last_sequence;
-            let reading = Reading { start, epoch, length, recorded, before: FrameNumber(u64::MAX), identity };
-            let tail = read_active(segment, &reading, &mut state, policy, replay)?;
+            let scan = ActiveScan { start, epoch, length, recorded, before: FrameNumber(u64::MAX), identity };
+            let tail = read_active(segment, &scan, &mut state, policy, replay)?;
             segments.push(Arc::clone(&tail.segment));
             active = Some(tail);
             continue;
@@ -168,9 +177,9 @@ pub(crate) fn recover(
     if active.is_none() {
         state.last_frame = state.last_frame.max(catalog.last_frame);
         state.last_sequence = state.last_sequence.max(catalog.last_sequence);
-        state.mark = highest_mark;
+        state.mark = highest_watermark;
         if state.last_frame < state.mark {
-            policy.found(missing_frames(dir, 0, state.last_frame, state.mark))?;
+            policy.report(missing_frames(dir, 0, state.last_frame, state.mark))?;
         }
     }
     // After a compaction, the newest sequence and time may be in no log frame, but the catalog has them.
@@ -191,8 +200,9 @@ fn check_epoch(dir: &Path, recovered: &Recovered, policy: &mut Policy) -> Result
     if epoch <= known {
         return Ok(());
     }
-    let what = format!("it is of epoch {known}, and a frame of epoch {epoch}: this catalog is an older one");
-    policy.found(Skipped::at(dir.join(names::CATALOGS[0]), 0, what))
+    let what =
+        format!("the catalog has epoch {known}, but a frame has epoch {epoch}: this catalog is an older one");
+    policy.report(Skipped::at(dir.join(names::CATALOGS[0]), 0, what))
 }
 
 /// The state of the log before the first frame of a segment. Only the frame number is known.
@@ -208,7 +218,7 @@ fn hole_before(segment: &Segment, first: FrameNumber, state: &LogState, policy: 
         state.last_frame
     );
     let last = FrameNumber(first.0.saturating_sub(1));
-    policy.found(Skipped::at(&segment.path, 0, what).frames(state.last_frame.next(), last))
+    policy.report(Skipped::at(&segment.path, 0, what).frames(state.last_frame.next(), last))
 }
 
 /// Checks the file of a stream. If it is missing or too short, reports that and returns true. Its entries can
@@ -229,7 +239,7 @@ fn stream_is_missing(
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => (0, "the file is missing".to_owned()),
         Err(e) => return Err(Error::io("open", &path, &e)),
     };
-    policy.found(Skipped::at(&path, offset, what))?;
+    policy.report(Skipped::at(&path, offset, what))?;
     Ok(true)
 }
 
@@ -246,7 +256,7 @@ pub(crate) fn replay_undecided(
     let mut frames = frames_of(segment, &map, tail.end, identity);
     for (offset, header) in &tail.undecided {
         if advance(segment, *offset, header, identity, state, policy)? {
-            show(segment, &mut frames, *offset, header, state, replay)?;
+            replay_frame(segment, &mut frames, *offset, header, state, replay)?;
         }
     }
     Ok(())
@@ -303,7 +313,7 @@ fn open_segment(
     let file = match disk.open(&path, Access::Read) {
         Ok(file) => file,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-            policy.found(skipped(0, "the file is missing".to_owned()))?;
+            policy.report(skipped(0, "the file is missing".to_owned()))?;
             return Ok(None);
         }
         Err(e) => return Err(Error::io("open", &path, &e)),
@@ -315,7 +325,7 @@ fn open_segment(
     let needed = record.sealed.map_or(written, |sealed| sealed.length);
     if length < needed {
         let what = format!("the file ends here; {needed} bytes were written");
-        policy.found(Skipped::at(&path, length, what))?;
+        policy.report(Skipped::at(&path, length, what))?;
     }
     if length < segment_header::LENGTH {
         return Ok(None);
@@ -327,7 +337,7 @@ fn open_segment(
     if let Some(header) = SegmentHeader::decode(&header[..read])
         && !record.has_header(&header, identity.store_id)
     {
-        policy.found(skipped(0, "the file belongs to another store or another segment".to_owned()))?;
+        policy.report(skipped(0, "the file belongs to another store or another segment".to_owned()))?;
         return Ok(None);
     }
     // A linked segment has grown since the catalog recorded it.
@@ -370,7 +380,7 @@ fn replay_sealed(
             Verdict::Whole(header) | Verdict::BadPayloads(header, _) => header,
             Verdict::BadBody(header) => {
                 let fault = frames.body_fault(offset, &header).map_err(io)?;
-                policy.found(bad_body(segment, offset, &header, fault))?;
+                policy.report(bad_body(segment, offset, &header, fault))?;
                 state.last_frame = state.last_frame.max(header.number);
                 offset += header.frame_length();
                 continue;
@@ -379,37 +389,37 @@ fn replay_sealed(
                 let next = frames.find_header(offset + UNIT).map_err(io)?;
                 if let Some(next) = next.as_ref().filter(|_| policy.skips()) {
                     let last = (state.last_frame, state.last_sequence);
-                    let mended = frames.judge_headless(offset, last, next, Depth::Keys).map_err(io)?;
-                    if let Verdict::Whole(header) = mended {
-                        policy.made_up_for(mended_header(segment, offset, &header));
+                    let reconstructed = frames.judge_headless(offset, last, next, Depth::Keys).map_err(io)?;
+                    if let Verdict::Whole(header) = reconstructed {
+                        policy.report_recovered(reconstructed_header(segment, offset, &header));
                         if advance(segment, offset, &header, identity, state, policy)? {
-                            show(segment, &mut frames, offset, &header, state, replay)?;
+                            replay_frame(segment, &mut frames, offset, &header, state, replay)?;
                         }
                         offset = next.0;
                         continue;
                     }
                 }
                 let last = next.map_or(sealed.last_frame, |(_, header)| FrameNumber(header.number.0 - 1));
-                policy.found(bad_header(segment, offset, state, last))?;
+                policy.report(bad_header(segment, offset, state, last))?;
                 state.last_frame = state.last_frame.max(last);
                 offset = next.map_or(length, |(at, _)| at);
                 continue;
             }
         };
         if advance(segment, offset, &header, identity, state, policy)? {
-            show(segment, &mut frames, offset, &header, state, replay)?;
+            replay_frame(segment, &mut frames, offset, &header, state, replay)?;
         }
         offset += header.frame_length();
     }
     if state.last_frame != sealed.last_frame {
-        policy.found(missing_frames(&segment.path, length, state.last_frame, sealed.last_frame))?;
+        policy.report(missing_frames(&segment.path, length, state.last_frame, sealed.last_frame))?;
         state.last_frame = state.last_frame.max(sealed.last_frame);
     }
     Ok(())
 }
 
 /// Checks that a frame is the next one, and adds it to the state. Returns `false` if the frame is skipped.
-/// Behind skipped frames, sequences may be missing too, so they only have to increase.
+/// After skipped frames, sequences may be missing too, so they only have to increase.
 fn advance(
     segment: &Segment,
     offset: u64,
@@ -421,23 +431,23 @@ fn advance(
     if (header.kind == FrameKind::Moved) != (segment.kind == SegmentKind::Compacted)
         || !header.kind.belongs_in(identity.log_kind())
     {
-        let what = format!("frame {} is of a kind that does not belong in such a segment", header.number);
-        policy.found(Skipped::at(&segment.path, offset, what).frames(header.number, header.number))?;
+        let what = format!("frame {} has the wrong kind for this segment", header.number);
+        policy.report(Skipped::at(&segment.path, offset, what).frames(header.number, header.number))?;
         state.last_frame = state.last_frame.max(header.number);
         return Ok(false);
     }
     if header.number != state.last_frame.next() {
-        let what = format!("frame {} stands where frame {} belongs", header.number, state.last_frame.next());
-        policy.found(Skipped::at(&segment.path, offset, what).frames(header.number, header.number))?;
+        let what = format!("found frame {}, expected frame {}", header.number, state.last_frame.next());
+        policy.report(Skipped::at(&segment.path, offset, what).frames(header.number, header.number))?;
         return Ok(false);
     }
     let next = state.last_sequence.next();
     if header.kind == FrameKind::Commit && state.last_sequence.0 != 0 {
         let follows = if policy.skips() { header.sequence >= next } else { header.sequence == next };
         if !follows {
-            let what = format!("commit {} stands where commit {next} belongs", header.sequence);
+            let what = format!("found commit {}, expected commit {next}", header.sequence);
             let skipped = Skipped::at(&segment.path, offset, what).frames(header.number, header.number);
-            policy.found(skipped.sequence(header.sequence))?;
+            policy.report(skipped.sequence(header.sequence))?;
             state.last_frame = header.number;
             return Ok(false);
         }
@@ -452,7 +462,7 @@ fn advance(
     Ok(true)
 }
 
-fn show(
+fn replay_frame(
     segment: &Arc<Segment>,
     frames: &mut Frames<MapSource<'_>>,
     offset: u64,
@@ -476,9 +486,11 @@ fn show(
 }
 
 /// A finding for a frame of which only the header is damaged.
-fn mended_header(segment: &Segment, offset: u64, header: &FrameHeader) -> Skipped {
-    let what =
-        format!("the header of frame {} is damaged; the frames around it say what it said", header.number);
+fn reconstructed_header(segment: &Segment, offset: u64, header: &FrameHeader) -> Skipped {
+    let what = format!(
+        "the header of frame {} is damaged; it was reconstructed from the frames around it",
+        header.number
+    );
     Skipped::at(&segment.path, offset, what).frames(header.number, header.number)
 }
 

@@ -8,8 +8,8 @@
 //! space before compaction frees any, and compaction must find some left. Streams are written without the
 //! lock of this module, so a growing stream can take blocks at that moment.
 //!
-//! A small store has a small reserve. When the disk has little room left, the reserve grows to four times the
-//! longest segment, so that compaction can move the segments one by one. On a small disk the segments are
+//! A small store has a small reserve. When the disk has little free space, the reserve grows to four times
+//! the longest segment, so that compaction can move the segments one by one. On a small disk the segments are
 //! short, so the reserve stays affordable.
 
 use std::io;
@@ -27,18 +27,18 @@ use crate::format::names;
 
 /// The reserve is given out in this many parts, so that the first user does not take everything.
 const PARTS: u64 = 4;
-/// The size of a part while the disk has much room: 1/32 of the store, within these limits.
+/// The size of a part while the disk has much free space: 1/32 of the store, within these limits.
 const PART_BYTES_MIN: u64 = 16 << 10;
 const PART_BYTES_MAX: u64 = 256 << 10;
-/// The greatest size of a part when the disk has little room.
+/// The greatest size of a part when the disk has little free space.
 const SCARCE_PART_BYTES_MAX: u64 = 16 << 20;
-/// The disk has little room when fewer than this many of the longest segments fit on it.
+/// The disk has little free space when fewer than this many of the longest segments fit on it.
 const SEGMENTS_LEFT: u64 = 16;
 /// The longest segment that is created from the reserve.
 const RESERVED_SEGMENT_BYTES_MAX: u64 = 1 << 20;
 /// A segment takes at most this fraction of the store and the free space together, but may always have the
 /// least length.
-const SEGMENTS_ON_A_DISK: u64 = 32;
+const SEGMENTS_PER_DISK_MIN: u64 = 32;
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
 /// The reserve of an open store.
@@ -50,17 +50,17 @@ pub(crate) struct Reserve {
     /// The usual length of a segment.
     segment_bytes: u64,
     segments: Arc<SegmentTable>,
-    held: Mutex<Held>,
+    held: Mutex<Allocation>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct Allocation {
     /// The length of the reserve file.
     bytes: u64,
     /// A quarter of the greatest length that it has had.
     part: u64,
     /// Whether this process has allocated its blocks. In a copied store the file may be sparse.
-    sure: bool,
+    is_allocated: bool,
 }
 
 /// How much of the disk some work may use.
@@ -73,7 +73,7 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    /// The lengths of a segment with room for `bytes` after its header.
+    /// The lengths of a segment with space for `bytes` after its header.
     pub(crate) fn lengths(self, bytes: u64) -> Lengths {
         // The reserve is held again at once, so all blocks must be allocated now.
         let lengths = if self.reserved { Lengths::whole } else { Lengths::growing };
@@ -92,7 +92,7 @@ impl Reserve {
         let path = dir.join(names::RESERVE);
         // If the file cannot be opened, there is no reserve. The next write will report a failing disk.
         let bytes = disk.open(&path, Access::Read).and_then(|file| file.length()).unwrap_or(0);
-        let held = Mutex::new(Held { bytes, part: bytes / PARTS, sure: false });
+        let held = Mutex::new(Allocation { bytes, part: bytes / PARTS, is_allocated: false });
         let (disk, dir, segments) = (Arc::clone(disk), dir.to_owned(), Arc::clone(segments));
         Self { disk, dir, path, segment_bytes, segments, held }
     }
@@ -108,7 +108,7 @@ impl Reserve {
             None => self.segment_bytes,
             Some(free) => {
                 let could_have = free.saturating_add(self.sizes().0);
-                let longest = whole_pages(could_have / SEGMENTS_ON_A_DISK).max(SEGMENT_BYTES_MIN);
+                let longest = whole_pages(could_have / SEGMENTS_PER_DISK_MIN).max(SEGMENT_BYTES_MIN);
                 longest.min(self.segment_bytes)
             }
         };
@@ -135,7 +135,7 @@ impl Reserve {
         (table.all().map(|segment| segment.end()).sum(), longest)
     }
 
-    /// The desired size of a part while `held` bytes are held, and whether the disk has little room.
+    /// The desired size of a part while `held` bytes are held, and whether the disk has little free space.
     fn wanted_part(&self, held: u64) -> (u64, bool) {
         let (total, longest) = self.sizes();
         // Powers of two, because each change costs a sync.
@@ -151,13 +151,13 @@ impl Reserve {
         }
     }
 
-    /// Takes as much of the reserve as there is room for. Errors are ignored: a store works without a
+    /// Takes as much of the reserve as the disk has space for. Errors are ignored: a store works without a
     /// reserve, and the next write will report a failing disk.
     pub(crate) fn hold(&self) {
         self.take(&mut self.held());
     }
 
-    /// How much work that frees space can write, with some room left for concurrent deletes.
+    /// How much work that frees space can write, with some space left for concurrent deletes.
     pub(crate) fn room_for_relief(&self) -> u64 {
         let reserved = self.held().bytes / PARTS * (PARTS - 1);
         self.free_bytes().map_or(u64::MAX / 2, |free| free.saturating_add(reserved))
@@ -193,44 +193,45 @@ impl Reserve {
             return Err(Failure::Refused(refused));
         }
         let room = self.reserved(held.bytes);
-        self.give_up(&mut held, kept)
-            .map_err(|e| Failure::Refused(Error::io("give up the reserve", &self.path, &e)))?;
+        self.shrink_to(&mut held, kept)
+            .map_err(|e| Failure::Refused(Error::io("release the reserve", &self.path, &e)))?;
         let result = work(room);
         self.take(&mut held);
         result
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, Allocation> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Frees all blocks but `kept` bytes. The sync is needed because a journal may keep the blocks until
     /// then.
-    fn give_up(&self, held: &mut Held, kept: u64) -> io::Result<()> {
+    fn shrink_to(&self, held: &mut Allocation, kept: u64) -> io::Result<()> {
         held.bytes = kept;
         let file = self.disk.open(&self.path, Access::Write)?;
         file.set_length(kept)?;
         file.sync_whole()
     }
 
-    /// Takes the whole reserve. If there is too little room, tries a part of a segment less, and so on.
-    fn take(&self, held: &mut Held) {
+    /// Takes the whole reserve. If there is too little space, tries a part of a segment less, and so on.
+    fn take(&self, held: &mut Allocation) {
         let (part, is_scarce) = self.wanted_part(held.bytes);
         let whole = part * PARTS;
-        if held.sure && held.bytes >= whole {
+        if held.is_allocated && held.bytes >= whole {
             // Shrinks only a reserve that is far too long, so that it does not oscillate. A failure is
             // retried later.
-            if !is_scarce && held.bytes / PARTS > whole && self.give_up(held, whole).is_ok() {
+            if !is_scarce && held.bytes / PARTS > whole && self.shrink_to(held, whole).is_ok() {
                 held.part = part;
             }
             return;
         }
         let step = whole_pages(part / PARTS).max(PAGE_BYTES);
         let mut wanted = whole.max(held.bytes);
-        while wanted > 0 && (wanted > held.bytes || !held.sure) {
+        while wanted > 0 && (wanted > held.bytes || !held.is_allocated) {
             match self.extend(wanted, held) {
                 Ok(()) => {
-                    *held = Held { bytes: wanted, part: held.part.max(wanted / PARTS), sure: true };
+                    *held =
+                        Allocation { bytes: wanted, part: held.part.max(wanted / PARTS), is_allocated: true };
                     return;
                 }
                 Err(e) if is_full(&e) => {
@@ -242,7 +243,7 @@ impl Reserve {
     }
 
     /// Extends the file to `wanted` bytes. Leaves it unchanged if that fails.
-    fn extend(&self, wanted: u64, held: &Held) -> io::Result<()> {
+    fn extend(&self, wanted: u64, held: &Allocation) -> io::Result<()> {
         let file = match self.disk.open(&self.path, Access::Write) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
                 let new = self.disk.open(&self.path, Access::CreateNew)?;
@@ -252,7 +253,7 @@ impl Reserve {
             opened => opened?,
         };
         let longer = || {
-            file.allocate_whole(if held.sure { held.bytes } else { 0 }, wanted)?;
+            file.allocate_whole(if held.is_allocated { held.bytes } else { 0 }, wanted)?;
             if wanted > held.bytes { file.sync_whole() } else { Ok(()) }
         };
         if let Err(error) = longer() {

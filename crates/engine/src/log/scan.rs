@@ -1,7 +1,8 @@
-//! Reads and verifies the frames of a segment.
+//! Reads and verifies the frames of a segment. The bytes come from a [`Source`]: a memory map, or a file with
+//! a buffer and an optional rate limit.
 //!
-//! Invariant: a visitor sees an entry only after its frame was verified. No length is used for a read or an
-//! allocation before it has been compared with the end of the segment.
+//! Invariant: a visitor sees an entry only after its frame was verified. Every length is compared with the
+//! end of the segment before it is used for a read or an allocation.
 
 use std::fmt::Debug;
 use std::io;
@@ -9,7 +10,7 @@ use std::io;
 use super::segment::Segment;
 use crate::env::{File, StoreMap};
 use crate::format::bytes::{leading_zeros, length_u64};
-use crate::format::checksum::{Gathered, Nonce, finish_salted};
+use crate::format::checksum::{BufferedHasher, Nonce, finish_salted};
 use crate::format::entry::{EntryFault, EntryHead, Layout, Place, Plain, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::{CHUNK_BYTES, UNIT, checksum, frame};
@@ -17,6 +18,86 @@ use crate::numbers::{FrameNumber, Sequence};
 
 /// The length of the body of a frame that contains a number.
 pub(crate) const NUMBER_BODY: u64 = 8;
+
+/// Bytes by offset.
+pub(crate) trait Source {
+    /// Returns `length` bytes from `offset`, or fewer at the end.
+    fn slice(&mut self, offset: u64, length: u64) -> io::Result<&[u8]>;
+}
+
+/// The first `end` bytes of a map.
+#[derive(Debug)]
+pub(crate) struct MapSource<'a> {
+    pub(crate) map: &'a StoreMap,
+    pub(crate) end: u64,
+}
+
+impl Source for MapSource<'_> {
+    fn slice(&mut self, offset: u64, length: u64) -> io::Result<&[u8]> {
+        let length = length.min(self.end.saturating_sub(offset));
+        Ok(self.map.slice(offset, length).unwrap_or_default())
+    }
+}
+
+/// A rate limiter that runs before every read of a file. It can delay or stop the scan.
+pub(crate) trait Gate: Debug {
+    /// Waits until about this many bytes may be read.
+    fn admit(&self, bytes: u64) -> io::Result<()>;
+    /// The least number of bytes to read at once.
+    fn piece_bytes(&self) -> u64;
+}
+
+/// A throttle that never waits.
+#[derive(Debug)]
+struct Unthrottled;
+
+impl Gate for Unthrottled {
+    fn admit(&self, _bytes: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// More than a scan requests at a time.
+    fn piece_bytes(&self) -> u64 {
+        1 << 20
+    }
+}
+
+/// A file with a read buffer.
+#[derive(Debug)]
+pub(crate) struct FileSource<'a> {
+    file: &'a dyn File,
+    gate: &'a dyn Gate,
+    buffer: Vec<u8>,
+    /// The offset of the buffer in the file.
+    start: u64,
+}
+
+impl<'a> FileSource<'a> {
+    /// Reads a file through `gate`, or without a limit if there is none.
+    pub(crate) fn new(file: &'a dyn File, gate: Option<&'a dyn Gate>) -> Self {
+        Self { file, gate: gate.unwrap_or(&Unthrottled), buffer: Vec::new(), start: 0 }
+    }
+}
+
+impl Source for FileSource<'_> {
+    fn slice(&mut self, offset: u64, length: u64) -> io::Result<&[u8]> {
+        let end = self.start + length_u64(self.buffer.len());
+        if offset < self.start || offset + length > end {
+            // At least the requested length, but not beyond the end of the file.
+            let rest = self.file.length()?.saturating_sub(offset);
+            let wanted = length.max(self.gate.piece_bytes()).min(rest);
+            self.gate.admit(wanted)?;
+            self.buffer.resize(usize::try_from(wanted).map_err(io::Error::other)?, 0);
+            let read = self.file.read_full_at(&mut self.buffer, offset)?;
+            self.buffer.truncate(read);
+            self.start = offset;
+        }
+        let from = usize::try_from(offset - self.start).map_err(io::Error::other)?;
+        let to =
+            usize::try_from(length).map_err(io::Error::other)?.saturating_add(from).min(self.buffer.len());
+        Ok(&self.buffer[from.min(to)..to])
+    }
+}
 
 /// The result of verifying a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +121,7 @@ pub(crate) enum Depth {
     Payloads,
 }
 
-/// The frames of one segment.
+/// Reads the frames of one segment.
 #[derive(Debug)]
 pub(crate) struct Frames<S> {
     pub(crate) source: S,
@@ -133,7 +214,7 @@ impl<S: Source> Frames<S> {
         if header.body_length > self.end - body {
             return Ok(Verdict::BadBody(header));
         }
-        let mut hasher = Gathered::new(header.salt(self.nonce, offset).hasher());
+        let mut hasher = BufferedHasher::new(header.salt(self.nonce, offset).hasher());
         let body_end = body + header.body_length;
         let mut payloads = Vec::new();
         let fits = match header.kind {
@@ -178,7 +259,7 @@ impl<S: Source> Frames<S> {
         &mut self,
         at: u64,
         limit: u64,
-        hasher: Option<&mut Gathered>,
+        hasher: Option<&mut BufferedHasher>,
     ) -> io::Result<Option<(Layout, u32)>> {
         let alignment = self.alignment;
         let fixed = self.source.slice(at, Plain::BYTES.min(limit - at))?;
@@ -299,84 +380,4 @@ fn changed() -> io::Error {
 /// Whether the checksum of a chunk equals the one in the table.
 pub(crate) fn chunk_holds(chunk: &[u8], table: &[u8], index: usize) -> bool {
     table.get(index * 4..index * 4 + 4) == Some(&checksum::plain(chunk).to_le_bytes()[..])
-}
-
-/// Bytes by offset.
-pub(crate) trait Source {
-    /// Returns `length` bytes from `offset`, or fewer at the end.
-    fn slice(&mut self, offset: u64, length: u64) -> io::Result<&[u8]>;
-}
-
-/// The first `end` bytes of a map.
-#[derive(Debug)]
-pub(crate) struct MapSource<'a> {
-    pub(crate) map: &'a StoreMap,
-    pub(crate) end: u64,
-}
-
-impl Source for MapSource<'_> {
-    fn slice(&mut self, offset: u64, length: u64) -> io::Result<&[u8]> {
-        let length = length.min(self.end.saturating_sub(offset));
-        Ok(self.map.slice(offset, length).unwrap_or_default())
-    }
-}
-
-/// Called before every read of a file. It can delay or stop the scan.
-pub(crate) trait Gate: Debug {
-    /// Waits until about this many bytes may be read.
-    fn admit(&self, bytes: u64) -> io::Result<()>;
-    /// The least number of bytes to read at once.
-    fn piece_bytes(&self) -> u64;
-}
-
-/// A gate that never waits.
-#[derive(Debug)]
-struct Open;
-
-impl Gate for Open {
-    fn admit(&self, _bytes: u64) -> io::Result<()> {
-        Ok(())
-    }
-
-    /// More than a scan requests at a time.
-    fn piece_bytes(&self) -> u64 {
-        1 << 20
-    }
-}
-
-/// A file with a read buffer.
-#[derive(Debug)]
-pub(crate) struct FileSource<'a> {
-    file: &'a dyn File,
-    gate: &'a dyn Gate,
-    buffer: Vec<u8>,
-    /// The offset of the buffer in the file.
-    start: u64,
-}
-
-impl<'a> FileSource<'a> {
-    /// Reads a file through `gate`, or without a limit if there is none.
-    pub(crate) fn new(file: &'a dyn File, gate: Option<&'a dyn Gate>) -> Self {
-        Self { file, gate: gate.unwrap_or(&Open), buffer: Vec::new(), start: 0 }
-    }
-}
-
-impl Source for FileSource<'_> {
-    fn slice(&mut self, offset: u64, length: u64) -> io::Result<&[u8]> {
-        let end = self.start + length_u64(self.buffer.len());
-        if offset < self.start || offset + length > end {
-            // At least the requested length, but not beyond the end of the file.
-            let rest = self.file.length()?.saturating_sub(offset);
-            let wanted = length.max(self.gate.piece_bytes()).min(rest);
-            self.gate.admit(wanted)?;
-            self.buffer.resize(usize::try_from(wanted).map_err(io::Error::other)?, 0);
-            let read = self.file.read_full_at(&mut self.buffer, offset)?;
-            self.buffer.truncate(read);
-            self.start = offset;
-        }
-        let from = usize::try_from(offset - self.start).map_err(io::Error::other)?;
-        let to =
-            usize::try_from(length).map_err(io::Error::other)?.saturating_add(from).min(self.buffer.len());
-        Ok(&self.buffer[from.min(to)..to])
-    }
 }

@@ -1,4 +1,9 @@
-//! A segment in memory: the map of its file, and its counters.
+//! A segment in memory: the map of its file, its counters, and the record of its verified parts.
+//!
+//! [`proof`] and [`touched`] track the verified keys and values. [`frame_starts`] is a sparse index of the
+//! frames. [`preload`] fills a cold page cache.
+//!
+//! Invariant: the bytes before the published end never change, and readers use no later byte.
 
 pub(crate) mod frame_starts;
 pub(crate) mod preload;
@@ -69,8 +74,8 @@ pub(crate) struct Segment {
     map: Mapping,
 }
 
-/// Log, compacted and linked segments stay mapped. Stream segments are mapped only while they are read, so that the
-/// operating system's limit on maps does not limit their number.
+/// Log, compacted and linked segments stay mapped. Stream segments are mapped only while they are read, so
+/// that the operating system's limit on maps does not limit their number.
 #[derive(Debug)]
 enum Mapping {
     Kept(StoreMap),
@@ -224,15 +229,15 @@ impl Segment {
         }
     }
 
-    /// Tells the system that reads will be random from now on, no longer sequential.
+    /// Advises the system that reads are random from now on. Read-ahead would evict useful pages.
     pub(crate) fn read_here_and_there(&self) {
         if let Some(map) = self.kept_map() {
             map.read_here_and_there();
         }
     }
 
-    /// Lets first reads load whole extents; see [`Preload`]. Not in a segment of long values: a lookup of their
-    /// keys needs few of its pages, and a read of such a value requests all its pages itself.
+    /// Lets first reads load whole extents; see [`Preload`]. Not in a segment of long values: a lookup of
+    /// their keys needs few of its pages, and a read of such a value requests all its pages itself.
     pub(crate) fn allow_preload(&self) {
         if self.proof.is_some() && self.kept_map().is_some() && self.page_sums().are_dense(self.end()) {
             self.preload.get_or_init(|| Preload::new(self.end()));
@@ -398,9 +403,9 @@ impl Segment {
     ) -> Option<(EntryHead<'m>, Layout)> {
         // Not to the end of the map: the writer may be changing the bytes after the published end.
         let left = self.end().checked_sub(offset)?;
-        let within =
+        let decode =
             |bytes: u64| EntryHead::decode(map.slice(offset, bytes.min(left))?, offset, alignment).ok();
         // Most heads are short, and some maps copy every slice.
-        within(128).or_else(|| within(HEAD_BYTES_MAX))
+        decode(128).or_else(|| decode(HEAD_BYTES_MAX))
     }
 }

@@ -21,7 +21,7 @@ use crate::numbers::SegmentId;
 pub(crate) struct Table {
     by_id: BTreeMap<SegmentId, Arc<Segment>>,
     by_slot: Vec<Option<Arc<Segment>>>,
-    /// The log segments in the order of the log, which is also that of their ids.
+    /// The log segments in the order of the log, which is also the order of their ids.
     logs: Vec<Arc<Segment>>,
     /// The next slot to assign, if it is free.
     next_slot: usize,
@@ -112,7 +112,7 @@ impl Table {
 #[derive(Debug, Default)]
 pub(crate) struct SegmentTable {
     current: ArcSwap<Table>,
-    /// The number of replacements, which tells the holder of a table whether it is current.
+    /// The number of replacements, from which a reader learns whether its table is current.
     changes: AtomicU64,
     /// Held while a new table is built.
     changing: Mutex<()>,

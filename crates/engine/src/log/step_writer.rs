@@ -7,11 +7,13 @@ use std::io;
 
 use crate::env::File;
 
+/// The size of a huge page. The active log segment does not use huge pages, because they slow down small
+/// appends.
 const STEP_BYTES: u64 = 2 << 20;
 /// Bytes before this offset are written at once, so that a short file needs no buffer.
 const SHORT_BYTES: u64 = 2 * STEP_BYTES;
 
-/// See the module.
+/// Buffers appended bytes up to the next multiple of 2 MiB.
 #[derive(Debug)]
 pub(crate) struct StepWriter {
     /// The offset of the buffer in the file.
@@ -33,12 +35,12 @@ impl StepWriter {
         }
         while !bytes.is_empty() {
             let step = usize::try_from(STEP_BYTES - self.start % STEP_BYTES).expect("a step is short");
-            let room = step - self.buffer.len();
+            let free = step - self.buffer.len();
             let part;
-            (part, bytes) = bytes.split_at(room.min(bytes.len()));
-            self.buffer.reserve_exact(room);
+            (part, bytes) = bytes.split_at(free.min(bytes.len()));
+            self.buffer.reserve_exact(free);
             self.buffer.extend_from_slice(part);
-            if part.len() == room {
+            if part.len() == free {
                 self.flush(file)?;
             }
         }

@@ -1,9 +1,15 @@
-//! Writes the end of the log: appends frames to the active segment, and continues in a new one when it is
-//! full.
+//! Appends frames to the active segment, syncs them, starts a new segment when it is full, and closes the
+//! log.
 //!
-//! Only the commit leader uses the writer. Invariants: both copies of the catalog list a segment before a
-//! frame is written into it. A segment is sealed only after its sync. The durable frame never exceeds the
-//! synced ones.
+//! A group takes four steps: [`LogWriter::reserve`], [`LogWriter::begin`], [`LogWriter::write`] and
+//! [`LogWriter::sync`]. A full disk shows in the first step, before a byte is written. Only the group leader
+//! uses the writer.
+//!
+//! Frames are written with `pwrite`, never through the map. A write through a map cannot report a full disk,
+//! and a simulated disk cannot see it.
+//!
+//! Invariants: both copies of the catalog list a segment before a frame is written into it. A segment is
+//! sealed only after its sync. The durable watermark never passes a frame that was not synced.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,12 +33,12 @@ use crate::format::identity::{Identity, LogKind};
 use crate::format::segment_header::SegmentKind;
 use crate::format::{frame, segment_header};
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, inject};
 
 /// The length of a segment file is a multiple of this.
 pub(crate) const PAGE_BYTES: u64 = 4096;
 
-/// The parts that the writer shares with the rest of the store.
+/// The files and counters of an open log, which the writer shares with the rest of the store.
 #[derive(Clone, Debug)]
 pub(crate) struct Shared {
     pub(crate) environment: Environment,
@@ -66,7 +72,14 @@ pub(crate) struct Active {
     pub(crate) reserved: bool,
 }
 
-/// The purpose of frames, which decides how much of the disk reserve they may use. Later variants may use
+impl Active {
+    fn sync(&self) -> Result<(), Failure> {
+        inject!(Bug::AckBeforeSync, return Ok(()));
+        self.file.sync_whole().map_err(|e| Failure::Fatal(Error::io("sync", &self.segment.path, &e)))
+    }
+}
+
+/// The purpose of a write, which decides how much of the disk reserve it may use. Later variants may use
 /// more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
@@ -78,6 +91,25 @@ pub(crate) enum Purpose {
     Relief,
 }
 
+/// A failed write, and whether the store may write again.
+#[derive(Clone, Debug)]
+pub(crate) enum Failure {
+    /// The contents of the store have not changed. This request fails, but the next may succeed.
+    Refused(Error),
+    /// The state of the disk is unknown, so the store must not write any more.
+    Fatal(Error),
+}
+
+impl Failure {
+    /// The error to report.
+    pub(crate) fn into_error(self) -> Error {
+        match self {
+            Self::Refused(error) => error,
+            Self::Fatal(error) => error.with_kind(ErrorKind::Poisoned),
+        }
+    }
+}
+
 /// Appends frames to the log.
 #[derive(Debug)]
 pub(crate) struct LogWriter {
@@ -85,9 +117,9 @@ pub(crate) struct LogWriter {
     pub(crate) active: Active,
     pub(crate) epoch: u32,
     /// The last assigned frame number, the last commit, the greatest time, the last durable frame, and the
-    /// floor.
+    /// retention watermark.
     pub(crate) state: LogState,
-    /// The highest mark in a written frame.
+    /// The highest durable watermark in a written frame.
     pub(crate) written_mark: FrameNumber,
     /// The number of syncs, for statistics.
     pub(crate) syncs: u64,
@@ -98,7 +130,7 @@ pub(crate) struct LogWriter {
 }
 
 impl LogWriter {
-    /// Ensures room for `bytes` in the active segment. Continues in a new segment if there is too little.
+    /// Ensures space for `bytes` in the active segment. Continues in a new segment if there is too little.
     pub(crate) fn reserve(&mut self, bytes: u64, purpose: Purpose) -> Result<(), Failure> {
         let free = !self.active.reserved || purpose > Purpose::Ordinary;
         if free && (self.active.tail + bytes <= self.active.capacity || self.grow(bytes, purpose)?) {
@@ -160,7 +192,7 @@ impl LogWriter {
 
     /// Writes a group from [`LogWriter::begin`].
     pub(crate) fn write(&mut self, frames: FrameWriter<'_>) -> Result<(), Failure> {
-        debug_assert!(frames.position() <= self.active.capacity, "room was reserved for the group");
+        debug_assert!(frames.position() <= self.active.capacity, "space was reserved for the group");
         frames
             .write_to(&*self.active.file)
             .map_err(|e| Failure::Fatal(Error::io("write to", &self.active.segment.path, &e)))?;
@@ -179,19 +211,14 @@ impl LogWriter {
             return Ok(());
         }
         self.syncs += 1;
-        if !planted(Bug::AckBeforeSync) {
-            self.active
-                .file
-                .sync_whole()
-                .map_err(|e| Failure::Fatal(Error::io("sync", &self.active.segment.path, &e)))?;
-        }
+        self.active.sync()?;
         self.check_not_removed()?;
         self.state.mark = self.state.last_frame;
         Ok(())
     }
 
-    /// Fails if somebody has removed the active segment, usually with its directory. The system still accepts
-    /// writes and syncs of such a file, but no open would find them.
+    /// Fails if another process has removed the active segment, usually with its directory. The system still
+    /// accepts writes and syncs of such a file, but no open would find them.
     pub(crate) fn check_not_removed(&self) -> Result<(), Failure> {
         let path = &self.active.segment.path;
         // Some file systems count no links, so the name decides.
@@ -226,26 +253,24 @@ impl LogWriter {
         catalog.next_segment = SegmentId(self.shared.next_segment.load(Ordering::Relaxed));
     }
 
-    /// Seals the active segment and continues in a new one with room for `bytes`.
+    /// Seals the active segment and continues in a new one with space for `bytes`.
     pub(crate) fn roll(&mut self, bytes: u64, purpose: Purpose) -> Result<(), Failure> {
         let reserve = Arc::clone(&self.shared.reserve);
         match purpose {
-            Purpose::Relief => reserve.relieve(|room| self.roll_within(room, bytes)),
-            Purpose::Delete => reserve.relieve_deletes(|room| self.roll_within(room, bytes)),
+            Purpose::Relief => reserve.relieve(|room| self.roll_with_budget(room, bytes)),
+            Purpose::Delete => reserve.relieve_deletes(|room| self.roll_with_budget(room, bytes)),
             Purpose::Ordinary => {
                 // The reserve is restored before more of the disk is used.
                 reserve.hold();
-                self.roll_within(reserve.ordinary(), bytes)
+                self.roll_with_budget(reserve.ordinary(), bytes)
             }
         }
     }
 
-    fn roll_within(&mut self, room: Room, bytes: u64) -> Result<(), Failure> {
+    fn roll_with_budget(&mut self, room: Room, bytes: u64) -> Result<(), Failure> {
         let base = LogOffset(self.active.segment.base.0 + self.active.tail);
         let new = new_log_segment(&self.shared, base, self.state.last_frame.next(), bytes, room)?;
-        if !planted(Bug::RollWithoutSync) && !planted(Bug::SealedBeforeSynced) {
-            self.sync()?;
-        }
+        self.sync_before_sealing()?;
         let sealed = self.sealed();
         let old = self.active.segment.id;
         let listed = self.shared.catalog.update(|catalog| {
@@ -261,13 +286,18 @@ impl LogWriter {
             }
             return Err(failure);
         }
-        if planted(Bug::SealedBeforeSynced) {
-            self.sync()?;
-        }
-        let cut = self.active.file.set_length(self.active.tail);
+        inject!(Bug::SealedBeforeSynced, self.sync()?);
+        let truncate = self.active.file.set_length(self.active.tail);
         self.active.segment.set_end(self.active.tail);
         self.active = activate(&self.shared, new, room);
-        cut.map_err(|e| Failure::Fatal(Error::io("cut the unwritten end of", &self.shared.dir, &e)))
+        truncate.map_err(|e| Failure::Fatal(Error::io("truncate the unwritten end of", &self.shared.dir, &e)))
+    }
+
+    /// Recovery treats a sealed segment as acknowledged, and later syncs cover only the new file.
+    fn sync_before_sealing(&mut self) -> Result<(), Failure> {
+        inject!(Bug::RollWithoutSync, return Ok(()));
+        inject!(Bug::SealedBeforeSynced, return Ok(()));
+        self.sync()
     }
 
     /// The record that seals the active segment in its current state.
@@ -278,13 +308,52 @@ impl LogWriter {
             last_sequence: Sequence(self.active.segment.last_sequence()),
         }
     }
+
+    /// Appends a sync marker, which records the time and how far the log is durable.
+    pub(crate) fn append_mark(&mut self, time: Timestamp) -> Result<(), Failure> {
+        self.reserve(frame::LENGTH, Purpose::Relief)?;
+        let mut frames = self.begin();
+        let header = self.next_header(FrameKind::Mark, Sequence(0), time);
+        frames.plain_frame(header, &[]);
+        self.write(frames)
+    }
+
+    fn append_final_marker(&mut self, now: impl Fn() -> Timestamp) -> Result<(), Failure> {
+        inject!(Bug::LostMark, return Ok(()));
+        match self.append_mark(now()) {
+            Ok(()) => self.sync(),
+            // A full disk must not prevent a clean close. The catalog records the same facts as the marker.
+            Err(Failure::Refused(_)) => Ok(()),
+            Err(fatal) => Err(fatal),
+        }
+    }
+
+    /// Syncs the log, appends a sync marker, truncates the unwritten end of the file, and records the end of
+    /// the log in the catalog. Nothing may be appended afterwards.
+    pub(crate) fn finish(&mut self, now: impl Fn() -> Timestamp) -> Result<(), Failure> {
+        self.sync()?;
+        self.append_final_marker(&now)?;
+        let end = self.active.tail;
+        let path = &self.active.segment.path;
+        let truncate = |e| Failure::Fatal(Error::io("truncate the unwritten end of", path, &e));
+        self.active.file.set_length(end).map_err(truncate)?;
+        self.active.file.sync_whole().map_err(truncate)?;
+        let closed = |catalog: &mut Catalog| {
+            self.stamp(catalog);
+            catalog.time = catalog.time.max(now());
+            inject!(Bug::LostMark, catalog.mark = FrameNumber(0));
+            catalog.closed = true;
+            catalog.active_end = end;
+        };
+        self.shared.reserve.relieve(|_| self.shared.catalog.update(closed))
+    }
 }
 
 fn segment_name(new: &NewSegment) -> String {
     crate::format::names::segment(new.record.id, new.record.kind)
 }
 
-/// Creates the file of a log segment with room for at least `bytes`. The catalog does not list it yet.
+/// Creates the file of a log segment with space for at least `bytes`. The catalog does not list it yet.
 pub(crate) fn new_log_segment(
     shared: &Shared,
     base: LogOffset,
@@ -306,64 +375,4 @@ pub(crate) fn activate(shared: &Shared, new: NewSegment, room: Room) -> Active {
     shared.segments.change([Arc::clone(&segment)], &[]);
     let tail = segment_header::LENGTH;
     Active { segment, file: new.file, capacity, longest, tail, reserved: room.reserved }
-}
-
-/// Why something was not written.
-#[derive(Clone, Debug)]
-pub(crate) enum Failure {
-    /// Nothing that counts has changed on disk. This request fails, but the next may succeed.
-    Refused(Error),
-    /// The state of the disk is unknown, so the store must not write any more.
-    Fatal(Error),
-}
-
-impl Failure {
-    /// The error to report.
-    pub(crate) fn into_error(self) -> Error {
-        match self {
-            Self::Refused(error) => error,
-            Self::Fatal(error) => error.with_kind(ErrorKind::Poisoned),
-        }
-    }
-}
-
-impl LogWriter {
-    /// Appends a mark, which records the time and how far the log is durable.
-    pub(crate) fn append_mark(&mut self, time: Timestamp) -> Result<(), Failure> {
-        self.reserve(frame::LENGTH, Purpose::Relief)?;
-        let mut frames = self.begin();
-        let header = self.next_header(FrameKind::Mark, Sequence(0), time);
-        frames.plain_frame(header, &[]);
-        self.write(frames)
-    }
-
-    /// Syncs the log, appends a mark, cuts the unwritten end of the file, and records the end of the log in
-    /// the catalog. Nothing may be appended afterwards.
-    pub(crate) fn finish(&mut self, now: impl Fn() -> Timestamp) -> Result<(), Failure> {
-        self.sync()?;
-        if !planted(Bug::LostMark) {
-            match self.append_mark(now()) {
-                Ok(()) => self.sync()?,
-                // A full disk must not prevent a proper close. The catalog records the same facts as the
-                // mark.
-                Err(Failure::Refused(_)) => {}
-                Err(fatal) => return Err(fatal),
-            }
-        }
-        let end = self.active.tail;
-        let path = &self.active.segment.path;
-        let cut = |e| Failure::Fatal(Error::io("cut the unwritten end of", path, &e));
-        self.active.file.set_length(end).map_err(cut)?;
-        self.active.file.sync_whole().map_err(cut)?;
-        let closed = |catalog: &mut Catalog| {
-            self.stamp(catalog);
-            catalog.time = catalog.time.max(now());
-            if planted(Bug::LostMark) {
-                catalog.mark = FrameNumber(0);
-            }
-            catalog.closed = true;
-            catalog.active_end = end;
-        };
-        self.shared.reserve.relieve(|_| self.shared.catalog.update(closed))
-    }
 }

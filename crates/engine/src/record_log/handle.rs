@@ -1,18 +1,21 @@
-//! The public handle of a record log.
+//! The public handle of a record log, and the life of its thread.
+//!
+//! Invariant: the last clone closes the log, and a close from another thread returns only after all callbacks
+//! have run.
 
-use std::fmt;
 use std::ops::Range;
+use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::thread::{JoinHandle, ThreadId};
 
 use bytes::Bytes;
 
-use super::core::Core;
-use super::done::Done;
-use super::options::RecordLogOptions;
+use super::open::RecordLogOptions;
+use super::operation::Callback;
 use super::shared_record::SharedRecord;
-use super::stats::RecordLogStats;
+use super::state::RecordLogState;
+use super::state::RecordLogStats;
 use crate::env::lock::Mutex;
 use crate::error::{Error, Result};
 
@@ -49,15 +52,15 @@ pub struct RecordLog {
 
 /// Closes the log when the last clone is dropped.
 struct Handle {
-    core: Arc<Core>,
+    state: Arc<RecordLogState>,
     thread: Mutex<Option<JoinHandle<()>>>,
     thread_id: Option<ThreadId>,
 }
 
 impl Handle {
     fn close(&self) -> Result<()> {
-        self.core.stop_taking();
-        self.core.queue.close();
+        self.state.stop_accepting();
+        self.state.queue.close();
         // A callback that closes the log runs on the log's thread and cannot wait for it. The calls after it
         // are refused.
         if self.thread_id != Some(std::thread::current().id()) {
@@ -67,9 +70,9 @@ impl Handle {
                 // The panic of the thread has been reported, and the log is poisoned.
                 drop(thread.join());
             }
-            self.core.queue.work_here(|ops| self.core.work(ops));
+            self.state.queue.run_on_this_thread(|calls| self.state.run_group(calls));
         }
-        self.core.finish()
+        self.state.finish()
     }
 }
 
@@ -92,22 +95,22 @@ impl fmt::Debug for RecordLog {
 }
 
 impl RecordLog {
-    pub(super) fn new(core: Arc<Core>) -> Result<Self> {
+    pub(super) fn new(state: Arc<RecordLogState>) -> Result<Self> {
         let mut thread = None;
-        if core.environment.background {
-            let served = Arc::clone(&core);
+        if state.environment.background {
+            let served = Arc::clone(&state);
             let spawned = std::thread::Builder::new()
                 .name("pentad-records".to_owned())
                 .spawn(move || served.serve())
-                .map_err(|e| Error::io("start a thread for", &core.dir, &e))?;
+                .map_err(|e| Error::io("start a thread for", &state.dir, &e))?;
             thread = Some(spawned);
         }
         let thread_id = thread.as_ref().map(|thread| thread.thread().id());
-        Ok(Self { handle: Arc::new(Handle { core, thread: Mutex::new(thread), thread_id }) })
+        Ok(Self { handle: Arc::new(Handle { state, thread: Mutex::new(thread), thread_id }) })
     }
 
-    fn core(&self) -> &Core {
-        &self.handle.core
+    fn state(&self) -> &RecordLogState {
+        &self.handle.state
     }
 
     /// Opens the record log at `path` with the default options. Creates it if nothing is there.
@@ -121,7 +124,7 @@ impl RecordLog {
 
     /// The directory of the log.
     pub fn path(&self) -> &Path {
-        &self.core().dir
+        &self.state().dir
     }
 
     /// Appends records with the numbers `first`, `first + 1` …. They are readable when this returns, and
@@ -145,7 +148,7 @@ impl RecordLog {
         records: Vec<Bytes>,
         done: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<()> {
-        self.core().append(first, records, Done::new(done))
+        self.state().append(first, records, Callback::new(done))
     }
 
     /// Calls `done` when every earlier call is on disk.
@@ -154,7 +157,7 @@ impl RecordLog {
     ///
     /// `Poisoned` and `Closed`; `done` gets the same error.
     pub fn flush(&self, done: impl FnOnce(Result<()>) + Send + 'static) -> Result<()> {
-        self.core().flush(Done::new(done))
+        self.state().flush(Callback::new(done))
     }
 
     /// Removes the records after `last`, or all records. They are gone for readers when this returns, and
@@ -165,7 +168,7 @@ impl RecordLog {
     /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) when `last` is before the purge point.
     /// `Poisoned` and `Closed`.
     pub fn truncate_after(&self, last: Option<u64>) -> Result<()> {
-        self.core().truncate_after(last)
+        self.state().truncate_after(last)
     }
 
     /// Drops the records up to `through`. If that is after the last record, the next record is the one after
@@ -176,7 +179,7 @@ impl RecordLog {
     ///
     /// `LimitExceeded`, `Poisoned` and `Closed`.
     pub fn purge(&self, through: u64) -> Result<()> {
-        self.core().purge(through)
+        self.state().purge(through)
     }
 
     /// Writes a small record under `key` and replaces the previous one. `done` is called when it is on disk.
@@ -197,7 +200,7 @@ impl RecordLog {
         value: impl Into<Bytes>,
         done: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<()> {
-        self.core().put_small(key.into(), value.into(), Some(Done::new(done)))
+        self.state().put_small(key.into(), value.into(), Some(Callback::new(done)))
     }
 
     /// The same for a record that nobody waits for. It is written within 100 ms or with the next call, and is
@@ -208,12 +211,12 @@ impl RecordLog {
     ///
     /// As [`RecordLog::put_small`].
     pub fn put_small_later(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<()> {
-        self.core().put_small(key.into(), value.into(), None)
+        self.state().put_small(key.into(), value.into(), None)
     }
 
     /// The small record under `key`.
     pub fn small(&self, key: &[u8]) -> Option<Bytes> {
-        self.core().queue.with(|index| index.small.get(key).cloned())
+        self.state().queue.with(|index| index.small.get(key).cloned())
     }
 
     /// The existing records of `range` with their numbers, in order and without a hole. Returns records up to
@@ -223,21 +226,21 @@ impl RecordLog {
     ///
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when a record fails its checksum.
     pub fn read(&self, range: Range<u64>, max_bytes: u64) -> Result<Vec<(u64, Bytes)>> {
-        self.core().read(&range, max_bytes)
+        self.state().read(&range, max_bytes)
     }
 
     /// Whether the log holds this record, and has synced it.
     pub fn is_durable(&self, number: u64) -> bool {
-        self.core().queue.with(|index| index.durable_position(number).is_some())
+        self.state().queue.with(|index| index.durable_position(number).is_some())
     }
 
     /// Offers a record to a store, which then refers to values in it and does not write them again.
     /// `value_bytes` is the length of the values that the caller will take from the record. Offer each record
     /// once, in ascending order.
     ///
-    /// The store keeps a whole segment of the log, so the log shares its records only while such values make up
-    /// seven eighths of its bytes. Otherwise the result is `None`, and the caller puts the values as usual. So
-    /// it is for a record that is not [durable](RecordLog::is_durable).
+    /// The store keeps a whole segment of the log, so the log shares its records only while such values make
+    /// up seven eighths of its bytes. Otherwise the result is `None`, and the caller puts the values as
+    /// usual. The result is also `None` for a record that is not [durable](RecordLog::is_durable).
     ///
     /// Before it first shares a record, the log raises its format, and older versions of Pentad refuse it.
     ///
@@ -245,40 +248,40 @@ impl RecordLog {
     ///
     /// As [`RecordLog::read`].
     pub fn share(&self, number: u64, value_bytes: u64) -> Result<Option<SharedRecord>> {
-        self.core().share(number, value_bytes)
+        self.state().share(number, value_bytes)
     }
 
     /// The number of the first record; `None` if the log is empty.
     pub fn first_index(&self) -> Option<u64> {
-        self.core().queue.with(|index| (index.floor < index.next).then_some(index.floor))
+        self.state().queue.with(|index| (index.first_retained < index.next).then_some(index.first_retained))
     }
 
     /// The number of the last record; `None` if the log is empty.
     pub fn last_index(&self) -> Option<u64> {
-        self.core().queue.with(|index| (index.floor < index.next).then(|| index.next - 1))
+        self.state().queue.with(|index| (index.first_retained < index.next).then(|| index.next - 1))
     }
 
     /// The number up to which records were purged; `None` if none were.
     pub fn purged(&self) -> Option<u64> {
-        self.core().queue.with(|index| index.floor.checked_sub(1))
+        self.state().queue.with(|index| index.first_retained.checked_sub(1))
     }
 
     /// The newest record that begins at least `bytes` before the record `last`, if there is one. A
     /// [purge](RecordLog::purge) through it keeps less than `bytes` before `last`.
     /// Records that are not written yet do not count.
     pub fn cut_for(&self, last: u64, bytes: u64) -> Option<u64> {
-        self.core().cut_for(last, bytes)
+        self.state().cut_for(last, bytes)
     }
 
     /// Statistics of the log. Waits for a group that is being written.
     pub fn stats(&self) -> RecordLogStats {
-        self.core().stats()
+        self.state().stats()
     }
 
     /// Holds back all calls until the result is dropped, and then writes them together. For several calls
     /// that belong together; the calling thread must not wait for their callbacks meanwhile.
     pub fn group(&self) -> Group<'_> {
-        self.core().queue.hold();
+        self.state().queue.hold();
         Group { log: self }
     }
 
@@ -301,10 +304,10 @@ pub struct Group<'l> {
 
 impl Drop for Group<'_> {
     fn drop(&mut self) {
-        let core = self.log.core();
-        core.queue.release();
-        if !core.environment.background {
-            core.queue.work_here(|ops| core.work(ops));
+        let state = self.log.state();
+        state.queue.release();
+        if !state.environment.background {
+            state.queue.run_on_this_thread(|calls| state.run_group(calls));
         }
     }
 }

@@ -1,13 +1,13 @@
 //! The records as readers see them: the addresses of written records, the newest records themselves, and the
 //! small records.
 //!
-//! Invariants: the records `floor..next` exist without a hole. The addresses of `floor..floor +
+//! Invariants: the records `first_retained..next` exist without a hole. The addresses of `floor..floor +
 //! positions.len()` are known. Records from `next - recent.len()` on are in memory, including all without a
 //! known address. The index takes 8 bytes per record, and the bytes of the recent records.
 //!
 //! The index changes when a call is made, not when it is written, so addresses arrive late. An address is
-//! accepted only if its record was neither purged nor truncated meanwhile. [`Index::cuts`] tracks the
-//! truncations that are not written yet.
+//! accepted only if its record was neither purged nor truncated meanwhile. [`Index::pending_truncations`]
+//! tracks the truncations that are not written yet.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,7 +19,7 @@ use crate::format::address::Address;
 /// The records as readers see them.
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    pub(super) floor: u64,
+    pub(super) first_retained: u64,
     pub(super) next: u64,
     /// The records before this number are on disk.
     durable_end: u64,
@@ -27,7 +27,7 @@ pub(super) struct Index {
     recent: VecDeque<Bytes>,
     recent_bytes: u64,
     /// The truncations that are not written yet, each as the first removed number.
-    cuts: VecDeque<u64>,
+    pending_truncations: VecDeque<u64>,
     /// The number of truncations. A reader that works in pieces starts again if it has changed.
     pub(super) truncations: u64,
     pub(super) small: BTreeMap<Bytes, Bytes>,
@@ -36,15 +36,19 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// A log with the written records from `floor` on.
-    pub(super) fn new(floor: u64, positions: VecDeque<Address>, small: BTreeMap<Bytes, Bytes>) -> Self {
-        let next = floor + positions.len() as u64;
-        Self { floor, next, durable_end: next, positions, small, ..Self::default() }
+    /// A log with the written records from `first_retained` on.
+    pub(super) fn new(
+        first_retained: u64,
+        positions: VecDeque<Address>,
+        small: BTreeMap<Bytes, Bytes>,
+    ) -> Self {
+        let next = first_retained + positions.len() as u64;
+        Self { first_retained, next, durable_end: next, positions, small, ..Self::default() }
     }
 
     /// Whether nothing was ever appended or purged, so that the first record may have any number.
     pub(super) fn is_fresh(&self) -> bool {
-        self.floor == 0 && self.next == 0
+        self.first_retained == 0 && self.next == 0
     }
 
     /// Appends records after the last one.
@@ -57,30 +61,30 @@ impl Index {
     /// Removes the records from `first` on. The next group writes the truncation.
     pub(super) fn truncate(&mut self, first: u64) {
         self.forget_recent_from(first);
-        self.positions.truncate(count(first - self.floor));
+        self.positions.truncate(count(first - self.first_retained));
         self.next = first;
         self.durable_end = self.durable_end.min(first);
-        self.cuts.push_back(first);
+        self.pending_truncations.push_back(first);
         self.truncations += 1;
     }
 
     /// Notes that the oldest waiting truncation was written.
     pub(super) fn truncated(&mut self) {
-        self.cuts.pop_front();
+        self.pending_truncations.pop_front();
     }
 
-    /// Removes the records before `floor`, which must be greater than the current floor.
-    pub(super) fn purge(&mut self, floor: u64) {
-        let gone = count((floor - self.floor).min(self.positions.len() as u64));
+    /// Removes the records before `first_retained`, which must be greater than the current one.
+    pub(super) fn purge(&mut self, first_retained: u64) {
+        let gone = count((first_retained - self.first_retained).min(self.positions.len() as u64));
         self.positions.drain(..gone);
-        self.floor = floor;
-        if floor >= self.next {
-            self.next = floor;
+        self.first_retained = first_retained;
+        if first_retained >= self.next {
+            self.next = first_retained;
             self.positions.clear();
             self.recent.clear();
             self.recent_bytes = 0;
         }
-        while self.recent_first() < floor {
+        while self.recent_first() < first_retained {
             self.forget_oldest_recent();
         }
         trim(&mut self.positions);
@@ -88,13 +92,13 @@ impl Index {
     }
 
     /// Notes the addresses of the written records from `first` on.
-    pub(super) fn place(&mut self, first: u64, addresses: &[Address]) {
+    pub(super) fn set_addresses(&mut self, first: u64, addresses: &[Address]) {
         // The waiting truncations are newer than these records, so the numbers that they remove belong to
         // other records by now.
-        let end = self.cuts.iter().copied().min().unwrap_or(u64::MAX);
+        let end = self.pending_truncations.iter().copied().min().unwrap_or(u64::MAX);
         for (number, &address) in (first..end).zip(addresses) {
-            if number >= self.floor {
-                debug_assert_eq!(self.placed_end(), number, "records are written in their order");
+            if number >= self.first_retained {
+                debug_assert_eq!(self.written_end(), number, "records are written in their order");
                 self.positions.push_back(address);
             }
         }
@@ -102,7 +106,7 @@ impl Index {
 
     /// Notes that all written records are on disk.
     pub(super) fn synced(&mut self) {
-        self.durable_end = self.placed_end();
+        self.durable_end = self.written_end();
     }
 
     /// The address of the record with this number, if it is on disk.
@@ -112,7 +116,7 @@ impl Index {
 
     /// Keeps at most `bytes` of recent records, and all unwritten ones.
     pub(super) fn keep_recent(&mut self, bytes: u64) {
-        while self.recent_bytes > bytes && self.recent_first() < self.placed_end() {
+        while self.recent_bytes > bytes && self.recent_first() < self.written_end() {
             self.forget_oldest_recent();
         }
     }
@@ -124,13 +128,14 @@ impl Index {
 
     /// The address of the record with this number, if it was written.
     pub(super) fn position(&self, number: u64) -> Option<Address> {
-        self.positions.get(usize::try_from(number.checked_sub(self.floor)?).ok()?).copied()
+        self.positions.get(usize::try_from(number.checked_sub(self.first_retained)?).ok()?).copied()
     }
 
-    /// The last written record whose address `is_early`, which must hold for a beginning of the log.
-    pub(super) fn last_that(&self, is_early: impl Fn(Address) -> bool) -> Option<u64> {
+    /// The last written record whose address satisfies `is_early`. The predicate must hold for a prefix of
+    /// the log.
+    pub(super) fn last_matching(&self, is_early: impl Fn(Address) -> bool) -> Option<u64> {
         let early = self.positions.partition_point(|address| is_early(*address));
-        Some(self.floor + early.checked_sub(1)? as u64)
+        Some(self.first_retained + early.checked_sub(1)? as u64)
     }
 
     /// Fails if the log accepts no further calls.
@@ -148,7 +153,7 @@ impl Index {
         if first == self.next || self.is_fresh() {
             return Ok(());
         }
-        let text = format!("record {first} cannot be appended: the log goes on with record {}", self.next);
+        let text = format!("record {first} cannot be appended: the next record of the log is {}", self.next);
         Err(Error::new(ErrorKind::InvalidInput, text))
     }
 
@@ -159,7 +164,7 @@ impl Index {
 
     /// Bytes of the records without a known address.
     pub(super) fn unwritten_bytes(&self) -> u64 {
-        let written = usize::try_from(self.placed_end() - self.recent_first()).unwrap_or(usize::MAX);
+        let written = usize::try_from(self.written_end() - self.recent_first()).unwrap_or(usize::MAX);
         self.recent.iter().skip(written).map(|record| record.len() as u64).sum()
     }
 
@@ -168,8 +173,8 @@ impl Index {
     }
 
     /// The number after the last written record.
-    pub(super) fn placed_end(&self) -> u64 {
-        self.floor + self.positions.len() as u64
+    pub(super) fn written_end(&self) -> u64 {
+        self.first_retained + self.positions.len() as u64
     }
 
     fn forget_oldest_recent(&mut self) {

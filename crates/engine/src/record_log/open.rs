@@ -1,22 +1,21 @@
-//! Opens a record log in the same way as a store, with records instead of commits.
+//! The options of a record log, and its open. It uses the recovery of a store, with records in place of
+//! commits.
 //!
-//! Invariant: nothing is changed before the whole log was read and found valid. A log that has lost
-//! acknowledged records must not be continued, because its owner would then contradict what it has promised
-//! to others.
+//! Invariant: the open changes nothing until it has read the whole log and found it valid. A log that has
+//! lost acknowledged records is refused, because its owner would break promises to other nodes.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use super::core::Core;
 use super::handle::RecordLog;
-use super::options::RecordLogOptions;
 use super::queue::Queue;
-use super::replay::Image;
-use super::scribe::Scribe;
+use super::replay::ReplayState;
 use super::share::Sharing;
+use super::state::RecordLogState;
+use super::writer::RecordWriter;
 use crate::env::lock::{Mutex, OnceLock};
-use crate::env::{LockMode, RememberingDisk};
+use crate::env::{Environment, LockMode, RememberingDisk};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::limits::Alignment;
@@ -33,15 +32,99 @@ use crate::log::reserve::Reserve;
 use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{PAGE_BYTES, Shared};
 
+/// Settings of a [`RecordLog`]. The defaults work.
+#[derive(Clone, Debug)]
+pub struct RecordLogOptions {
+    pub(super) segment_bytes: u64,
+    pub(super) recent_bytes: u64,
+    pub(super) create: bool,
+    pub(super) waits_for_space: bool,
+    pub(super) environment: Environment,
+}
+
+impl Default for RecordLogOptions {
+    fn default() -> Self {
+        Self {
+            segment_bytes: 64 << 20,
+            recent_bytes: 32 << 20,
+            create: true,
+            waits_for_space: false,
+            environment: Environment::real(),
+        }
+    }
+}
+
+impl RecordLogOptions {
+    /// The defaults.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Length of a segment in bytes, from 4 KiB to 1 GiB. Space is freed in whole segments. Default 64 MiB.
+    pub fn segment_bytes(mut self, bytes: u64) -> Self {
+        self.segment_bytes = bytes;
+        self
+    }
+
+    /// How many bytes of the newest records stay in memory after they were written. Unwritten records are in
+    /// memory too. Default 32 MiB.
+    pub fn recent_bytes(mut self, bytes: u64) -> Self {
+        self.recent_bytes = bytes;
+        self
+    }
+
+    /// Whether to create a missing log. Default yes. If you know that the log existed, say no, so that its
+    /// loss is noticed.
+    pub fn create(mut self, create: bool) -> Self {
+        self.create = create;
+        self
+    }
+
+    /// Whether records wait on a full disk until the disk has space or the log is closed. They are readable
+    /// meanwhile; their callbacks come late, and later calls wait behind them. Default no: a full disk ends
+    /// the log like any other failure. A log without its own thread never waits.
+    pub fn wait_for_room(mut self, waits: bool) -> Self {
+        self.waits_for_space = waits;
+        self
+    }
+
+    /// The disk, clock and randomness to use, and whether the log has its own thread. Without one, everything
+    /// happens on the caller's thread before the call returns.
+    pub fn environment(mut self, environment: Environment) -> Self {
+        self.environment = environment;
+        self
+    }
+
+    /// Opens the record log at `path`. Creates it if there is none.
+    ///
+    /// # Errors
+    ///
+    /// - [`ErrorKind::StoreNotFound`]: there is no log and the options do not permit creating one, or the
+    ///   parent directory does not exist.
+    /// - [`ErrorKind::NotAStore`]: the path has something else.
+    /// - [`ErrorKind::Locked`]: the log is open elsewhere.
+    /// - [`ErrorKind::Damaged`]: acknowledged records are missing or altered. The message names the file and
+    ///   the offset.
+    ///
+    /// None of these changes anything on disk.
+    pub fn open(&self, path: impl AsRef<Path>) -> Result<RecordLog> {
+        if !(4 << 10..=1 << 30).contains(&self.segment_bytes) {
+            let text = format!("segment_bytes is {}; it must be between 4 KiB and 1 GiB", self.segment_bytes);
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        }
+        RecordLog::open_with(path.as_ref(), self)
+    }
+}
+
 impl RecordLog {
     pub(super) fn open_with(path: &Path, options: &RecordLogOptions) -> Result<Self> {
         let plan = Plan { kind: LogKind::Records, alignment: Alignment::Compact };
-        find_or_create(&options.environment, path, plan, options.create).map_err(with_next_step)?;
+        find_or_create(&options.environment, path, plan, options.create).map_err(with_advice)?;
         let (dir, environment) = hold(&options.environment, path, names::IDENTITY)?;
         let options = &options.clone().environment(environment);
         let disk = &options.environment.disk;
         let lock = take_lock(&**disk, &dir, LockMode::Exclusive)?;
-        let identity = find_or_create(&options.environment, &dir, plan, false).map_err(with_next_step)?;
+        let identity = find_or_create(&options.environment, &dir, plan, false).map_err(with_advice)?;
         if identity.features.read_only_compatible != 0 {
             let text = format!(
                 "{} uses features that this program cannot write (bits {:#x})",
@@ -51,30 +134,30 @@ impl RecordLog {
             return Err(Error::newer_format(text));
         }
         sync_name(&**disk, &dir)?;
-        let core = load(dir, *identity, options).map_err(with_next_step)?;
-        *core.lock.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(lock);
-        Self::new(Arc::new(core))
+        let state = load(dir, *identity, options).map_err(with_advice)?;
+        *state.lock.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(lock);
+        Self::new(Arc::new(state))
     }
 }
 
-fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions) -> Result<Core> {
+fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions) -> Result<RecordLogState> {
     let mut environment = options.environment.clone();
     let poisoned = Arc::new(OnceLock::new());
     environment.disk = Arc::new(RememberingDisk::new(environment.disk, Arc::clone(&poisoned)));
     let segments = Arc::new(SegmentTable::default());
-    let mut image = Image::new(Arc::clone(&segments));
+    let mut replayed = ReplayState::new(Arc::clone(&segments));
     let none = Checkpointed::default();
-    let recovered = recover(&environment.disk, &dir, &identity, &mut Policy::Refuse, &none, &mut image)?;
-    let floor = recovered.catalog.floor.0;
-    image.check(&dir, floor)?;
+    let recovered = recover(&environment.disk, &dir, &identity, &mut Policy::Refuse, &none, &mut replayed)?;
+    let first_retained = recovered.catalog.floor.0;
+    replayed.check(&dir, first_retained)?;
     let mut end = recovered.state;
     if let Some(active) = recovered.active.as_ref().filter(|active| !active.undecided.is_empty()) {
         // The undecided frames are replayed on a copy first, because a refusal must come before they are
         // written again.
-        let mut tried = image.clone();
+        let mut tried = replayed.clone();
         replay_undecided(active, &identity, &mut end, &mut Policy::Refuse, &mut tried)?;
         active.segment.set_end(active.durable_end);
-        tried.check(&dir, floor)?;
+        tried.check(&dir, first_retained)?;
     }
     check_numbers(&dir, &recovered, &end)?;
 
@@ -90,25 +173,25 @@ fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions)
         next_segment: Arc::new(AtomicU64::new(0)),
         reserve: Arc::new(Reserve::find(&environment.disk, &dir, segment_bytes, &segments)),
     };
-    let writer = resume(shared, recovered, &mut image)?;
+    let writer = resume(shared, recovered, &mut replayed)?;
     if let Some(error) = poisoned.get() {
         return Err(error.clone());
     }
-    image.check(&dir, floor)?;
-    let (index, written) = image.finish();
+    replayed.check(&dir, first_retained)?;
+    let (index, written) = replayed.finish();
     let sharing = Sharing::new(Announced::by(&identity, &writer.shared.catalog), segment_bytes);
     let clock = Arc::clone(&environment.clock);
     let closing = Arc::new(AtomicBool::new(false));
-    let waits_for_room = options.waits_for_room && environment.background;
-    let closes = waits_for_room.then(|| Arc::clone(&closing));
-    Ok(Core {
+    let waits_for_space = options.waits_for_space && environment.background;
+    let stop_waiting = waits_for_space.then(|| Arc::clone(&closing));
+    Ok(RecordLogState {
         environment,
         dir,
         alignment: identity.alignment.bytes(),
         recent_bytes: options.recent_bytes,
         segments,
         queue: Queue::new(index),
-        scribe: Mutex::new(Some(Scribe { writer, clock, written, closes })),
+        record_writer: Mutex::new(Some(RecordWriter { writer, clock, written, stop_waiting })),
         sharing,
         poisoned,
         closing,
@@ -117,11 +200,11 @@ fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions)
 }
 
 /// Adds advice to an error that reports damage.
-fn with_next_step(error: Error) -> Error {
+fn with_advice(error: Error) -> Error {
     if error.kind() != ErrorKind::Damaged {
         return error;
     }
-    let step = "nothing was changed; what this log has acknowledged is not there any more, so it must not be gone on with: \
-                the member that it belongs to has to be removed and to join anew, with an empty directory";
+    let step = "nothing was changed; this log has lost acknowledged records, so it must not be used again: \
+                remove its member from the cluster, and let it join again with an empty directory";
     Error::new(ErrorKind::Damaged, format!("{error}; {step}"))
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::env::sync::{Condvar, Mutex, MutexGuard};
 
-/// The delay for work that is not urgent.
+/// The longest delay of lazy calls and of the sync marker. `docs/format.md` §8 promises 100 ms.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 
 /// A state with a queue of work.
@@ -58,16 +58,16 @@ impl<S, T> Queue<S, T> {
     }
 
     /// Reads or changes the state without adding work.
-    pub(super) fn with<R>(&self, look: impl FnOnce(&mut S) -> R) -> R {
-        look(&mut self.lock().state)
+    pub(super) fn with<R>(&self, access: impl FnOnce(&mut S) -> R) -> R {
+        access(&mut self.lock().state)
     }
 
     /// Changes the state and adds work.
-    pub(super) fn submit<R>(&self, urgent: bool, ask: impl FnOnce(&mut S, &mut Vec<T>) -> R) -> R {
+    pub(super) fn submit<R>(&self, urgent: bool, change: impl FnOnce(&mut S, &mut Vec<T>) -> R) -> R {
         let mut guard = self.lock();
         let inner = &mut *guard;
         let before = inner.waiting.len();
-        let result = ask(&mut inner.state, &mut inner.waiting);
+        let result = change(&mut inner.state, &mut inner.waiting);
         let added = inner.waiting.len() > before;
         let wake = added && ((urgent && !inner.urgent) || (before == 0 && !inner.ticking));
         inner.urgent |= added && urgent;
@@ -91,7 +91,7 @@ impl<S, T> Queue<S, T> {
 
     /// Does the waiting work on this thread. Returns at once if a thread is already working, possibly this
     /// one further up its stack, because that one continues until nothing waits.
-    pub(super) fn work_here(&self, mut work: impl FnMut(Vec<T>)) {
+    pub(super) fn run_on_this_thread(&self, mut work: impl FnMut(Vec<T>)) {
         loop {
             let mut guard = self.lock();
             let ready = !guard.waiting.is_empty() && (guard.holders == 0 || guard.closed);

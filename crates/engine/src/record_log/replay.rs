@@ -5,7 +5,7 @@
 //! truncated or replaced is no reason for a refusal, because nobody relies on it.
 //!
 //! The log may begin at any number, because its beginning may have been freed. The first record or truncation
-//! determines where the records begin, and the final floor must not be before that.
+//! determines where the records begin, and the final retention watermark must not be before that.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::index::Index;
-use super::scribe::Written;
+use super::writer::SegmentContents;
 use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::bytes::u64_at;
@@ -22,55 +22,57 @@ use crate::format::checksum;
 use crate::format::entry::{EntryHead, Layout, Place, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::log::recovery::Replay;
-use crate::log::recovery::end_numbers::LAST_TO_GO_ON_FROM;
+use crate::log::recovery::end_numbers::START_NUMBER_MAX;
 use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
 
 /// The state of a log while it is replayed.
 #[derive(Clone, Debug)]
-pub(super) struct Image {
+pub(super) struct ReplayState {
     segments: Arc<SegmentTable>,
     /// The number of the first record, once it is known.
     first: Option<u64>,
     positions: VecDeque<Address>,
-    floor: u64,
-    written: Written,
+    first_retained: u64,
+    written: SegmentContents,
     kind: FrameKind,
     fault: Option<Error>,
     /// Damaged records and small records that are still needed.
-    rotten: BTreeMap<u64, Error>,
-    rotten_small: BTreeMap<Bytes, Error>,
+    corrupt: BTreeMap<u64, Error>,
+    corrupt_small: BTreeMap<Bytes, Error>,
 }
 
-impl Image {
+impl ReplayState {
     pub(super) fn new(segments: Arc<SegmentTable>) -> Self {
         Self {
             segments,
             first: None,
             positions: VecDeque::new(),
-            floor: 0,
-            written: Written::default(),
+            first_retained: 0,
+            written: SegmentContents::default(),
             kind: FrameKind::Mark,
             fault: None,
-            rotten: BTreeMap::new(),
-            rotten_small: BTreeMap::new(),
+            corrupt: BTreeMap::new(),
+            corrupt_small: BTreeMap::new(),
         }
     }
 
-    /// Refuses the log if the replayed frames are invalid. `floor` is the floor in the catalog.
-    pub(super) fn check(&self, dir: &Path, floor: u64) -> Result<()> {
-        let mut rotten = self.rotten.values().chain(self.rotten_small.values());
-        if let Some(fault) = self.fault.as_ref().or_else(|| rotten.next()) {
+    /// Refuses the log if the replayed frames are invalid. `first_retained` is the retention watermark in the
+    /// catalog.
+    pub(super) fn check(&self, dir: &Path, first_retained: u64) -> Result<()> {
+        let mut corrupt = self.corrupt.values().chain(self.corrupt_small.values());
+        if let Some(fault) = self.fault.as_ref().or_else(|| corrupt.next()) {
             return Err(fault.clone());
         }
-        if floor > self.floor {
-            let text =
-                format!("the catalog says that the records before {floor} were purged, and no frame does");
+        if first_retained > self.first_retained {
+            let text = format!(
+                "the catalog says that the records before {first_retained} were purged, but no frame records that"
+            );
             return Err(Error::damaged(dir, 0, text));
         }
         match self.first {
-            Some(first) if first > self.floor => {
-                let text = format!("the records from {} to {} are missing", self.floor, first - 1);
+            Some(first) if first > self.first_retained => {
+                let text = format!("the records from {} to {} are missing", self.first_retained, first - 1);
                 Err(Error::damaged(dir, 0, text))
             }
             _ => Ok(()),
@@ -78,44 +80,44 @@ impl Image {
     }
 
     /// The final state of the log.
-    pub(super) fn finish(self) -> (Index, Written) {
+    pub(super) fn finish(self) -> (Index, SegmentContents) {
         let small = self.written.small.iter();
         let small: BTreeMap<Bytes, Bytes> =
             small.map(|(key, (value, _))| (key.clone(), value.clone())).collect();
-        (Index::new(self.floor, self.positions, small), self.written)
+        (Index::new(self.first_retained, self.positions, small), self.written)
     }
 
     fn next(&self) -> Option<u64> {
         self.first.map(|first| first + self.positions.len() as u64)
     }
 
-    fn raise_floor(&mut self, floor: u64) {
-        self.floor = self.floor.max(floor);
-        self.rotten = self.rotten.split_off(&self.floor);
+    fn purge_before(&mut self, first_retained: u64) {
+        self.first_retained = self.first_retained.max(first_retained);
+        self.corrupt = self.corrupt.split_off(&self.first_retained);
         let Some(first) = self.first else { return };
-        let gone = self.floor.saturating_sub(first).min(self.positions.len() as u64);
+        let gone = self.first_retained.saturating_sub(first).min(self.positions.len() as u64);
         self.positions.drain(..usize::try_from(gone).unwrap_or(usize::MAX));
-        self.first = Some(first.max(self.floor));
+        self.first = Some(first.max(self.first_retained));
     }
 
-    fn found(&mut self, segment: &Segment, offset: u64, what: &str) {
+    fn note_fault(&mut self, segment: &Segment, offset: u64, what: &str) {
         self.fault.get_or_insert_with(|| Error::damaged(&segment.path, offset, what));
     }
 
     /// Processes a record.
     fn record(&mut self, segment: &Segment, layout: &Layout, key: &[u8]) {
         if key.len() != 8 {
-            return self.found(segment, layout.start, "a record has no number");
+            return self.note_fault(segment, layout.start, "a record has no number");
         }
         let number = u64_at(key, 0);
         match self.next() {
-            _ if number > LAST_TO_GO_ON_FROM => {
+            _ if number > START_NUMBER_MAX => {
                 let what = format!("record {number} has a number that no log reaches");
-                return self.found(segment, layout.start, &what);
+                return self.note_fault(segment, layout.start, &what);
             }
             Some(next) if next != number => {
-                let what = format!("record {number} stands where record {next} belongs");
-                return self.found(segment, layout.start, &what);
+                let what = format!("found record {number}, expected record {next}");
+                return self.note_fault(segment, layout.start, &what);
             }
             Some(_) => {}
             None => self.first = Some(number),
@@ -126,7 +128,7 @@ impl Image {
     }
 }
 
-impl Replay for Image {
+impl Replay for ReplayState {
     fn frame(&mut self, segment: &Arc<Segment>, _offset: u64, header: &FrameHeader) {
         // Addresses refer to slots of the segment table, so the segment must be in it.
         if segment.known_slot().is_none() {
@@ -139,7 +141,7 @@ impl Replay for Image {
         let (Subject::Key(key), Place::Inline { length, checksum }, None, None, None) =
             (head.subject, head.place, head.deadline, head.moved, head.lineage)
         else {
-            return self.found(segment, layout.start, "an entry is not of a form that records have");
+            return self.note_fault(segment, layout.start, "an entry is not a valid record");
         };
         let map = match segment.map() {
             Ok(map) => map,
@@ -155,39 +157,47 @@ impl Replay for Image {
             if payload.is_none() && key.len() == 8 {
                 let number = u64_at(key, 0);
                 let what = format!("record {number} was acknowledged and fails its checksum");
-                self.rotten.insert(number, Error::damaged(&segment.path, layout.payload, what));
+                self.corrupt.insert(number, Error::damaged(&segment.path, layout.payload, what));
             }
         } else if let Some(payload) = payload {
             let value = (Bytes::copy_from_slice(payload), segment.id);
-            self.rotten_small.remove(key);
+            self.corrupt_small.remove(key);
             self.written.small.insert(Bytes::copy_from_slice(key), value);
         } else {
             let what = format!("the small record {} fails its checksum", crate::escape_key(key));
             let fault = Error::damaged(&segment.path, layout.payload, what);
-            self.rotten_small.insert(Bytes::copy_from_slice(key), fault);
+            self.corrupt_small.insert(Bytes::copy_from_slice(key), fault);
         }
     }
 
     fn number(&mut self, segment: &Arc<Segment>, kind: FrameKind, number: u64) {
-        if number > LAST_TO_GO_ON_FROM {
-            return self.found(segment, 0, "it has a floor or a truncation that no log reaches");
+        if number > START_NUMBER_MAX {
+            return self.note_fault(
+                segment,
+                0,
+                "it has a purge or a truncation with a number that no log reaches",
+            );
         }
         if kind == FrameKind::Floor {
-            self.written.floor_at = Some(segment.id);
-            return self.raise_floor(number);
+            self.written.watermark_segment = Some(segment.id);
+            return self.purge_before(number);
         }
-        self.rotten.split_off(&number);
+        self.corrupt.split_off(&number);
         match (self.first, self.next()) {
             (Some(first), Some(next)) if (first..=next).contains(&number) => {
                 self.positions.truncate(usize::try_from(number - first).unwrap_or(usize::MAX));
             }
             // The removed records were freed already, as far as they were before the first remaining one.
-            (Some(first), _) if number < first && number >= self.floor => {
+            (Some(first), _) if number < first && number >= self.first_retained => {
                 self.positions.clear();
                 self.first = Some(number);
             }
             (None, _) => self.first = Some(number),
-            _ => self.found(segment, 0, &format!("a truncation to {number} has nothing to cut")),
+            _ => self.note_fault(
+                segment,
+                0,
+                &format!("a truncation to {number} is outside the stored records"),
+            ),
         }
     }
 }

@@ -179,7 +179,7 @@ async fn f20_rot_in_what_was_acknowledged_is_refused_with_its_place() {
         let error = LogStore::open_with(Path::new(LOG), &options(&rotten, false)).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
         let text = error.to_string();
-        assert!(text.contains(".log") && text.contains("offset") && text.contains("join anew"), "{text}");
+        assert!(text.contains(".log") && text.contains("offset") && text.contains("join again"), "{text}");
         refused += 1;
     }
     assert!(refused > 400, "{refused}");

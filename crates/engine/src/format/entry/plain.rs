@@ -1,8 +1,8 @@
 //! The fast decoder and encoder for the most common entries.
 
+use super::packed::Packed;
 use super::{FIXED, LINEAGE, Layout, Lineage, MOVED, MOVED_BYTES, PACKED_LINEAGE};
 use crate::format::bytes::{put_at, u16_at, u32_at};
-use crate::format::packed::Packed;
 use crate::format::{CHUNKED_ABOVE, NUMBERS_END, UNIT, align_up};
 use crate::numbers::Sequence;
 
@@ -17,16 +17,16 @@ pub(crate) struct Plain {
     pub(crate) payload_length: u64,
     pub(crate) checksum: u32,
     commit: Commit,
-    /// The offset of the lineage, if the entry records it.
+    /// The offset of the key revision, if the entry records it.
     pub(crate) lineage: Option<u64>,
 }
 
 /// Where a plain entry records its commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Commit {
-    /// Nowhere: the entry stands in the frame of its commit.
+    /// Nowhere: the entry is in the frame of its commit.
     Frame,
-    /// Behind the fixed part.
+    /// After the fixed part.
     Field,
     Packed(Packed),
 }
@@ -65,14 +65,14 @@ impl Plain {
         Some(Self { key, key_length, payload, payload_length, checksum: u32_at(fixed, 8), commit, lineage })
     }
 
-    /// Whether compaction has moved the entry here. Without a recorded lineage it is then the first version
-    /// of its key.
+    /// Whether compaction has moved the entry here. Without a recorded key revision it is then the first
+    /// version of its key.
     #[inline]
     pub(crate) fn is_moved(&self) -> bool {
         self.commit != Commit::Frame
     }
 
-    /// The commit of a moved entry, if it is valid. `behind` reads the word behind the fixed part.
+    /// The commit of a moved entry, if it is valid. `behind` reads the word after the fixed part.
     #[inline(always)]
     pub(crate) fn sequence(&self, behind: impl FnOnce() -> Option<u64>) -> Option<Sequence> {
         let sequence = match self.commit {

@@ -42,7 +42,7 @@ proptest! {
             place,
             deadline: deadline.filter(|_| place != Place::None).map(Timestamp),
             moved: moved.map(|(s, t, ordinal)| Moved { sequence: Sequence(s), time: Some(Timestamp(t)), ordinal }),
-            // A moved entry always has a lineage, and a tombstone never has one.
+            // A moved entry always has a key revision, and a tombstone never has one.
             lineage: match lineage.filter(|_| place != Place::None) {
                 None => moved.map(|_| Lineage::UNKNOWN),
                 Some((created, versions)) => Some(Lineage { created: Sequence(created), versions }),

@@ -16,8 +16,8 @@ use crate::planted::{Bug, planted};
 /// The part of the log that a checkpoint covers.
 #[derive(Debug)]
 pub(crate) struct Covered {
-    /// The last covered frame; and the last commit, the greatest time, the floor and the epoch as of that
-    /// frame.
+    /// The last covered frame; and the last commit, the greatest time, the retention watermark and the epoch
+    /// as of that frame.
     pub(crate) frame: FrameNumber,
     pub(crate) sequence: Sequence,
     pub(crate) time: Timestamp,

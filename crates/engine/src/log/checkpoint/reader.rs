@@ -72,13 +72,14 @@ pub(crate) fn faults(
 ) -> Result<Vec<(PathBuf, u64, &'static str)>> {
     const SECTION: &str =
         "a part of this checkpoint of the indexes fails its checksum; the next open reads the log instead";
-    const HEAD: &str = "this checkpoint of the indexes is not whole; the next open reads the log instead";
+    const HEAD: &str =
+        "this checkpoint of the indexes is incomplete or damaged; the next open reads the log instead";
     let mut faults = Vec::new();
     for (_, path) in list(disk, dir)? {
         let fault = match CheckpointFile::open(disk, &path, store_id)? {
             Some(file) => file.first_fault().map(|at| (at, SECTION)),
             // The checkpoint was replaced since the directory was listed.
-            None if disk.kind(&path).map_err(|e| Error::io("look at", &path, &e))?.is_none() => None,
+            None if disk.kind(&path).map_err(|e| Error::io("inspect", &path, &e))?.is_none() => None,
             None => Some((0, HEAD)),
         };
         faults.extend(fault.map(|(at, what)| (path, at, what)));

@@ -73,8 +73,8 @@ impl CheckpointWriter {
     /// Appends bytes to the section, in chunks of 64 KiB.
     pub(crate) fn put(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
-            let room = CHUNK_SIZE - (self.buffer.len() - self.chunk_at);
-            let (part, rest) = bytes.split_at(room.min(bytes.len()));
+            let free = CHUNK_SIZE - (self.buffer.len() - self.chunk_at);
+            let (part, rest) = bytes.split_at(free.min(bytes.len()));
             self.buffer.extend_from_slice(part);
             bytes = rest;
             if self.buffer.len() - self.chunk_at == CHUNK_SIZE {

@@ -13,8 +13,8 @@ use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 
-/// Commits with marks between them: every third frame is a mark. The second of the three segments has only
-/// marks. Times are twice the sequence.
+/// Commits with sync markers between them: every third frame is a marker. The second of the three segments
+/// has only markers. Times are twice the sequence.
 struct Log {
     table: SegmentTable,
     /// Segment, offset, log offset and sequence of each commit.
@@ -41,18 +41,18 @@ fn log(dir: &Path, note_starts: bool) -> Log {
         let mut writer = FrameWriter::new(new.record.nonce, 8, segment_header::LENGTH);
         let (mut starts, last) = (Vec::new(), sequence + commits);
         for frame in 0.. {
-            let is_mark = frame % 3 == 0;
-            if !is_mark && sequence == last {
+            let is_marker = frame % 3 == 0;
+            if !is_marker && sequence == last {
                 break;
             }
             number += 1;
-            sequence += u64::from(!is_mark);
+            sequence += u64::from(!is_marker);
             let header = FrameHeader {
                 keeps_lineages: false,
-                kind: if is_mark { FrameKind::Mark } else { FrameKind::Commit },
+                kind: if is_marker { FrameKind::Mark } else { FrameKind::Commit },
                 entries: 0,
                 number: FrameNumber(number),
-                sequence: Sequence(if is_mark { 0 } else { sequence }),
+                sequence: Sequence(if is_marker { 0 } else { sequence }),
                 time: Timestamp(sequence * 2),
                 mark: FrameNumber(0),
                 body_length: 0,
@@ -60,7 +60,7 @@ fn log(dir: &Path, note_starts: bool) -> Log {
             };
             let start = writer.position();
             starts.push(start);
-            if is_mark {
+            if is_marker {
                 writer.plain_frame(header, &[]);
             } else {
                 places.push((id, start, LogOffset(base + start), Sequence(sequence)));

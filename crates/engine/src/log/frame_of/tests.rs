@@ -78,7 +78,7 @@ fn check(segment: &Segment, places: &[(u64, Vec<Standing>)]) {
 }
 
 #[test]
-fn every_entry_is_led_back_to_its_frame_whichever_starts_are_remembered() {
+fn the_frame_of_every_entry_is_found_with_any_remembered_starts() {
     let dir = tempfile::tempdir().unwrap();
     let (segment, places) = written(dir.path(), 300, None);
     assert!(segment.end() > 5 * SPACING, "{} bytes are few starts", segment.end());
@@ -120,7 +120,7 @@ fn f03_a_frame_behind_a_damaged_header_is_found() {
 }
 
 #[test]
-fn an_entry_that_was_moved_says_itself_which_commit_wrote_it() {
+fn a_moved_entry_records_its_commit() {
     let dir = tempfile::tempdir().unwrap();
     let moved = Moved { sequence: Sequence(77), time: None, ordinal: 7 };
     let (segment, places) = written(dir.path(), 3, Some(moved));

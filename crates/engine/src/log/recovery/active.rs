@@ -1,13 +1,14 @@
-//! Finds the end of the log in a segment whose end is not recorded, and distinguishes a tear from rot.
+//! Finds the end of the log in a segment whose end is not recorded, and distinguishes a torn write from
+//! corruption.
 //!
-//! Invariant: a frame up to the highest mark was durable, so it is a finding if it is missing. Above the
-//! mark, the log ends before the first incomplete frame.
+//! Invariant: a missing frame at or below the highest durable watermark is reported as corruption. Above that
+//! watermark, the log ends before the first incomplete frame.
 
 use std::sync::Arc;
 
 use super::policy::Policy;
-use super::{FrameHeader, FrameKind, LogState, Replay, advance, frames_of, show};
-use super::{bad_body, bad_header, mended_header};
+use super::{FrameHeader, FrameKind, LogState, Replay, advance, frames_of, replay_frame};
+use super::{bad_body, bad_header, reconstructed_header};
 use crate::error::{Error, Result};
 use crate::format::bytes::trailing_zeros;
 use crate::format::identity::Identity;
@@ -35,9 +36,9 @@ pub(crate) struct ActiveTail {
 
 /// How to read a segment without a recorded end.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reading<'a> {
-    /// Where to begin: after the header, or after the part that a checkpoint covers. `epoch` is that of the
-    /// last covered frame.
+pub(super) struct ActiveScan<'a> {
+    /// Where to begin: after the header, or after the part that a checkpoint covers. `epoch` is the epoch of
+    /// the last covered frame.
     pub(super) start: u64,
     pub(super) epoch: u32,
     /// The length of the file.
@@ -53,11 +54,11 @@ pub(super) struct Reading<'a> {
 struct Candidate {
     offset: u64,
     header: FrameHeader,
-    quality: Quality,
+    validity: Validity,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Quality {
+enum Validity {
     Whole,
     BadPayloads,
     BadBody,
@@ -66,55 +67,55 @@ enum Quality {
 /// Reads the active segment and decides where the log ends.
 pub(super) fn read_active(
     segment: Arc<Segment>,
-    reading: &Reading<'_>,
+    scan: &ActiveScan<'_>,
     state: &mut LogState,
     policy: &mut Policy,
     replay: &mut dyn Replay,
 ) -> Result<ActiveTail> {
     let io = |e| Error::io("read", &segment.path, &e);
     let map = segment.map()?;
-    let length = reading.length;
-    let mut frames = frames_of(&segment, &map, length, reading.identity);
+    let length = scan.length;
+    let mut frames = frames_of(&segment, &map, length, scan.identity);
 
     // First pass: collect all consecutive frames, even with damaged values. Under [`Policy::Skip`], continue
     // after unreadable bytes. Frames there cannot be stale ones, because a segment with an unfinished write
     // is never continued.
     let mut found: Vec<Candidate> = Vec::new();
-    let mut offset = reading.start;
-    let (mut number, mut epoch) = (state.last_frame, reading.epoch);
+    let mut offset = scan.start;
+    let (mut number, mut epoch) = (state.last_frame, scan.epoch);
     let mut bad_body_at = None;
     loop {
-        let (header, quality) = match frames.judge(offset, Depth::Payloads).map_err(io)? {
-            Verdict::Whole(header) => (header, Quality::Whole),
-            Verdict::BadPayloads(header, _) => (header, Quality::BadPayloads),
-            Verdict::BadBody(header) if policy.skips() => (header, Quality::BadBody),
+        let (header, validity) = match frames.judge(offset, Depth::Payloads).map_err(io)? {
+            Verdict::Whole(header) => (header, Validity::Whole),
+            Verdict::BadPayloads(header, _) => (header, Validity::BadPayloads),
+            Verdict::BadBody(header) if policy.skips() => (header, Validity::BadBody),
             Verdict::BadBody(header) => {
                 bad_body_at = Some(header);
                 break;
             }
             Verdict::NoFrame if planted(Bug::ZerosValid) && offset + frame::LENGTH <= length => {
-                (believe_zeros(number, state), Quality::Whole)
+                (header_from_zeros(number, state), Validity::Whole)
             }
             Verdict::NoFrame if policy.skips() => match frames.find_header(offset + UNIT).map_err(io)? {
                 Some(next) => {
                     let last = found.iter().rev().find(|frame| frame.header.kind == FrameKind::Commit);
                     let last = last.map_or(state.last_sequence, |commit| commit.header.sequence);
                     let judged = frames.judge_headless(offset, (number, last), &next, Depth::Payloads);
-                    let (header, quality) = match judged.map_err(io)? {
-                        Verdict::Whole(header) => (header, Quality::Whole),
-                        Verdict::BadPayloads(header, _) => (header, Quality::BadPayloads),
+                    let (header, validity) = match judged.map_err(io)? {
+                        Verdict::Whole(header) => (header, Validity::Whole),
+                        Verdict::BadPayloads(header, _) => (header, Validity::BadPayloads),
                         _ => {
                             offset = next.0;
                             continue;
                         }
                     };
-                    // Above the mark, this is an unfinished write.
+                    // Above the durable watermark, this is a torn write.
                     if header.number > state.mark.max(next.1.mark) {
                         offset = next.0;
                         continue;
                     }
-                    policy.made_up_for(mended_header(&segment, offset, &header));
-                    (header, quality)
+                    policy.report_recovered(reconstructed_header(&segment, offset, &header));
+                    (header, validity)
                 }
                 None => break,
             },
@@ -122,15 +123,15 @@ pub(super) fn read_active(
         };
         let stale = header.epoch < epoch && !planted(Bug::StaleFramesValid);
         let follows = if policy.skips() { header.number > number } else { header.number == number.next() };
-        if !follows || stale || header.number >= reading.before {
+        if !follows || stale || header.number >= scan.before {
             break;
         }
         (number, epoch) = (header.number, header.epoch);
         state.mark = state.mark.max(header.mark);
-        found.push(Candidate { offset, header, quality });
+        found.push(Candidate { offset, header, validity });
         offset += header.frame_length();
     }
-    // Second pass: frames after the end do not belong to the log, but their marks are true.
+    // Second pass: frames after the end do not belong to the log, but their durable watermarks are true.
     let mut behind = offset;
     let mut last_seen = offset;
     while let Some((at, header)) = frames.find_header(behind).map_err(io)? {
@@ -141,32 +142,32 @@ pub(super) fn read_active(
         behind = at + UNIT;
     }
 
-    let mut durable_end = reading.start;
+    let mut durable_end = scan.start;
     let mut durable = *state;
     let mut undecided = Vec::new();
     let mut end = durable_end;
-    for Candidate { offset, header, quality } in found {
-        // Only [`Policy::Skip`] can find a hole here. Frames up to the mark were acknowledged, so their loss
-        // is a finding. A hole above the mark is the end of the log.
+    for Candidate { offset, header, validity } in found {
+        // Only [`Policy::Skip`] can find a hole here. Frames up to the durable watermark were acknowledged,
+        // so their loss is a finding. A hole above the durable watermark is the end of the log.
         let hole_end = FrameNumber(header.number.0 - 1).min(state.mark);
         if undecided.is_empty() && state.last_frame < hole_end {
-            policy.found(bad_header(&segment, end, state, hole_end))?;
+            policy.report(bad_header(&segment, end, state, hole_end))?;
             state.last_frame = hole_end;
         }
         if header.number <= state.mark {
-            if quality == Quality::BadBody {
+            if validity == Validity::BadBody {
                 let fault = frames.body_fault(offset, &header).map_err(io)?;
-                policy.found(bad_body(&segment, offset, &header, fault))?;
+                policy.report(bad_body(&segment, offset, &header, fault))?;
                 state.last_frame = header.number;
-            } else if advance(&segment, offset, &header, reading.identity, state, policy)? {
-                show(&segment, &mut frames, offset, &header, state, replay)?;
+            } else if advance(&segment, offset, &header, scan.identity, state, policy)? {
+                replay_frame(&segment, &mut frames, offset, &header, state, replay)?;
             }
             durable_end = offset + header.frame_length();
             durable = *state;
         } else {
             let last =
                 undecided.last().map_or(state.last_frame, |(_, header): &(u64, FrameHeader)| header.number);
-            if quality != Quality::Whole || header.number != last.next() {
+            if validity != Validity::Whole || header.number != last.next() {
                 break;
             }
             undecided.push((offset, header));
@@ -177,13 +178,13 @@ pub(super) fn read_active(
         // The log has no durable commit, for example because everything was compacted. The next commit, or
         // else the catalog, has the sequence.
         let first = undecided.iter().find(|(_, header)| header.kind == FrameKind::Commit);
-        state.last_sequence = first.map_or(reading.recorded, |(_, header)| Sequence(header.sequence.0 - 1));
+        state.last_sequence = first.map_or(scan.recorded, |(_, header)| Sequence(header.sequence.0 - 1));
         durable.last_sequence = state.last_sequence;
     }
     let accepted = undecided.last().map_or(state.last_frame, |(_, header)| header.number);
     if accepted < state.mark && !planted(Bug::TrimOnAnyError) {
         let mark = state.mark;
-        policy.found(match bad_body_at {
+        policy.report(match bad_body_at {
             Some(header) if header.number == accepted.next() => {
                 let fault = frames.body_fault(end, &header).map_err(io)?;
                 bad_body(&segment, end, &header, fault)
@@ -194,7 +195,7 @@ pub(super) fn read_active(
         durable.last_frame = mark;
     }
     if planted(Bug::RefuseOnAnyGap) && last_seen > end {
-        policy.found(bad_header(&segment, end, state, state.last_frame))?;
+        policy.report(bad_header(&segment, end, state, state.last_frame))?;
     }
     durable.mark = state.mark;
     let torn_bytes = torn_bytes(&mut frames, end, last_seen.min(length)).map_err(io)?;
@@ -202,7 +203,7 @@ pub(super) fn read_active(
 }
 
 /// Planted bug: the empty commit that a reader sees if it accepts zeros as a valid header.
-fn believe_zeros(last: FrameNumber, state: &LogState) -> FrameHeader {
+fn header_from_zeros(last: FrameNumber, state: &LogState) -> FrameHeader {
     FrameHeader {
         kind: FrameKind::Commit,
         entries: 0,

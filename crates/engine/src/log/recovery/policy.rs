@@ -61,8 +61,8 @@ impl Policy {
         matches!(self, Self::Skip(_))
     }
 
-    /// Handles a finding: an error, or an item in the list.
-    pub(crate) fn found(&mut self, skipped: Skipped) -> Result<()> {
+    /// Reports damage: as an error, or as an item in the list.
+    pub(crate) fn report(&mut self, skipped: Skipped) -> Result<()> {
         match self {
             Self::Refuse => Err(Error::damaged(&skipped.file, skipped.offset, skipped.what)),
             Self::Skip(list) => {
@@ -72,8 +72,8 @@ impl Policy {
         }
     }
 
-    /// Handles unreadable bytes that another copy replaces: never an error, but an item in the list.
-    pub(crate) fn made_up_for(&mut self, skipped: Skipped) {
+    /// Reports damage that another copy replaces. It is an item in the list and never an error.
+    pub(crate) fn report_recovered(&mut self, skipped: Skipped) {
         if let Self::Skip(list) = self {
             list.push(Skipped { made_up_for: true, ..skipped });
         }

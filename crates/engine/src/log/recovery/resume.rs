@@ -35,7 +35,7 @@ pub(crate) fn resume(shared: Shared, recovered: Recovered, replay: &mut dyn Repl
     let closed = recovered.catalog.closed;
     let epoch = recovered.catalog.epoch.checked_add(1).ok_or_else(|| {
         let text = format!(
-            "{} was opened for writing 2^32 times, as often as its format can count; `pentad repair` copies it into a new store",
+            "{} was opened for writing 2^32 times, the limit of its format; `pentad repair` copies it into a new store",
             shared.dir.display()
         );
         Error::new(ErrorKind::LimitExceeded, text)
@@ -68,7 +68,7 @@ pub(crate) fn resume(shared: Shared, recovered: Recovered, replay: &mut dyn Repl
         None => {
             let base = log_end(&shared);
             let new = new_segment(&shared, base, state.last_frame.next(), 0)?;
-            list(shared, new, state, epoch, None)?
+            add_to_catalog(shared, new, state, epoch, None)?
         }
     };
     remove_orphans(&writer.shared)?;
@@ -110,7 +110,7 @@ fn log_end(shared: &Shared) -> LogOffset {
     LogOffset(ends.max().unwrap_or(0))
 }
 
-/// Continues a segment that was closed properly.
+/// Continues a segment that was closed cleanly.
 fn continue_segment(shared: &Shared, tail: ActiveTail) -> Result<Active> {
     let segment = tail.segment;
     let path = &segment.path;
@@ -124,7 +124,7 @@ fn continue_segment(shared: &Shared, tail: ActiveTail) -> Result<Active> {
     Ok(Active { segment, file, capacity: tail.end, longest, tail: tail.end, reserved: false })
 }
 
-/// Seals a segment that was not closed properly at its last durable frame, and writes the following frames
+/// Seals a segment that was not closed cleanly at its last durable frame, and writes the following frames
 /// into a new one.
 fn replace_segment(
     shared: Shared,
@@ -145,18 +145,18 @@ fn replace_segment(
     if planted(Bug::OrphanRemovedTooEarly) {
         discard(&shared.environment.disk, &old.path);
     }
-    let mut writer = list(shared, new, state, epoch, Some(tail))?;
+    let mut writer = add_to_catalog(shared, new, state, epoch, Some(tail))?;
     writer.active.tail = end;
-    show_rewritten(&writer, replay)?;
-    // A store may have values in frames that were synced after the last mark.
+    replay_rewritten(&writer, replay)?;
+    // A store may have values in frames that were synced after the last recorded durable watermark.
     let identity = &writer.shared.identity;
     let may_be_linked = identity.log_kind() == LogKind::Records && identity.features.has_linked_segments();
     if tail.durable_end > segment_header::LENGTH && (!may_be_linked || planted(NewerBug::LinkedSegmentCut)) {
-        let cut = || {
+        let truncate = || {
             let file = writer.shared.environment.disk.open(&old.path, Access::Write)?;
             file.set_length(tail.durable_end)
         };
-        cut().map_err(|e| Error::io("cut the end of", &old.path, &e))?;
+        truncate().map_err(|e| Error::io("truncate", &old.path, &e))?;
     }
     Ok(writer)
 }
@@ -237,7 +237,7 @@ fn new_segment(
 }
 
 /// Adds the new segment to the catalog, and seals or drops the previous active one.
-fn list(
+fn add_to_catalog(
     shared: Shared,
     (new, room): (NewSegment, Room),
     state: LogState,
@@ -298,7 +298,7 @@ fn list(
 }
 
 /// Reads the rewritten frames back, which verifies them, and passes them to `replay`.
-fn show_rewritten(writer: &LogWriter, replay: &mut dyn Replay) -> Result<()> {
+fn replay_rewritten(writer: &LogWriter, replay: &mut dyn Replay) -> Result<()> {
     let segment: &Arc<Segment> = &writer.active.segment;
     let end = writer.active.tail;
     let map = segment.map()?;

@@ -1,7 +1,7 @@
 //! The starts of frames in a segment, one for about every [`SPACING`] bytes. If a single frame lies between
-//! two of these starts, its lineage is cached too.
+//! two of these starts, its key revision is cached too.
 //!
-//! Invariant: a cached lineage comes from the valid header of the frame around the entry.
+//! Invariant: a cached key revision comes from the valid header of the frame around the entry.
 
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,21 +11,21 @@ use crate::format::entry::Lineage;
 use crate::format::{UNIT, segment_header};
 use crate::numbers::Sequence;
 
-/// The least distance between two remembered starts, in bytes.
+/// The least distance between two remembered starts, in bytes. A lookup then reads about one page of headers.
 pub(in crate::log) const SPACING: u64 = 4096;
 
 /// The remembered frame starts of a segment.
 #[derive(Debug, Default)]
 pub(crate) struct FrameStarts {
-    known: RwLock<Known>,
+    known: RwLock<Starts>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct Starts {
     /// Ascending, in units of [`UNIT`] bytes.
     starts: Vec<u32>,
-    /// The cached lineage of each start, in the encoding of [`learned`]. It applies to entries without a
-    /// recorded lineage up to the next start, and exists only if all of them are in one frame.
+    /// The cached key revision of each start, in the encoding of [`encode_revision`]. It applies to entries
+    /// without a recorded key revision up to the next start, and exists only if all of them are in one frame.
     lineages: Vec<AtomicU64>,
 }
 
@@ -34,11 +34,11 @@ struct Known {
 pub(in crate::log) struct Nearest {
     /// The start of a frame, at or before the requested offset.
     pub(in crate::log) start: u64,
-    /// The lineage of an entry there that does not record one, if it is cached.
+    /// The key revision of an entry there that does not record one, if it is cached.
     pub(in crate::log) lineage: Option<Lineage>,
 }
 
-impl Known {
+impl Starts {
     /// The index of the last start at or before `offset`.
     fn at(&self, offset: u64) -> Option<usize> {
         self.starts.partition_point(|start| bytes(*start) <= offset).checked_sub(1)
@@ -49,12 +49,12 @@ fn bytes(start: u32) -> u64 {
     u64::from(start) * UNIT
 }
 
-/// Encodes a lineage in a word that is never zero.
-fn learned(lineage: Lineage) -> u64 {
+/// Encodes a key revision in a word that is never zero.
+fn encode_revision(lineage: Lineage) -> u64 {
     lineage.known().map_or(0, |(created, _)| created.0) << 1 | 1
 }
 
-fn recalled(word: u64) -> Option<Lineage> {
+fn decode_revision(word: u64) -> Option<Lineage> {
     let of = |created| if created == 0 { Lineage::UNKNOWN } else { Lineage::first(Sequence(created)) };
     (word != 0).then(|| of(word >> 1))
 }
@@ -63,10 +63,10 @@ impl FrameStarts {
     /// These starts, ascending, in units of [`UNIT`] bytes.
     pub(crate) fn of(starts: Vec<u32>) -> Self {
         let lineages = starts.iter().map(|_| AtomicU64::new(0)).collect();
-        Self { known: RwLock::new(Known { starts, lineages }) }
+        Self { known: RwLock::new(Starts { starts, lineages }) }
     }
 
-    fn read<R>(&self, read: impl FnOnce(&Known) -> R) -> R {
+    fn read<R>(&self, read: impl FnOnce(&Starts) -> R) -> R {
         read(&self.known.read().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -93,26 +93,26 @@ impl FrameStarts {
         self.nearest(offset).start
     }
 
-    /// The same with the cached lineage.
+    /// The same with the cached key revision.
     #[inline]
     pub(in crate::log) fn nearest(&self, offset: u64) -> Nearest {
         self.read(|known| {
             let Some(at) = known.at(offset) else {
                 return Nearest { start: segment_header::LENGTH, lineage: None };
             };
-            // Relaxed: the word is complete in itself, and the lineage never changes.
-            let lineage = recalled(known.lineages[at].load(Ordering::Relaxed));
+            // Relaxed: the word is complete in itself, and the key revision never changes.
+            let lineage = decode_revision(known.lineages[at].load(Ordering::Relaxed));
             Nearest { start: bytes(known.starts[at]), lineage }
         })
     }
 
-    /// Caches the lineage of the frame from `start` to `end`, if it is the only frame up to the next
+    /// Caches the key revision of the frame from `start` to `end`, if it is the only frame up to the next
     /// remembered start.
-    pub(in crate::log) fn learn(&self, start: u64, end: u64, lineage: Lineage) {
+    pub(in crate::log) fn cache_revision(&self, start: u64, end: u64, lineage: Lineage) {
         self.read(|known| {
             let Some(at) = known.at(start).filter(|at| bytes(known.starts[*at]) == start) else { return };
             if known.starts.get(at + 1).is_some_and(|next| bytes(*next) == end) {
-                known.lineages[at].store(learned(lineage), Ordering::Relaxed);
+                known.lineages[at].store(encode_revision(lineage), Ordering::Relaxed);
             }
         });
     }
@@ -147,25 +147,25 @@ mod tests {
     use crate::numbers::Sequence;
 
     #[test]
-    fn a_lineage_is_recalled_only_for_frames_that_fill_the_way_to_the_next_start() {
+    fn a_revision_is_cached_only_for_a_frame_that_reaches_the_next_start() {
         let starts = FrameStarts::default();
         let [first, second, third] = [64, 64 + SPACING, 64 + 3 * SPACING];
         [first, second, third].into_iter().for_each(|start| starts.note(start));
         let lineage = Lineage::first(Sequence(7));
-        let recalled = |offset| starts.nearest(offset).lineage;
+        let cached = |offset| starts.nearest(offset).lineage;
 
-        starts.learn(first, second, lineage);
+        starts.cache_revision(first, second, lineage);
         assert_eq!(starts.nearest(second - 8), Nearest { start: first, lineage: Some(lineage) });
-        assert_eq!(recalled(second), None);
+        assert_eq!(cached(second), None);
         // Not cached: a frame with a neighbour before the next start, a frame that begins at no remembered
         // start, and a frame with no start after it.
-        starts.learn(second, second + 8, lineage);
-        starts.learn(second + 8, third, lineage);
-        starts.learn(third, third + 4 * SPACING, lineage);
-        assert_eq!((recalled(second), recalled(second + 8), recalled(third)), (None, None, None));
+        starts.cache_revision(second, second + 8, lineage);
+        starts.cache_revision(second + 8, third, lineage);
+        starts.cache_revision(third, third + 4 * SPACING, lineage);
+        assert_eq!((cached(second), cached(second + 8), cached(third)), (None, None, None));
         // "Unknown" is cached too.
-        starts.learn(second, third, Lineage::UNKNOWN);
-        assert_eq!(recalled(third - 1), Some(Lineage::UNKNOWN));
+        starts.cache_revision(second, third, Lineage::UNKNOWN);
+        assert_eq!(cached(third - 1), Some(Lineage::UNKNOWN));
         assert_eq!(starts.nearest(8), Nearest { start: segment_header::LENGTH, lineage: None });
         assert_eq!(starts.copy().nearest(first).lineage, None);
     }

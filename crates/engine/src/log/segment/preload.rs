@@ -1,8 +1,8 @@
-//! Fills a cold page cache in long reads, for a store that fits into memory. Page faults read 4 KiB at a time.
-//! Readers load the extents that they need, and a helper (`store/warm_up.rs`) loads the others.
+//! Fills a cold page cache in long reads, for a store that fits into memory. Page faults read 4 KiB at a
+//! time. Readers load the extents that they need, and a helper in `maintenance` loads the others.
 //!
-//! Invariant: each extent is loaded at most once after an open, and only when several pages of its segment were
-//! needed. So a few gets read little, and memory pressure cannot cause endless reads.
+//! Invariant: each extent is loaded at most once after an open, and only when several pages of its segment
+//! were needed. So a few gets read little, and memory pressure cannot cause endless reads.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,7 +20,7 @@ pub(crate) struct Preload {
     length: u64,
     /// The pages that are still read singly.
     pages_left: AtomicU64,
-    /// Whether somebody has begun to load each extent.
+    /// Whether a thread has begun to load each extent.
     taken: Box<[AtomicBool]>,
     /// The thread that loads the extents at which no reader has arrived yet.
     helper: OnceLock<Thread>,
@@ -36,7 +36,7 @@ impl Preload {
         }
     }
 
-    /// Has the calling thread unparked when the segment is in demand.
+    /// Registers the calling thread, which is unparked when the segment is in demand.
     pub(crate) fn expect_helper(&self) {
         self.helper.get_or_init(std::thread::current);
     }

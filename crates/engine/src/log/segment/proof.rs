@@ -1,11 +1,12 @@
-//! Tracks which parts of a segment have been verified since the store was opened from a checkpoint.
+//! Verifies keys at their first read, in a segment that the open took from a checkpoint.
 //!
-//! An open does not read the frames that a checkpoint covers. The first read of an entry compares its pages with
-//! the checksums in the checkpoint. If a page has none or differs, the frames that reach into it decide.
+//! An open does not read the frames that a checkpoint covers. The first read of an entry compares its pages
+//! with the checksums in the checkpoint. If a page has no checksum or a different one, the read verifies the
+//! frames that overlap the page.
 //!
-//! Invariant: the head and the key of an entry are used only after their pages or their frame were verified. A
-//! damaged frame is verified again at every read, and fails every time. Frames that were read at open or written
-//! since count as verified.
+//! Invariant: the head and the key of an entry are used only after their pages or their frame were verified.
+//! A damaged frame fails again at every read. Frames that the open read, and frames written since, count as
+//! verified.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::log::checkpoint::page_sums::{PAGE, page_start};
 use crate::log::scan::{Depth, Frames, Verdict};
 use crate::planted::{Bug, planted};
 
-/// The verified pages of a segment.
+/// The pages of a segment whose keys are verified.
 #[derive(Clone, Debug)]
 pub(crate) struct Proof {
     /// The end of the part that the checkpoint covers. Everything after it was read at open.
@@ -29,7 +30,8 @@ pub(crate) struct Proof {
     frames: Pages,
 }
 
-/// A set of pages. Its accesses are relaxed: a bit protects no other memory, because verified bytes never change.
+/// A set of pages. Its accesses are relaxed: a bit protects no other memory, because verified bytes never
+/// change.
 #[derive(Clone, Debug)]
 struct Pages(Arc<[AtomicU64]>);
 
@@ -79,8 +81,8 @@ impl Segment {
         }
     }
 
-    /// Must be called before the head at `offset` is read. Returns how far heads and keys are known to be valid
-    /// from there on.
+    /// Must be called before the head at `offset` is read. Returns how far heads and keys are known to be
+    /// valid from there on.
     #[inline(always)]
     pub(crate) fn enter(&self, offset: u64) -> u64 {
         let Some(proof) = self.proof().filter(|proof| offset < proof.end) else { return u64::MAX };
@@ -95,32 +97,34 @@ impl Segment {
     /// `proven` is the result of [`Self::enter`].
     #[inline(always)]
     pub(crate) fn head_holds(&self, head: Range<u64>, proven: u64, alignment: u64) -> bool {
-        head.end <= proven || self.proof().is_none_or(|proof| self.judge_head(proof, head, alignment))
+        head.end <= proven || self.proof().is_none_or(|proof| self.verify_head_pages(proof, head, alignment))
     }
 
     /// Whether all heads and keys in the frame around `offset` are valid.
     pub(crate) fn frame_holds(&self, offset: u64, alignment: u64) -> bool {
         self.proof().is_none_or(|proof| {
-            offset >= proof.end || proof.frames.has(offset / PAGE) || self.judge(proof, offset, alignment)
+            offset >= proof.end
+                || proof.frames.has(offset / PAGE)
+                || self.verify_frames_at(proof, offset, alignment)
         })
     }
 
-    /// Verifies pages before their first read. That read judges a page that fails here.
+    /// Verifies pages before their first read. If a page fails here, that read verifies its frames.
     pub(crate) fn prove_pages(&self, bytes: Range<u64>) {
         let Some(proof) = self.proof() else { return };
         for page in (bytes.start / PAGE..bytes.end / PAGE).filter(|page| !proof.heads.has(*page)) {
-            self.judge_page(proof, page);
+            self.verify_page(proof, page);
         }
     }
 
     #[cold]
-    fn judge_head(&self, proof: &Proof, head: Range<u64>, alignment: u64) -> bool {
+    fn verify_head_pages(&self, proof: &Proof, head: Range<u64>, alignment: u64) -> bool {
         (head.start / PAGE..head.end.div_ceil(PAGE))
-            .all(|page| proof.heads.has(page) || self.judge_page(proof, page))
+            .all(|page| proof.heads.has(page) || self.verify_page(proof, page))
             || self.frame_holds(head.start, alignment)
     }
 
-    fn judge_page(&self, proof: &Proof, page: u64) -> bool {
+    fn verify_page(&self, proof: &Proof, page: u64) -> bool {
         let (start, end) = (page_start(page), (page + 1) * PAGE);
         let Some(sum) = self.page_sums().get(page).filter(|_| end <= proof.end) else { return false };
         let bytes = self.kept_map().and_then(|map| map.slice(start, end - start));
@@ -134,7 +138,7 @@ impl Segment {
     /// Verifies the frames that reach into the page of `offset`. Returns whether the frame at `offset` is
     /// valid.
     #[cold]
-    fn judge(&self, proof: &Proof, offset: u64, alignment: u64) -> bool {
+    fn verify_frames_at(&self, proof: &Proof, offset: u64, alignment: u64) -> bool {
         if planted(Bug::CoveredKeysBelieved) {
             return true;
         }

@@ -9,7 +9,7 @@ use super::Queue;
 type Numbers = Queue<u64, u64>;
 
 /// Adds the next number as work.
-fn ask(queue: &Numbers, urgent: bool) {
+fn submit_next(queue: &Numbers, urgent: bool) {
     queue.submit(urgent, |next, waiting| {
         waiting.push(*next);
         *next += 1;
@@ -27,9 +27,9 @@ fn loom_a_thread_does_all_that_two_others_ask_for_in_its_order() {
         };
         let other = {
             let queue = Arc::clone(&queue);
-            thread::spawn(move || ask(&queue, true))
+            thread::spawn(move || submit_next(&queue, true))
         };
-        ask(&queue, true);
+        submit_next(&queue, true);
         other.join().unwrap();
         queue.close();
         server.join().unwrap();
@@ -43,8 +43,8 @@ fn loom_without_a_thread_the_callers_do_all_and_one_at_a_time() {
         let queue = Arc::new(Numbers::new(0));
         let done = Arc::new(Mutex::new(Vec::new()));
         let work = |queue: &Numbers, done: &Mutex<Vec<u64>>| {
-            ask(queue, true);
-            queue.work_here(|numbers| {
+            submit_next(queue, true);
+            queue.run_on_this_thread(|numbers| {
                 let mut done = done.try_lock().expect("two work at a time");
                 done.extend(numbers);
             });
@@ -60,7 +60,7 @@ fn loom_without_a_thread_the_callers_do_all_and_one_at_a_time() {
 }
 
 #[test]
-fn loom_what_is_held_back_is_done_when_it_is_let_go() {
+fn loom_held_work_runs_after_its_release() {
     loom::model(|| {
         let queue = Arc::new(Numbers::new(0));
         let done = Arc::new(Mutex::new(Vec::new()));
@@ -69,8 +69,8 @@ fn loom_what_is_held_back_is_done_when_it_is_let_go() {
             let (queue, done) = (Arc::clone(&queue), Arc::clone(&done));
             thread::spawn(move || queue.serve(|numbers| done.lock().unwrap().push(numbers), || {}))
         };
-        ask(&queue, true);
-        ask(&queue, true);
+        submit_next(&queue, true);
+        submit_next(&queue, true);
         queue.release();
         queue.close();
         server.join().unwrap();

@@ -160,7 +160,7 @@ fn f02_f20_what_a_mark_covers_is_missed() {
         let before = cut.image();
         let error = world.options(&cut).open(LOG).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
-        assert!(error.to_string().contains("must not be gone on with"), "{error}");
+        assert!(error.to_string().contains("must not be used again"), "{error}");
         assert_eq!(cut.image(), before, "nothing is changed");
     }
 }

@@ -3,12 +3,12 @@
 //! A moved entry has to record its rank. Most lengths are short, so the rank fits into the bits that the
 //! lengths leave free, and the entry is as long as it was in the log.
 
-use super::bytes::u64_at;
+use crate::format::bytes::u64_at;
 use crate::numbers::Sequence;
 
 /// The bit that distinguishes a packed entry from all others.
 const PACKED: u16 = 1 << 15;
-/// The rank stands behind the fixed part, because the word has no room for it.
+/// The rank comes after the fixed part, because the word has no space for it.
 const WIDE: u64 = 1 << 14;
 /// The bits that remain flags.
 const FLAGS: u64 = 0x1f;
@@ -20,12 +20,12 @@ const CODE_BITS: u32 = 3;
 /// The first bit of the numbers.
 const NUMBERS_AT: u32 = 16;
 
-/// The word with the flags, the lengths and, if there is room, the rank.
+/// The word with the flags, the lengths and, if it fits, the rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Packed(u64);
 
 impl Packed {
-    /// Packs the numbers of an entry. Also returns the rank if the word has no room for it. `None` if a
+    /// Packs the numbers of an entry. Also returns the rank if the word has no space for it. `None` if a
     /// number is too large for a packed entry.
     pub(super) fn new(
         flags: u16,
@@ -64,7 +64,7 @@ impl Packed {
         (self.0 & FLAGS) as u16
     }
 
-    /// The length of the rank behind the fixed part: 0 or 8 bytes.
+    /// The length of the rank after the fixed part: 0 or 8 bytes.
     #[inline]
     pub(super) fn rank_bytes(self) -> u64 {
         if self.0 & WIDE == 0 { 0 } else { 8 }
@@ -80,7 +80,7 @@ impl Packed {
         low(self.0 >> (NUMBERS_AT + self.width(0)), self.width(1))
     }
 
-    /// The sequence of the entry's commit, and its number there. `behind` reads the word behind the fixed
+    /// The sequence of the entry's commit, and its number there. `behind` reads the word after the fixed
     /// part.
     #[inline]
     pub(super) fn rank(self, behind: impl FnOnce() -> Option<u64>) -> Option<(Sequence, u32)> {

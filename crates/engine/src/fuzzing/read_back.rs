@@ -40,33 +40,33 @@ pub(super) fn read_all(store: &Store) -> Option<usize> {
     }
     let keys: Vec<_> = forward.iter().flatten().map(|(key, _)| key).collect();
     assert!(keys.windows(2).all(|pair| pair[0] < pair[1]), "keys in order: {keys:?}");
-    let many = look(store.get_many(&keys));
+    let many = permitted(store.get_many(&keys));
     assert!(many.is_none_or(|many| many.iter().all(Option::is_some)), "a key of a range is there");
-    look(store.last_entry());
+    permitted(store.last_entry());
     let stats = store.stats();
     assert_eq!(stats.sequence, store.sequence());
-    if let Some(snapshot) = look(store.snapshot()) {
+    if let Some(snapshot) = permitted(store.snapshot()) {
         assert_eq!(snapshot.range::<&[u8]>(..).count(), forward.len(), "rows of a snapshot");
     }
     read_log(store);
-    look(store.verify(&mut |_| {}));
+    permitted(store.verify(&mut |_| {}));
     whole.then_some(forward.len())
 }
 
 /// Reads a key in every way. A range has returned it with `value`.
 fn read_key(store: &Store, key: &[u8], value: &Value) {
-    let same = |found: Result<Option<Value>>| match look(found) {
+    let same = |found: Result<Option<Value>>| match permitted(found) {
         Some(found) => assert_eq!(found.as_deref(), Some(&value[..]), "{key:?}"),
         None => panic!("the value of {key:?} was readable before"),
     };
     same(store.get(key));
-    assert_eq!(look(store.contains_key(key)), Some(true), "{key:?}");
-    let info = look(store.entry_info(key)).flatten().expect("a key of a range has its facts");
+    assert_eq!(permitted(store.contains_key(key)), Some(true), "{key:?}");
+    let info = permitted(store.entry_info(key)).flatten().expect("a key of a range has its facts");
     assert_eq!((info.length, info.key_hash), (value.len() as u64, key_hash(key)), "{key:?}");
-    assert_eq!(look(store.contains_hash(key_hash(key))), Some(true), "{key:?}");
-    look(store.get_hashed(key_hash(key)));
+    assert_eq!(permitted(store.contains_hash(key_hash(key))), Some(true), "{key:?}");
+    permitted(store.get_hashed(key_hash(key)));
     same(store.get_with_hashed(key));
-    if let Some(Some(mut reader)) = look(store.reader(key)) {
+    if let Some(Some(mut reader)) = permitted(store.reader(key)) {
         let mut bytes = Vec::new();
         reader.read_to_end(&mut bytes).expect("the value was readable before");
         assert_eq!(bytes, value[..], "{key:?}");
@@ -77,19 +77,19 @@ fn read_key(store: &Store, key: &[u8], value: &Value) {
 fn read_log(store: &Store) {
     let Some(oldest) = store.oldest_batch() else { return };
     assert!(oldest <= store.sequence(), "the oldest batch is one of the store's");
-    if let Some(commits) = look(store.commits(oldest)) {
+    if let Some(commits) = permitted(store.commits(oldest)) {
         for commit in commits.take(usize::try_from(BATCHES_MAX).expect("a small number")) {
-            look(commit);
+            permitted(commit);
         }
     }
     for number in (oldest.0..=store.sequence().0).take(usize::try_from(BATCHES_MAX).expect("a small number"))
     {
-        look(store.batch(Sequence(number)));
+        permitted(store.batch(Sequence(number)));
     }
 }
 
 /// The result, or `None` for a permitted error.
-pub(super) fn look<T>(result: Result<T>) -> Option<T> {
+pub(super) fn permitted<T>(result: Result<T>) -> Option<T> {
     result.map_err(|error| check_error(&error)).ok()
 }
 

@@ -42,24 +42,24 @@ impl Sums {
     }
 
     /// Corrects the selected checksums in all files.
-    pub(super) fn mend(self, image: &mut Image) {
+    pub(super) fn fix(self, image: &mut Image) {
         for (path, bytes) in image.iter_mut() {
             let name = path.strip_prefix(STORE).ok().and_then(|name| name.to_str()).unwrap_or_default();
             if name == names::IDENTITY && self.identity && bytes.len() == identity::LENGTH {
-                mend_identity(bytes);
+                fix_identity(bytes);
             } else if names::CATALOGS.contains(&name) && self.catalogs {
-                mend_catalog(bytes);
+                fix_catalog(bytes);
             } else if names::parse_segment(name).is_some() && bytes.len() >= segment_header::BYTES {
                 if self.segment_headers {
-                    mend_segment_header(bytes);
+                    fix_segment_header(bytes);
                 }
-                self.mend_frames(bytes);
+                self.fix_frames(bytes);
             }
         }
     }
 
     /// Follows the recorded lengths from frame to frame, as far as they make sense.
-    fn mend_frames(self, bytes: &mut [u8]) {
+    fn fix_frames(self, bytes: &mut [u8]) {
         let nonce: Nonce = bytes[32..48].try_into().expect("the slice has the array's length");
         let mut at = segment_header::BYTES;
         while at + FRAME <= bytes.len() && matches!(bytes[at + 8], 1..=8) {
@@ -72,10 +72,10 @@ impl Sums {
                 offset: at as u64,
             };
             if self.frame_bodies || self.payloads {
-                self.mend_body(bytes, at, end, salt);
+                self.fix_body(bytes, at, end, salt);
             }
             if self.frame_headers {
-                mend_frame_header(&mut bytes[at..at + FRAME], salt);
+                fix_frame_header(&mut bytes[at..at + FRAME], salt);
             }
             at = end.next_multiple_of(8);
         }
@@ -83,7 +83,7 @@ impl Sums {
 
     /// Corrects the value checksums of the frame at `at`, and then the checksum of its body, which covers
     /// everything but the values.
-    fn mend_body(self, bytes: &mut [u8], at: usize, end: usize, salt: Salt) {
+    fn fix_body(self, bytes: &mut [u8], at: usize, end: usize, salt: Salt) {
         let mut hasher = salt.hasher();
         let mut entry = at + FRAME;
         if matches!(bytes[at + 8], 3 | 7) {
@@ -96,14 +96,14 @@ impl Sums {
                 break;
             };
             let is_inline = matches!(head.place, Place::Inline { .. } | Place::Compressed { .. });
-            let within = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(end);
-            let payload = within(layout.payload)..within(layout.payload + layout.payload_length);
+            let edit_bytes = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(end);
+            let payload = edit_bytes(layout.payload)..edit_bytes(layout.payload + layout.payload_length);
             if self.payloads && is_inline {
                 let sum = plain(&bytes[payload.clone()]);
                 put_at(bytes, entry + 8, &sum.to_le_bytes());
             }
             hasher.update(&bytes[entry..payload.start]);
-            entry = within(layout.end);
+            entry = edit_bytes(layout.end);
             hasher.update(&bytes[payload.end..entry]);
         }
         if self.frame_bodies {
@@ -113,13 +113,13 @@ impl Sums {
 }
 
 /// Corrects the checksum of an identity of the right length.
-pub(super) fn mend_identity(bytes: &mut [u8]) {
+pub(super) fn fix_identity(bytes: &mut [u8]) {
     let sum = plain(&bytes[..124]);
     put_at(bytes, 124, &sum.to_le_bytes());
 }
 
 /// Corrects the checksum of a catalog of any length.
-pub(super) fn mend_catalog(bytes: &mut [u8]) {
+pub(super) fn fix_catalog(bytes: &mut [u8]) {
     if let Some(end) = bytes.len().checked_sub(4) {
         let sum = plain(&bytes[..end]);
         put_at(bytes, end, &sum.to_le_bytes());
@@ -127,13 +127,13 @@ pub(super) fn mend_catalog(bytes: &mut [u8]) {
 }
 
 /// Corrects the checksum of a segment header.
-pub(super) fn mend_segment_header(bytes: &mut [u8]) {
+pub(super) fn fix_segment_header(bytes: &mut [u8]) {
     let sum = plain(&bytes[..124]);
     put_at(bytes, 124, &sum.to_le_bytes());
 }
 
 /// Corrects the checksum of a frame header.
-pub(super) fn mend_frame_header(header: &mut [u8], salt: Salt) {
+pub(super) fn fix_frame_header(header: &mut [u8], salt: Salt) {
     let mut hasher = salt.hasher();
     hasher.update(&header[4..FRAME]);
     put_at(header, 0, &finish_salted(hasher).to_le_bytes());

@@ -1,10 +1,15 @@
-//! The waiting calls, in order, each with its callback.
+//! The calls that wait in the queue, their callbacks, and the limits on their arguments.
+//!
+//! Invariant: a callback runs exactly once. If a panic drops it uncalled, it runs with an error, so no caller
+//! waits for ever.
+
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
-use super::done::Done;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::recovery::end_numbers::LAST_TO_GO_ON_FROM;
+use crate::log::recovery::end_numbers::START_NUMBER_MAX;
 
 /// The longest record, in bytes.
 pub const RECORD_BYTES_MAX: u64 = 1 << 30;
@@ -17,41 +22,81 @@ pub const SMALL_COUNT_MAX: usize = 64;
 
 /// A call.
 #[derive(Debug)]
-pub(super) struct Op {
-    pub(super) what: What,
+pub(super) struct Call {
+    pub(super) operation: Operation,
     /// Runs after the sync that covers this call and all earlier ones.
-    pub(super) done: Option<Done>,
+    pub(super) callback: Option<Callback>,
     /// Whether the call can wait for the next one, or for the next tick.
     pub(super) lazy: bool,
 }
 
 /// The operation of a call.
 #[derive(Debug)]
-pub(super) enum What {
+pub(super) enum Operation {
     /// Appends records, numbered from `first`.
     Append { first: u64, records: Vec<Bytes> },
     /// Removes the records from this number on.
     Truncate { first: u64 },
     /// Drops the records before this number.
-    Purge { floor: u64 },
+    Purge { first_retained: u64 },
     /// Writes a small record under a key.
     Small { key: Bytes, value: Bytes },
 }
 
-/// Refuses a purge that would leave too few numbers.
-pub(super) fn check_purge(through: u64) -> Result<()> {
-    if through < LAST_TO_GO_ON_FROM { Ok(()) } else { Err(beyond(through)) }
+type BoxedCallback = Box<dyn FnOnce(Result<()>) + Send>;
+
+/// A callback that runs exactly once.
+pub(super) struct Callback(Option<BoxedCallback>);
+
+impl Callback {
+    pub(super) fn new(call: impl FnOnce(Result<()>) + Send + 'static) -> Self {
+        Self(Some(Box::new(call)))
+    }
+
+    /// Runs the callback.
+    ///
+    /// # Errors
+    ///
+    /// When it panics. The calling thread has other callbacks to run.
+    pub(super) fn call(mut self, result: Result<()>) -> Result<()> {
+        let Some(call) = self.0.take() else { return Ok(()) };
+        catch_unwind(AssertUnwindSafe(|| call(result)))
+            .map_err(|_| Error::new(ErrorKind::Poisoned, "a callback of the record log panicked"))
+    }
 }
 
-fn beyond(number: u64) -> Error {
-    Error::new(ErrorKind::LimitExceeded, format!("a record log does not reach record {number}"))
+impl Drop for Callback {
+    fn drop(&mut self) {
+        if let Some(call) = self.0.take() {
+            let text = "the record log stopped before this call was written; open it again";
+            call(Err(Error::new(ErrorKind::Poisoned, text)));
+        }
+    }
+}
+
+impl fmt::Debug for Callback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Done")
+    }
+}
+
+/// Refuses a purge that would leave too few numbers.
+pub(super) fn check_purge(through: u64) -> Result<()> {
+    if through < START_NUMBER_MAX { Ok(()) } else { Err(number_too_large(through)) }
+}
+
+fn number_too_large(number: u64) -> Error {
+    Error::new(
+        ErrorKind::LimitExceeded,
+        format!("record {number} is beyond the greatest number of a record log"),
+    )
 }
 
 /// Refuses records that are too long, and numbers with which the log could not be opened again.
 pub(super) fn check_records(first: u64, records: &[Bytes]) -> Result<()> {
     let end = first.saturating_add(records.len() as u64);
-    if end > LAST_TO_GO_ON_FROM {
-        return Err(beyond(end.saturating_sub(1).max(first)));
+    if end > START_NUMBER_MAX {
+        return Err(number_too_large(end.saturating_sub(1).max(first)));
     }
     for (number, record) in (first..).zip(records) {
         let length = record.len() as u64;

@@ -1,13 +1,15 @@
-//! Reads a store whose catalogs are both lost. Segments are found by their names and headers.
+//! Recovers a store that has lost both catalogs. It finds the segments by their names and headers.
 //!
-//! The result may be incomplete. A missing segment is noticed only if segments before and after it exist,
-//! and segments that the catalog had already dropped may return. Frames must verify as always.
+//! The result may be incomplete. A missing segment is noticed only between two other segments, and segments
+//! that the catalog had dropped may return.
+//!
+//! Invariant: every replayed frame passes its checksums, as in a normal recovery.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use super::active::{Reading, read_active};
+use super::active::{ActiveScan, read_active};
 use super::policy::{Policy, Skipped};
 use super::{
     LogState, Recovered, Replay, at_start_of, frames_of, hole_before, open_segment, replay_sealed,
@@ -32,9 +34,9 @@ pub(super) fn recover(
     policy: &mut Policy,
     replay: &mut dyn Replay,
 ) -> Result<Recovered> {
-    let mut replay = StreamNotes { inner: replay, streams: BTreeMap::new() };
+    let mut replay = StreamCollector { inner: replay, streams: BTreeMap::new() };
     let records = records(&**disk, dir, identity, policy)?;
-    let mut catalog = no_catalog(identity);
+    let mut catalog = empty_catalog(identity);
     let mut segments = Vec::new();
     let mut state = LogState::default();
 
@@ -70,16 +72,16 @@ pub(super) fn recover(
         if state.last_frame.0 != 0 && record.first_frame > state.last_frame.next() {
             hole_before(segment, record.first_frame, &state, policy)?;
         }
-        // A segment that was not closed properly is replaced by one that begins with the first frame that was
+        // A segment that was not closed cleanly is replaced by one that begins with the first frame that was
         // not certainly durable. From that frame on, the older segment is void.
         let later = logs[at + 1..].iter().map(|(record, ..)| record.first_frame).min();
         let before = later.unwrap_or(FrameNumber(u64::MAX));
         state.last_frame = FrameNumber(record.first_frame.0.saturating_sub(1));
-        // Only the marks in this segment prove that frames after a hole in it were acknowledged.
+        // Only the durable watermarks in this segment prove that frames after a hole in it were acknowledged.
         state.mark = FrameNumber(0);
         let (start, epoch, recorded) = (segment_header::LENGTH, 0, state.last_sequence);
-        let reading = Reading { start, epoch, length: *length, recorded, before, identity };
-        let tail = read_active(Arc::clone(segment), &reading, &mut state, policy, &mut replay)?;
+        let scan = ActiveScan { start, epoch, length: *length, recorded, before, identity };
+        let tail = read_active(Arc::clone(segment), &scan, &mut state, policy, &mut replay)?;
         replay_undecided(&tail, identity, &mut state, policy, &mut replay)?;
         segments.push(Arc::clone(segment));
         catalog.add(record.clone());
@@ -92,7 +94,7 @@ pub(super) fn recover(
         let Some(&(length, checksum)) = named.get(&record.id) else { continue };
         record.sealed = Some(Sealed { length: stream_file_length(length), ..Sealed::default() });
         (record.payload_length, record.payload_checksum) = (length, checksum);
-        if super::stream_is_missing(disk, dir, &record, policy)? {
+        if crate::log::recovery::stream_is_missing(disk, dir, &record, policy)? {
             continue;
         }
         segments.push(Arc::new(Segment::stream(dir, &record, Arc::clone(disk), Weak::new())));
@@ -100,14 +102,14 @@ pub(super) fn recover(
     }
     for segment in named.keys().filter(|id| !records.iter().any(|record| record.id == **id)) {
         let path = dir.join(names::segment(*segment, SegmentKind::Stream));
-        policy.found(Skipped::at(path, 0, "a stream that entries refer to is missing or unreadable"))?;
+        policy.report(Skipped::at(path, 0, "a stream that entries refer to is missing or unreadable"))?;
     }
     catalog.last_frame = state.last_frame;
     catalog.last_sequence = state.last_sequence;
     Ok(Recovered { catalog, segments, active: None, state })
 }
 
-fn no_catalog(identity: &Identity) -> Catalog {
+fn empty_catalog(identity: &Identity) -> Catalog {
     Catalog {
         generation: 0,
         identity: identity.encode(),
@@ -168,9 +170,9 @@ fn records(
                 });
                 continue;
             }
-            None => "the segment's header fails its checksum, and no catalog is left that has what it said",
+            None => "the segment's header fails its checksum, and no catalog has a copy of it",
         };
-        policy.found(Skipped::at(path, 0, what))?;
+        policy.report(Skipped::at(path, 0, what))?;
     }
     Ok(records)
 }
@@ -191,13 +193,13 @@ fn last_frame(segment: &Segment, length: u64, identity: &Identity) -> Result<Opt
 }
 
 /// Passes everything on, and collects the facts about streams from the entries.
-struct StreamNotes<'a> {
+struct StreamCollector<'a> {
     inner: &'a mut dyn Replay,
     /// The length and the checksum of each stream.
     streams: BTreeMap<SegmentId, (u64, u32)>,
 }
 
-impl Replay for StreamNotes<'_> {
+impl Replay for StreamCollector<'_> {
     fn frame(&mut self, segment: &Arc<Segment>, offset: u64, header: &FrameHeader) {
         self.inner.frame(segment, offset, header);
     }
