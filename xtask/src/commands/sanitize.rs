@@ -75,7 +75,7 @@ const ADDRESS: Sanitizer = Sanitizer {
     library: "asan",
     options: "ASAN_OPTIONS",
     planted: ("planted_overflow", "AddressSanitizer: heap-buffer-overflow"),
-    tests: &["concurrency::", "cancellation::", "everyday::", "golden::", "regressions::"],
+    tests: &["concurrency::", "cancellation::", "basics::", "golden::", "regressions::"],
     long: &["crash::"],
     // The test waits until its child process dies by SIGBUS, which the sanitizer intercepts.
     skip: &["f10_reading_a_file_that_was_cut"],

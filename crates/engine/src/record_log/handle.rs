@@ -3,8 +3,8 @@
 //! Invariant: the last clone closes the log, and a close from another thread returns only after all callbacks
 //! have run.
 
-use std::ops::Range;
 use std::fmt;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::thread::{JoinHandle, ThreadId};

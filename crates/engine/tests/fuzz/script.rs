@@ -30,9 +30,9 @@ fn work_until_cut(world: &mut World, mix: Mix) {
     match world.rng.below(8) {
         0 => {
             let operations = world.rng.below(64);
-            world.off_in(operations);
+            world.power_off_after(operations);
         }
-        1 => world.look(),
+        1 => world.check_files(),
         _ => {}
     }
     let mut outcome = world.open();
@@ -41,7 +41,7 @@ fn work_until_cut(world: &mut World, mix: Mix) {
             0 => break,
             1 => {
                 let operations = world.rng.below(128);
-                world.off_in(operations);
+                world.power_off_after(operations);
                 Ok(())
             }
             2 if !world.is_off() => {
@@ -52,7 +52,7 @@ fn work_until_cut(world: &mut World, mix: Mix) {
         };
     }
     if let Err(stop) = outcome {
-        world.excuse(&stop);
+        world.accept_if_off(&stop);
     }
     let cut = if world.rng.chance(500) { Cut::Power } else { Cut::Kill };
     world.cut(cut);

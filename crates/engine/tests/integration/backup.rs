@@ -194,7 +194,7 @@ fn a_store_that_was_killed_is_backed_up_by_a_reader_as_it_stands() {
 }
 
 #[test]
-fn f03_a_backup_that_has_rotted_is_refused_and_an_earlier_one_is_not() {
+fn f03_a_corrupt_backup_is_refused_and_an_earlier_one_is_not() {
     let place = Place::new();
     let store = place.store();
     fill(&store, 0, 20);
@@ -229,7 +229,7 @@ fn f03_a_backup_that_has_rotted_is_refused_and_an_earlier_one_is_not() {
 }
 
 #[test]
-fn f05_f25_what_is_no_place_for_a_backup_or_a_restoration_is_refused_untouched() {
+fn f05_f25_an_invalid_target_of_a_backup_or_a_restore_is_refused_untouched() {
     let place = Place::new();
     let store = place.store();
     fill(&store, 0, 5);
@@ -305,7 +305,7 @@ fn what_is_stopped_leaves_no_backup_and_no_store() {
 }
 
 #[test]
-fn old_backups_are_given_up_with_what_only_they_needed() {
+fn old_backups_are_removed_with_their_unshared_files() {
     let place = Place::new();
     let store = place.store();
     for round in 0..4 {

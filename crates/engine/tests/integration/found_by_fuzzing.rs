@@ -80,10 +80,10 @@ fn f07_a_failed_sync_of_the_directory_poisons_the_store() {
     store.put("wide", vec![b'w'; 6_000]).unwrap();
 }
 
-/// A catalog had a floor of the batch log after the last commit. Readers and writers were refused, but
+/// A catalog had a retention watermark after the last commit. Readers and writers were refused, but
 /// writers only after they had recorded a new epoch, so the refused open had changed both catalogs.
 #[test]
-fn f04_a_floor_behind_the_last_commit_is_refused_untouched() {
+fn f04_a_retention_watermark_after_the_last_commit_is_refused_untouched() {
     let image = with_catalog_field(216, 1 << 32);
     let disk = SimDisk::from_image(1, &image);
     for result in [on(&disk).open(STORE), on(&disk).open_read_only(STORE)] {
@@ -99,7 +99,7 @@ fn f04_a_floor_behind_the_last_commit_is_refused_untouched() {
 /// A catalog had the greatest possible numbers. The open succeeded, but the next step overflowed, or wrote a
 /// catalog that could not be read again. Both ended the process.
 #[test]
-fn f04_numbers_with_nothing_behind_them_are_refused_untouched() {
+fn f04_numbers_that_could_overflow_are_refused_untouched() {
     // Offsets in the catalog: the generation, twice, and the next segment id.
     let fields = [(24, u64::MAX), (24, 1 << 62), (224, (1 << 62) - 1)];
     for (offset, number) in fields {

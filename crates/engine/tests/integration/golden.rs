@@ -48,7 +48,7 @@ fn committed(version: u32, name: &str) -> Image {
         .collect()
 }
 
-fn write_anew(version: u32, name: &str, image: &Image) {
+fn regenerate(version: u32, name: &str, image: &Image) {
     let folder = folder(version, name);
     if folder.exists() {
         std::fs::remove_dir_all(&folder).unwrap();
@@ -67,7 +67,7 @@ fn text(bytes: &[u8]) -> String {
     }
 }
 
-/// Describes the lineage of an entry, if known.
+/// Describes the key revision of an entry, if known.
 fn lineage(info: &EntryInfo) -> String {
     let known = info.versions.zip(info.created);
     known.map(|(versions, created)| format!(", version {versions} since {created}")).unwrap_or_default()
@@ -78,7 +78,7 @@ fn images() -> impl Iterator<Item = (u32, &'static History, String, Image)> {
     HISTORIES.iter().flat_map(|history| {
         let first = (1..=TODAY).map(|version| (version, history.name.to_owned()));
         first.chain(history.packs.then(|| (TODAY, newest_name(history)))).map(move |(version, name)| {
-            let is_new = version == TODAY && name == newest_name(history) && is_written_anew();
+            let is_new = version == TODAY && name == newest_name(history) && is_regenerating();
             let image = if is_new { (history.write)() } else { committed(version, &name) };
             let called = if version == 1 { name } else { format!("v{version}_{}", name.replace('-', "_")) };
             (version, history, called, image)
@@ -139,7 +139,7 @@ fn open(image: &Image) -> (Store, SimDisk) {
     (options.open(STORE).unwrap(), disk)
 }
 
-fn is_written_anew() -> bool {
+fn is_regenerating() -> bool {
     std::env::var_os("PENTAD_WRITE_GOLDEN").is_some_and(|value| value == "1")
 }
 
@@ -149,8 +149,8 @@ fn the_images_are_what_this_version_writes() {
         let (name, write) = (&newest_name(history), history.write);
         let image = write();
         assert_eq!(image, write(), "{name}: the history is not deterministic");
-        if is_written_anew() {
-            write_anew(TODAY, name, &image);
+        if is_regenerating() {
+            regenerate(TODAY, name, &image);
         }
         let golden = committed(TODAY, name);
         let names = |image: &Image| image.keys().cloned().collect::<Vec<_>>();

@@ -112,7 +112,7 @@ fn deadlines_and_older_versions_move_into_files_and_still_count() {
 }
 
 #[test]
-fn a_calm_store_reads_its_runs_in_the_checkpoint_and_still_follows_a_compaction() {
+fn an_idle_store_reads_its_runs_in_the_checkpoint_and_still_follows_a_compaction() {
     let dir = tempfile::tempdir().unwrap();
     let options = options(Environment::real()).index_memory_bytes(64 << 20).checkpoint_bytes(1);
     let store = options.open(dir.path()).unwrap();

@@ -4,33 +4,18 @@
 //! Tests that change the whole process, such as its descriptor limit or its allocator, are programs of their
 //! own.
 
-mod arrival;
+mod api;
 mod backup;
-mod cancellation;
-mod compression;
-mod concurrency;
+mod cluster_backup;
 mod crash;
-mod everyday;
 mod found_by_fuzzing;
 mod golden;
 mod harness;
-mod in_memory;
 mod index_files;
-mod lineage;
-mod linked;
-mod listing;
-mod namespaces;
-mod older;
+mod linked_segments;
 mod over_time;
 mod page_cache;
 mod planted;
-mod range_tombstones;
-mod ranges;
 mod record_log;
 mod regressions;
 mod scrub;
-mod settings;
-mod system_entries;
-mod tables;
-mod transactions;
-mod watching;

@@ -1,7 +1,7 @@
 //! Tests the tests: each deliberate bug of `pentad_engine::planted` must make some crash scenario fail, and
 //! the same scenarios must pass without it.
 //!
-//! `PENTAD_PLANTED=Name` hunts one bug alone; `PENTAD_SIM_SEEDS=n` sets the number of seeds.
+//! `PENTAD_PLANTED=Name` tests one bug alone; `PENTAD_SIM_SEEDS=n` sets the number of seeds.
 
 use std::cell::Cell;
 use std::num::NonZero;
@@ -9,10 +9,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, Once};
 
-use crate::harness::{
-    backups, forged, linked, namespace_rot, namespaces, ranges, record_log_faults, record_logs, scenarios,
-    sorting, system_entries, transactions,
+use crate::harness::scenarios::{
+    backups, linked, namespace_corruption, namespaces, ranges, record_log_faults, sorting, system_entries,
+    transactions,
 };
+use crate::harness::{forged, record_logs, scenarios};
 use pentad_engine::planted::{Bug, names, with, with_named};
 
 type Scenario = fn(u64);
@@ -27,10 +28,10 @@ const SCENARIOS: [(&str, Scenario); 23] = [
     ("stale_epoch", forged::stale_epoch),
     ("stale_catalog", forged::stale_catalog),
     ("cut_after_close", scenarios::cut_after_close),
-    ("rot", scenarios::rot),
-    ("rotten_checkpoint", scenarios::rotten_checkpoint),
+    ("bit_flips", scenarios::bit_flips),
+    ("corrupt_checkpoint", scenarios::corrupt_checkpoint),
     ("gaps", scenarios::gaps),
-    ("cuts_in_care", scenarios::cuts_in_care),
+    ("cuts_in_maintenance", scenarios::cuts_in_maintenance),
     ("without_checkpoints", scenarios::without_checkpoints),
     ("backups", backups::backups),
     ("transactions", transactions::transactions),
@@ -38,7 +39,7 @@ const SCENARIOS: [(&str, Scenario); 23] = [
     ("record_log_on_a_failing_disk", record_log_faults::failing_disk),
     ("system_entries", system_entries::system_entries),
     ("namespaces", namespaces::namespaces),
-    ("namespace_rot", namespace_rot::namespace_rot),
+    ("namespace_corruption", namespace_corruption::namespace_corruption),
     ("ranges", ranges::ranges),
     ("sorting", sorting::sorting),
     ("linked", linked::cuts),
@@ -49,12 +50,12 @@ const SEEDS: u64 = 300;
 /// How many seeds of each scenario must pass without a bug. The crash tests run more of them.
 const SOUND_SEEDS: u64 = 2;
 
-/// The seeds that catch the bugs which the first scenarios and seeds miss. The hunt tries them first and then all others,
-/// in case the random draws have changed.
+/// The seeds that catch the bugs which the first scenarios and seeds miss. The hunt tries them first and then
+/// all others, in case the random draws have changed.
 const MET_LATER: &[(&str, &str, u64)] = &[
     ("BackupRecordFirst", "backups", 0),
-    ("CheckpointAboveMark", "cuts_in_care", 1),
-    ("CoveredKeysBelieved", "rotten_checkpoint", 1),
+    ("CheckpointAboveMark", "cuts_in_maintenance", 1),
+    ("CoveredKeysBelieved", "corrupt_checkpoint", 1),
     ("CutBeforeSmall", "record_log_on_a_failing_disk", 6),
     ("DeleteMissed", "transactions", 9),
     ("ExpiredUncoversOlder", "without_checkpoints", 6),
@@ -69,7 +70,7 @@ const MET_LATER: &[(&str, &str, u64)] = &[
     ("RangeForgotten", "ranges", 0),
     ("RangeRetiredTooEarly", "namespaces", 1),
     ("RangeSweptTooEarly", "ranges", 0),
-    ("RegistrationPassedOver", "namespace_rot", 1),
+    ("RegistrationPassedOver", "namespace_corruption", 1),
     ("SmallLeftOut", "record_log_cuts", 79),
     ("SortLosesTombstones", "sorting", 0),
     ("StaleCheckpointBelieved", "namespaces", 4),
@@ -87,8 +88,9 @@ thread_local! {
     static HUNTING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Suppresses the output of panics on hunting threads: they are expected, and their backtraces take time.
-fn hush() {
+/// Suppresses the output of panics on the searching threads: they are expected, and their backtraces take
+/// time.
+fn silence_panics() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let loud = take_hook();
@@ -102,7 +104,7 @@ fn hush() {
 
 /// The panic message if the scenario fails.
 fn failure(scenario: Scenario, seed: u64) -> Option<String> {
-    hush();
+    silence_panics();
     HUNTING.set(true);
     let result = catch_unwind(AssertUnwindSafe(|| scenario(seed)));
     HUNTING.set(false);
@@ -114,7 +116,7 @@ fn failure(scenario: Scenario, seed: u64) -> Option<String> {
 
 /// The first failure that the bug causes. Tries each seed with all scenarios before the next seed, because
 /// most bugs show at an early seed of some scenario.
-fn hunt(bug: &str) -> Option<String> {
+fn first_failure(bug: &str) -> Option<String> {
     let hints = MET_LATER.iter().filter(|(met, ..)| *met == bug).map(|(_, name, seed)| (*seed, Some(*name)));
     for (seed, only) in hints.chain((0..seeds(SEEDS)).map(|seed| (seed, None))) {
         for (name, scenario) in
@@ -137,7 +139,7 @@ fn missed_of(bugs: &[&'static str]) -> Vec<&'static str> {
     let (next, missed) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || {
         while let Some(&bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let caught = hunt(bug);
+            let caught = first_failure(bug);
             println!("{bug}: {}", caught.as_deref().unwrap_or("NOT CAUGHT"));
             if caught.is_none() {
                 missed.lock().expect("no hunter panics while it holds the list").push(bug);
@@ -177,7 +179,7 @@ fn no_scenario_fails_without_a_bug() {
 /// Some bugs are in code that the record log shares with the store. The record log's own scenarios must catch
 /// them too.
 #[test]
-fn f20_the_scenarios_of_the_record_log_catch_what_can_befall_it() {
+fn f20_the_scenarios_of_the_record_log_catch_its_planted_bugs() {
     let bugs = [
         Bug::AckBeforeSync,
         Bug::TruncationNotLogged,
@@ -194,7 +196,7 @@ fn f20_the_scenarios_of_the_record_log_catch_what_can_befall_it() {
         Bug::LostMark,
     ];
     let notices = |bug, seed| {
-        let scenarios: [Scenario; 2] = [record_logs::cuts, record_log_faults::rot];
+        let scenarios: [Scenario; 2] = [record_logs::cuts, record_log_faults::bit_flips];
         scenarios.into_iter().any(|scenario| with(bug, || failure(scenario, seed)).is_some())
     };
     let missed: Vec<Bug> =

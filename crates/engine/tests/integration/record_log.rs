@@ -270,10 +270,10 @@ fn threads_that_append_truncate_purge_and_read_agree() {
     assert_eq!(log.small(b"committed").as_deref(), Some(&b"149"[..]));
 }
 
-/// A leader notes its commit index after each entry. A frame for each note would take more room than the
+/// A leader notes its commit index after each entry. A frame for each note would take more space than the
 /// entries.
 #[test]
-fn what_nobody_waits_for_is_written_once_for_many_calls() {
+fn lazy_small_records_are_written_once_for_many_calls() {
     let dir = tempfile::tempdir().unwrap();
     let log = RecordLog::open(dir.path()).unwrap();
     {

@@ -1,4 +1,4 @@
-//! Defects found in review, each told as the sequence of events in which it did harm.
+//! Defects found in review, each described as the sequence of events in which it did harm.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -171,7 +171,7 @@ type Meanwhile = fn(&SimDisk) -> Option<Store>;
 
 /// A disk on which another process gets in first: `meanwhile` runs just before the first file is created or
 /// the first lock is taken.
-fn raced(disk: &SimDisk, meanwhile: Meanwhile) -> HookedDisk {
+fn racing_disk(disk: &SimDisk, meanwhile: Meanwhile) -> HookedDisk {
     let (theirs, alive) = (disk.clone(), OnceLock::new());
     HookedDisk::new(disk.clone(), move |op, _| {
         if matches!(op, Op::Create | Op::Lock) {
@@ -180,11 +180,11 @@ fn raced(disk: &SimDisk, meanwhile: Meanwhile) -> HookedDisk {
     })
 }
 
-/// One process read the identity file and waited for the lock. Meanwhile another one announced namespaces in
-/// the identity and closed the store. The first process then overwrote that announcement with its own, so
-/// older versions would have taken the namespace entries for damage.
+/// One process read the identity file and waited for the lock. Meanwhile another one set the feature flag of
+/// namespaces in the identity and closed the store. The first process then overwrote that flag with its own,
+/// so older versions would have taken the namespace entries for damage.
 #[test]
-fn f06_what_is_announced_while_an_open_waits_for_the_lock_stays_announced() {
+fn f06_a_feature_flag_set_while_an_open_waits_for_the_lock_stays_set() {
     let disk = SimDisk::new(1);
     let clock = SimClock::new(SECOND);
     simulated(&disk, &clock).open(STORE).unwrap().close().unwrap();
@@ -196,9 +196,9 @@ fn f06_what_is_announced_while_an_open_waits_for_the_lock_stays_announced() {
         store.close().unwrap();
         None
     };
-    let raced = raced(&disk, meanwhile);
+    let racing_disk = racing_disk(&disk, meanwhile);
     let environment = Environment {
-        disk: Arc::new(raced),
+        disk: Arc::new(racing_disk),
         clock: Arc::new(clock.clone()),
         random: Arc::new(SimRandom::new(8)),
         background: false,
@@ -232,10 +232,10 @@ fn f06_two_that_make_one_store_do_not_wipe_each_others() {
         let disk = SimDisk::new(1);
         disk.create_dir(Path::new(STORE)).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
-        let raced = raced(&disk, meanwhile);
+        let racing_disk = racing_disk(&disk, meanwhile);
         let mut options = simulated(&disk, &SimClock::new(SECOND));
         let environment = Environment {
-            disk: Arc::new(raced),
+            disk: Arc::new(racing_disk),
             clock: Arc::new(SimClock::new(SECOND)),
             random: Arc::new(SimRandom::new(8)),
             background: false,
@@ -365,7 +365,7 @@ fn f14_a_segment_file_of_the_highest_number_is_refused() {
     assert_eq!(refused.kind(), ErrorKind::Damaged, "{refused}");
 }
 
-/// On a nearly full disk, an open had to continue in the current segment, which had no room left. The close
+/// On a nearly full disk, an open had to continue in the current segment, which had no space left. The close
 /// could not write its final frame and failed. The next open took the store for a killed one and failed too.
 #[test]
 fn f09_a_store_on_a_full_disk_is_opened_and_closed_again_and_again() {

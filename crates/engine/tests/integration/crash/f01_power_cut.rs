@@ -44,10 +44,10 @@ fn small_program(world: &mut World) -> Result<(), Stop> {
 /// Cuts the power after `operations` operations.
 fn cut_after(operations: u64) -> (World, bool) {
     let mut world = World::new(1);
-    world.off_in(operations);
+    world.power_off_after(operations);
     let result = small_program(&mut world);
     if let Err(stop) = &result {
-        world.excuse(stop);
+        world.accept_if_off(stop);
     }
     let done = result.is_ok() && !world.is_off();
     (world, done)
@@ -56,7 +56,7 @@ fn cut_after(operations: u64) -> (World, bool) {
 fn reopened(disk: SimDisk, past: &History, created: bool, what: &str) -> World {
     let mut world = World::on(2, disk, past.clone(), 1_700_000_000_000_000_000);
     world.created = created;
-    world.look();
+    world.check_files();
     world.open().unwrap_or_else(|stop| panic!("{what}: {stop}"));
     world
 }
@@ -104,10 +104,10 @@ fn f01_a_recovery_cut_off_at_every_operation_changes_nothing() {
                 let again = torn.kill();
                 let mut second = World::on(3, again, world.past.clone(), 1_700_000_000_000_000_000);
                 second.created = created;
-                second.off_in(more);
+                second.power_off_after(more);
                 let result = second.open();
                 if let Err(stop) = &result {
-                    second.excuse(stop);
+                    second.accept_if_off(stop);
                 }
                 let finished = result.is_ok() && !second.is_off();
                 let created = created || result.is_ok();
@@ -134,10 +134,10 @@ fn f01_a_recovery_cut_off_at_every_operation_changes_nothing() {
 fn f01_store_whose_creation_was_killed_is_not_lost_with_its_name() {
     for operations in 0.. {
         let mut world = World::new(1);
-        world.off_in(operations);
+        world.power_off_after(operations);
         let result = world.open();
         if let Err(stop) = &result {
-            world.excuse(stop);
+            world.accept_if_off(stop);
         }
         let done = result.is_ok() && !world.is_off();
         world.cut(Cut::Kill);

@@ -103,8 +103,8 @@ fn f02_frames_of_another_store_behind_the_tail_are_not_taken() {
 }
 
 #[test]
-fn f02_random_cuts_below_a_mark_are_damage() {
-    each_seed("f02_torn_tail::f02_random_cuts_below_a_mark_are_damage", 300, cut_after_close);
+fn f02_random_cuts_below_the_durable_watermark_are_damage() {
+    each_seed("f02_torn_tail::f02_random_cuts_below_the_durable_watermark_are_damage", 300, cut_after_close);
 }
 
 #[test]

@@ -169,7 +169,7 @@ fn f05_unknown_files_in_a_store_are_left_alone() {
     assert_eq!(disk.image()[Path::new("/store/README.mine")], b"notes of the operator");
 }
 
-/// A newer version announces its changes in the identity, which this version then does not understand. So no
+/// A newer version flags its changes in the identity, which this version then does not understand. So no
 /// change to a byte of the identity may lead to a write.
 #[test]
 fn f05_store_with_an_altered_identity_is_refused_untouched() {

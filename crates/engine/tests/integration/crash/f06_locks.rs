@@ -100,7 +100,7 @@ impl Clock for ClosingClock {
         self.clock.sleep(time);
         if self.sleeps.fetch_add(1, Ordering::SeqCst) + 1 == self.closes_at {
             let owner = self.owner.lock().unwrap().take().expect("closed once");
-            // The owner announces a feature that was missing from the identity when the wait began.
+            // The owner sets a feature flag that was missing from the identity when the wait began.
             owner.namespace("late").unwrap();
             owner.close().unwrap();
         }
@@ -118,7 +118,7 @@ fn waiting_for(world: &World, owner: Store, closes_at: usize) -> (Options, Arc<C
 
 /// Of 40 commands that wrote at the same time, 36 were once refused.
 #[test]
-fn f06_open_waits_for_whoever_has_the_store_and_finds_what_he_left() {
+fn f06_open_waits_for_the_lock_holder_and_sees_its_commits() {
     let world = World::new(1);
     let open = || world.options_on(&world.disk).create(true).open(STORE).unwrap();
     open().put("a", "1").unwrap();

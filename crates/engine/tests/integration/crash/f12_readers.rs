@@ -16,7 +16,7 @@ fn fill(store: &Store, rounds: u32) {
 }
 
 #[test]
-fn f12_follower_that_falls_behind_retention_is_told_the_oldest_commit() {
+fn f12_follower_that_falls_behind_retention_learns_the_oldest_commit() {
     let world = World::new(1);
     let store = open(&world, Retention::Commits(10));
     fill(&store, 20);

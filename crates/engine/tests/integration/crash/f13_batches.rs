@@ -35,10 +35,10 @@ fn f13_batch_cut_at_any_operation_is_there_whole_or_not_at_all() {
     each_seed("f13_batches::f13_batch_cut_at_any_operation_is_there_whole_or_not_at_all", 300, |seed| {
         let mut world = World::opened(seed);
         let operations = world.rng.below(40);
-        world.off_in(operations);
+        world.power_off_after(operations);
         for tag in 0..12 {
             if let Err(stop) = world.commit(&tagged(tag)) {
-                world.excuse(&stop);
+                world.accept_if_off(&stop);
                 break;
             }
         }

@@ -1,10 +1,10 @@
-//! F13: after a power cut, a commit is complete, also with several namespaces, a range tombstone or only system
-//! entries. Dropped namespaces and deleted ranges do not return.
+//! F13: after a power cut, a commit is complete, also with several namespaces, a range tombstone or only
+//! system entries. Dropped namespaces and deleted ranges do not return.
 
 use super::seeds::each_seed;
-use crate::harness::namespaces::namespaces;
-use crate::harness::ranges::ranges;
-use crate::harness::system_entries::system_entries;
+use crate::harness::scenarios::namespaces::namespaces;
+use crate::harness::scenarios::ranges::ranges;
+use crate::harness::scenarios::system_entries::system_entries;
 
 #[test]
 fn f13_commits_over_namespaces_and_drops_are_whole_after_a_cut() {

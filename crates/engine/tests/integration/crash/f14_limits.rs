@@ -1,5 +1,5 @@
 //! F14: oversized input is refused with the limit and the actual size, and nothing is written. Empty keys and
-//! values are ordinary. (`f03_rot.rs` tests forged lengths in files.)
+//! values are ordinary. (`f03_bit_flips.rs` tests forged lengths in files.)
 
 use bytes::Bytes;
 use pentad_engine::{

@@ -2,7 +2,7 @@
 //! commit.
 
 use super::seeds::each_seed;
-use crate::harness::transactions::transactions;
+use crate::harness::scenarios::transactions::transactions;
 
 #[test]
 fn f19_f13_transactions_commit_only_over_what_they_read() {

@@ -9,8 +9,8 @@ use pentad_engine::ErrorKind;
 use pentad_engine::env::sim::{Effect, Fault, Op, Repeat, SimDisk};
 
 use super::seeds::each_seed;
-use crate::harness::record_log_faults::{failing_disk, rot};
 use crate::harness::record_logs::{Call, LOG, LogWorld, cuts, shown};
+use crate::harness::scenarios::record_log_faults::{bit_flips, failing_disk};
 
 #[test]
 fn f01_f20_a_cut_leaves_an_exact_prefix_of_the_calls_with_all_that_were_acknowledged() {
@@ -32,7 +32,7 @@ fn f07_f08_f20_the_first_failure_of_the_disk_is_for_ever_and_loses_nothing() {
 
 #[test]
 fn f03_f04_f20_a_flipped_bit_is_refused_or_makes_no_difference() {
-    each_seed("f20_record_log::f03_f04_f20_a_flipped_bit_is_refused_or_makes_no_difference", 100, rot);
+    each_seed("f20_record_log::f03_f04_f20_a_flipped_bit_is_refused_or_makes_no_difference", 100, bit_flips);
 }
 
 fn record(number: u64, length: usize) -> Bytes {
@@ -49,7 +49,7 @@ fn small_program(world: &mut LogWorld) -> Result<(), pentad_engine::Error> {
     world.segment_bytes = 4096;
     world.open()?;
     world.call(&Call::Small("vote", "term 1".into()))?;
-    world.hear()?;
+    world.collect_callbacks()?;
     let log = world.log().clone();
     let group = log.group();
     world.call(&Call::Append(0, records(0..3, 700)))?;
@@ -57,9 +57,9 @@ fn small_program(world: &mut LogWorld) -> Result<(), pentad_engine::Error> {
     world.call(&Call::TruncateAfter(Some(1)))?;
     world.call(&Call::Append(2, records(2..4, 900)))?;
     drop(group);
-    world.hear()?;
+    world.collect_callbacks()?;
     world.call(&Call::Append(4, records(4..9, 800)))?;
-    world.hear()?;
+    world.collect_callbacks()?;
     let group = log.group();
     for (value, through) in [(vec![b'3'; 600], 3), (vec![b'5'; 600], 5)] {
         world.call(&Call::SmallLater("purged", value.into()))?;
@@ -67,7 +67,7 @@ fn small_program(world: &mut LogWorld) -> Result<(), pentad_engine::Error> {
     }
     drop(group);
     world.call(&Call::Append(9, records(9..10, 100)))?;
-    world.hear()
+    world.collect_callbacks()
 }
 
 #[test]
@@ -75,10 +75,10 @@ fn f01_f11_f20_every_operation_of_a_small_program_cut_with_every_sector_missing_
     let mut cuts = 0_u64;
     for operations in 0.. {
         let mut world = LogWorld::new(1);
-        world.off_in(operations);
+        world.power_off_after(operations);
         let result = small_program(&mut world);
         if let Err(error) = &result {
-            world.excuse(error);
+            world.accept_if_off(error);
         }
         let done = result.is_ok() && !world.is_off();
         let pending = world.disk.pending(512);
@@ -115,7 +115,7 @@ fn two_groups() -> (LogWorld, PathBuf, usize) {
     let (_, before) = written(&world.disk);
     world.call(&Call::Append(2, records(2..4, 50))).unwrap();
     let (path, _) = written(&world.disk);
-    world.hear().unwrap();
+    world.collect_callbacks().unwrap();
     (world, path, before.next_multiple_of(8))
 }
 
@@ -147,7 +147,7 @@ fn f02_f20_the_last_frame_cut_at_every_byte_loses_that_frame_only() {
 /// The same truncation is damage if the log was closed, or if a later frame says that the truncated one was
 /// durable.
 #[test]
-fn f02_f20_what_a_mark_covers_is_missed() {
+fn f02_f20_a_loss_below_the_durable_watermark_is_detected() {
     for closed in [true, false] {
         let (mut world, path, start) = two_groups();
         if closed {
@@ -175,7 +175,7 @@ fn f09_f20_a_full_disk_ends_the_log_and_loses_nothing_and_purging_gives_space_ba
     let error = loop {
         let next = world.held().next;
         world.call(&Call::Append(next, records(next..next + 1, 2000))).unwrap();
-        if let Err(error) = world.hear() {
+        if let Err(error) = world.collect_callbacks() {
             break error;
         }
     };
@@ -192,16 +192,16 @@ fn f09_f20_a_full_disk_ends_the_log_and_loses_nothing_and_purging_gives_space_ba
     assert!(world.held().next >= written - 1);
     for term in 0..20 {
         world.call(&Call::Small("vote", format!("term {term}").into())).unwrap();
-        world.hear().unwrap();
+        world.collect_callbacks().unwrap();
     }
     world.call(&Call::TruncateAfter(Some(world.held().next - 2))).unwrap();
     world.call(&Call::Purge(written - 20)).unwrap();
-    world.hear().unwrap();
+    world.collect_callbacks().unwrap();
     assert!(world.log().stats().segments < 8, "{:?}", world.log().stats());
     for _ in 0..100 {
         let next = world.held().next;
         world.call(&Call::Append(next, records(next..next + 1, 2000))).unwrap();
-        world.hear().unwrap();
+        world.collect_callbacks().unwrap();
     }
     world.check();
 }
@@ -209,7 +209,7 @@ fn f09_f20_a_full_disk_ends_the_log_and_loses_nothing_and_purging_gives_space_ba
 /// Small records that nobody waited for were once left out in favour of later ones. A crash in between left a
 /// log that was purged up to a record which it did not describe.
 #[test]
-fn f01_f20_what_is_said_before_a_purge_or_a_truncation_is_there_with_it() {
+fn f01_f20_small_records_before_a_purge_or_a_truncation_survive_with_it() {
     for calls in
         [[Call::Purge(2), Call::Purge(4)], [Call::TruncateAfter(Some(4)), Call::TruncateAfter(Some(2))]]
     {
@@ -217,7 +217,7 @@ fn f01_f20_what_is_said_before_a_purge_or_a_truncation_is_there_with_it() {
         world.segment_bytes = 64 << 10;
         world.open().unwrap();
         world.call(&Call::Append(0, records(0..6, 10))).unwrap();
-        world.hear().unwrap();
+        world.collect_callbacks().unwrap();
         let log = world.log().clone();
         let group = log.group();
         for (call, said) in calls.iter().zip(["the first", "the second"]) {
@@ -226,7 +226,7 @@ fn f01_f20_what_is_said_before_a_purge_or_a_truncation_is_there_with_it() {
             world.call(&Call::SmallLater("purged", said.into())).unwrap();
             world.call(call).unwrap();
         }
-        world.off_in(1);
+        world.power_off_after(1);
         drop(group);
         let (mut between, pending) = (0, world.disk.pending(512));
         for last in 0..=pending.len() {
@@ -235,7 +235,7 @@ fn f01_f20_what_is_said_before_a_purge_or_a_truncation_is_there_with_it() {
             let held = shown(&log, "a beginning of the group");
             assert!(world.may_hold(&held), "{calls:?}, {last} sectors: {held:?}");
             let first = held.small.get("purged").is_some_and(|said| said.starts_with(b"the first"));
-            between += u64::from(first && (held.floor, held.next) != (0, 6));
+            between += u64::from(first && (held.retention_watermark, held.next) != (0, 6));
         }
         assert!(between > 0, "{calls:?}: no cut fell between the two");
     }
@@ -261,7 +261,7 @@ fn f14_f20_records_that_no_log_reaches_are_refused_before_they_are_taken() {
         refused(first, count);
     }
     world.call(&Call::Append(LAST - 1, records(0..2, 3))).unwrap();
-    world.hear().unwrap();
+    world.collect_callbacks().unwrap();
     let error = world.log().append(LAST + 1, records(0..1, 3), |_| {}).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::LimitExceeded, "{error}");
     world.check();
@@ -282,7 +282,7 @@ fn f20_callbacks_do_not_wait_for_segments_to_be_given_back() {
         for number in 0..20 {
             world.call(&Call::Append(number, records(number..number + 1, 1000))).unwrap();
         }
-        world.hear().unwrap();
+        world.collect_callbacks().unwrap();
         let segments = |disk: &SimDisk| {
             disk.image().keys().filter(|path| path.extension().is_some_and(|e| e == "log")).count()
         };
@@ -319,14 +319,14 @@ fn f20_callbacks_do_not_wait_for_segments_to_be_given_back() {
 
 /// A record after the requested amount was once read too, and its damage failed the read.
 #[test]
-fn f03_f20_records_that_there_is_no_room_for_are_not_read() {
+fn f03_f20_records_beyond_the_byte_limit_are_not_read() {
     let mut world = LogWorld::new(10);
     (world.segment_bytes, world.recent_bytes) = (64 << 10, 0);
     world.open().unwrap();
     let content = [0xa1_u8, 0xa2, 0xa3].map(|byte| Bytes::from(vec![byte; 80]));
     world.call(&Call::Append(0, content.to_vec())).unwrap();
     world.call(&Call::Append(3, records(3..4, 10))).unwrap();
-    world.hear().unwrap();
+    world.collect_callbacks().unwrap();
     let path = written(&world.disk).0;
     world.disk.edit(&path, |bytes| {
         let at = bytes.windows(80).position(|window| window == [0xa3; 80]).unwrap();
@@ -346,12 +346,12 @@ fn f04_f20_catalogs_that_are_older_than_the_frames_are_refused() {
     world.open().unwrap();
     world.call(&Call::Append(0, records(0..3, 30))).unwrap();
     world.log().close().unwrap();
-    world.hear().unwrap();
+    world.collect_callbacks().unwrap();
     let before = world.disk.image();
     world.log = None;
     world.open().unwrap();
     world.call(&Call::Append(3, records(3..5, 30))).unwrap();
-    world.hear().unwrap();
+    world.collect_callbacks().unwrap();
     let mut image = world.disk.image();
     for (path, bytes) in before.iter().filter(|(path, _)| path.to_string_lossy().contains("catalog")) {
         image.insert(path.clone(), bytes.clone());
@@ -365,7 +365,7 @@ fn f04_f20_catalogs_that_are_older_than_the_frames_are_refused() {
 /// A damaged record once prevented the open although it had been purged long before, because its segment
 /// still existed.
 #[test]
-fn f03_f20_rot_in_what_is_not_wanted_any_more_refuses_nothing() {
+fn f03_f20_corruption_in_removed_records_refuses_nothing() {
     let mut world = LogWorld::new(5);
     world.segment_bytes = 16 << 10;
     world.open().unwrap();
@@ -378,15 +378,15 @@ fn f03_f20_rot_in_what_is_not_wanted_any_more_refuses_nothing() {
     ] {
         world.call(&call).unwrap();
     }
-    world.hear().unwrap();
+    world.collect_callbacks().unwrap();
     world.log().close().unwrap();
     let image = world.disk.image();
     let (path, bytes) = image.iter().find(|(path, _)| path.extension().is_some_and(|e| e == "log")).unwrap();
     for (content, wanted) in [(0xaa, false), (0xbb, false), (0xcc, true), (0xdd, false)] {
         let at = bytes.windows(50).position(|window| window == [content; 50]).unwrap();
-        let rotten = SimDisk::from_image(1, &image);
-        rotten.edit(path, |bytes| bytes[at + 7] ^= 1);
-        let opened = world.options(&rotten).open(LOG);
+        let corrupt = SimDisk::from_image(1, &image);
+        corrupt.edit(path, |bytes| bytes[at + 7] ^= 1);
+        let opened = world.options(&corrupt).open(LOG);
         match opened {
             Ok(log) => assert!(!wanted && shown(&log, "rot") == *world.held(), "{content:x}"),
             Err(error) => {

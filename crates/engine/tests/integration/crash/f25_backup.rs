@@ -1,7 +1,7 @@
 //! F25, F11, F04: backups and restores that are interrupted or meet damage are consistent or refused.
 
 use super::seeds::each_seed;
-use crate::harness::backups::{backups, restorations};
+use crate::harness::scenarios::backups::{backups, restorations};
 
 #[test]
 fn f25_f11_backups_cut_at_every_operation_are_whole_or_not_listed() {

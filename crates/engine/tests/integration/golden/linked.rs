@@ -7,7 +7,7 @@ use pentad_engine::env::sim::SimClock;
 use pentad_engine::{Options, RecordLogOptions};
 
 use super::histories::{START_NS, STORE, create, environment, files};
-use super::{Image, TODAY, committed, is_written_anew, open, write_anew};
+use super::{Image, TODAY, committed, is_regenerating, open, regenerate};
 
 fn rows() -> impl Iterator<Item = (u64, String, Bytes)> {
     (0..6).map(|number| (number, format!("key {number}"), format!("value {number} ").repeat(90).into()))
@@ -37,8 +37,8 @@ fn write() -> Image {
 
 #[test]
 fn an_image_with_a_linked_segment_opens_and_agrees_with_the_format_page() {
-    if is_written_anew() {
-        write_anew(TODAY, "linked", &write());
+    if is_regenerating() {
+        regenerate(TODAY, "linked", &write());
     }
     let image = committed(TODAY, "linked");
     assert!(image == write(), "the same history gives other bytes");

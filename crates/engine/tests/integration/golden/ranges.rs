@@ -5,7 +5,7 @@
 use pentad_engine::{Batch, Options, Retention, Sequence};
 
 use super::histories::{create, files};
-use super::{Image, committed, content, is_written_anew, open, version_of, write_anew};
+use super::{Image, committed, content, is_regenerating, open, regenerate, version_of};
 
 const VERSION: u32 = 3;
 
@@ -41,8 +41,8 @@ fn behind<'i>(image: &'i Image, key: &[u8]) -> &'i [u8] {
 #[test]
 fn an_image_with_deleted_ranges_is_what_this_version_writes_and_opens() {
     let image = write();
-    if is_written_anew() {
-        write_anew(VERSION, "ranges", &image);
+    if is_regenerating() {
+        regenerate(VERSION, "ranges", &image);
     }
     let golden = committed(VERSION, "ranges");
     assert!(image == golden, "another image is written than the one in the source tree");

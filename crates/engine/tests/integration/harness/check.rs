@@ -7,9 +7,9 @@ use std::ops::Bound;
 use pentad_engine::env::sim::Rng;
 use pentad_engine::{Sequence, Store, Timestamp, key_hash};
 
+use super::historical_reads::check_older;
 use super::history::History;
 use super::model::State;
-use super::older::check_older;
 use super::request::{Change, Request};
 
 /// Checks single keys, ranges in both directions, sizes and the batch log.
@@ -130,11 +130,15 @@ pub(crate) fn check_batches(store: &Store, past: &History, window: u64, context:
         let batch = store
             .batch(Sequence(sequence))
             .unwrap_or_else(|error| panic!("{context}: batch {sequence}: {error}"));
-        let retained = sequence >= past.floor.max(1) && sequence <= last;
+        let retained = sequence >= past.retention_watermark.max(1) && sequence <= last;
         match batch {
             None => assert!(!retained || sequence < owed, "{context}: batch {sequence} is missing"),
             Some(pairs) => {
-                assert!(retained, "{context}: batch {sequence} is there; {} to {last} are", past.floor);
+                assert!(
+                    retained,
+                    "{context}: batch {sequence} is there; {} to {last} are",
+                    past.retention_watermark
+                );
                 let seen: Vec<_> = pairs.iter().map(|(key, value)| (&key[..], &value[..])).collect();
                 let commit = &past.commits[usize::try_from(sequence - 1).unwrap()];
                 let model: Vec<_> = commit.pairs.iter().map(|(key, value)| (&key[..], &value[..])).collect();
@@ -146,7 +150,10 @@ pub(crate) fn check_batches(store: &Store, past: &History, window: u64, context:
     match oldest {
         None => assert!(owed > last, "{context}: no oldest batch, but {owed} is owed"),
         Some(oldest) => {
-            assert!(oldest <= owed && oldest >= past.floor, "{context}: oldest batch {oldest}, owed {owed}");
+            assert!(
+                oldest <= owed && oldest >= past.retention_watermark,
+                "{context}: oldest batch {oldest}, owed {owed}"
+            );
             check_commits(store, past, oldest, context);
         }
     }
@@ -212,8 +219,9 @@ pub(crate) fn check_touched(store: &Store, state: &State, request: &Request, con
     }
 }
 
-/// Checks that the identity announces packed entries if a compacted segment of the catalog begins with one.
-pub(crate) fn check_announced(image: &super::images::Image, context: &str) {
+/// Checks that the identity has the feature flag of packed entries if a compacted segment of the catalog
+/// begins with one.
+pub(crate) fn check_feature_flags(image: &super::images::Image, context: &str) {
     let file = |name: &str| image.get(&std::path::Path::new(super::world::STORE).join(name));
     let (Some(identity), Some(catalog)) = (file("identity"), file("catalog.0")) else { return };
     for record in catalog.get(256..).unwrap_or_default().chunks_exact(96) {

@@ -34,12 +34,12 @@ pub(crate) fn recycled_tail(seed: u64) {
     let own = small_request(&mut ours.rng, 100);
     let before = ours.disk.image();
     assert!(commit_and_find(&mut ours, &own).is_some_and(|own| own.file == foreign.file));
-    let image = grafted(&before, &theirs, &foreign);
+    let image = with_foreign_bytes(&before, &theirs, &foreign);
     lost_last(&ours, image, &format!("seed {seed}, the tail of another store at {foreign:?}"));
 }
 
 /// Copies the bytes of `theirs` at `written` into the unwritten part of `ours`.
-fn grafted(ours: &Image, theirs: &Image, written: &Written) -> Image {
+fn with_foreign_bytes(ours: &Image, theirs: &Image, written: &Written) -> Image {
     edited(ours, &written.file, |bytes| {
         let target = &mut bytes[written.range.clone()];
         assert!(target.iter().all(|&byte| byte == 0), "the graft would cover something: {written:?}");
@@ -88,10 +88,10 @@ pub(crate) fn stale_epoch(seed: u64) {
         new_second.file == old_second.file && new_second.range.start.abs_diff(old_second.range.start) < 8;
     assert!(aligned, "seed {seed}: the runs do not match, {old_second:?} and {new_second:?}");
 
-    let image = grafted(&new.disk.image(), &old.disk.image(), &stale);
+    let image = with_foreign_bytes(&new.disk.image(), &old.disk.image(), &stale);
     let mut after = World::on(1, SimDisk::from_image(0, &image), new.past.clone(), new.clock.wall_ns());
     after.probes = keys();
-    after.look();
+    after.check_files();
     after.open().unwrap_or_else(|stop| panic!("seed {seed}, a frame of an older epoch at {stale:?}: {stop}"));
     finish(&mut after);
 }

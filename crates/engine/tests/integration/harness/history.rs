@@ -26,9 +26,9 @@ pub(crate) struct History {
     /// A commit whose call has failed, so that its outcome is unknown until the next open.
     pub(crate) doubtful: Option<Commit>,
     /// Batches below this one were certainly pruned.
-    pub(crate) floor: u64,
-    /// A failed prune up to this commit. The floor may be anywhere up to it.
-    pub(crate) floor_doubtful: u64,
+    pub(crate) retention_watermark: u64,
+    /// A failed prune up to this commit. The retention watermark may be anywhere up to it.
+    pub(crate) doubtful_prune: u64,
     /// The highest sequence that ever existed. Batches that left the window then do not return when a power
     /// cut removes the newest commits.
     highest: u64,
@@ -105,6 +105,6 @@ impl History {
 
     /// The oldest batch that must exist if the newest `window` are retained.
     pub(crate) fn oldest_owed(&self, window: u64) -> u64 {
-        self.floor.max((self.highest + 1).saturating_sub(window)).max(1)
+        self.retention_watermark.max((self.highest + 1).saturating_sub(window)).max(1)
     }
 }

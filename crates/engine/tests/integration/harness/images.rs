@@ -123,7 +123,7 @@ fn assert_damage(error: &Error, name: &str, context: &str) {
         ErrorKind::Damaged => {
             assert!(text.contains(name) && text.contains("offset"), "{context}: not naming {name}: {text}");
         }
-        // A damaged identity no longer tells whose directory this is.
+        // A damaged identity no longer shows whose directory this is.
         ErrorKind::NotAStore => {}
         kind => panic!("{context}: {kind:?}: {text}"),
     }
@@ -201,7 +201,9 @@ fn shows_nothing_false(store: &Store, past: &History, name: &str, context: &str)
                 let model = commit.pairs.iter().map(|(key, value)| (&key[..], &value[..]));
                 assert!(seen.eq(model), "{context}: batch {sequence}: {pairs:?}");
             }
-            Ok(None) => assert!(sequence < past.floor, "{context}: batch {sequence} is missing"),
+            Ok(None) => {
+                assert!(sequence < past.retention_watermark, "{context}: batch {sequence} is missing")
+            }
             Err(error) => failed(&error),
         }
     }

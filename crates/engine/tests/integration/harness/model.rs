@@ -137,7 +137,7 @@ impl Applied {
             Change::PutStreamed { key, value } => self.put(key, value.clone(), None, now, stamp),
             Change::PutHashed { hash, value } => {
                 self.changed = true;
-                // The lineage of a hash-only entry cannot be read.
+                // The key revision of a hash-only entry cannot be read.
                 let lineage = (0, 0);
                 self.state
                     .hashed

@@ -6,11 +6,11 @@ use pentad_engine::{Durability, Store, key_hash};
 
 use super::check::check_some_range;
 use super::collisions::colliding_key;
-use super::followers::Follower;
-use super::older::state_at;
+use super::historical_reads::state_at;
 use super::request::{Bytes, Change, Condition, End, Request};
 use super::stop::Stop;
 use super::views::View;
+use super::watcher::Follower;
 use super::world::World;
 
 /// The relative weights of the kinds of operations. Plain writes have the weight 20.
@@ -23,14 +23,14 @@ pub(crate) struct Mix {
     /// Streams.
     pub(crate) streams: u64,
     /// Prunes, compactions, and closing and reopening the store.
-    pub(crate) care: u64,
+    pub(crate) maintenance: u64,
     /// Snapshots, partly read ranges and held values.
     pub(crate) views: u64,
 }
 
 impl Mix {
     /// Some of everything.
-    pub(crate) const ALL: Self = Self { os_per_mille: 400, time: 6, streams: 3, care: 5, views: 4 };
+    pub(crate) const ALL: Self = Self { os_per_mille: 400, time: 6, streams: 3, maintenance: 5, views: 4 };
 }
 
 /// The keys that programs use: few, so that operations often meet on the same key, and with all the edge
@@ -60,12 +60,12 @@ fn hashes() -> [u64; 4] {
 /// The counter's key, which plain puts do not touch.
 const COUNTER: &[u8] = b"count";
 
-struct Author<'a> {
+struct BatchGenerator<'a> {
     rng: &'a mut Rng,
     keys: Vec<Vec<u8>>,
 }
 
-impl Author<'_> {
+impl BatchGenerator<'_> {
     fn key(&mut self) -> Vec<u8> {
         self.keys[self.rng.index(self.keys.len())].clone()
     }
@@ -146,7 +146,7 @@ pub(crate) fn step(world: &mut World, mix: Mix) -> Result<(), Stop> {
 
 fn step_with(world: &mut World, mix: Mix, rng: &mut Rng) -> Result<(), Stop> {
     let now = world.store().now().0;
-    let total = 20 + mix.time + mix.streams + mix.care + mix.views;
+    let total = 20 + mix.time + mix.streams + mix.maintenance + mix.views;
     let mut draw = rng.below(total);
     let mut is = |weight: u64| {
         let hit = draw < weight;
@@ -158,7 +158,7 @@ fn step_with(world: &mut World, mix: Mix, rng: &mut Rng) -> Result<(), Stop> {
     } else if is(mix.time) {
         time(world, mix, now, rng)
     } else if is(mix.streams) {
-        let mut author = Author { rng, keys: keys() };
+        let mut author = BatchGenerator { rng, keys: keys() };
         let durability = author.durability(mix);
         let mut value = vec![b's'; 1 + author.rng.index(20_000)];
         author.rng.fill(&mut value[1..]);
@@ -167,15 +167,15 @@ fn step_with(world: &mut World, mix: Mix, rng: &mut Rng) -> Result<(), Stop> {
             changes.push(author.put());
         }
         world.commit(&Request::of(durability, changes))
-    } else if is(mix.care) {
-        care(world, rng)
+    } else if is(mix.maintenance) {
+        maintenance(world, rng)
     } else {
-        look(world, rng)
+        random_read(world, rng)
     }
 }
 
 fn write(world: &mut World, mix: Mix, now: u64, rng: &mut Rng) -> Result<(), Stop> {
-    let mut author = Author { rng, keys: keys() };
+    let mut author = BatchGenerator { rng, keys: keys() };
     let durability = author.durability(mix);
     let request = match author.rng.below(20) {
         0..=7 => Request::of(durability, vec![author.put()]),
@@ -240,7 +240,7 @@ fn time(world: &mut World, mix: Mix, now: u64, rng: &mut Rng) -> Result<(), Stop
         }
         2 => world.clock.advance(1),
         _ => {
-            let mut author = Author { rng, keys: keys() };
+            let mut author = BatchGenerator { rng, keys: keys() };
             let durability = author.durability(mix);
             let request = Request::of(durability, vec![author.expiring(now)]);
             return world.commit(&request);
@@ -249,7 +249,7 @@ fn time(world: &mut World, mix: Mix, now: u64, rng: &mut Rng) -> Result<(), Stop
     Ok(())
 }
 
-fn care(world: &mut World, rng: &mut Rng) -> Result<(), Stop> {
+fn maintenance(world: &mut World, rng: &mut Rng) -> Result<(), Stop> {
     match rng.below(10) {
         0 | 1 => world.compact(),
         8 | 9 => world.rearrange("maintain", Store::maintain),
@@ -276,14 +276,14 @@ impl World {
     /// Writes a checkpoint, which also makes the log durable.
     pub(crate) fn checkpoint(&mut self) -> Result<(), Stop> {
         let result = self.store().checkpoint();
-        self.tell(|| format!("checkpoint: {result:?}"));
+        self.log_step(|| format!("checkpoint: {result:?}"));
         result?;
         self.past.raise();
         Ok(())
     }
 }
 
-fn look(world: &mut World, rng: &mut Rng) -> Result<(), Stop> {
+fn random_read(world: &mut World, rng: &mut Rng) -> Result<(), Stop> {
     let now = world.store().now().0;
     match rng.below(8) {
         7 => {

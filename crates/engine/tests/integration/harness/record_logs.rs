@@ -20,7 +20,7 @@ pub(crate) const LOG: &str = "/log";
 /// The content of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Held {
-    pub(crate) floor: u64,
+    pub(crate) retention_watermark: u64,
     pub(crate) next: u64,
     pub(crate) records: BTreeMap<u64, Bytes>,
     pub(crate) small: BTreeMap<String, Bytes>,
@@ -37,11 +37,11 @@ pub(crate) enum Call {
 }
 
 impl Held {
-    fn purge_below(&mut self, floor: u64) {
-        if floor > self.floor {
-            self.floor = floor;
-            self.next = self.next.max(floor);
-            self.records = self.records.split_off(&floor);
+    fn purge_below(&mut self, retention_watermark: u64) {
+        if retention_watermark > self.retention_watermark {
+            self.retention_watermark = retention_watermark;
+            self.next = self.next.max(retention_watermark);
+            self.records = self.records.split_off(&retention_watermark);
         }
     }
 
@@ -67,7 +67,7 @@ impl Held {
                 return steps;
             }
             Call::TruncateAfter(last) => {
-                let first = last.map_or(held.floor, |last| last + 1);
+                let first = last.map_or(held.retention_watermark, |last| last + 1);
                 held.records.split_off(&first);
                 held.next = held.next.min(first);
             }
@@ -85,16 +85,16 @@ impl Held {
 pub(crate) fn shown(log: &RecordLog, context: &str) -> Held {
     let records = log.read(0..u64::MAX, u64::MAX).unwrap_or_else(|error| panic!("{context}: {error}"));
     let small = |key: &&str| Some(((*key).to_owned(), log.small(key.as_bytes())?));
-    let floor = log.purged().map_or(0, |purged| purged + 1);
-    let next = log.last_index().map_or(floor, |last| last + 1);
+    let retention_watermark = log.purged().map_or(0, |purged| purged + 1);
+    let next = log.last_index().map_or(retention_watermark, |last| last + 1);
     let held = Held {
-        floor,
+        retention_watermark,
         next,
         records: records.into_iter().collect(),
         small: KEYS.iter().filter_map(small).collect(),
     };
-    let whole = (floor..next).eq(held.records.keys().copied());
-    assert!(whole, "{context}: {floor}..{next} has a hole: {:?}", held.records.keys());
+    let whole = (retention_watermark..next).eq(held.records.keys().copied());
+    assert!(whole, "{context}: {retention_watermark}..{next} has a hole: {:?}", held.records.keys());
     held
 }
 
@@ -102,7 +102,7 @@ const KEYS: [&str; 3] = ["vote", "committed", "purged"];
 
 /// Which small records are certainly on disk once a state has been reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Firm {
+enum DurableSmall {
     None,
     /// The record of this key, whose caller waits for it.
     Of(&'static str),
@@ -125,7 +125,7 @@ pub(crate) struct LogWorld {
     created: bool,
     /// The last acknowledged state and every later one, each with the small records that are on disk once it
     /// is reached.
-    past: Vec<(Held, Firm)>,
+    past: Vec<(Held, DurableSmall)>,
     heard: Arc<Mutex<Vec<Answer>>>,
     /// The number of states dropped from `past`. Callbacks know states by their absolute number.
     dropped: u64,
@@ -150,7 +150,7 @@ impl LogWorld {
             environments: Cell::new(0),
             log: None,
             created: false,
-            past: vec![(Held::default(), Firm::All)],
+            past: vec![(Held::default(), DurableSmall::All)],
             heard: Arc::default(),
             dropped: 0,
             calls: 0,
@@ -160,7 +160,7 @@ impl LogWorld {
     }
 
     /// Powers the machine off after this many more operations.
-    pub(crate) fn off_in(&mut self, operations: u64) {
+    pub(crate) fn power_off_after(&mut self, operations: u64) {
         let at = self.disk.operations() + operations;
         self.disk.fail_after(at);
         self.off_at = Some(at);
@@ -223,7 +223,7 @@ impl LogWorld {
     /// Makes `held` the only possible state.
     pub(crate) fn settle(&mut self, held: Held) {
         self.dropped += self.past.len() as u64;
-        self.past = vec![(held, Firm::All)];
+        self.past = vec![(held, DurableSmall::All)];
         self.heard.lock().unwrap().clear();
         (self.calls, self.answered) = (0, 0);
     }
@@ -253,9 +253,11 @@ impl LogWorld {
             for held in steps {
                 let before = self.held();
                 let firm = match call {
-                    Call::Small(key, _) => Firm::Of(key),
-                    _ if held.floor > before.floor || held.next < before.next => Firm::All,
-                    _ => Firm::None,
+                    Call::Small(key, _) => DurableSmall::Of(key),
+                    _ if held.retention_watermark > before.retention_watermark || held.next < before.next => {
+                        DurableSmall::All
+                    }
+                    _ => DurableSmall::None,
                 };
                 self.past.push((held, firm));
             }
@@ -264,7 +266,7 @@ impl LogWorld {
     }
 
     /// Processes the results that callbacks received: acknowledged states can no longer be lost.
-    pub(crate) fn hear(&mut self) -> Result<(), Error> {
+    pub(crate) fn collect_callbacks(&mut self) -> Result<(), Error> {
         let heard = std::mem::take(&mut *self.heard.lock().unwrap());
         let context = self.context();
         let mut failed = None;
@@ -293,19 +295,21 @@ impl LogWorld {
     /// A random valid call.
     pub(crate) fn any_call(&mut self) -> Call {
         let held = self.held().clone();
-        let (floor, next) = (held.floor, held.next);
+        let (retention_watermark, next) = (held.retention_watermark, held.next);
         let rng = &mut self.rng;
         match rng.below(100) {
             0..55 => {
-                let first = if floor == 0 && next == 0 { rng.below(4) } else { next };
+                let first = if retention_watermark == 0 && next == 0 { rng.below(4) } else { next };
                 let count = [0, 1, 1, 1, 2, 5][rng.index(6)];
                 Call::Append(first, (0..count).map(|_| record(rng)).collect())
             }
             55..65 => {
-                let kept = rng.below(next - floor + 1);
-                Call::TruncateAfter((floor + kept).checked_sub(1))
+                let kept = rng.below(next - retention_watermark + 1);
+                Call::TruncateAfter((retention_watermark + kept).checked_sub(1))
             }
-            65..75 => Call::Purge((floor + rng.below(next - floor + 2)).saturating_sub(1)),
+            65..75 => Call::Purge(
+                (retention_watermark + rng.below(next - retention_watermark + 2)).saturating_sub(1),
+            ),
             75..90 => Call::Small(KEYS[rng.index(3)], record(rng)),
             _ => Call::SmallLater(KEYS[rng.index(3)], record(rng)),
         }
@@ -318,7 +322,7 @@ impl LogWorld {
         match number % 3 {
             0 => Call::Append(held.next, vec![random(&mut self.rng, 40)]),
             1 => Call::SmallLater("purged", random(&mut self.rng, 1500)),
-            _ => Call::Purge(held.floor),
+            _ => Call::Purge(held.retention_watermark),
         }
     }
 
@@ -326,7 +330,8 @@ impl LogWorld {
     pub(crate) fn may_hold(&self, held: &Held) -> bool {
         (0..self.past.len()).any(|at| {
             let state = &self.past[at].0;
-            let same = (state.floor, state.next, &state.records) == (held.floor, held.next, &held.records);
+            let same = (state.retention_watermark, state.next, &state.records)
+                == (held.retention_watermark, held.next, &held.records);
             same && KEYS.iter().all(|key| self.may_be_under(key, at, held.small.get(*key)))
         })
     }
@@ -335,7 +340,9 @@ impl LogWorld {
     /// may reach the disk later than the call, together with a later write.
     fn may_be_under(&self, key: &str, at: usize, value: Option<&Bytes>) -> bool {
         let mut is_open = true;
-        let is_written = |firm: &Firm| *firm == Firm::All || matches!(firm, Firm::Of(other) if *other == key);
+        let is_written = |firm: &DurableSmall| {
+            *firm == DurableSmall::All || matches!(firm, DurableSmall::Of(other) if *other == key)
+        };
         let back = self.past[..=at].iter().rev();
         let mut possible = back.take_while(|(_, firm)| std::mem::replace(&mut is_open, !is_written(firm)));
         possible.any(|(state, _)| state.small.get(key) == value)
@@ -357,12 +364,12 @@ impl LogWorld {
             made?;
         }
         drop(group);
-        self.hear()
+        self.collect_callbacks()
     }
 
     /// Ends the process without a close, and continues on `disk`.
     pub(crate) fn lose(&mut self, disk: SimDisk) {
-        drop(self.hear());
+        drop(self.collect_callbacks());
         // Dropping the log may still write, but only to the old disk.
         self.log = None;
         self.heard.lock().unwrap().clear();
@@ -371,7 +378,7 @@ impl LogWorld {
     }
 
     /// Accepts an error only if the machine is off.
-    pub(crate) fn excuse(&self, error: &Error) {
+    pub(crate) fn accept_if_off(&self, error: &Error) {
         assert!(self.is_off(), "{}: failed on a sound disk: {error}", self.context());
     }
 }
@@ -394,10 +401,10 @@ pub(crate) fn cuts(seed: u64) {
         while world.log.is_none() {
             if world.rng.chance(350) {
                 let operations = world.rng.below(40);
-                world.off_in(operations);
+                world.power_off_after(operations);
             }
             if let Err(error) = world.open() {
-                world.excuse(&error);
+                world.accept_if_off(&error);
             }
             if world.is_off() {
                 cut(&mut world);
@@ -406,11 +413,11 @@ pub(crate) fn cuts(seed: u64) {
         if world.rng.chance(700) {
             let most = if world.rng.chance(500) { 12 } else { 120 };
             let operations = world.rng.below(most);
-            world.off_in(operations);
+            world.power_off_after(operations);
         }
         for _ in 0..world.rng.below(40) {
             if let Err(error) = world.step() {
-                world.excuse(&error);
+                world.accept_if_off(&error);
                 break;
             }
         }
@@ -420,7 +427,7 @@ pub(crate) fn cuts(seed: u64) {
                 let closed = world.log().close();
                 if !world.is_off() {
                     closed.unwrap_or_else(|error| panic!("{}: {error}", world.context()));
-                    world.hear().unwrap();
+                    world.collect_callbacks().unwrap();
                     let held = world.held().clone();
                     world.settle(held);
                 }

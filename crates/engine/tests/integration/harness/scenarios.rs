@@ -1,6 +1,16 @@
 //! Scenarios determined by one seed. Each panics when the store breaks a promise. The tests run them over
 //! many seeds, and use them to find planted bugs.
 
+pub(crate) mod backups;
+pub(crate) mod linked;
+pub(crate) mod namespace_corruption;
+pub(crate) mod namespaces;
+pub(crate) mod ranges;
+pub(crate) mod record_log_faults;
+pub(crate) mod sorting;
+pub(crate) mod system_entries;
+pub(crate) mod transactions;
+
 use pentad_engine::env::Clock;
 use pentad_engine::env::sim::{Effect, Fault, Op, Part, Repeat, Rng, SimDisk};
 use pentad_engine::{Durability, ErrorKind, Store};
@@ -34,8 +44,8 @@ pub(crate) fn shape(world: &mut World) -> Mix {
     match world.rng.below(6) {
         0 => Mix { os_per_mille: 0, ..all },
         1 => Mix { os_per_mille: 900, ..all },
-        2 => Mix { time: 30, care: 12, ..all },
-        3 => Mix { views: 20, care: 15, ..all },
+        2 => Mix { time: 30, maintenance: 12, ..all },
+        3 => Mix { views: 20, maintenance: 15, ..all },
         4 => Mix { streams: 15, ..all },
         _ => all,
     }
@@ -62,11 +72,11 @@ pub(crate) fn play(world: &mut World, mix: Mix, cut: fn(&mut Rng) -> Cut) {
         let steps = world.rng.below(50);
         if world.rng.chance(650) {
             let operations = world.rng.below(150);
-            world.off_in(operations);
+            world.power_off_after(operations);
         }
         for _ in 0..steps {
             if let Err(stop) = step(world, mix) {
-                world.excuse(&stop);
+                world.accept_if_off(&stop);
                 break;
             }
         }
@@ -84,15 +94,15 @@ pub(crate) fn play(world: &mut World, mix: Mix, cut: fn(&mut Rng) -> Cut) {
 fn open_through_cuts(world: &mut World, cut: fn(&mut Rng) -> Cut) {
     for _ in 0..3 {
         if world.rng.chance(400) {
-            world.look();
+            world.check_files();
         }
         if !world.rng.chance(350) {
             break;
         }
         let operations = world.rng.below(40);
-        world.off_in(operations);
+        world.power_off_after(operations);
         if let Err(stop) = world.open() {
-            world.excuse(&stop);
+            world.accept_if_off(&stop);
         }
         let cut = cut(&mut world.rng);
         world.cut(cut);
@@ -130,7 +140,7 @@ pub(crate) fn work_on_a_failing_disk(world: &mut World, mix: Mix) {
             world.disk.inject(fault);
         }
         if let Err(stop) = world.open() {
-            excuse_fault(world, &fault, &stop);
+            accept_fault(world, &fault, &stop);
             world.disk.take_faults();
             world.open().unwrap_or_else(|stop| panic!("{}: {stop}", world.context()));
         }
@@ -140,7 +150,7 @@ pub(crate) fn work_on_a_failing_disk(world: &mut World, mix: Mix) {
         let mut failed = false;
         for _ in 0..world.rng.below(40) {
             if let Err(stop) = step(world, mix) {
-                excuse_fault(world, &fault, &stop);
+                accept_fault(world, &fault, &stop);
                 failed = true;
                 break;
             }
@@ -189,7 +199,7 @@ pub(crate) fn random_fault(rng: &mut Rng) -> Fault {
 }
 
 /// Accepts a failure that the fault explains.
-pub(crate) fn excuse_fault(world: &World, fault: &Fault, stop: &super::stop::Stop) {
+pub(crate) fn accept_fault(world: &World, fault: &Fault, stop: &super::stop::Stop) {
     let struck = fault.repeat == Repeat::Always || world.disk.faults_waiting() == 0;
     assert!(struck, "{}: failed before {fault:?} struck: {stop}", world.context());
     let harmless = matches!(fault.effect, Effect::Short | Effect::Interrupted);
@@ -274,7 +284,7 @@ pub(crate) fn lost_last(world: &World, image: super::images::Image, context: &st
     let disk = SimDisk::from_image(0, &image);
     let mut after = World::on(1, disk, past, world.clock.wall_ns());
     after.probes = keys();
-    after.look();
+    after.check_files();
     after.open().unwrap_or_else(|stop| panic!("{context}: {stop}"));
     assert_eq!(after.past.sequence(), last, "{context}: sequence");
     finish(&mut after);
@@ -302,7 +312,7 @@ pub(crate) fn cut_after_close(seed: u64) {
 }
 
 /// Flips one bit in a frame of a closed store, or in a frame of a killed store that a later frame covers.
-pub(crate) fn rot(seed: u64) {
+pub(crate) fn bit_flips(seed: u64) {
     let mut world = small_world(seed);
     let request = small_request(&mut world.rng, 100);
     let Some(written) = commit_and_find(&mut world, &request) else { return };
@@ -317,13 +327,13 @@ pub(crate) fn rot(seed: u64) {
         let at = written.range.start + world.rng.index(written.range.len());
         let bit = world.rng.below(8);
         let context = format!("seed {seed}, bit {bit} of byte {at} of {written:?} flipped");
-        let rotten = edited(&image, &written.file, |bytes| bytes[at] ^= 1 << bit);
-        react(&world, &rotten, &written.file, &world.past, true, &context);
+        let corrupt = edited(&image, &written.file, |bytes| bytes[at] ^= 1 << bit);
+        react(&world, &corrupt, &written.file, &world.past, true, &context);
     }
 }
 
 /// Flips bits in a checkpoint, and in the log that it covers, which an open does not read.
-pub(crate) fn rotten_checkpoint(seed: u64) {
+pub(crate) fn corrupt_checkpoint(seed: u64) {
     let mut world = World::new(seed);
     world.checkpoint_bytes = 0;
     world.open().unwrap_or_else(|stop| panic!("{}: {stop}", world.context()));
@@ -342,8 +352,8 @@ pub(crate) fn rotten_checkpoint(seed: u64) {
         for _ in 0..12 {
             let (at, bit) = (world.rng.index(used), world.rng.below(8));
             let context = format!("seed {seed}, bit {bit} of byte {at} of {} flipped", file.display());
-            let rotten = edited(&image, file, |bytes| bytes[at] ^= 1 << bit);
-            react(&world, &rotten, file, &world.past, true, &context);
+            let corrupt = edited(&image, file, |bytes| bytes[at] ^= 1 << bit);
+            react(&world, &corrupt, file, &world.past, true, &context);
         }
     }
 }
@@ -376,7 +386,7 @@ pub(crate) fn gaps(seed: u64) {
         });
         world.past.lose_power();
         world.put_on(after);
-        world.look();
+        world.check_files();
         world.open().unwrap_or_else(|stop| panic!("{}: {stop}", world.context()));
         let value = [round; 700];
         let request = Request::put(Durability::Disk, "after", &value);
@@ -391,23 +401,23 @@ pub(crate) fn gaps(seed: u64) {
 
 /// A compaction, a prune, a commit that starts a segment, a close and checkpoints, each interrupted at every
 /// one of their operations.
-pub(crate) fn cuts_in_care(seed: u64) {
+pub(crate) fn cuts_in_maintenance(seed: u64) {
     let (mut world, mix) = world_of(seed);
     world.open().unwrap_or_else(|stop| panic!("{}: {stop}", world.context()));
     for _ in 0..40 {
         step(&mut world, mix).unwrap_or_else(|stop| panic!("{}: {stop}", world.context()));
     }
-    let care = CARE[world.rng.index(CARE.len())];
+    let maintenance = MAINTENANCE[world.rng.index(MAINTENANCE.len())];
     world.close().unwrap_or_else(|stop| panic!("{}: {stop}", world.context()));
     let mut rng = world.rng.clone();
-    cut_everywhere(&world, care, |_| vec![rng.bits()]);
+    cut_everywhere(&world, maintenance, |_| vec![rng.bits()]);
 }
 
 /// A maintenance operation, which rearranges files.
-pub(crate) type Care = fn(&mut World) -> Result<(), super::stop::Stop>;
+pub(crate) type Maintenance = fn(&mut World) -> Result<(), super::stop::Stop>;
 
 /// Every maintenance operation.
-pub(crate) const CARE: [Care; 7] = [
+pub(crate) const MAINTENANCE: [Maintenance; 7] = [
     |world| world.compact(),
     |world| {
         let before = world.past.sequence();
@@ -441,9 +451,13 @@ pub(crate) const CARE: [Care; 7] = [
     },
 ];
 
-/// Runs `care` on copies of a closed world and powers off after 0, 1, 2 … operations. Each cut is resolved in
-/// the ways given by `seeds`, and the remaining store is opened. Returns the number of cuts.
-pub(crate) fn cut_everywhere(base: &World, care: Care, mut seeds: impl FnMut(u64) -> Vec<u64>) -> u64 {
+/// Runs `maintenance` on copies of a closed world and powers off after 0, 1, 2 … operations. Each cut is
+/// resolved in the ways given by `seeds`, and the remaining store is opened. Returns the number of cuts.
+pub(crate) fn cut_everywhere(
+    base: &World,
+    maintenance: Maintenance,
+    mut seeds: impl FnMut(u64) -> Vec<u64>,
+) -> u64 {
     assert!(!base.is_open(), "the base is closed");
     for operations in 0.. {
         let mut world = World::on(operations, base.disk.kill(), base.past.clone(), base.clock.wall_ns());
@@ -452,10 +466,10 @@ pub(crate) fn cut_everywhere(base: &World, care: Care, mut seeds: impl FnMut(u64
         world.checkpoint_bytes = base.checkpoint_bytes;
         world.probes = base.probes.clone();
         world.open().unwrap_or_else(|stop| panic!("{}: {stop}", world.context()));
-        world.off_in(operations);
-        let result = care(&mut world);
+        world.power_off_after(operations);
+        let result = maintenance(&mut world);
         if let Err(stop) = &result {
-            world.excuse(stop);
+            world.accept_if_off(stop);
         }
         let done = result.is_ok() && !world.is_off();
         for seed in seeds(operations) {
@@ -467,7 +481,7 @@ pub(crate) fn cut_everywhere(base: &World, care: Care, mut seeds: impl FnMut(u64
             after.segment_bytes = base.segment_bytes;
             after.checkpoint_bytes = base.checkpoint_bytes;
             after.probes = base.probes.clone();
-            after.look();
+            after.check_files();
             after.open().unwrap_or_else(|stop| panic!("{}, cut after {operations}: {stop}", after.context()));
             finish(&mut after);
         }

@@ -10,13 +10,13 @@ use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom, Traced};
 use pentad_engine::{Compression, Durability, Error, Options, Outcome, Retention, Sequence, Store};
 
-use super::check::{check_all, check_announced, check_sound, check_touched};
-use super::followers::Follower;
+use super::check::{check_all, check_feature_flags, check_sound, check_touched};
 use super::history::{Commit, History};
 use super::model::{Entry, State, Verdict};
 use super::request::Request;
 use super::stop::Stop;
 use super::views::View;
+use super::watcher::Follower;
 
 type Work = fn(&Store) -> Result<(), Error>;
 
@@ -97,7 +97,7 @@ impl World {
     }
 
     /// Prints a step in a run of a single seed.
-    pub(crate) fn tell(&self, what: impl FnOnce() -> String) {
+    pub(crate) fn log_step(&self, what: impl FnOnce() -> String) {
         if self.telling {
             eprintln!("{:>4} {} {}", self.disk.operations(), self.context(), what());
         }
@@ -176,7 +176,7 @@ impl World {
         self.opens += 1;
         let context = self.context();
         let result = self.options_on(&self.disk).open(STORE);
-        self.tell(|| match &result {
+        self.log_step(|| match &result {
             Ok(store) => {
                 let (sequence, oldest, now) = (store.sequence(), store.oldest_batch(), store.now());
                 format!("opened at {sequence}, oldest batch {oldest:?}, now {now}")
@@ -205,7 +205,7 @@ impl World {
             );
         }
         self.past.settle(sequence);
-        self.accept_floor(&store, context);
+        self.accept_retention_watermark(&store, context);
         // If the machine powered off at the last operation of the open, the store cannot be read.
         if !self.is_off() {
             let faults = self.disk.take_faults();
@@ -218,20 +218,20 @@ impl World {
         self.store = Some(store);
     }
 
-    /// A failed prune may have taken effect. Adopt whichever floor the store shows.
-    fn accept_floor(&mut self, store: &Store, context: &str) {
-        let doubtful = self.past.floor_doubtful.min(self.past.sequence() + 1);
-        self.past.floor_doubtful = 0;
-        if doubtful > self.past.floor {
+    /// A failed prune may have taken effect. Adopt whichever retention watermark the store shows.
+    fn accept_retention_watermark(&mut self, store: &Store, context: &str) {
+        let doubtful = self.past.doubtful_prune.min(self.past.sequence() + 1);
+        self.past.doubtful_prune = 0;
+        if doubtful > self.past.retention_watermark {
             let oldest = store.oldest_batch().map_or(self.past.sequence() + 1, |oldest| oldest.0);
             let pruned = oldest >= doubtful;
             assert!(
                 pruned || oldest <= self.past.oldest_owed(self.window),
                 "{context}: the oldest batch is {oldest}, neither {} nor {doubtful}",
-                self.past.floor
+                self.past.retention_watermark
             );
             if pruned {
-                self.past.floor = doubtful;
+                self.past.retention_watermark = doubtful;
             }
         }
     }
@@ -270,7 +270,7 @@ impl World {
         let sequence = self.past.sequence() + 1;
         let verdict = self.past.state().apply(request, now, sequence);
         let result = commit(&store);
-        self.tell(|| {
+        self.log_step(|| {
             let outcome = result.as_ref().map(|outcome| outcome.sequence).map_err(ToString::to_string);
             format!("{request} at {now}: {outcome:?}")
         });
@@ -322,25 +322,26 @@ impl World {
     /// Drops the batches below `before`.
     pub(crate) fn prune(&mut self, before: u64) -> Result<(), Stop> {
         let context = format!("{}, prune below {before}", self.context());
-        let floor = self.past.floor.max(1);
-        let to = before.min(self.past.sequence() + 1).max(floor);
+        let retention_watermark = self.past.retention_watermark.max(1);
+        let to = before.min(self.past.sequence() + 1).max(retention_watermark);
         let in_log = |from: u64| to.saturating_sub(from);
         let result = self.store().prune(Sequence(before));
-        self.tell(|| format!("prune below {before}: {result:?}"));
+        self.log_step(|| format!("prune below {before}: {result:?}"));
         match result {
             Ok(count) => {
                 if self.window == u64::MAX {
-                    assert_eq!(count, in_log(floor), "{context}: batches dropped");
+                    assert_eq!(count, in_log(retention_watermark), "{context}: batches dropped");
                 }
-                if to > floor {
-                    self.past.floor = to;
-                    // The floor is a durable frame in the log, so every frame before it is durable too.
+                if to > retention_watermark {
+                    self.past.retention_watermark = to;
+                    // The retention watermark is a durable frame in the log, so every frame before it is
+                    // durable too.
                     self.past.raise();
                 }
                 Ok(())
             }
             Err(error) => {
-                self.past.floor_doubtful = to;
+                self.past.doubtful_prune = to;
                 Err(error.into())
             }
         }
@@ -348,7 +349,7 @@ impl World {
 
     pub(crate) fn sync(&mut self) -> Result<(), Stop> {
         let result = self.store().sync();
-        self.tell(|| format!("sync: {result:?}"));
+        self.log_step(|| format!("sync: {result:?}"));
         result.map(|()| self.past.raise())?;
         Ok(())
     }
@@ -361,7 +362,7 @@ impl World {
     pub(crate) fn rearrange(&mut self, what: &str, work: Work) -> Result<(), Stop> {
         self.note_time();
         let result = work(self.store());
-        self.tell(|| format!("{what}: {result:?}"));
+        self.log_step(|| format!("{what}: {result:?}"));
         Ok(result?)
     }
 
@@ -371,7 +372,7 @@ impl World {
         let store = self.store.take().expect("the store is open");
         let now = store.now().0;
         let closed = store.close();
-        self.tell(|| format!("close at {now}: {closed:?}"));
+        self.log_step(|| format!("close at {now}: {closed:?}"));
         let context = format!("{}, closed", self.context());
         self.followers.iter_mut().for_each(Follower::rest);
         self.views.retain(|view| matches!(view, View::Value { .. }));
@@ -397,7 +398,7 @@ impl World {
     }
 
     /// Powers the machine off after this many more operations.
-    pub(crate) fn off_in(&mut self, operations: u64) {
+    pub(crate) fn power_off_after(&mut self, operations: u64) {
         let at = self.disk.operations() + operations;
         self.disk.fail_after(at);
         self.off_at = Some(at);
@@ -409,13 +410,13 @@ impl World {
     }
 
     /// Accepts a failure only if the machine is off.
-    pub(crate) fn excuse(&self, stop: &Stop) {
+    pub(crate) fn accept_if_off(&self, stop: &Stop) {
         assert!(self.is_off(), "{}: failed on a sound disk: {stop}", self.context());
     }
 
     /// Ends the process. The disk keeps what the cut leaves; readers, locks and handles are gone.
     pub(crate) fn cut(&mut self, cut: Cut) {
-        self.tell(|| format!("{cut:?}, owed {:?}", self.past.bounds()));
+        self.log_step(|| format!("{cut:?}, owed {:?}", self.past.bounds()));
         let after = match cut {
             Cut::Power => {
                 self.past.lose_power();
@@ -449,10 +450,10 @@ impl World {
 
     /// Checks the files after a cut and before the open: a read-only open changes no file, and a recovery on
     /// a copy finds the same sequence. An interrupted recovery must not change that result.
-    pub(crate) fn look(&mut self) {
+    pub(crate) fn check_files(&mut self) {
         let context = format!("{}, looking after a cut", self.context());
         let before = self.disk.image();
-        check_announced(&before, &context);
+        check_feature_flags(&before, &context);
         if self.created {
             let report = pentad_engine::verify(Path::new(STORE), &self.options_on(&self.disk), &mut |_| {})
                 .unwrap_or_else(|error| panic!("{context}: verify: {error}"));

@@ -1,6 +1,6 @@
 //! A cache: a fixed set of keys that are read and overwritten all the time, and sometimes deleted.
 
-use super::course;
+use super::runner;
 
 const KEYS: u64 = 4000;
 const CHANGES: u64 = 40_000;
@@ -13,7 +13,7 @@ fn mixed(number: u64) -> u64 {
 
 #[test]
 fn f26_a_cache_is_as_small_and_fast_after_any_number_of_changes() {
-    course::run("cache", |store, _, round| {
+    runner::run("cache", |store, _, round| {
         for number in round * CHANGES..(round + 1) * CHANGES {
             let random = mixed(number);
             let key = format!("page/{}", random % KEYS);

@@ -5,7 +5,7 @@
 //! that ranges step over. `cargo xtask over-time --minutes 60` runs the same workloads for an hour.
 
 mod cache;
-mod course;
 mod queue;
+mod runner;
 mod sessions;
 mod shipped_log;

@@ -3,7 +3,7 @@
 use pentad_engine::Store;
 use pentad_engine::env::sim::steps;
 
-use super::course;
+use super::runner;
 
 const WAITING: u64 = 1000;
 const JOBS: u64 = 20_000;
@@ -21,7 +21,7 @@ fn put(store: &Store, job: u64) {
 
 #[test]
 fn f26_a_queue_takes_its_millionth_job_like_its_first() {
-    course::run("queue", |store, _, round| {
+    runner::run("queue", |store, _, round| {
         let first = round * JOBS;
         if round == 0 {
             (0..WAITING).for_each(|job| put(store, job));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pentad_engine::{Batch, Expiry};
 
-use super::course;
+use super::runner;
 
 const LIVES: Duration = Duration::from_secs(4);
 const ALIVE: u64 = 4000;
@@ -16,7 +16,7 @@ fn key(session: u64) -> String {
 
 #[test]
 fn f26_a_session_table_is_as_small_after_an_hour_as_after_a_minute() {
-    course::run("sessions", |store, clock, round| {
+    runner::run("sessions", |store, clock, round| {
         let first = round * SESSIONS;
         for session in first..first + SESSIONS {
             let mut batch = Batch::new();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pentad_engine::{Batch, Sequence, WatchEvent, WatchFilter};
 
-use super::course;
+use super::runner;
 
 const LINES: u64 = 100;
 const BATCHES: u64 = 400;
@@ -16,8 +16,8 @@ fn key(line: u64) -> String {
 }
 
 #[test]
-fn f26_a_log_that_is_shipped_takes_no_more_room_than_what_waits() {
-    course::run("shipped log", |store, _, round| {
+fn f26_a_shipped_log_takes_no_more_space_than_its_backlog() {
+    runner::run("shipped log", |store, _, round| {
         let from: u64 =
             store.get("shipped").unwrap().map_or(0, |at| std::str::from_utf8(&at).unwrap().parse().unwrap());
         let mut watch = store.watch(WatchFilter::prefix("log:"), Sequence(from + 1)).unwrap();

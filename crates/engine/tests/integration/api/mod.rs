@@ -1,0 +1,18 @@
+//! The public interface of a store, one feature per file.
+
+mod basics;
+mod cancellation;
+mod compression;
+mod concurrency;
+mod history;
+mod in_memory;
+mod key_revisions;
+mod listing;
+mod namespaces;
+mod range_tombstones;
+mod ranges;
+mod settings;
+mod system_entries;
+mod tables;
+mod transactions;
+mod watching;

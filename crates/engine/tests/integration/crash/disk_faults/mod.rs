@@ -1,0 +1,8 @@
+//! F07 to F10: calls that fail, disks that fill up, and files that another process changes.
+
+mod every_call;
+mod f07_failed_sync;
+mod f08_failed_write;
+mod f09_full_disk;
+mod f10_compaction;
+mod f10_external_changes;
