@@ -22,7 +22,7 @@ use crate::format::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::format::segment_header::SegmentKind;
 use crate::format::space::Space;
 use crate::index;
-use crate::index::{Born, Item, Look, Rank, Sorter, Version};
+use crate::index::{Born, Item, Look, Rank, Sorter, Version, Visibility};
 use crate::log::create::remove_known;
 use crate::log::directory::free_parent;
 use crate::log::payload::PayloadRef;
@@ -262,8 +262,7 @@ impl<'a> Copy<'a> {
             let is_live = || {
                 state.index.is_newest(space, &key, space.hash(&key), version.address)
                     && state.namespaces.wants(space, &key, view)
-                    && version.is_live_at(view.time)
-                    && !hidden.hides_version(space, &key, &version, view)
+                    && version.visibility((space, &key), view, &hidden) == Visibility::Live
             };
             // The copy reports an entry that has become unreadable since the open.
             if version.is_readable() && !is_live() {

@@ -8,6 +8,7 @@ use super::store::Store;
 use crate::error::Result;
 use crate::format::keyspace::{bounds_of, prefix_bounds};
 use crate::read::entry::EntryInfo;
+use crate::read::get::PointReader;
 use crate::read::lookup::Target;
 use crate::read::range::Range;
 use crate::read::range::page::{Order, Page, PageToken};
@@ -16,6 +17,11 @@ use crate::read::value_reader::ValueReader;
 use crate::value::Value;
 
 impl Store {
+    #[inline(always)]
+    fn point_reader(&self) -> PointReader<'_> {
+        PointReader::now(self.state(), self.keyspace)
+    }
+
     /// The value of `key`, in place; `None` if the key is absent or expired.
     ///
     /// # Errors
@@ -24,7 +30,7 @@ impl Store {
     /// is never returned.
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        self.state().get(self.keyspace, key.as_ref())
+        self.point_reader().get(key.as_ref())
     }
 
     /// Calls `read` with the value of `key`, in place, and returns its result; `None` if the key is absent or
@@ -46,7 +52,7 @@ impl Store {
     /// As [`Store::get`].
     #[inline]
     pub fn with_value<R>(&self, key: impl AsRef<[u8]>, read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
-        self.state().with_value(self.keyspace, key.as_ref(), read)
+        self.point_reader().with_value(key.as_ref(), read)
     }
 
     /// The values of `keys`, in their order, all from one consistent view.
@@ -55,7 +61,7 @@ impl Store {
     ///
     /// As [`Store::get`], for the first value that fails.
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Value>>> {
-        self.state().get_many(keys, &self.pinned())
+        PointReader::at(&self.pinned()).get_many(keys)
     }
 
     /// Calls `read` with the value of each key, in place and in their order, all from one consistent view;
@@ -67,7 +73,7 @@ impl Store {
     /// As [`Store::get`], for the first value that fails. `read` has then been called for the values before
     /// it.
     pub fn with_values<K: AsRef<[u8]>>(&self, keys: &[K], read: impl FnMut(Option<&[u8]>)) -> Result<()> {
-        self.state().with_values(keys, &self.pinned(), read)
+        PointReader::at(&self.pinned()).with_values(keys, read)
     }
 
     /// Whether `key` exists.
@@ -76,7 +82,7 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        self.state().contains(self.keyspace, key.as_ref())
+        self.point_reader().contains(key.as_ref())
     }
 
     /// A reader of the value of `key` that verifies piece by piece, for values of any length.
@@ -86,9 +92,7 @@ impl Store {
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when the entry cannot be read. Damage in the value
     /// is reported when the reader comes to it.
     pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
-        self.state().read_now(self.keyspace, Target::Key(key.as_ref()), |hit| {
-            Ok(ValueReader::new(self.state().payload_of(hit)?))
-        })
+        self.point_reader().value_reader(key.as_ref())
     }
 
     /// The metadata of the entry of `key`. Its value is not read.
@@ -97,7 +101,7 @@ impl Store {
     ///
     /// As [`Store::reader`].
     pub fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
-        self.state().read_now(self.keyspace, Target::Key(key.as_ref()), |hit| self.state().info_of(hit))
+        self.point_reader().info(Target::Key(key.as_ref()))
     }
 
     /// The value of the newest entry with this XXH3-64 key hash, whether it was stored with its key or under
@@ -107,7 +111,7 @@ impl Store {
     ///
     /// As [`Store::get`].
     pub fn get_hashed(&self, hash: u64) -> Result<Option<Value>> {
-        self.state().read_now(self.keyspace, Target::Hash(hash), |hit| self.state().value_of(hit))
+        self.point_reader().value(Target::Hash(hash))
     }
 
     /// Whether there is an entry whose key has this hash.
@@ -116,7 +120,7 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn contains_hash(&self, hash: u64) -> Result<bool> {
-        Ok(self.state().read_now(self.keyspace, Target::Hash(hash), |_| Ok(()))?.is_some())
+        Ok(self.point_reader().general_path(Target::Hash(hash), |_| Ok(()))?.is_some())
     }
 
     /// The value of `key`; if the key has no entry, the value stored under its hash alone.
@@ -126,14 +130,7 @@ impl Store {
     /// As [`Store::get`].
     #[inline]
     pub fn get_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        let key = key.as_ref();
-        // Nearly every key has an entry of its own, and the lookup by key alone is faster.
-        match self.get(key)? {
-            Some(value) => Ok(Some(value)),
-            None => {
-                self.state().read_now(self.keyspace, Target::KeyOrHash(key), |hit| self.state().value_of(hit))
-            }
-        }
+        self.point_reader().get_with_hashed(key.as_ref())
     }
 
     /// The metadata of the entry that [`Store::get_with_hashed`] reads.
@@ -142,7 +139,7 @@ impl Store {
     ///
     /// As [`Store::reader`].
     pub fn entry_info_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
-        self.state().read_now(self.keyspace, Target::KeyOrHash(key.as_ref()), |hit| self.state().info_of(hit))
+        self.point_reader().info(Target::KeyOrHash(key.as_ref()))
     }
 
     /// The value of the live entry with the highest sequence. If its commit wrote several, the last of them.

@@ -16,6 +16,7 @@ use super::ordered::Direction;
 use super::quick_look::Newest;
 use super::state::Index;
 use super::version::{Version, View};
+use super::visibility::Visibility;
 use crate::format::address::Address;
 use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
@@ -227,13 +228,15 @@ impl<E: Entries> Index<E> {
     pub(crate) fn find(&self, space: Space, key: &[u8], hash: u64, view: View) -> Option<Version> {
         let hidden = self.hidden();
         let newest = self.newest(space, key, hash)?;
-        if view.includes(newest.born) {
-            let is_there = newest.is_live_at(view.time) && !hidden.hides_version(space, key, &newest, view);
-            return is_there.then_some(newest);
+        match newest.visibility((space, key), view, &hidden) {
+            Visibility::Live => Some(newest),
+            Visibility::Dead => None,
+            // The horizon may have passed an unregistered view. Its version may then be gone while an older one
+            // remains.
+            Visibility::TooNew => {
+                self.find_older(space, key, view).filter(|_| self.is_at_or_above_horizon(view))
+            }
         }
-        // The horizon may have passed an unregistered view. Its version may then be gone while an older one
-        // remains.
-        self.find_older(space, key, view).filter(|_| self.is_at_or_above_horizon(view))
     }
 
     fn is_at_or_above_horizon(&self, view: View) -> bool {
@@ -320,10 +323,15 @@ impl<E: Entries> Index<E> {
         view: View,
         hidden: &Hidden,
     ) -> Option<Version> {
-        self.settled(space, key, addresses, |mut versions: &mut dyn Iterator<Item = Version>| {
-            let newest = Iterator::find(&mut versions, |version| view.includes(version.born))?;
-            let is_there = newest.is_live_at(view.time) && !hidden.hides_version(space, key, &newest, view);
-            is_there.then_some(newest)
+        self.settled(space, key, addresses, |versions: &mut dyn Iterator<Item = Version>| {
+            for version in versions {
+                match version.visibility((space, key), view, hidden) {
+                    Visibility::Live => return Some(version),
+                    Visibility::Dead => return None,
+                    Visibility::TooNew => {}
+                }
+            }
+            None
         })
     }
 
@@ -366,13 +374,10 @@ impl<E: Entries> Index<E> {
         view: View,
         hidden: &Hidden,
     ) -> Option<Version> {
-        match self.version_at(address) {
-            Some(newest) if view.includes(newest.born) => {
-                let is_there =
-                    newest.is_live_at(view.time) && !hidden.hides_version(space, key, &newest, view);
-                is_there.then_some(newest)
-            }
-            _ => self.find_older(space, key, view),
+        match self.version_at(address).map(|newest| (newest, newest.visibility((space, key), view, hidden))) {
+            Some((newest, Visibility::Live)) => Some(newest),
+            Some((_, Visibility::Dead)) => None,
+            Some((_, Visibility::TooNew)) | None => self.find_older(space, key, view),
         }
     }
 

@@ -47,6 +47,7 @@ mod system;
 #[cfg(all(test, not(loom)))]
 mod tests;
 mod version;
+mod visibility;
 
 pub(crate) use checkpoint::{IndexImage, IndexParts, SlotGroups, groups_of};
 pub(crate) use entries::{Entries, Entry, Look, Rank};
@@ -60,3 +61,4 @@ pub(crate) use resolve::Before;
 pub(crate) use scan_fast_path::NewestVersions;
 pub(crate) use state::Index;
 pub(crate) use version::{Born, Extent, Version, VersionKind, View};
+pub(crate) use visibility::Visibility;

@@ -23,7 +23,7 @@ pub(crate) enum Newest<'l> {
 /// A lookup that has begun.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Begun<'i> {
-    hash: u64,
+    pub(crate) hash: u64,
     started: Option<Started<'i>>,
     first: First,
 }

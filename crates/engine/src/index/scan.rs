@@ -10,6 +10,7 @@ use super::gc::Hidden;
 use super::ordered::{Direction, Mark, Seen, Visitor};
 use super::state::Index;
 use super::version::{Version, View};
+use super::visibility::Visibility;
 use crate::format::address::Address;
 use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
@@ -134,7 +135,8 @@ impl<E: Entries, L: Look, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Live
         let Self { entries, view, hidden, visit, is_decided, last, reached, .. } = self;
         let mut seen = Seen::Yes;
         let flow = entries.show(address, |entry| {
-            if !view.includes(entry.born) {
+            let visibility = entry.visibility(*view, hidden);
+            if visibility == Visibility::TooNew {
                 return ControlFlow::Continue(());
             }
             *is_decided = true;
@@ -142,12 +144,9 @@ impl<E: Entries, L: Look, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Live
                 *last = None;
                 keep(reached, entry.key);
             }
-            let is_deleted = if entry.is_damaged {
-                mark == Mark::Tombstone
-            } else {
-                hidden.hides(entry.space, entry.key, entry.born, *view)
-            };
-            if entry.is_live_at(view.time) && !is_deleted {
+            // The index remembers that a damaged entry was a tombstone.
+            let was_tombstone = entry.is_damaged && mark == Mark::Tombstone;
+            if visibility == Visibility::Live && !was_tombstone {
                 visit(address, entry)
             } else {
                 // Which key a damaged one deletes is not known.
@@ -184,12 +183,13 @@ impl<E: Entries, L: Look, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Visi
         }
         self.is_decided = false;
         let Some(entry) = self.look.plain(address) else { return self.version_at_length(address, mark) };
-        if !self.view.includes(entry.born) {
+        let visibility = entry.visibility(self.view, &self.hidden);
+        if visibility == Visibility::TooNew {
             return Seen::Yes;
         }
         self.is_decided = true;
         self.last = Some(address);
-        if !self.hidden.is_empty() && self.hidden.hides(entry.space, entry.key, entry.born, self.view) {
+        if visibility == Visibility::Dead {
             return Seen::Yes;
         }
         match (self.visit)(address, &entry) {

@@ -74,8 +74,14 @@ impl VersionKind {
     /// Whether it is a value that has not expired at `time`.
     #[inline]
     pub(crate) fn is_live_at(self, time: Timestamp) -> bool {
+        self.is_live(|| time)
+    }
+
+    /// The same with the time from `now`, which is called only if there is a deadline.
+    #[inline(always)]
+    pub(super) fn is_live(self, now: impl FnOnce() -> Timestamp) -> bool {
         match self {
-            Self::Value { deadline } => deadline.is_none_or(|deadline| deadline > time),
+            Self::Value { deadline } => deadline.is_none_or(|deadline| deadline > now()),
             Self::Tombstone => false,
         }
     }

@@ -1,221 +1,299 @@
-//! The common point reads: the newest value of one key, or the values of many keys, found and verified
-//! without a write to shared memory.
+//! Point reads, in any keyspace, now or in a snapshot.
 //!
-//! Invariant: the value that `read` gets was published at the start of the call or since, and verified as the
-//! option says. The segment table is held meanwhile, so its bytes stay mapped whatever compaction does.
+//! The fast path reads only the newest entry of a key, and writes no shared memory. It answers if the view sees
+//! that entry and the value lies in one piece. The general path (`lookup.rs`) answers everything else: older
+//! versions, expired keys, long values, lookups by hash, and damage.
+//!
+//! Invariant: a read without a snapshot returns a state that was published at some moment during the call. The
+//! fast path holds the segment table while it lends a value, so a compaction cannot unmap the bytes.
 
-use std::ops::ControlFlow;
-
-use super::lookup::Target;
+use super::entry::EntryInfo;
+use super::lookup::{Hit, Target};
 use super::snapshot::PinnedView;
+use super::value_reader::ValueReader;
 use crate::env::will_read_entry;
 use crate::error::Result;
 use crate::format::address::Address;
 use crate::format::keyspace::{Keyspace, key_hash};
-use crate::format::space::Space;
-use crate::index::{Begun, Entry, Hidden, Look, Newest, VersionKind, View};
+use crate::index::{Begun, Entry, Hidden, Look, Newest, VersionKind, View, Visibility};
 use crate::log::payload::InPlace;
-use crate::numbers::Timestamp;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
-
-/// A value that was read.
-#[derive(Debug)]
-enum Read<'a> {
-    Here(InPlace<'a>, &'a [u8]),
-    /// A large value, a stream, or one that took the long way.
-    Elsewhere(Value),
-}
-
-impl Read<'_> {
-    #[inline]
-    fn bytes(&self) -> &[u8] {
-        match self {
-            Self::Here(_, bytes) => bytes,
-            Self::Elsewhere(value) => value,
-        }
-    }
-
-    #[inline]
-    fn owned(self) -> Value {
-        match self {
-            Self::Here(place, _) => Value::new(place.map.clone(), place.start, place.length),
-            Self::Elsewhere(value) => value,
-        }
-    }
-}
-
-/// The result of looking only at the newest entry of a key.
-#[derive(Debug)]
-enum Sight<'a> {
-    /// The view sees this value.
-    Value(InPlace<'a>, &'a [u8]),
-    /// In the view, the key is deleted.
-    Deleted,
-    /// The long way must decide: the view does not include the entry, the value is large or may have expired,
-    /// or there is damage to report.
-    Unsure,
-}
 
 /// How many keys to look up together: a few more than the cache misses that a processor can overlap.
 const TOGETHER: usize = 32;
 
-impl StoreState {
-    /// The values of `keys` in a view that is in use.
-    pub(crate) fn get_many<K: AsRef<[u8]>>(
-        &self,
-        keys: &[K],
-        pinned: &PinnedView,
-    ) -> Result<Vec<Option<Value>>> {
+/// Reads single keys of one keyspace.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PointReader<'a> {
+    state: &'a StoreState,
+    keyspace: Keyspace,
+    /// A pinned view; `None` for the published state.
+    view: Option<&'a View>,
+}
+
+/// The answer of the fast path.
+#[derive(Debug)]
+enum Fast<T> {
+    Found(T),
+    Absent,
+    /// The general path must answer.
+    Undecided,
+}
+
+/// A verified value.
+#[derive(Debug)]
+enum Found<'a> {
+    Borrowed(InPlace<'a>, &'a [u8]),
+    Owned(Value),
+}
+
+impl Found<'_> {
+    #[inline]
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Borrowed(_, bytes) => bytes,
+            Self::Owned(value) => value,
+        }
+    }
+
+    #[inline]
+    fn into_value(self) -> Value {
+        match self {
+            Self::Borrowed(place, _) => Value::new(place.map.clone(), place.start, place.length),
+            Self::Owned(value) => value,
+        }
+    }
+}
+
+impl<'a> PointReader<'a> {
+    /// Reads the published state.
+    #[inline(always)]
+    pub(crate) fn now(state: &'a StoreState, keyspace: Keyspace) -> Self {
+        Self { state, keyspace, view: None }
+    }
+
+    /// Reads a pinned view.
+    #[inline(always)]
+    pub(crate) fn at(pinned: &'a PinnedView) -> Self {
+        Self { state: &pinned.state, keyspace: pinned.keyspace, view: Some(&pinned.view) }
+    }
+
+    #[inline(always)]
+    pub(crate) fn get(self, key: &[u8]) -> Result<Option<Value>> {
+        self.read_one(key, |found| found.into_value())
+    }
+
+    /// Lends the value of `key` to `read`.
+    #[inline(always)]
+    pub(crate) fn with_value<R>(self, key: &[u8], read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
+        self.read_one(key, |found| read(found.bytes()))
+    }
+
+    #[inline(always)]
+    pub(crate) fn contains(self, key: &[u8]) -> Result<bool> {
+        let (index, hash) = (&self.state.index, key_hash(key));
+        let (hidden, look) = (index.hidden(), index.glance());
+        let newest =
+            if self.keyspace.is_own() { index.newest_plain(key, hash, &look) } else { Newest::Unsure };
+        let is_found = match self.fast_path(key, hash, &newest, &hidden, |_| Some(())) {
+            Fast::Found(()) => true,
+            Fast::Absent => false,
+            Fast::Undecided => self.look_up(Target::Key(key)).is_some(),
+        };
+        // Checked last, because a close may have released the index meanwhile.
+        self.state.lifecycle.check_open().map(|()| is_found)
+    }
+
+    /// The values of `keys`, in their order.
+    pub(crate) fn get_many<K: AsRef<[u8]>>(self, keys: &[K]) -> Result<Vec<Option<Value>>> {
         let mut values = Vec::with_capacity(keys.len());
-        self.each_of(keys, pinned, |read| values.push(read.map(Read::owned)))?;
+        self.read_many(keys, |found| values.push(found.map(Found::into_value)))?;
         Ok(values)
     }
 
-    /// Calls `read` with the value of each key, in order, in a view that is in use.
+    /// Lends the value of each key to `read`, in order.
     pub(crate) fn with_values<K: AsRef<[u8]>>(
-        &self,
+        self,
         keys: &[K],
-        pinned: &PinnedView,
         mut read: impl FnMut(Option<&[u8]>),
     ) -> Result<()> {
-        self.each_of(keys, pinned, |found| read(found.as_ref().map(Read::bytes)))
+        self.read_many(keys, |found| read(found.as_ref().map(Found::bytes)))
     }
 
-    /// Looks up a few keys at a time in three passes (slots, entries, values), so that their cache misses
-    /// overlap.
-    fn each_of<K: AsRef<[u8]>>(
-        &self,
-        keys: &[K],
-        pinned: &PinnedView,
-        mut each: impl FnMut(Option<Read<'_>>),
-    ) -> Result<()> {
-        self.lifecycle.check_open()?;
-        let view = pinned.view;
-        if !pinned.keyspace.is_own() {
-            for key in keys {
-                let value = self.read_at(Target::Key(key.as_ref()), pinned, |hit| self.value_of(hit))?;
-                each(value.map(Read::Elsewhere));
-            }
-            return Ok(());
+    /// The value of `key`, or else the value under its hash alone.
+    #[inline(always)]
+    pub(crate) fn get_with_hashed(self, key: &[u8]) -> Result<Option<Value>> {
+        // Nearly every key has an entry of its own, and the lookup by key alone is faster.
+        match self.get(key)? {
+            Some(value) => Ok(Some(value)),
+            None => self.value(Target::KeyOrHash(key)),
         }
-        let hidden = self.index.hidden();
-        let mut look = self.index.look();
+    }
+
+    /// A value, by the general path.
+    pub(crate) fn value(self, target: Target<'_>) -> Result<Option<Value>> {
+        self.general_path(target, |hit| self.state.value_of(hit))
+    }
+
+    pub(crate) fn info(self, target: Target<'_>) -> Result<Option<EntryInfo>> {
+        self.general_path(target, |hit| self.state.info_of(hit))
+    }
+
+    pub(crate) fn value_reader(self, key: &[u8]) -> Result<Option<ValueReader>> {
+        self.general_path(Target::Key(key), |hit| Ok(ValueReader::new(self.state.payload_of(hit)?)))
+    }
+
+    /// Looks up a target, and calls `read` while the segment of its entry exists.
+    pub(crate) fn general_path<T>(
+        self,
+        target: Target<'_>,
+        read: impl Fn(&Hit) -> Result<T>,
+    ) -> Result<Option<T>> {
+        self.state.read_again(|| Ok(self.look_up(target)), read)
+    }
+
+    fn look_up(self, target: Target<'_>) -> Option<Hit> {
+        match self.view {
+            Some(view) => self.state.look_up(self.keyspace, target, *view),
+            None => self.state.look_up_now(self.keyspace, target),
+        }
+    }
+
+    #[inline(always)]
+    fn read_one<R>(self, key: &[u8], read: impl FnOnce(Found<'_>) -> R) -> Result<Option<R>> {
+        self.state.lifecycle.check_open()?;
+        let (index, hash) = (&self.state.index, key_hash(key));
+        let (hidden, look) = (index.hidden(), index.glance());
+        let newest = match self.keyspace.is_own() {
+            true => index.newest_announced(key, hash, &look, |address| self.ask_disk_for(address)),
+            false => Newest::Unsure,
+        };
+        let mut read = Some(read);
+        let mut once = |found: Found<'_>| read.take().map(|read| read(found));
+        match self.fast_path(key, hash, &newest, &hidden, |entry| once(self.verified(entry)?)) {
+            Fast::Found(result) => Ok(Some(result)),
+            // A close may have released the index meanwhile.
+            Fast::Absent => self.state.lifecycle.check_open().map(|()| None),
+            Fast::Undecided => Ok(self.value(Target::Key(key))?.and_then(|value| once(Found::Owned(value)))),
+        }
+    }
+
+    /// Looks up a few keys at a time in three passes (slots, entries, values), so that their cache misses overlap.
+    fn read_many<K: AsRef<[u8]>>(self, keys: &[K], mut each: impl FnMut(Option<Found<'_>>)) -> Result<()> {
+        self.state.lifecycle.check_open()?;
+        if !self.keyspace.is_own() {
+            return keys
+                .iter()
+                .try_for_each(|key| self.get(key.as_ref()).map(|value| each(value.map(Found::Owned))));
+        }
+        let index = &self.state.index;
+        let (hidden, mut look) = (index.hidden(), index.look());
         let mut begun = [Begun::default(); TOGETHER];
         for keys in keys.chunks(TOGETHER) {
             if !look.is_current() {
                 look.renew();
             }
             for (begun, key) in begun.iter_mut().zip(keys) {
-                *begun = self.index.begin(key_hash(key.as_ref()));
+                *begun = index.begin(key_hash(key.as_ref()));
             }
-            begun.iter_mut().take(keys.len()).for_each(|begun| self.index.go_on(begun, &mut look));
+            begun.iter_mut().take(keys.len()).for_each(|begun| index.go_on(begun, &mut look));
             for (key, begun) in keys.iter().map(AsRef::as_ref).zip(&begun) {
-                match self.index.finish(begun, key, &look) {
-                    Newest::Plain(_, entry)
-                        if let Sight::Value(place, bytes) =
-                            self.sight(&entry, &hidden, view, || view.time) =>
-                    {
-                        each(Some(Read::Here(place, bytes)));
-                    }
-                    Newest::Absent => each(None),
-                    Newest::Plain(..) | Newest::Unsure => {
-                        let value = self.read_at(Target::Key(key), pinned, |hit| self.value_of(hit))?;
-                        each(value.map(Read::Elsewhere));
-                    }
+                let newest = index.finish(begun, key, &look);
+                let lend = |entry: &Entry<'_>| self.verified(entry).map(|found| each(Some(found)));
+                match self.fast_path(key, begun.hash, &newest, &hidden, lend) {
+                    Fast::Found(()) => {}
+                    Fast::Absent => each(None),
+                    Fast::Undecided => each(self.value(Target::Key(key))?.map(Found::Owned)),
                 }
             }
         }
         Ok(())
     }
 
-    /// The newest value of `key`.
-    #[inline]
-    pub(crate) fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Value>> {
-        if !keyspace.is_own() {
-            return self.read_now(keyspace, Target::Key(key), |hit| self.value_of(hit));
-        }
-        self.with_newest(key, &self.index.glance(), |found| found.owned())
-    }
-
-    /// Calls `read` with the newest value of `key`.
-    #[inline]
-    pub(crate) fn with_value<R>(
-        &self,
-        keyspace: Keyspace,
-        key: &[u8],
-        read: impl FnOnce(&[u8]) -> R,
-    ) -> Result<Option<R>> {
-        if !keyspace.is_own() {
-            return Ok(self.get(keyspace, key)?.map(|value| read(&value)));
-        }
-        self.with_newest(key, &self.index.glance(), |found| read(found.bytes()))
-    }
-
-    /// Whether `key` exists.
-    pub(crate) fn contains(&self, keyspace: Keyspace, key: &[u8]) -> Result<bool> {
-        let is_found = self.is_found(keyspace, key);
-        // Checked last, because a close may have released the index meanwhile.
-        self.lifecycle.check_open().map(|()| is_found)
-    }
-
-    fn is_found(&self, keyspace: Keyspace, key: &[u8]) -> bool {
-        if !keyspace.is_own() {
-            return self.look_up_now(keyspace, Target::Key(key)).is_some();
-        }
-        let hash = key_hash(key);
-        let hidden = self.index.hidden();
-        let newest = match self.index.newest_plain(key, hash, &self.index.glance()) {
-            Newest::Absent => return false,
-            Newest::Plain(_, entry) => Some((entry.kind, entry.born)),
-            Newest::Unsure => {
-                self.index.see_newest(Space::Keys, key, hash, |_, entry| (entry.kind, entry.born))
-            }
-        };
-        match newest {
-            None => false,
-            Some((VersionKind::Value { deadline: None }, born))
-                if self.view_without_time().includes(born) && hidden.is_empty() =>
-            {
-                true
-            }
-            Some(_) => self.look_up_now(keyspace, Target::Key(key)).is_some(),
-        }
-    }
-
-    /// Calls `read` with the newest value of `key`.
+    /// Answers from the newest entry of a key. `newest` is that entry, if the inlined lookup could decode it. `take`
+    /// gets the entry if it is live. The caller must take `hidden` before it looks up the entry.
     #[inline(always)]
-    fn with_newest<R>(
-        &self,
+    fn fast_path<T>(
+        self,
         key: &[u8],
-        look: &impl Look,
-        read: impl FnOnce(Read<'_>) -> R,
-    ) -> Result<Option<R>> {
-        self.lifecycle.check_open()?;
-        let hash = key_hash(key);
-        let hidden = self.index.hidden();
-        match self.index.newest_announced(key, hash, look, |address| self.ask_disk_for(address)) {
-            // A close may have released the index meanwhile.
-            Newest::Absent => return self.lifecycle.check_open().map(|()| None),
-            Newest::Plain(_, entry) => {
-                // The published state is read only after the entry was found. If it includes the entry, the
-                // entry was published and the newest of its key when it was found.
-                if let Sight::Value(place, bytes) =
-                    self.sight(&entry, &hidden, self.view_without_time(), || self.time.now())
-                {
-                    return Ok(Some(read(Read::Here(place, bytes))));
-                }
-            }
-            Newest::Unsure => {}
+        hash: u64,
+        newest: &Newest<'_>,
+        hidden: &Hidden,
+        take: impl FnMut(&Entry<'_>) -> Option<T>,
+    ) -> Fast<T> {
+        match newest {
+            Newest::Plain(_, entry) => self.decide(entry, hidden, take),
+            Newest::Absent => Fast::Absent,
+            Newest::Unsure => self.decode_and_decide(key, hash, hidden, take),
         }
-        self.with_newest_at_length(key, hash, read)
+    }
+
+    /// Finds a newest entry of any kind, such as one with a deadline or one in a namespace.
+    #[cold]
+    #[inline(never)]
+    fn decode_and_decide<T>(
+        self,
+        key: &[u8],
+        hash: u64,
+        hidden: &Hidden,
+        mut take: impl FnMut(&Entry<'_>) -> Option<T>,
+    ) -> Fast<T> {
+        let Self { state, keyspace, .. } = self;
+        let decide = |_, entry: &Entry<'_>| {
+            self.decide(entry, hidden, |entry| {
+                // The view that decided may be older than this one. So a namespace that this one shows existed for both.
+                state.namespaces.shows(keyspace, self.commits()).then(|| take(entry))?
+            })
+        };
+        state
+            .index
+            .see_newest(keyspace.keys(), &keyspace.full(key), keyspace.mixed(hash), decide)
+            .unwrap_or(Fast::Absent)
+    }
+
+    #[inline(always)]
+    fn decide<T>(
+        self,
+        entry: &Entry<'_>,
+        hidden: &Hidden,
+        mut take: impl FnMut(&Entry<'_>) -> Option<T>,
+    ) -> Fast<T> {
+        if entry.is_damaged {
+            return Fast::Undecided;
+        }
+        // The published state is read only after the entry was found. If it includes the entry, the entry was
+        // published and the newest of its key at some moment of the call.
+        let now = || self.view.map_or_else(|| self.state.time.now(), |view| view.time);
+        match entry.visibility_at(self.commits(), hidden, now) {
+            Visibility::Live => take(entry).map_or(Fast::Undecided, Fast::Found),
+            Visibility::Dead if entry.kind == VersionKind::Tombstone => Fast::Absent,
+            // A put may have replaced the entry before it expired, or in the commit that deleted its range.
+            Visibility::Dead | Visibility::TooNew => Fast::Undecided,
+        }
+    }
+
+    /// The commits that the read sees. The time of the result has no meaning.
+    #[inline(always)]
+    fn commits(self) -> View {
+        self.view.copied().unwrap_or_else(|| {
+            let (sequence, tail) = self.state.published.both();
+            View { sequence, tail, ..View::default() }
+        })
+    }
+
+    /// The value of an entry, if it lies in one piece and passes its checksum.
+    #[inline(always)]
+    fn verified<'e>(self, entry: &Entry<'e>) -> Option<Found<'e>> {
+        let place = entry.value?;
+        Some(Found::Borrowed(place, place.verified(self.state.options.verify_reads)?))
     }
 
     /// Asks for all pages of an entry at once, if this thread reads from a disk.
     #[inline(always)]
-    fn ask_disk_for(&self, address: Address) {
+    fn ask_disk_for(self, address: Address) {
         will_read_entry(|length| {
-            let table = self.log.segments.now();
+            let table = self.state.log.segments.now();
             let segment = table.in_slot(address.slot())?;
             // Small pages would keep the preload from using a huge one.
             if segment.preload().is_some_and(|preload| preload.is_pending(address.offset())) {
@@ -224,65 +302,5 @@ impl StoreState {
             let bytes = segment.kept_map()?.slice(address.offset(), length as u64)?;
             Some(bytes.as_ptr().addr()..bytes.as_ptr_range().end.addr())
         });
-    }
-
-    /// [`Self::with_newest`] for all other cases.
-    #[cold]
-    fn with_newest_at_length<R>(
-        &self,
-        key: &[u8],
-        hash: u64,
-        read: impl FnOnce(Read<'_>) -> R,
-    ) -> Result<Option<R>> {
-        let hidden = self.index.hidden();
-        let mut read = Some(read);
-        let mut once = |found: Read<'_>| read.take().map(|read| read(found));
-        let seen = self.index.see_newest(Space::Keys, key, hash, |_, entry| {
-            match self.sight(entry, &hidden, self.view_without_time(), || self.time.now()) {
-                Sight::Value(place, bytes) => ControlFlow::Break(once(Read::Here(place, bytes))),
-                Sight::Deleted => ControlFlow::Break(None),
-                Sight::Unsure => ControlFlow::Continue(()),
-            }
-        });
-        match seen {
-            None => self.lifecycle.check_open().map(|()| None),
-            Some(ControlFlow::Break(read)) => Ok(read),
-            Some(ControlFlow::Continue(())) => {
-                let value = self.read_now(Keyspace::OWN, Target::Key(key), |hit| self.value_of(hit))?;
-                Ok(value.and_then(|value| once(Read::Elsewhere(value))))
-            }
-        }
-    }
-
-    /// Judges the newest entry of a key in a view. `hidden` must have been taken before the lookup of the
-    /// entry.
-    #[inline(always)]
-    fn sight<'a>(
-        &self,
-        entry: &Entry<'a>,
-        hidden: &Hidden,
-        view: View,
-        now: impl FnOnce() -> Timestamp,
-    ) -> Sight<'a> {
-        if !view.includes(entry.born) || entry.is_damaged {
-            return Sight::Unsure;
-        }
-        if !hidden.is_empty() && hidden.hides(entry.space, entry.key, entry.born, view) {
-            return Sight::Unsure;
-        }
-        let VersionKind::Value { deadline } = entry.kind else { return Sight::Deleted };
-        // The clock is read only if there is a deadline, because that costs as much as a cache miss.
-        let value = entry.value.filter(|_| deadline.is_none_or(|deadline| deadline > now()));
-        match value.and_then(|place| Some((place, place.verified(self.options.verify_reads)?))) {
-            Some((place, bytes)) => Sight::Value(place, bytes),
-            None => Sight::Unsure,
-        }
-    }
-
-    /// The published state without a time, for callers that judge deadlines themselves.
-    #[inline]
-    fn view_without_time(&self) -> View {
-        let (sequence, tail) = self.published.both();
-        View { sequence, tail, ..View::default() }
     }
 }

@@ -1,9 +1,10 @@
-//! Point reads: from a key or hash to a value, in a view.
+//! The general path of point reads: from a key or a hash to the version that a view sees, and to its value.
+//!
+//! Invariant: if a compaction moves the entry between the lookup and the read, both are repeated.
 
 use std::ops::ControlFlow;
 
 use super::entry::EntryInfo;
-use super::snapshot::PinnedView;
 use super::unpinned::{look_up_unpinned, read_unmoved};
 use crate::error::Result;
 use crate::format::keyspace::{Keyspace, key_hash};
@@ -74,26 +75,6 @@ impl StoreState {
             |_| matches!(target, Target::Key(_)),
             || self.index.horizon(),
         )
-    }
-
-    /// Reads a target in the current view. `read` gets the entry while its segment exists.
-    pub(crate) fn read_now<T>(
-        &self,
-        keyspace: Keyspace,
-        target: Target<'_>,
-        read: impl Fn(&Hit) -> Result<T>,
-    ) -> Result<Option<T>> {
-        self.read_again(|| Ok(self.look_up_now(keyspace, target)), read)
-    }
-
-    /// Reads a target in a view that is in use.
-    pub(crate) fn read_at<T>(
-        &self,
-        target: Target<'_>,
-        pinned: &PinnedView,
-        read: impl Fn(&Hit) -> Result<T>,
-    ) -> Result<Option<T>> {
-        self.read_again(|| Ok(self.look_up(pinned.keyspace, target, pinned.view)), read)
     }
 
     /// Looks up and reads, and repeats both if compaction has moved the entry in between.

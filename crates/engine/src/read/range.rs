@@ -16,6 +16,7 @@ use std::sync::{Arc, Weak};
 use bytes::{Buf, Bytes, BytesMut};
 
 use self::fast_path::{Stop, next_row};
+use super::get::PointReader;
 use super::lookup::{Hit, Target};
 use super::snapshot::{PinnedView, Snapshot};
 use super::value_reader::ValueReader;
@@ -235,10 +236,12 @@ impl Range {
         let item = match state.try_read(&hit, &read) {
             ControlFlow::Break(result) => result?,
             // Compaction has moved the entry since the page was fetched. The view still sees it.
-            ControlFlow::Continue(()) => match state.read_at(Target::Key(own), &self.pinned, &read)? {
-                Some(item) => item,
-                None => unreachable!("a pinned view keeps the rows that it sees"),
-            },
+            ControlFlow::Continue(()) => {
+                match PointReader::at(&self.pinned).general_path(Target::Key(own), &read)? {
+                    Some(item) => item,
+                    None => unreachable!("a pinned view keeps the rows that it sees"),
+                }
+            }
         };
         Ok((self.own_key(key), item))
     }

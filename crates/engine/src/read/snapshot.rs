@@ -4,6 +4,7 @@ use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use super::entry::EntryInfo;
+use super::get::PointReader;
 use super::lookup::Target;
 use super::range::Range;
 use super::value_reader::ValueReader;
@@ -120,8 +121,7 @@ impl Snapshot {
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when the value fails its checksum,
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed) after the store was closed.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        let state = &self.pinned.state;
-        state.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| state.value_of(hit))
+        PointReader::at(&self.pinned).get(key.as_ref())
     }
 
     /// The values of `keys`, in their order.
@@ -130,7 +130,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`], for the first value that fails.
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Value>>> {
-        self.pinned.state.get_many(keys, &self.pinned)
+        PointReader::at(&self.pinned).get_many(keys)
     }
 
     /// The value of the newest entry with this XXH3-64 key hash, whether it was stored with its key or under
@@ -140,8 +140,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn get_hashed(&self, hash: u64) -> Result<Option<Value>> {
-        let state = &self.pinned.state;
-        state.read_at(Target::Hash(hash), &self.pinned, |hit| state.value_of(hit))
+        PointReader::at(&self.pinned).value(Target::Hash(hash))
     }
 
     /// The value of `key`; if the key has no entry, the value stored under its hash alone.
@@ -150,8 +149,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn get_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        let state = &self.pinned.state;
-        state.read_at(Target::KeyOrHash(key.as_ref()), &self.pinned, |hit| state.value_of(hit))
+        PointReader::at(&self.pinned).get_with_hashed(key.as_ref())
     }
 
     /// A reader of the value of `key` that verifies piece by piece.
@@ -160,10 +158,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`]. Damage in the value is reported when the reader comes to it.
     pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
-        let state = &self.pinned.state;
-        state.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| {
-            Ok(ValueReader::new(state.payload_of(hit)?))
-        })
+        PointReader::at(&self.pinned).value_reader(key.as_ref())
     }
 
     /// The metadata of the entry of `key`. Its value is not read.
@@ -172,8 +167,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::reader`].
     pub fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
-        let state = &self.pinned.state;
-        state.read_at(Target::Key(key.as_ref()), &self.pinned, |hit| state.info_of(hit))
+        PointReader::at(&self.pinned).info(Target::Key(key.as_ref()))
     }
 
     /// The metadata of the entry that [`Snapshot::get_hashed`] reads.
@@ -182,8 +176,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::reader`].
     pub fn entry_info_hashed(&self, hash: u64) -> Result<Option<EntryInfo>> {
-        let state = &self.pinned.state;
-        state.read_at(Target::Hash(hash), &self.pinned, |hit| state.info_of(hit))
+        PointReader::at(&self.pinned).info(Target::Hash(hash))
     }
 
     /// The metadata of the entry that [`Snapshot::get_with_hashed`] reads.
@@ -192,8 +185,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::reader`].
     pub fn entry_info_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
-        let state = &self.pinned.state;
-        state.read_at(Target::KeyOrHash(key.as_ref()), &self.pinned, |hit| state.info_of(hit))
+        PointReader::at(&self.pinned).info(Target::KeyOrHash(key.as_ref()))
     }
 
     /// The rows with keys in `bounds`, in key order; see [`Store::range`](crate::Store::range).

@@ -9,7 +9,7 @@ use crate::env::{Scratch, blocks_read};
 use crate::format::address::Address;
 use crate::format::entry::{EntryHead, Layout, Lineage, Place, Plain};
 use crate::format::space::Space;
-use crate::index::{Born, Entries, Entry, Look, Name, Rank, Spelled, VersionKind, View};
+use crate::index::{Born, Entries, Entry, Look, Name, Rank, Spelled, VersionKind, View, Visibility};
 use crate::log::frame_of::{FrameOf, frame_of, lineage_of_silent};
 use crate::log::payload::InPlace;
 use crate::log::segment::Segment;
@@ -222,7 +222,8 @@ fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain,
     Some((plain, born, map.slice(plain.key, plain.key_length)?, value))
 }
 
-/// The key and value of an entry, if it has no unusual flags and the view includes it.
+/// The key and value of an entry, if it has no unusual flags and is live in the view. The view must have no
+/// range tombstone.
 #[inline(always)]
 pub(crate) fn plain_row<'t>(
     table: &'t Table,
@@ -231,7 +232,8 @@ pub(crate) fn plain_row<'t>(
     view: &View,
 ) -> Option<(&'t [u8], InPlace<'t>)> {
     let (_, born, key, value) = plain_parts(table.in_slot(address.slot())?, address.offset(), alignment)?;
-    view.includes(born).then_some((key, value))
+    let visibility = view.visibility(born, VersionKind::Value { deadline: None }, || view.time, || false);
+    (visibility == Visibility::Live).then_some((key, value))
 }
 
 /// The entry, if it has no unusual flags.

@@ -13,9 +13,10 @@ use super::evaluate::{Evaluation, Plan};
 use super::item::Item;
 use super::job::{Job, JobResult};
 use super::lineage::{Ancestry, lineages};
+use super::planted;
 use super::publish::{Entries, Written};
 use super::queue::Leader;
-use super::step::{Step, items_apart};
+use super::step::Step;
 use super::stream::StagedStream;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::frame::{FrameHeader, FrameKind};
@@ -25,7 +26,6 @@ use crate::log::segment::Segment;
 use crate::log::writer::{Failure, LogWriter, Purpose};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::options::Durability;
-use crate::planted::{Bug, planted};
 
 impl Leader<Job, JobResult> for Committer {
     fn lead(&self, jobs: &[Job]) -> Vec<JobResult> {
@@ -191,30 +191,22 @@ impl Committer {
                 entries.lineages.resize(entries.before.len(), None);
             }
             self.list_streams(writer, streams)?;
-            if planted(Bug::PublishBeforeWrite) {
-                let has_sequence =
-                    |step: &&Step<'_>| matches!(step, Step::Commit(plan) if plan.sequence.is_some());
-                let ahead = steps.iter().filter(has_sequence).count();
-                self.state
-                    .published
-                    .publish(Sequence(writer.state.last_sequence.0 + ahead as u64), writer.tail());
-            }
             let mut frames = writer.begin();
             let mut lineages = &entries.lineages[..];
             for step in steps {
                 match step {
                     Step::Commit(plan) if plan.is_written() => {
-                        let Plan { sequence, items, time, .. } = plan;
+                        let Plan { sequence, time, .. } = plan;
                         let kind = if sequence.is_some() { FrameKind::Commit } else { FrameKind::Metadata };
                         let header = writer.next_header(kind, sequence.unwrap_or_default(), *time);
                         let keeps_lineages = keeps_lineages && kind == FrameKind::Commit;
                         let header = FrameHeader { keeps_lineages, ..header };
                         let (offset, frame) = (frames.position(), header.number);
                         let mut placed = |standing| entries.standing.push(standing);
-                        let apart = items_apart(plan);
-                        let (these, others) = lineages.split_at(items.len());
+                        let items = planted::items_in_one_frame(plan);
+                        let (these, others) = lineages.split_at(plan.items.len());
                         lineages = others;
-                        let along = items[..apart].iter().zip(these);
+                        let along = items.iter().zip(these);
                         if let Some(linking) = linking.as_ref().filter(|_| plan.has_shared) {
                             frames.frame(
                                 header,
@@ -224,10 +216,13 @@ impl Committer {
                         } else {
                             frames.frame(header, along.map(|(item, of)| item.entry_with(*of)), &mut placed);
                         }
-                        if apart < items.len() {
-                            let header = writer.next_header(FrameKind::Metadata, Sequence(0), *time);
-                            frames.frame(header, items[apart..].iter().map(Item::entry), placed);
-                        }
+                        planted::frame_the_rest(
+                            writer,
+                            &mut frames,
+                            &plan.items[items.len()..],
+                            *time,
+                            placed,
+                        );
                         let tail = writer.active.segment.log_offset(frames.position());
                         written.push(Written { frame, sequence: *sequence, offset, tail });
                     }
@@ -239,19 +234,22 @@ impl Committer {
                     _ => {}
                 }
             }
-            if planted(Bug::IndexBeforeLog) {
-                self.make_visible(writer, steps, &written, &entries, time);
+            if planted::publishes_too_early() {
+                return planted::publish_then_write(
+                    self,
+                    writer,
+                    frames,
+                    (steps, &written, &entries),
+                    time,
+                    disk,
+                );
             }
             writer.write(frames)?;
         }
         if disk {
             writer.sync()?;
         }
-        if bytes > 0 && planted(Bug::IndexBeforeLog) {
-            writer.active.segment.set_end(writer.active.tail);
-        } else {
-            self.make_visible(writer, steps, &written, &entries, time);
-        }
+        self.make_visible(writer, steps, &written, &entries, time);
         Ok(written.into_iter().map(|written| written.tail).collect())
     }
 

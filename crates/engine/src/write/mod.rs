@@ -15,6 +15,7 @@ pub(crate) mod leader;
 mod lineage;
 mod linking;
 pub(crate) mod overlay;
+mod planted;
 mod publish;
 pub(crate) mod queue;
 pub(crate) mod range_tombstones;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::committer::Committer;
 use super::evaluate::RangeDelete;
 use super::item::ItemValue;
+use super::planted;
 use super::step::Step;
 use crate::format::entry::Lineage;
 use crate::format::frame::rank_in;
@@ -14,7 +15,6 @@ use crate::index::{Before, Born, Change, Extent, Name, RangeTombstone, Version, 
 use crate::log::frame_writer::Standing;
 use crate::log::writer::LogWriter;
 use crate::numbers::{FrameNumber, LogOffset, Sequence, Timestamp};
-use crate::planted::{Bug, planted};
 
 /// The position of a written commit.
 #[derive(Debug)]
@@ -117,11 +117,7 @@ impl Committer {
         self.state.counters.group(commits, writer.syncs);
         self.state.note_expiries_at(now);
         let horizon =
-            if planted(Bug::PrunePastReader) && steps.iter().any(|s| matches!(s, Step::Prune { .. })) {
-                self.state.view()
-            } else {
-                self.state.horizon_at(now)
-            };
+            planted::horizon_past_readers(&self.state, steps).unwrap_or_else(|| self.state.horizon_at(now));
         self.state.index.collect(horizon, &mut |version| dead.note(version));
         self.count_dead_bytes(dead);
     }

@@ -4,10 +4,10 @@ use super::batch::Outcome;
 use super::evaluate::Plan;
 use super::item::Item;
 use super::job::JobResult;
+use super::planted;
 use crate::error::Error;
 use crate::format::frame;
 use crate::numbers::{LogOffset, Sequence};
-use crate::planted::{Bug, planted};
 
 /// An evaluated job.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl<'g> Step<'g> {
     pub(super) fn bytes_max(&self) -> u64 {
         match self {
             Self::Commit(plan) if plan.is_written() => {
-                let frames = if items_apart(plan) < plan.items.len() { 2 } else { 1 };
+                let frames = if planted::items_in_one_frame(plan).len() < plan.items.len() { 2 } else { 1 };
                 frames * frame::LENGTH + plan.bytes_max
             }
             Self::Prune { is_news: true, .. } => frame::LENGTH + 8,
@@ -63,11 +63,4 @@ impl<'g> Step<'g> {
         let Plan { applied, sequence, deleted, counter, renewed, previous, .. } = plan;
         Ok(Outcome { applied, sequence, tail, deleted, counter, renewed, previous })
     }
-}
-
-/// The first item that goes into a separate frame. There is none, except with a planted bug.
-pub(super) fn items_apart(plan: &Plan<'_>) -> usize {
-    let is_system = |item: &Item<'_>| item.key.is_system();
-    let first = plan.items.iter().position(is_system).filter(|_| planted(Bug::SystemEntriesApart));
-    first.filter(|_| plan.sequence.is_some()).unwrap_or(plan.items.len())
 }

@@ -4,7 +4,7 @@
 
 use crate::format::address::Address;
 use crate::format::entry::Subject;
-use crate::index::NewestVersions;
+use crate::index::{Hidden, NewestVersions, Visibility};
 use crate::log::payload::InPlace;
 use crate::log::segment_table::Table;
 use crate::read::snapshot::PinnedView;
@@ -57,8 +57,9 @@ fn any_row<'t>(
     let (head, layout) = any_head(segment, address, pinned.state.log.identity.alignment.bytes())?;
     let (Subject::Key(key) | Subject::Named(key)) = head.subject else { return None };
     let entry = entry_of(segment, (pinned.keyspace.keys(), key), &head, &layout);
-    if !pinned.view.includes(entry.born) {
-        return None;
+    match entry.visibility(pinned.view, &Hidden::default()) {
+        Visibility::Live => Some(Some((key, entry.value?))),
+        Visibility::Dead => Some(None),
+        Visibility::TooNew => None,
     }
-    Some(if entry.kind.is_live_at(pinned.view.time) { Some((key, entry.value?)) } else { None })
 }

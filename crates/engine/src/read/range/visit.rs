@@ -8,6 +8,7 @@ use super::fast_path::{Stop, next_row};
 use super::{Range, Row};
 use crate::error::Result;
 use crate::index::{Direction, Version};
+use crate::read::get::PointReader;
 use crate::read::lookup::Target;
 use crate::value::Value;
 
@@ -145,8 +146,7 @@ impl Range {
     /// The value of a key that the view sees, the long way: for a large value, a stream, or a value that
     /// fails its checksum.
     fn value_of(&self, key: &[u8]) -> Result<Value> {
-        let state = &self.pinned.state;
-        match state.read_at(Target::Key(key), &self.pinned, |hit| state.value_of(hit))? {
+        match PointReader::at(&self.pinned).value(Target::Key(key))? {
             Some(value) => Ok(value),
             None => unreachable!("a pinned view keeps the rows that it sees"),
         }

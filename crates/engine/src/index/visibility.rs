@@ -1,0 +1,73 @@
+//! The rule of visibility: which version of a key a view sees.
+//!
+//! Invariant: gets, scans and repairs all decide with [`View::visibility`]. A view takes the newest version
+//! whose commit it includes. The key exists if that version is a value that has not expired, and no range
+//! tombstone in the view covers it. An older version never shows through.
+
+use super::entries::Entry;
+use super::range_tombstones::Hidden;
+use super::version::{Born, Version, VersionKind, View};
+use crate::format::space::Space;
+use crate::numbers::Timestamp;
+
+/// The meaning of one version of a key for a view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Visibility {
+    /// The view does not include the commit of the version. An older version decides.
+    TooNew,
+    /// The key has the value of this version.
+    Live,
+    /// The key is absent: the version is a tombstone, has expired, or lies under a range tombstone.
+    Dead,
+}
+
+impl View {
+    /// Applies the rule to one version. `now` gives the time of the view. It is called only for a version with a
+    /// deadline, because a reading of the clock costs as much as a cache miss.
+    #[inline(always)]
+    pub(crate) fn visibility(
+        &self,
+        born: Born,
+        kind: VersionKind,
+        now: impl FnOnce() -> Timestamp,
+        is_range_deleted: impl FnOnce() -> bool,
+    ) -> Visibility {
+        if !self.includes(born) {
+            Visibility::TooNew
+        } else if kind.is_live(now) && !is_range_deleted() {
+            Visibility::Live
+        } else {
+            Visibility::Dead
+        }
+    }
+}
+
+impl Entry<'_> {
+    /// The meaning of this entry for a view. The caller must take `hidden` before it looks up the entry.
+    #[inline(always)]
+    pub(crate) fn visibility(&self, view: View, hidden: &Hidden) -> Visibility {
+        self.visibility_at(view, hidden, || view.time)
+    }
+
+    /// The same with the time from `now`.
+    #[inline(always)]
+    pub(crate) fn visibility_at(
+        &self,
+        view: View,
+        hidden: &Hidden,
+        now: impl FnOnce() -> Timestamp,
+    ) -> Visibility {
+        // The key of a damaged entry is unknown, so no range tombstone covers it.
+        let is_range_deleted =
+            || !hidden.is_empty() && !self.is_damaged && hidden.hides(self.space, self.key, self.born, view);
+        view.visibility(self.born, self.kind, now, is_range_deleted)
+    }
+}
+
+impl Version {
+    /// The meaning of this version of `key` for a view. The caller must take `hidden` before it looks up the version.
+    #[inline(always)]
+    pub(crate) fn visibility(&self, (space, key): (Space, &[u8]), view: View, hidden: &Hidden) -> Visibility {
+        view.visibility(self.born, self.kind, || view.time, || hidden.hides_version(space, key, self, view))
+    }
+}
