@@ -29,7 +29,34 @@ pub(super) struct Order {
     pub(super) modules: &'static [&'static str],
 }
 
-pub(super) const ORDERS: &[Order] = &[];
+pub(super) const ORDERS: &[Order] = &[Order {
+    source: "crates/engine/src",
+    folder: &[],
+    modules: &[
+        "numbers",
+        "error",
+        "progress",
+        "planted",
+        "env",
+        "value",
+        "format",
+        "compression",
+        "options",
+        "log",
+        "record_log",
+        "index",
+        "state",
+        "read",
+        "write",
+        "check",
+        "maintenance",
+        "open",
+        "api",
+        "backup",
+        "repair",
+        "fuzzing",
+    ],
+}];
 
 /// Compares the files of `tree` with `orders`.
 pub(super) fn findings(tree: &Tree, orders: &[Order]) -> Vec<Finding> {
