@@ -5,7 +5,7 @@
 //! tombstone in the view covers it. An older version never shows through.
 
 use super::entries::Entry;
-use super::gc::range_tombstones::Hidden;
+use super::gc::Hidden;
 use super::version::{Born, Version, VersionKind, View};
 use crate::format::space::Space;
 use crate::numbers::Timestamp;
