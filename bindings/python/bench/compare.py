@@ -24,14 +24,14 @@ RANGE_ROWS = 100
 
 
 def per_second(count: int, work: Callable[[], object]) -> float:
-    """How many of `count` are done in a second."""
+    """How many of `count` are done per second."""
     begun = time.perf_counter()
     work()
     return count / (time.perf_counter() - begun)
 
 
 def measure(store: Store, rows: list[Row], dice: random.Random) -> dict[str, float]:
-    """Does all work once; rows, gets or puts a second."""
+    """Does all work once; rows, gets or puts per second."""
     keys = [key for key, _ in rows]
     asked = dice.choices(keys, k=len(keys))
     starts = dice.sample(keys, RANGES)

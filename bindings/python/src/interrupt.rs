@@ -68,14 +68,14 @@ impl Reporter {
             return ControlFlow::Continue(());
         }
         self.last = Some(Instant::now());
-        let told = Python::attach(|py| {
+        let called = Python::attach(|py| {
             py.check_signals()?;
             match &self.function {
                 Some(function) => function.call1(py, (done_bytes, total_bytes)).map(drop),
                 None => Ok(()),
             }
         });
-        match told {
+        match called {
             Ok(()) => ControlFlow::Continue(()),
             Err(raised) => {
                 self.raised = Some(raised);

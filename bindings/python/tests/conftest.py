@@ -104,13 +104,13 @@ def bucket(tmp_path: Path) -> Iterator[pentad.Store]:
 
 @pytest.fixture(params=["local", "cluster", *(["bucket"] if HAS_BUCKETS else [])])
 def db(request: pytest.FixtureRequest) -> pentad.Store:
-    """Each test with this runs in every place."""
+    """Each test with this runs on every backend."""
     store: pentad.Store = request.getfixturevalue(request.param)
     return store
 
 
 @pytest.fixture(params=["local", "cluster"])
 def with_engine(request: pytest.FixtureRequest) -> pentad.Store:
-    """Each test with this runs in the places that have older states and backups."""
+    """Each test with this runs on the backends that have older states and backups."""
     store: pentad.Store = request.getfixturevalue(request.param)
     return store

@@ -133,17 +133,17 @@ mod tests {
 
     #[test]
     fn the_work_learns_that_its_caller_is_gone() {
-        let (tell, told) = mpsc::channel();
+        let (report, reports) = mpsc::channel();
         let (ask, asked) = mpsc::channel::<()>();
         let handoff = on_thread("abandoned", move |caller| {
-            tell.send(caller.is_gone()).unwrap();
+            report.send(caller.is_gone()).unwrap();
             asked.recv().unwrap();
-            tell.send(caller.is_gone()).unwrap();
+            report.send(caller.is_gone()).unwrap();
         })
         .unwrap();
-        assert!(!told.recv().unwrap());
+        assert!(!reports.recv().unwrap());
         drop(handoff);
         ask.send(()).unwrap();
-        assert!(told.recv().unwrap());
+        assert!(reports.recv().unwrap());
     }
 }

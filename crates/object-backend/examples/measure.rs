@@ -104,7 +104,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     rate("scan of the load", commits, "MiB", begun.elapsed());
     store.close()?;
 
-    let peak_mib = peak_kib().ok_or("only Linux tells the peak of memory")?.div_ceil(1 << 10);
+    let peak_mib = peak_kib().ok_or("only Linux reports peak memory")?.div_ceil(1 << 10);
     println!("most memory of this process: {peak_mib} MiB");
     if peak_mib > memory_mib {
         return Err(format!("that is more than {memory_mib} MiB").into());

@@ -161,10 +161,10 @@ fn messages_of(channels: &Mutex<Channels>, database: &str, key: &Bytes, event: &
         Bytes::from(name)
     };
     let event = Bytes::from_static(event.as_bytes());
-    let told = [(channel("keyspace", key), &event), (channel("keyevent", &event), key)];
+    let notifications = [(channel("keyspace", key), &event), (channel("keyevent", &event), key)];
     let channels = locked(channels);
     let mut messages = Vec::new();
-    for (channel, payload) in told {
+    for (channel, payload) in notifications {
         let message = |kind: &'static str, pattern: Option<&Bytes>| {
             let parts = [Some(&Bytes::from_static(kind.as_bytes())), pattern, Some(&channel), Some(payload)];
             Reply::Push(parts.into_iter().flatten().cloned().map(Reply::Bulk).collect())

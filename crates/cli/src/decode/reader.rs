@@ -64,8 +64,8 @@ impl<R: BufRead> Decoded<R> {
         let is_last = chunk.is_empty();
         let piece = &chunk[..chunk.len().min(PIECE_BYTES)];
         // Large enough for any piece, so that the decoder never stops because of the output.
-        let room = self.decoder.max_utf8_buffer_length_without_replacement(piece.len());
-        self.text.resize(room.unwrap_or(4 * PIECE_BYTES), 0);
+        let capacity = self.decoder.max_utf8_buffer_length_without_replacement(piece.len());
+        self.text.resize(capacity.unwrap_or(4 * PIECE_BYTES), 0);
         let (result, read, written) = if self.coding.encoding == UTF_8 {
             self.text[..piece.len()].copy_from_slice(piece);
             (DecoderResult::InputEmpty, piece.len(), piece.len())

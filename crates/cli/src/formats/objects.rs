@@ -155,7 +155,7 @@ impl<R: BufRead> Objects<R> {
                     Place::Members => "object",
                     _ => return Ok(false),
                 };
-                return malformed(format!("the opening {open} is never closed; the input may be truncated"));
+                return malformed(format!("the {open} is never closed; the input may be truncated"));
             };
             match (self.place, byte) {
                 (_, b' ' | b'\t' | b'\r' | b'\n') | (Place::Array | Place::Rows, b',') => {}

@@ -119,9 +119,9 @@ fn refused(output: &Output) -> usize {
     assert_eq!(output.status.code(), Some(3), "{said}");
     assert!(said.starts_with("pentad: ") && said.contains("No space left on device"), "{said}");
     assert!(said.contains("are imported and durable") || said.contains("nothing was imported"), "{said}");
-    let told = String::from_utf8_lossy(&output.stdout);
+    let reported = String::from_utf8_lossy(&output.stdout);
     let committed = |line: &str| serde_json::from_str::<serde_json::Value>(line).ok()?["committed"].as_u64();
-    usize::try_from(told.lines().filter_map(committed).max().unwrap_or(0)).unwrap()
+    usize::try_from(reported.lines().filter_map(committed).max().unwrap_or(0)).unwrap()
 }
 
 const IMPORT: &[&str] = &["--json", "import", "--batch", "10", "--format", "tsv", "-"];
@@ -220,8 +220,8 @@ fn fill_without_reserving() {
     let store = elsewhere;
     let count = check(&store, &Rows::new(), 0, acknowledged);
     assert!(count * VALUE_BYTES > 40 << 20, "only {count} rows fit");
-    let opened = health::open(&store, &Options::new().segment_bytes(1 << 20), "with room again");
-    health::no_orphans(&opened, "with room again");
+    let opened = health::open(&store, &Options::new().segment_bytes(1 << 20), "with free space again");
+    health::no_orphans(&opened, "with free space again");
     let mut batch = Batch::new();
     for row in count..count + 100 {
         batch.put(key(0, row), value(row));

@@ -115,7 +115,7 @@ fn purge_on_a_full_disk() {
         let status = asking(&address, &["--json", "cluster", "status"]).output().unwrap().stdout;
         serde_json::from_slice::<serde_json::Value>(&status).unwrap()["purged"].as_u64() > Some(10)
     };
-    assert!(!is_purged(), "there was room so far");
+    assert!(!is_purged(), "there was free space so far");
     fill_up(&sandbox);
     let tries = (0..TRIES).take_while(|_| {
         thread::sleep(PAUSE);

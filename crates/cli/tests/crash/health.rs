@@ -58,7 +58,7 @@ pub(crate) fn no_orphans(store: &Store, context: &str) {
 
 /// Describes the first difference between two sets of rows; `None` if they are equal.
 pub(crate) fn difference(expected: &Rows, found: &Rows) -> Option<String> {
-    let told = |rows: &Rows, key: &[u8]| match rows.get(key) {
+    let describe = |rows: &Rows, key: &[u8]| match rows.get(key) {
         Some(value) => {
             format!(
                 "{} bytes beginning {:?}",
@@ -69,5 +69,10 @@ pub(crate) fn difference(expected: &Rows, found: &Rows) -> Option<String> {
         None => "nothing".to_owned(),
     };
     let key = expected.keys().chain(found.keys()).find(|key| expected.get(*key) != found.get(*key))?;
-    Some(format!("{} holds {}, expected {}", key.escape_ascii(), told(found, key), told(expected, key)))
+    Some(format!(
+        "{} holds {}, expected {}",
+        key.escape_ascii(),
+        describe(found, key),
+        describe(expected, key)
+    ))
 }

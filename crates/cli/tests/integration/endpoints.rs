@@ -185,13 +185,13 @@ fn verbs_on_files_are_refused_for_a_cluster() {
     exit 2
     --- output
     --- messages
-    pentad: a cluster is told which commits to keep, not how many bytes or seconds of them: say --before or --keep
+    pentad: a cluster cannot prune by bytes or seconds: use --before or --keep
     ");
     insta::assert_snapshot!(both.remote(&["repair", "new"], b"").all(), @r"
     exit 2
     --- output
     --- messages
-    pentad: this is about the files of a store, so it is not done through --endpoints: run it on the machine that has them, with --store DIR
+    pentad: this command works on the files of a store, not through --endpoints: run it on the machine that has them, with --store DIR
     ");
 }
 

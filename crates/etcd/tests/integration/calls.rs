@@ -124,7 +124,7 @@ async fn a_watch_reports_old_and_new_changes_with_previous_values() {
     while events.len() < 3 {
         events.extend(next(&mut watching).await.events);
     }
-    let told: Vec<_> = events
+    let reported: Vec<_> = events
         .iter()
         .map(|event| {
             let (row, before) = (event.kv.as_ref().unwrap(), event.prev_kv.as_ref());
@@ -132,7 +132,10 @@ async fn a_watch_reports_old_and_new_changes_with_previous_values() {
             (event.r#type, row.create_revision, row.mod_revision, row.version, before)
         })
         .collect();
-    assert_eq!(told, [(0, 2, 2, 1, None), (0, 2, 4, 2, Some("x".into())), (1, 0, 5, 0, Some("y".into()))]);
+    assert_eq!(
+        reported,
+        [(0, 2, 2, 1, None), (0, 2, 4, 2, Some("x".into())), (1, 0, 5, 0, Some("y".into()))]
+    );
     served.node.shutdown().await;
 }
 
@@ -152,9 +155,9 @@ async fn keys_end_with_their_lease_unless_they_were_written_again() {
     assert_eq!(kv.range(get("a")).await.unwrap().into_inner().kvs[0].lease, 7);
     kv.put(put("b", "stays")).await.unwrap();
     assert_eq!(kv.range(get("b")).await.unwrap().into_inner().kvs[0].lease, 0);
-    let told =
+    let reported =
         leases.lease_time_to_live(LeaseTimeToLiveRequest { id: 7, keys: true }).await.unwrap().into_inner();
-    assert_eq!((told.granted_ttl, told.keys), (2, vec![bytes::Bytes::from_static(b"a")]));
+    assert_eq!((reported.granted_ttl, reported.keys), (2, vec![bytes::Bytes::from_static(b"a")]));
     let gone = async {
         while !kv.range(get("a")).await.unwrap().into_inner().kvs.is_empty() {
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -267,19 +267,19 @@ fn a_killed_writer_loses_nothing_that_it_acknowledged() {
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let mut told = 0;
+        let mut reported = 0;
         for line in lines {
             let Some(number) = line.unwrap().strip_prefix("acknowledged ").map(str::to_owned) else {
                 continue;
             };
             acknowledged = number.parse().unwrap();
-            told += 1;
-            if told == 10 {
+            reported += 1;
+            if reported == 10 {
                 child.kill().unwrap();
             }
         }
         child.wait().unwrap();
-        assert!(told >= 10, "the writer ended by itself");
+        assert!(reported >= 10, "the writer ended by itself");
         let backend = ObjectBackend::open(&place).unwrap();
         acknowledged = check(&backend, acknowledged);
         backend.close().unwrap();

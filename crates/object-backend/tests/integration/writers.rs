@@ -40,7 +40,7 @@ fn a_second_writer_fences_off_the_first() {
         assert!(matches!(error, ClientApiError::General { .. }), "{error:?}");
 
         assert_eq!(get(&second, "k").as_deref(), Some("of the second"));
-        assert_eq!(put(&second, "k", "again"), Ok(3), "a write that was shut out took a sequence");
+        assert_eq!(put(&second, "k", "again"), Ok(3), "a write that was fenced off took a sequence");
     }
 }
 

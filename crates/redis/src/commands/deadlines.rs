@@ -58,8 +58,8 @@ pub(super) async fn get(keys: &mut Transaction, arguments: &[Bytes], name: &str)
     let told_ns = if name.ends_with("time") { end_ns } else { end_ns.saturating_sub(now_ns) };
     let milliseconds = told_ns.div_ceil(MILLISECOND_NS);
     // Rounded, as Redis does it.
-    let told = if name.starts_with('p') { milliseconds } else { (milliseconds + 500) / 1_000 };
-    Ok(Reply::count(told))
+    let in_unit = if name.starts_with('p') { milliseconds } else { (milliseconds + 500) / 1_000 };
+    Ok(Reply::count(in_unit))
 }
 
 pub(super) async fn clear(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {

@@ -28,9 +28,11 @@ impl Writability {
 /// The answer of the members.
 pub(super) fn of(answer: Result<MembersResponse, Failure>) -> Writability {
     match answer {
-        Ok(MembersResponse { writability: Some(told), .. }) => {
-            Writability { is_writable: Some(told.is_writable), why_not: told.why_not, warning: told.warning }
-        }
+        Ok(MembersResponse { writability: Some(reported), .. }) => Writability {
+            is_writable: Some(reported.is_writable),
+            why_not: reported.why_not,
+            warning: reported.warning,
+        },
         Ok(answer) => counted(&answer),
         Err(failure) => Writability { is_writable: None, why_not: failure.message, warning: String::new() },
     }

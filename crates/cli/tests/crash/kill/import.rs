@@ -43,11 +43,11 @@ fn import_and_stop(
     let mut input = child.stdin.take().unwrap();
     let (at_once, later) = rows.split_at(rows.len() - usize::try_from(held_back).unwrap());
     let (at_once, later) = (at_once.concat(), later.concat());
-    let (told, is_told) = mpsc::channel::<()>();
+    let (signalled, is_signalled) = mpsc::channel::<()>();
     let feeder = thread::spawn(move || {
         // An import that has ended reads no more, so a broken pipe is no defect.
         let _broken_pipe = input.write_all(at_once.as_bytes());
-        is_told.recv().unwrap();
+        is_signalled.recv().unwrap();
         let _broken_pipe = input.write_all(later.as_bytes());
     });
 
@@ -66,7 +66,7 @@ fn import_and_stop(
     thread::sleep(Duration::from_micros(random.below(4_000)));
     // Nobody has waited for the process, so its id cannot have been reused.
     kill_process(Pid::from_child(&child), signal).unwrap();
-    told.send(()).unwrap();
+    signalled.send(()).unwrap();
     lines.for_each(&mut hear);
     feeder.join().unwrap();
     (acknowledged, child.wait().unwrap())

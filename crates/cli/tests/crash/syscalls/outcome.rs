@@ -83,8 +83,10 @@ fn check_store(scenario: &Scenario, sandbox: &Sandbox, path: &Path, least: usize
     health::no_orphans(&store, context);
     let found = health::rows(&store, "", context);
     if !scenario.states[least..].contains(&found) {
-        let told = difference(&scenario.states[least], &found).expect("it is not that state");
-        panic!("{context}: the store holds none of the states from {least} on: compared with that, {told}");
+        let mismatch = difference(&scenario.states[least], &found).expect("it is not that state");
+        panic!(
+            "{context}: the store holds none of the states from {least} on: compared with that, {mismatch}"
+        );
     }
     store.put("probe", "v").unwrap_or_else(|error| panic!("{context}: put: {error}"));
     store.close().unwrap_or_else(|error| panic!("{context}: close: {error}"));

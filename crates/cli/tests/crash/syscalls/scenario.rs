@@ -9,7 +9,7 @@ use std::time::Duration;
 use pentad_engine::{Batch, Durability, Options, Retention};
 
 use crate::health::{self, Rows};
-use crate::load::{Load, Past};
+use crate::load::{History, Load};
 use crate::random::Random;
 use crate::support::Sandbox;
 
@@ -54,10 +54,10 @@ impl Scenario {
 
     /// The number of the last acknowledged state, from the output of an import.
     pub(crate) fn acknowledged(&self, output: &[u8]) -> usize {
-        let told = String::from_utf8_lossy(output);
+        let reported = String::from_utf8_lossy(output);
         let committed =
             |line: &str| serde_json::from_str::<serde_json::Value>(line).ok()?["committed"].as_u64();
-        let rows = told.lines().filter_map(committed).max().unwrap_or(0);
+        let rows = reported.lines().filter_map(committed).max().unwrap_or(0);
         usize::try_from(rows.div_ceil(BATCH)).unwrap()
     }
 }
@@ -204,8 +204,8 @@ fn closed_store(sandbox: &Sandbox, seed: u64) -> Template {
 /// A store whose process was killed while it was writing.
 fn killed_store(sandbox: &Sandbox, seed: u64) -> Template {
     let path = sandbox.path("killed");
-    let told = Load::start(&path, seed, 0).after_steps(20).kill_after(Duration::from_millis(200));
-    Past::new(seed).check(&path, 0, &told, false);
+    let reported = Load::start(&path, seed, 0).after_steps(20).kill_after(Duration::from_millis(200));
+    History::new(seed).check(&path, 0, &reported, false);
     let store = crate::load::options().open_read_only(&path).unwrap();
     (path, health::rows(&store, "", "the killed store"))
 }

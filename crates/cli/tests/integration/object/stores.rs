@@ -79,7 +79,7 @@ fn reading_and_refused_verbs_leave_the_writer_alone() {
     shell.ends("--store URL compact", 2, "must name a directory");
     shell.ends("--store URL prune --keep-bytes 1", 2, "not available");
     shell.ends("--store memory:/// put k v", 2, "would lose");
-    shell.ends("--store new import URL --format csv", 2, "formats");
+    shell.ends("--store new import URL --format csv", 2, "format options");
     shell.ends("--store new import URL-typo", 3, "there is no store");
     assert!(!shell.both.sandbox.path("new").exists());
     assert_eq!(writer.put_batch(&[]), Ok(2));

@@ -101,8 +101,8 @@ fn f25_a_terminated_import_says_what_is_in() {
         let acknowledged: serde_json::Value = serde_json::from_str(&last).unwrap();
         let count = acknowledged["committed"].as_u64().unwrap();
         assert_eq!(acknowledged["sequence"].as_u64().unwrap(), count.div_ceil(10), "{last}");
-        let told = format!("{count} entries are imported and durable, through line {count}");
-        assert!(ran.errors.contains(&told), "{told}: {}", ran.errors);
+        let expected_note = format!("{count} entries are imported and durable, through line {count}");
+        assert!(ran.errors.contains(&expected_note), "{expected_note}: {}", ran.errors);
         let kept = rows.split_inclusive('\n').take(usize::try_from(count).unwrap()).collect::<String>();
         assert_eq!(sandbox.done(&["scan", "--raw"]).text(), kept);
         let report = &sandbox.done(&["verify", "--json"]).json()[0];

@@ -68,7 +68,7 @@ fn a_refusal_names_the_options_and_the_columns() {
         ("in.csv", "a,b,c\n1,2,000,3\n", &["--key", "a", "--value", "c"], &["line 2", "column 4 is \"3\""]),
         ("in.csv", "a,b,c\n,,3\n", &["--key", "a", "--value", "b"], &["line 2", "without a key"]),
         ("in.csv", "a;1,5;x\nb;2,5;y\n", &["--key", "1", "--value", "2"], &["--separator"]),
-        ("in.json", "{\"a\":1,\n\"b\":2,", &[], &["not closed"]),
+        ("in.json", "{\"a\":1,\n\"b\":2,", &[], &["never closed"]),
         ("in.json", "{\"a\":1,\n\"b\":x}", &[], &["line 2", "not JSON"]),
     ] {
         let refusal = refusal(name, contents.as_bytes(), options);

@@ -86,7 +86,7 @@ fn a_malformed_row_ends_the_import_of_a_pipe_and_says_what_is_in() {
     --- output
     --- messages
     pentad: standard input line 50,001: there is no tab between a key and a value: "no tab"
-    pentad: 50,000 entries are imported and durable, through line 50,000; nothing after that is
+    pentad: 50,000 entries are imported and durable, through line 50,000; nothing after that was imported
     "#);
     assert_eq!(sandbox.done(&["scan", "--raw"]).text(), rows);
 }

@@ -160,20 +160,20 @@ pub(super) fn many_keys_are_one_consistent_view<F: StoreEngineFactory>(factory: 
 pub(super) fn a_sequence_is_readable_once_it_is_told<F: StoreEngineFactory>(factory: &F) -> Check {
     let store = factory.create();
     watch_writer(&store, || {
-        let told = store.current_sequence();
+        let reported = store.current_sequence();
         let found = works("get", store.get(KEYS[0]))?;
         let number = one_commit([found.as_deref()].into_iter())?;
         ensure(
-            number >= told,
-            format_args!("current_sequence was {told} when the newest value was of {number}"),
+            number >= reported,
+            format_args!("current_sequence was {reported} when the newest value was of {number}"),
         )?;
-        if told > 0 {
-            let logged = works("get_batch", store.get_batch(told))?;
+        if reported > 0 {
+            let logged = works("get_batch", store.get_batch(reported))?;
             ensure(
                 logged.is_some(),
-                format_args!("current_sequence was {told} when get_batch had no such commit"),
+                format_args!("current_sequence was {reported} when get_batch had no such commit"),
             )?;
         }
-        Ok(told)
+        Ok(reported)
     })
 }
