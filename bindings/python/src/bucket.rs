@@ -21,7 +21,7 @@ pub(crate) fn open(url: String, settings: &Settings) -> PyResult<Arc<dyn Keyspac
         options = options.patience(deadline);
     }
     let read_only = settings.read_only;
-    crate::interrupt::wait_on_thread(move || {
+    crate::process::interrupt::wait_on_thread(move || {
         let backend = if read_only { options.open_reader(url) } else { options.open(url) };
         Ok(backend?.keyspace())
     })

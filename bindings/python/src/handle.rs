@@ -11,8 +11,8 @@ use pentad_local_backend::Directory;
 use pyo3::PyResult;
 
 use crate::errors::{ClosedError, InputError, MissingKeyError, UnsupportedError, of_engine, of_keyspace};
-use crate::fork::OfProcess;
-use crate::interrupt::wait;
+use crate::process::fork::OfProcess;
+use crate::process::interrupt::wait;
 
 /// The backend of a keyspace, for backend-specific calls.
 #[derive(Clone)]

@@ -10,20 +10,17 @@
 
 mod arguments;
 mod array;
+mod backup;
 mod batch;
 mod bucket;
 mod buffer;
 mod chunk;
-mod cluster_backup;
 mod errors;
-mod exit;
-mod files;
-mod fork;
 mod handle;
 mod info;
-mod interrupt;
 mod module;
 mod open;
+mod process;
 mod range;
 mod reader;
 mod rows;

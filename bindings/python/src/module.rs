@@ -6,17 +6,17 @@ mod _pentad {
     use pyo3::prelude::*;
 
     #[pymodule_export]
+    use crate::backup::files::{backups, restore};
+    #[pymodule_export]
     use crate::batch::Batch;
-    #[pymodule_export]
-    use crate::exit::_close_all;
-    #[pymodule_export]
-    use crate::files::{backups, restore};
-    #[pymodule_export]
-    use crate::fork::_after_fork;
     #[pymodule_export]
     use crate::info::{BackupInfo, EntryInfo};
     #[pymodule_export]
     use crate::open::{connect, in_memory, open};
+    #[pymodule_export]
+    use crate::process::exit::_close_all;
+    #[pymodule_export]
+    use crate::process::fork::_after_fork;
     #[pymodule_export]
     use crate::range::Range;
     #[pymodule_export]

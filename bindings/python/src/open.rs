@@ -14,11 +14,12 @@ use pyo3::prelude::*;
 use pyo3::types::{PyString, PyTuple};
 
 use crate::arguments::seconds_of;
+use crate::bucket;
 use crate::errors::{InputError, of_engine, of_keyspace};
 use crate::handle::{Handle, Place};
-use crate::interrupt::{check_signals, wait_on_thread};
+use crate::process::exit;
+use crate::process::interrupt::{check_signals, wait_on_thread};
 use crate::store::Store;
-use crate::{bucket, exit};
 
 /// The time between two attempts to open a store that another process has open.
 const LOCK_PAUSE: Duration = Duration::from_millis(16);

@@ -13,9 +13,9 @@ use pyo3::types::{PyBytes, PyTuple};
 
 use crate::chunk::Chunk;
 use crate::errors::of_keyspace;
-use crate::fork::OfProcess;
 use crate::handle::Handle;
-use crate::interrupt::interruptible;
+use crate::process::fork::OfProcess;
+use crate::process::interrupt::interruptible;
 
 /// The part of each entry that an iteration yields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

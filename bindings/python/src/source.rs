@@ -12,9 +12,9 @@ use pyo3::PyResult;
 
 use crate::arguments::Key;
 use crate::errors::{ClosedError, of_engine};
-use crate::fork::OfProcess;
 use crate::handle::{Handle, Place};
-use crate::interrupt::wait;
+use crate::process::fork::OfProcess;
+use crate::process::interrupt::wait;
 use crate::rows::Rows;
 
 /// The view of a snapshot; `None` when the snapshot is closed.

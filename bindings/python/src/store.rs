@@ -12,18 +12,18 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PySlice, PyTuple};
 
 use crate::arguments::{Key, TimeToLive, Value, expect_of, expiry_of, range_of_slice};
+use crate::array;
+use crate::backup::files::describe;
 use crate::batch::Batch;
 use crate::errors::of_engine;
-use crate::files::describe;
 use crate::handle::{Handle, Place};
 use crate::info::BackupInfo;
-use crate::interrupt::{Reporter, run_long, wait};
+use crate::process::interrupt::{Reporter, run_long, wait};
 use crate::reader::Reader;
 use crate::snapshot::Snapshot;
 use crate::source::Source;
 use crate::transaction::Transaction;
 use crate::watch::Watch;
-use crate::{array, cluster_backup};
 
 /// A mapping from bytes to bytes that is kept on the disk, in the order of its keys.
 ///
@@ -316,7 +316,7 @@ impl Store {
     fn backup(&self, py: Python<'_>, to: PathBuf, progress: Option<Py<PyAny>>) -> PyResult<BackupInfo> {
         if let Place::Cluster(client) = self.handle.place()? {
             let mut reporter = Reporter::new(progress);
-            let taken = py.detach(|| cluster_backup::take(client, &to, &mut reporter));
+            let taken = py.detach(|| crate::backup::cluster::take(client, &to, &mut reporter));
             return reporter.raised().map_or(taken, Err);
         }
         let store = self.handle.directory()?;

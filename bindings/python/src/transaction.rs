@@ -9,9 +9,9 @@ use pyo3::types::{PyBytes, PySlice, PyType};
 
 use crate::arguments::{Key, TimeToLive, Value, expiry_of, range_of, range_of_slice};
 use crate::errors::{ClosedError, ConflictError, of_keyspace};
-use crate::fork::OfProcess;
 use crate::handle::Handle;
-use crate::interrupt::wait;
+use crate::process::fork::OfProcess;
+use crate::process::interrupt::wait;
 use crate::rows::{Part, RowIterator, Rows};
 
 /// Reads and writes that take effect together, and only if no other commit has changed an entry that was read.

@@ -11,10 +11,10 @@ use pyo3::types::{PyBytes, PyTuple, PyType};
 
 use crate::arguments::seconds_of;
 use crate::errors::{NotRetainedError, of_keyspace};
-use crate::fork::OfProcess;
 use crate::handle::{Handle, Place};
 use crate::info::time_of;
-use crate::interrupt::{SIGNAL_CHECK_INTERVAL, wait};
+use crate::process::fork::OfProcess;
+use crate::process::interrupt::{SIGNAL_CHECK_INTERVAL, wait};
 
 /// Changes as they are committed: an iterator that waits for the next commit.
 ///

@@ -7,7 +7,7 @@ use pyo3::prelude::*;
 
 use crate::errors::of_engine;
 use crate::info::BackupInfo;
-use crate::interrupt::run_long;
+use crate::process::interrupt::run_long;
 
 /// Describes one finding of damage.
 pub(crate) fn describe(damage: &Damage) -> String {

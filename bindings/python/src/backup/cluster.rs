@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 use crate::errors::{CancelledError, MismatchError, UnavailableError, of_engine};
 use crate::info::BackupInfo;
-use crate::interrupt::{Reporter, interruptible, wait};
+use crate::process::interrupt::{Reporter, interruptible, wait};
 
 /// How long a node may take to begin: its snapshot waits for a compaction.
 const BEGIN_MAX: Duration = Duration::from_secs(300);
