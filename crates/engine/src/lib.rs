@@ -21,9 +21,11 @@
 //! | use your own types as keys and values | `TableDefinition`, with the feature `tables` |
 //! | choose durability, size limits and checks | [`Options`] |
 //!
+//! Most programs need nothing from the modules. [`replica`] has the parts for replicating a store, and
+//! [`env`](mod@env) lets a test replace the disk and the clock.
+//!
 //! The engine does not depend on the five interfaces, on an asynchronous runtime or on replication.
-//! `docs/format.md` defines the files on disk, and `docs/architecture.md` explains how the modules fit
-//! together.
+//! `docs/format.md` defines the files on disk, and `docs/architecture.md` explains the folders of the source.
 
 mod api;
 mod backup;
@@ -48,27 +50,21 @@ mod progress;
 mod read;
 mod record_log;
 mod repair;
+pub mod replica;
 mod state;
 mod value;
 mod write;
 
+pub use api::stats::Stats;
+pub use api::store::Store;
 #[cfg(feature = "tables")]
 pub use api::table::{BatchTable, SnapshotTable, Table, TableDefinition, TableKey, TransactionTable};
-pub use api::{
-    stats::Stats,
-    store::Store,
-    transaction::{Rows, Transaction},
-};
-pub use backup::{ArrivingBackup, BackupInfo, BackupReport, Backups, MissingPart, RestoreReport};
-pub use check::{
-    report::{Damage, TornTail, VerifyReport},
-    scrub::ScrubStats,
-    verify::verify,
-};
+pub use api::transaction::{Rows, Transaction};
+pub use backup::{BackupInfo, BackupReport, Backups, RestoreReport};
+pub use check::report::{Damage, TornTail, VerifyReport};
+pub use check::scrub::ScrubStats;
+pub use check::verify::verify;
 pub use compression::Compression;
-/// The former name of [`env`](mod@env).
-#[doc(no_inline)]
-pub use env as seams;
 pub use env::{give_back_freed_memory, report_bus_errors};
 pub use error::{Error, ErrorKind, Result, escape_key};
 pub use format::keyspace::key_hash;
@@ -87,13 +83,19 @@ pub use read::range::page::{Order, Page, PageToken};
 pub use read::snapshot::Snapshot;
 pub use read::value_reader::ValueReader;
 pub use read::watch::{Watch, WatchEvent, WatchFilter, WatchStream, WatchedChange, WatchedCommit};
-pub use record_log::shared_record::SharedRecord;
-pub use record_log::{
-    Group, RECORD_BYTES_MAX, RecordLog, RecordLogOptions, RecordLogStats, SMALL_BYTES_MAX, SMALL_COUNT_MAX,
-    SMALL_KEY_BYTES_MAX,
-};
 pub use repair::{RepairReport, repair};
 pub use value::Value;
 pub use write::batch::{Batch, Expect, Expiry, Outcome, Payload};
 pub use write::future::CommitFuture;
 pub use write::stream::{StagedStream, StreamWriter};
+
+// These released paths keep working. The documentation shows their items in the modules.
+#[deprecated(note = "use `pentad_engine::env`")]
+#[doc(hidden)]
+pub use env as seams;
+#[deprecated(note = "use `pentad_engine::replica`")]
+#[doc(hidden)]
+pub use replica::{
+    ArrivingBackup, Group, MissingPart, RECORD_BYTES_MAX, RecordLog, RecordLogOptions, RecordLogStats,
+    SMALL_BYTES_MAX, SMALL_COUNT_MAX, SMALL_KEY_BYTES_MAX, SharedRecord,
+};

@@ -54,6 +54,7 @@ pub(super) const ORDERS: &[Order] = &[Order {
         "api",
         "backup",
         "repair",
+        "replica",
         "fuzzing",
     ],
 }];

@@ -1,15 +1,23 @@
-//! The public handle of a store, with its methods by topic.
+//! The public handle of a store. `store.rs` defines it, and each other file adds the methods of one topic.
+//!
+//! The methods only check their arguments and call the folders below. The documentation lists the topics in the
+//! order of these declarations.
 
-pub(crate) mod history;
-pub(crate) mod maintenance;
-pub(crate) mod namespaces;
 pub(crate) mod open;
-pub(crate) mod reads;
-pub(crate) mod replica;
-pub(crate) mod stats;
-pub(crate) mod store;
+
+mod reads;
+mod writes;
+
+pub(crate) mod transaction;
+
+mod history;
+mod namespaces;
 #[cfg(feature = "tables")]
 pub(crate) mod table;
-pub(crate) mod time;
-pub(crate) mod transaction;
-pub(crate) mod writes;
+mod time;
+
+mod maintenance;
+pub(crate) mod stats;
+pub(crate) mod store;
+
+mod replica;
