@@ -72,11 +72,11 @@ impl RepairReport {
 /// deadlines, in the order in which they were written. Entries with damaged values are left out and listed. A
 /// namespace whose name is lost is called `recovered-` and its number, and is listed too.
 ///
-/// The new store has a new id and incarnation. It takes its alignment from the old store, and its retention and
-/// history too unless `options` set them. **Its sequences and its batch log begin anew**, with one commit per few thousand
-/// entries. `from` is only read. The new store is durable when this function returns. Until then nothing is
-/// at `to`; a repair that was killed leaves a directory beside it whose name begins with `.pentad-repairing-`
-/// and which can be removed.
+/// The new store has a new id and incarnation. It takes its alignment from the old store, and its retention
+/// and history too unless `options` set them. **Its sequences and its batch log begin anew**, with one commit
+/// per few thousand entries. `from` is only read. The new store is durable when this function returns. Until
+/// then nothing is at `to`; a repair that was killed leaves a directory beside it whose name begins with
+/// `.pentad-repairing-` and which can be removed.
 ///
 /// # Errors
 ///
@@ -243,7 +243,8 @@ impl<'a> Copy<'a> {
         let (table, mut places) = (state.log.segments.now(), Sorter::new(0, &state.scratch));
         for space in Space::ALL {
             state.index.each_address(space, |address| {
-                let log = table.in_slot(address.slot()).filter(|segment| segment.kind == SegmentKind::Log);
+                let log =
+                    table.in_slot(address.segment_slot()).filter(|segment| segment.kind == SegmentKind::Log);
                 let in_log = log.map(|segment| 1 << 63 | segment.log_offset(address.offset()).0);
                 places.push(&in_log.unwrap_or(address.get()).to_be_bytes(), Place { space, address });
             });
@@ -289,7 +290,7 @@ impl<'a> Copy<'a> {
             return Ok(());
         }
         let state = self.source.state();
-        let subject = entry.space.draft_subject(&entry.key);
+        let subject = entry.space.owned_subject(&entry.key);
         let payload = match state.payload_at(&entry.version, &subject) {
             Ok(payload) => payload,
             Err(error) => {

@@ -23,9 +23,10 @@ impl Store {
     /// take no more than [`Options::history_bytes`](crate::Options::history_bytes);
     /// [`Store::oldest_view`] returns the first readable one. An open view stays readable, like any snapshot.
     ///
-    /// The newest commit is always readable, even if the store has no history: when it is empty, after an open
-    /// from a checkpoint, or after a prune of everything. That commit stays readable while later ones arrive,
-    /// within the same limits. Its view judges deadlines at the time of the next commit, or now if there is none.
+    /// The newest commit is always readable, even if the store has no history: when it is empty, after an
+    /// open from a checkpoint, or after a prune of everything. That commit stays readable while later ones
+    /// arrive, within the same limits. Its view judges deadlines at the time of the next commit, or now if
+    /// there is none.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
@@ -48,8 +49,8 @@ impl Store {
         Ok(Snapshot { pinned: PinnedView::at(state, self.keyspace(), sequence)? })
     }
 
-    /// The first commit of the history; `None` if the history is empty. From this commit on, [`Store::at`] reads
-    /// every commit at its own time, and a watch can report previous values.
+    /// The first commit of the history; `None` if the history is empty. From this commit on, [`Store::at`]
+    /// reads every commit at its own time, and a watch can report previous values.
     pub fn oldest_readable(&self) -> Option<Sequence> {
         self.state().oldest_readable()
     }
@@ -60,8 +61,8 @@ impl Store {
         self.state().oldest_view()
     }
 
-    /// Gives up the older sequences, so that compaction can free the entries that only they see. The newest commit
-    /// and later ones are readable as usual. The batch log and open snapshots stay.
+    /// Gives up the older sequences, so that compaction can free the entries that only they see. The newest
+    /// commit and later ones are readable as usual. The batch log and open snapshots stay.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
@@ -165,7 +166,8 @@ impl Store {
         CommitFuture::new(Arc::clone(self.committer()), job)
     }
 
-    /// The retention of the batch log: that of [`Store::set_retention`], of the options, or of an earlier open.
+    /// The retention of the batch log: that of [`Store::set_retention`], of the options, or of an earlier
+    /// open.
     pub fn retention(&self) -> Retention {
         *self.state().retention.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -197,8 +199,8 @@ impl Store {
         let before = committer.state.batches.oldest_or_next();
         *committer.state.retention.lock().unwrap_or_else(PoisonError::into_inner) = retention;
         committer.state.retain(committer.state.published.tail());
-        let floor = committer.state.batches.oldest_or_next();
-        self.prune(floor)?;
-        Ok(floor.0.saturating_sub(before.0))
+        let retention_watermark = committer.state.batches.oldest_or_next();
+        self.prune(retention_watermark)?;
+        Ok(retention_watermark.0.saturating_sub(before.0))
     }
 }

@@ -116,7 +116,7 @@ impl Store {
         let (mut segments, mut streams, mut touched_bytes, mut hiding_bytes) = (0, 0, 0, 0);
         let (mut log_bytes, mut compacted_bytes, mut stream_bytes, mut linked_bytes) = (0, 0, 0, 0);
         for segment in maintenance.state.log.segments.all() {
-            touched_bytes += segment.touched().memory_bytes()
+            touched_bytes += segment.verified_values().memory_bytes()
                 + segment.frame_starts().memory_bytes()
                 + segment.page_sums().memory_bytes();
             hiding_bytes += segment.hiding_bytes();

@@ -7,7 +7,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::{Catalog, Sealed};
 use crate::format::segment_header;
 use crate::format::segment_header::SegmentKind;
-use crate::log::scan::Frames;
+use crate::log::frame_reader::FrameReader;
 use crate::log::segment::Segment;
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
 use crate::write::committer::Committer;
@@ -44,9 +44,10 @@ impl Committer {
             writer.sync()?;
             note();
             let mut catalog = self.state.log.catalog.current().clone();
-            writer.stamp(&mut catalog);
+            writer.record_state(&mut catalog);
             // Read the floor now, before later commits can move it beyond the end of this moment.
-            catalog.floor = catalog.floor.max(self.state.batches.oldest_or_next());
+            catalog.retention_watermark =
+                catalog.retention_watermark.max(self.state.batches.oldest_or_next());
             let active = &writer.active;
             let sealed = Sealed {
                 length: active.tail,
@@ -81,17 +82,17 @@ impl Committer {
             let last_sequence = Sequence(segment.last_sequence());
             record.sealed = Some(Sealed { length: segment.end(), last_frame: last, last_sequence });
             catalog.last_frame = last;
-            catalog.mark = last;
+            catalog.durable_watermark = last;
         }
-        catalog.floor = catalog.floor.max(self.state.batches.oldest_or_next());
+        catalog.retention_watermark = catalog.retention_watermark.max(self.state.batches.oldest_or_next());
         catalog.last_sequence = self.state.published.sequence();
         catalog.time = catalog.time.max(self.state.time.now());
         self.measure_linked(&mut catalog);
         Ok(Moment { catalog, active })
     }
 
-    /// Ends each linked segment after its last value. The record log has synced these bytes, and never changes
-    /// them.
+    /// Ends each linked segment after its last value. The record log has synced these bytes, and never
+    /// changes them.
     fn measure_linked(&self, catalog: &mut Catalog) {
         let table = self.state.log.segments.held();
         for log in table.logs().iter().filter(|log| log.linked_end() > 0) {
@@ -107,7 +108,7 @@ impl Committer {
         debug_assert_eq!(segment.kind, SegmentKind::Log, "the active segment is one of the log");
         let map = segment.map()?;
         let (end, alignment) = (segment.end(), self.state.log.identity.alignment.bytes());
-        let mut frames = Frames::up_to(segment, &map, alignment, end);
+        let mut frames = FrameReader::up_to(segment, &map, alignment, end);
         let (mut last, mut offset) = (before, segment_header::LENGTH);
         while offset < end {
             let header = frames.header(offset).map_err(|e| Error::io("read", &segment.path, &e))?;

@@ -295,7 +295,7 @@ pub(super) fn info(record: &BackupRecord) -> BackupInfo {
     BackupInfo {
         number: record.number,
         sequence: record.catalog.last_sequence,
-        oldest: record.catalog.floor,
+        oldest: record.catalog.retention_watermark,
         taken: Timestamp(record.taken_ns),
         files: record.catalog.segments.len() as u64,
         bytes: record.catalog.segments.iter().map(length_of).sum(),

@@ -20,7 +20,7 @@ use crate::format::names;
 use crate::log::catalog_file::{self, write_file};
 use crate::log::create::{make_lock, remove_known};
 use crate::log::directory::free_parent;
-use crate::log::writer::Failure;
+use crate::log::writer::WriteFailure;
 use crate::progress::{Answer, Progress};
 
 impl Backups {
@@ -137,7 +137,7 @@ impl Restoration<'_> {
         let identity = self.identity(record)?;
         let mut catalog = record.catalog.clone();
         catalog.identity = identity.encode();
-        catalog_file::replace(disk, dir, &catalog).map_err(Failure::into_error)?;
+        catalog_file::replace(disk, dir, &catalog).map_err(WriteFailure::into_error)?;
         write_file(disk, &dir.join(names::IDENTITY), &identity.encode(), true)?;
         uninterrupted(|| disk.sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e))?;
         let mut verifying = |done: Progress| {

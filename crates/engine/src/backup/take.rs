@@ -17,7 +17,7 @@ use crate::format::catalog::SegmentRecord;
 use crate::format::names;
 use crate::format::segment_header::SegmentKind;
 use crate::log::catalog_file::write_file;
-use crate::log::writer::Purpose;
+use crate::log::writer::WritePurpose;
 use crate::planted::{Bug, planted};
 use crate::progress::{Answer, Progress};
 use crate::state::store_state::StoreState;
@@ -55,15 +55,19 @@ impl Store {
     }
 
     /// Ends the segment that is being written, so that a backup on the same file system can link it and need
-    /// not copy it. A segment of at most 64 KiB goes on, so that repeated calls take no space. On a full disk this
-    /// uses the reserve.
+    /// not copy it. A segment of at most 64 KiB goes on, so that repeated calls take no space. On a full disk
+    /// this uses the reserve.
     ///
     /// # Errors
     ///
     /// See [`Store::commit`].
     pub fn seal_segment(&self) -> Result<()> {
         self.writable()?.at_log_end(|writer| {
-            if writer.active.tail > SEALED_ABOVE_BYTES { writer.roll(0, Purpose::Relief) } else { Ok(()) }
+            if writer.active.tail > SEALED_ABOVE_BYTES {
+                writer.roll(0, WritePurpose::Maintenance)
+            } else {
+                Ok(())
+            }
         })
     }
 

@@ -9,7 +9,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::Identity;
 use crate::format::names;
 use crate::log::directory::{Directory, inspect_damaged, take_lock};
-use crate::log::recovery::policy::Policy;
+use crate::log::recovery::policy::RecoveryPolicy;
 use crate::options::Options;
 
 /// A store that may be damaged, held and locked for reading.
@@ -19,14 +19,14 @@ pub(crate) struct Inspected {
     pub(crate) options: Options,
     pub(crate) identity: Identity,
     /// Has the damage that the identity showed.
-    pub(crate) policy: Policy,
+    pub(crate) policy: RecoveryPolicy,
     pub(crate) lock: Box<dyn Lock>,
 }
 
 impl Inspected {
     pub(crate) fn at(path: &Path, options: &Options) -> Result<Self> {
         let identify = |options: &Options, dir: &Path| {
-            let mut policy = Policy::Skip(Vec::new());
+            let mut policy = RecoveryPolicy::Skip(Vec::new());
             let Directory::Store(identity) = inspect_damaged(&*options.environment.disk, dir, &mut policy)?
             else {
                 let text = format!("there is no store at {}", path.display());

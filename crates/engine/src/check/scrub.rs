@@ -18,7 +18,7 @@ use super::report::Damage;
 use super::verification::{Subject, Verification};
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::format::catalog::SegmentRecord;
-use crate::log::scan::Gate;
+use crate::log::frame_reader::ReadThrottle;
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Timestamp};
 use crate::progress::Wait;
@@ -132,7 +132,7 @@ impl Pace<'_> {
     }
 }
 
-impl Gate for Pace<'_> {
+impl ReadThrottle for Pace<'_> {
     fn admit(&self, bytes: u64) -> io::Result<()> {
         let left = self.left();
         let goes_on = left.is_zero() || self.wait.is_none_or(|wait| wait(left));

@@ -19,8 +19,8 @@ use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::keyspace::Keyspace;
 use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
 use crate::format::{CHUNK_BYTES, UNIT, align_up, bytes::length_u64, checksum, names};
-use crate::log::scan::{Depth, Frames, Verdict, chunk_holds};
-use crate::log::scan::{FileSource, Gate, Source};
+use crate::log::frame_reader::{FileSource, ReadThrottle, Source};
+use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth, chunk_is_valid};
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
 use crate::progress::Progress;
 use crate::read::system_entries::is_setting;
@@ -41,7 +41,7 @@ pub(crate) struct Subject<'a> {
     /// For an open store: the published end of each segment.
     pub(crate) published: Option<HashMap<SegmentId, u64>>,
     /// Delays or stops every read.
-    pub(crate) gate: Option<&'a dyn Gate>,
+    pub(crate) gate: Option<&'a dyn ReadThrottle>,
 }
 
 /// A running verification.
@@ -209,12 +209,12 @@ impl<'a> Verification<'a> {
         Ok(())
     }
 
-    fn frames<'f>(&self, record: &SegmentRecord, file: &'f dyn File, end: u64) -> Frames<FileSource<'f>>
+    fn frames<'f>(&self, record: &SegmentRecord, file: &'f dyn File, end: u64) -> FrameReader<FileSource<'f>>
     where
         'a: 'f,
     {
         let source = FileSource::new(file, self.subject.gate);
-        Frames { source, nonce: record.nonce, alignment: self.subject.alignment, end }
+        FrameReader { source, nonce: record.nonce, alignment: self.subject.alignment, end }
     }
 
     /// Reads all frames up to `end`, which were acknowledged.
@@ -241,7 +241,7 @@ impl<'a> Verification<'a> {
     fn acknowledged(
         &mut self,
         record: &SegmentRecord,
-        frames: &mut Frames<FileSource<'_>>,
+        frames: &mut FrameReader<FileSource<'_>>,
         path: &Path,
         (mut offset, end): (u64, u64),
         mut number: FrameNumber,
@@ -249,24 +249,26 @@ impl<'a> Verification<'a> {
         let io = |e| Error::io("read", path, &e);
         let log = record.kind == SegmentKind::Log;
         while offset < end && !self.stopped {
-            let mut verdict = frames.judge(offset, Depth::Payloads).map_err(io)?;
-            if verdict == Verdict::NoFrame {
+            let mut verdict = frames.verify(offset, VerifyDepth::Payloads).map_err(io)?;
+            if verdict == FrameStatus::NoFrame {
                 let found = frames.find_header(offset + UNIT).map_err(io)?;
                 if let Some(next) = &found {
                     let last = (number, self.last_sequence);
-                    verdict = frames.judge_headless(offset, last, next, Depth::Payloads).map_err(io)?;
+                    verdict = frames
+                        .verify_without_header(offset, last, next, VerifyDepth::Payloads)
+                        .map_err(io)?;
                 }
                 let next = found.map_or(end, |(at, _)| at);
                 let after = (log && self.last_sequence.0 > 0).then(|| self.last_sequence.next());
                 let what = match verdict {
-                    Verdict::NoFrame => format!("no frame can be read in these {} bytes", next - offset),
+                    FrameStatus::NoFrame => format!("no frame can be read in these {} bytes", next - offset),
                     _ => format!(
                         "the header of frame {} is damaged; what it said follows from the frames around it",
                         number.next()
                     ),
                 };
                 self.damage(path, offset, after, None, what);
-                if verdict == Verdict::NoFrame {
+                if verdict == FrameStatus::NoFrame {
                     self.advance(next - offset);
                     if let Some((_, header)) = found {
                         number = FrameNumber(header.number.0 - 1);
@@ -277,14 +279,15 @@ impl<'a> Verification<'a> {
                     continue;
                 }
             }
-            let (Verdict::Whole(header) | Verdict::BadPayloads(header, _) | Verdict::BadBody(header)) =
-                &verdict
+            let (FrameStatus::Valid(header)
+            | FrameStatus::BadPayloads(header, _)
+            | FrameStatus::BadBody(header)) = &verdict
             else {
                 break;
             };
             let header = *header;
             if header.number != number.next() {
-                let what = format!("frame {} stands where frame {} belongs", header.number, number.next());
+                let what = format!("found frame {}, expected frame {}", header.number, number.next());
                 self.damage(path, offset, None, None, what);
             }
             number = header.number;
@@ -301,7 +304,7 @@ impl<'a> Verification<'a> {
     fn sequence(&mut self, header: &FrameHeader, offset: u64, path: &Path) {
         let next = self.last_sequence.next();
         if self.last_sequence.0 > 0 && header.sequence != next {
-            let what = format!("commit {} stands where commit {next} belongs", header.sequence);
+            let what = format!("found commit {}, expected commit {next}", header.sequence);
             self.damage(path, offset, Some(header.sequence), None, what);
         }
         self.last_sequence = header.sequence;
@@ -315,19 +318,20 @@ impl<'a> Verification<'a> {
             return self.sealed(record, file, path, end);
         }
         let mut frames = self.frames(record, file, length);
-        let mut mark = self.subject.catalog.mark;
+        let mut durable_watermark = self.subject.catalog.durable_watermark;
         let mut number = FrameNumber(record.first_frame.0.saturating_sub(1));
         let mut epoch = 0;
         let mut found = Vec::new();
         let mut offset = segment_header::LENGTH;
         loop {
-            let verdict = frames.judge(offset, Depth::Payloads).map_err(io)?;
-            let (Verdict::Whole(header) | Verdict::BadPayloads(header, _)) = &verdict else { break };
+            let verdict = frames.verify(offset, VerifyDepth::Payloads).map_err(io)?;
+            let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) = &verdict else { break };
             if header.number != number.next() || header.epoch < epoch {
                 break;
             }
             let next = offset + header.frame_length();
-            (number, epoch, mark) = (header.number, header.epoch, mark.max(header.mark));
+            (number, epoch, durable_watermark) =
+                (header.number, header.epoch, durable_watermark.max(header.durable_watermark));
             found.push((offset, verdict));
             offset = next;
         }
@@ -335,7 +339,7 @@ impl<'a> Verification<'a> {
         let mut last_seen = offset;
         let mut seen = Vec::new();
         while let Some((at, header)) = frames.find_header(behind).map_err(io)? {
-            mark = mark.max(header.mark);
+            durable_watermark = durable_watermark.max(header.durable_watermark);
             last_seen = (at + header.frame_length()).min(length);
             seen.push((header.number, last_seen));
             behind = at + UNIT;
@@ -343,8 +347,10 @@ impl<'a> Verification<'a> {
         let mut end = segment_header::LENGTH;
         let mut last = FrameNumber(record.first_frame.0.saturating_sub(1));
         for (at, verdict) in found {
-            let (Verdict::Whole(header) | Verdict::BadPayloads(header, _)) = &verdict else { continue };
-            if header.number > mark && matches!(verdict, Verdict::BadPayloads(..)) {
+            let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) = &verdict else {
+                continue;
+            };
+            if header.number > durable_watermark && matches!(verdict, FrameStatus::BadPayloads(..)) {
                 break;
             }
             if header.kind == FrameKind::Commit {
@@ -356,16 +362,17 @@ impl<'a> Verification<'a> {
                 return Ok(());
             }
         }
-        if last < mark {
+        if last < durable_watermark {
             // Acknowledged frames after the damage are read as well.
-            let behind = seen.into_iter().filter(|(number, _)| *number <= mark).map(|(_, end)| end).max();
+            let behind =
+                seen.into_iter().filter(|(number, _)| *number <= durable_watermark).map(|(_, end)| end).max();
             let to = behind.unwrap_or(end).max(end);
             let last = self.acknowledged(record, &mut frames, path, (end, to), last)?;
-            if last < mark && !self.stopped {
+            if last < durable_watermark && !self.stopped {
                 let what = format!(
                     "frame {} was acknowledged and cannot be read, nor any of the {} behind it",
                     last.next(),
-                    mark.0 - last.0 - 1
+                    durable_watermark.0 - last.0 - 1
                 );
                 let sequence = (self.last_sequence.0 > 0).then(|| self.last_sequence.next());
                 self.damage(path, to, sequence, None, what);
@@ -383,22 +390,22 @@ impl<'a> Verification<'a> {
     /// Counts a frame and reports its damage.
     fn frame(
         &mut self,
-        frames: &mut Frames<FileSource<'_>>,
-        verdict: &Verdict,
+        frames: &mut FrameReader<FileSource<'_>>,
+        verdict: &FrameStatus,
         offset: u64,
         path: &Path,
     ) -> std::io::Result<()> {
         let sequence = |header: &FrameHeader| (header.kind == FrameKind::Commit).then_some(header.sequence);
         let header = match verdict {
-            Verdict::NoFrame => return Ok(()),
-            Verdict::BadBody(header) => {
+            FrameStatus::NoFrame => return Ok(()),
+            FrameStatus::BadBody(header) => {
                 let what =
                     format!("the keys of frame {} {}", header.number, frames.body_fault(offset, header)?);
                 self.damage(path, offset, sequence(header), None, what);
                 self.advance(header.frame_length());
                 return Ok(());
             }
-            Verdict::BadPayloads(header, starts) => {
+            FrameStatus::BadPayloads(header, starts) => {
                 for &start in starts {
                     let (own_sequence, key, payload) = entry_at(frames, start, self.subject.alignment)?;
                     let what = match &key {
@@ -409,7 +416,7 @@ impl<'a> Verification<'a> {
                 }
                 header
             }
-            Verdict::Whole(header) => header,
+            FrameStatus::Valid(header) => header,
         };
         let known = self.subject.catalog.epoch;
         if header.epoch > known && !std::mem::replace(&mut self.is_newer, true) {
@@ -460,7 +467,7 @@ impl<'a> Verification<'a> {
             let length = CHUNK_BYTES.min(record.payload_length - at);
             let bytes = source.slice(segment_header::LENGTH + at, length).map_err(io)?;
             let read = length_u64(bytes.len());
-            let holds = read == length && chunk_holds(bytes, &table, chunk);
+            let holds = read == length && chunk_is_valid(bytes, &table, chunk);
             whole.combine(&crc32fast::Hasher::new_with_initial_len(checksum::plain(bytes), read));
             if !holds {
                 bad_chunks += 1;
@@ -494,7 +501,7 @@ fn key_of(head: &EntryHead<'_>) -> Option<Bytes> {
 
 /// The sequence of a moved entry, the key, and the offset of the value, for the entry at `start`.
 fn entry_at(
-    frames: &mut Frames<FileSource<'_>>,
+    frames: &mut FrameReader<FileSource<'_>>,
     start: u64,
     alignment: u64,
 ) -> std::io::Result<(Option<Sequence>, Option<Bytes>, u64)> {
@@ -507,7 +514,7 @@ fn entry_at(
 }
 
 /// The end of the last non-zero byte, but at least `from`.
-fn used_end(frames: &mut Frames<FileSource<'_>>, from: u64) -> std::io::Result<u64> {
+fn used_end(frames: &mut FrameReader<FileSource<'_>>, from: u64) -> std::io::Result<u64> {
     let mut at = frames.end;
     while at > from {
         let start = at.saturating_sub(CHUNK_BYTES).max(from);

@@ -50,7 +50,7 @@ impl Address {
 
     /// The slot of the segment in the segment table.
     #[inline]
-    pub(crate) fn slot(self) -> usize {
+    pub(crate) fn segment_slot(self) -> usize {
         usize::try_from(self.0 >> OFFSET_BITS).expect("20 bits")
     }
 
@@ -69,7 +69,7 @@ mod tests {
     fn the_parts_come_back_at_both_ends_of_their_ranges() {
         for (slot, offset) in [(0, 128), (SLOTS - 1, OFFSET_END - 8), (7, 4096), (SLOTS - 1, 0)] {
             let address = Address::at(slot, offset);
-            assert_eq!((address.slot(), address.offset()), (usize::try_from(slot).unwrap(), offset));
+            assert_eq!((address.segment_slot(), address.offset()), (usize::try_from(slot).unwrap(), offset));
             assert_eq!(Address::new(address.get()), address);
         }
     }

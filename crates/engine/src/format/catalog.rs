@@ -26,10 +26,10 @@ pub(crate) struct Catalog {
     pub(crate) last_sequence: Sequence,
     pub(crate) time: Timestamp,
     /// Every frame up to this one was durable.
-    pub(crate) mark: FrameNumber,
+    pub(crate) durable_watermark: FrameNumber,
     pub(crate) active_end: u64,
     /// The oldest retained commit.
-    pub(crate) floor: Sequence,
+    pub(crate) retention_watermark: Sequence,
     pub(crate) next_segment: SegmentId,
     /// All versions that are visible to a view right before this commit, or to a later view, still exist; 0
     /// if unknown.
@@ -90,9 +90,9 @@ impl Catalog {
         put_at(&mut bytes, 176, &self.last_frame.0.to_le_bytes());
         put_at(&mut bytes, 184, &self.last_sequence.0.to_le_bytes());
         put_at(&mut bytes, 192, &self.time.0.to_le_bytes());
-        put_at(&mut bytes, 200, &self.mark.0.to_le_bytes());
+        put_at(&mut bytes, 200, &self.durable_watermark.0.to_le_bytes());
         put_at(&mut bytes, 208, &self.active_end.to_le_bytes());
-        put_at(&mut bytes, 216, &self.floor.0.to_le_bytes());
+        put_at(&mut bytes, 216, &self.retention_watermark.0.to_le_bytes());
         put_at(&mut bytes, 224, &self.next_segment.0.to_le_bytes());
         put_at(&mut bytes, 232, &self.history.0.to_le_bytes());
         for (record, segment) in bytes[HEAD..].chunks_exact_mut(RECORD).zip(&self.segments) {
@@ -139,9 +139,9 @@ impl Catalog {
             last_frame: FrameNumber(u64_at(bytes, 176)),
             last_sequence: Sequence(u64_at(bytes, 184)),
             time: Timestamp(u64_at(bytes, 192)),
-            mark: FrameNumber(u64_at(bytes, 200)),
+            durable_watermark: FrameNumber(u64_at(bytes, 200)),
             active_end: u64_at(bytes, 208),
-            floor: Sequence(u64_at(bytes, 216)),
+            retention_watermark: Sequence(u64_at(bytes, 216)),
             next_segment: SegmentId(u64_at(bytes, 224)),
             history: Sequence(u64_at(bytes, 232)),
             segments,
@@ -158,9 +158,15 @@ impl Catalog {
             && self.segments.iter().all(|s| s.kind == SegmentKind::Log || s.sealed.is_some())
             && self.segments.last().is_none_or(|s| s.id < self.next_segment)
             && self.segments.iter().all(SegmentRecord::is_valid)
-            && [self.last_frame.0, self.last_sequence.0, self.mark.0, self.floor.0, self.history.0]
-                .iter()
-                .all(|&number| number < NUMBERS_END)
+            && [
+                self.last_frame.0,
+                self.last_sequence.0,
+                self.durable_watermark.0,
+                self.retention_watermark.0,
+                self.history.0,
+            ]
+            .iter()
+            .all(|&number| number < NUMBERS_END)
             && self.next_segment.0 < NUMBERS_END
     }
 
@@ -291,9 +297,9 @@ mod tests {
             last_frame: FrameNumber(9),
             last_sequence: Sequence(7),
             time: Timestamp(1 << 60),
-            mark: FrameNumber(9),
+            durable_watermark: FrameNumber(9),
             active_end: 640,
-            floor: Sequence(2),
+            retention_watermark: Sequence(2),
             next_segment: SegmentId(6),
             history: Sequence(3),
             segments: vec![log(1, sealed), log(5, None)],

@@ -39,11 +39,11 @@ pub(crate) struct Head {
     pub(crate) sequence: Sequence,
     pub(crate) time: Timestamp,
     pub(crate) epoch: u32,
-    pub(crate) floor: Sequence,
+    pub(crate) retention_watermark: Sequence,
     /// and the segment and offset at which the frame ends.
     pub(crate) end: (SegmentId, u64),
     /// Every frame up to this one was durable when the file got its name.
-    pub(crate) mark: FrameNumber,
+    pub(crate) durable_watermark: FrameNumber,
     /// The state of the slot table, and the number of its entries.
     pub(crate) slots: (u64, u64),
     /// The number of live keys, including those with a deadline.
@@ -96,7 +96,7 @@ pub(crate) enum SectionKind {
     /// Pairs of a deadline and a key hash, ascending.
     Deadlines,
     /// The keys whose hashes collide: hash, address, sequence, and number within the commit.
-    Crowds,
+    Collisions,
     /// Tombstones in the slot table that are no longer needed: hash and address.
     Tombstones,
     /// Offsets of frame starts in units of 8 bytes, segment by segment.
@@ -140,7 +140,7 @@ impl SectionKind {
         (Self::KeyRun, 2),
         (Self::HashRun, 3),
         (Self::Deadlines, 4),
-        (Self::Crowds, 5),
+        (Self::Collisions, 5),
         (Self::Tombstones, 6),
         (Self::FrameStarts, 7),
         (Self::SystemRun, 8),
@@ -188,9 +188,9 @@ impl Head {
             sequence: Sequence(0),
             time: Timestamp(0),
             epoch: 0,
-            floor: Sequence(0),
+            retention_watermark: Sequence(0),
             end: (SegmentId(0), 0),
-            mark: FrameNumber(0),
+            durable_watermark: FrameNumber(0),
             slots: (0, 0),
             live: 0,
             next_slot: 0,
@@ -213,10 +213,10 @@ impl Head {
             self.frame.0,
             self.sequence.0,
             self.time.0,
-            self.floor.0,
+            self.retention_watermark.0,
             self.end.0.0,
             self.end.1,
-            self.mark.0,
+            self.durable_watermark.0,
             self.slots.0,
             self.slots.1,
             self.live,
@@ -252,9 +252,9 @@ impl Head {
             frame: FrameNumber(number(2)),
             sequence: Sequence(number(3)),
             time: Timestamp(number(4)),
-            floor: Sequence(number(5)),
+            retention_watermark: Sequence(number(5)),
             end: (SegmentId(number(6)), number(7)),
-            mark: FrameNumber(number(8)),
+            durable_watermark: FrameNumber(number(8)),
             slots: (number(9), number(10)),
             live: number(11),
             next_slot: u32_at(bytes, 152),
@@ -264,7 +264,7 @@ impl Head {
         };
         let is_small = |place: usize| place == 4 || number(place) < NUMBERS_END;
         let is_whole = (0..12).all(is_small)
-            && head.mark >= head.frame
+            && head.durable_watermark >= head.frame
             && head.length < NUMBERS_END
             && (length_u64(HEAD_BYTES)..=head.length).contains(&head.table_at);
         is_whole.then_some(head)

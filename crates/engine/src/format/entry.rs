@@ -23,18 +23,18 @@ const HASH_ONLY: u16 = 1 << 4;
 const EXTERNAL: u16 = 1 << 5;
 const CHUNKED: u16 = 1 << 6;
 const CODEC: u16 = 1 << 7;
-const LINEAGE: u16 = 1 << 11;
+const REVISION: u16 = 1 << 11;
 const LINKED: u16 = 1 << 12;
 /// The only codec id.
 const LZ4: u16 = 1;
 /// A tombstone has no payload, so in a packed entry with one that flag means a codec.
 const PACKED_CODEC: u16 = TOMBSTONE;
 /// Every packed entry is a moved one, so that flag means a key revision instead.
-const PACKED_LINEAGE: u16 = MOVED;
+const PACKED_REVISION: u16 = MOVED;
 /// The length of the fields of a moved entry that is not packed. The key revision is at their end.
 const MOVED_BYTES: u64 = 32;
 const KNOWN: u16 =
-    TOMBSTONE | DEADLINE | MOVED | NAMESPACE | HASH_ONLY | EXTERNAL | CHUNKED | CODEC | LINEAGE | LINKED;
+    TOMBSTONE | DEADLINE | MOVED | NAMESPACE | HASH_ONLY | EXTERNAL | CHUNKED | CODEC | REVISION | LINKED;
 
 /// The most bytes of an entry before the padding of its value: fixed part, optional fields and key.
 pub(crate) const HEAD_BYTES_MAX: u64 = 12 + 8 + 32 + 8 + 16 + 4 + 65_535;
@@ -116,14 +116,14 @@ pub(crate) struct Moved {
 /// The key revision of an entry: the commit that created its key, and the number of versions since. They are
 /// `create_revision` and `version` in etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Lineage {
+pub(crate) struct KeyRevision {
     /// The commit that created the key; 0 if unknown.
     created: Sequence,
     /// The number of versions up to this one; 0 if unknown.
     versions: u32,
 }
 
-impl Lineage {
+impl KeyRevision {
     /// The length of an encoded key revision.
     pub(crate) const BYTES: u64 = 12;
     /// The key revision is unknown, because this entry or an earlier version was written by a program that
@@ -156,9 +156,9 @@ impl Lineage {
     /// Decodes a key revision; `None` if its two fields contradict each other.
     #[inline]
     pub(crate) fn decode(bytes: &[u8; 12]) -> Option<Self> {
-        let lineage = Self { created: Sequence(u64_at(bytes, 0)), versions: u32_at(bytes, 8) };
-        let agrees = (lineage.created.0 == 0) == (lineage.versions == 0);
-        (agrees && lineage.created.0 < NUMBERS_END).then_some(lineage)
+        let revision = Self { created: Sequence(u64_at(bytes, 0)), versions: u32_at(bytes, 8) };
+        let agrees = (revision.created.0 == 0) == (revision.versions == 0);
+        (agrees && revision.created.0 < NUMBERS_END).then_some(revision)
     }
 }
 
@@ -171,7 +171,7 @@ pub(crate) struct EntryHead<'a> {
     pub(crate) moved: Option<Moved>,
     /// The recorded key revision. If there is none, in a log segment whose frame keeps key revisions, the
     /// entry is the first version of its key. A moved entry always has one.
-    pub(crate) lineage: Option<Lineage>,
+    pub(crate) revision: Option<KeyRevision>,
 }
 
 /// The offsets of the parts of an entry in its segment.
@@ -226,8 +226,8 @@ impl Fixed {
             return Err(EntryFault::Short);
         }
         if let Some(word) = Packed::of(bytes) {
-            let lineage = if word.flags() & PACKED_LINEAGE == 0 { 0 } else { LINEAGE };
-            let mut flags = word.flags() & !PACKED_LINEAGE | lineage;
+            let revision = if word.flags() & PACKED_REVISION == 0 { 0 } else { REVISION };
+            let mut flags = word.flags() & !PACKED_REVISION | revision;
             if flags & PACKED_CODEC != 0 && word.payload_length() > 0 {
                 flags ^= PACKED_CODEC | CODEC;
             }
@@ -248,7 +248,7 @@ impl Fixed {
             + self.packed.map_or(0, Packed::rank_bytes)
             + has(DEADLINE, 8)
             + has(MOVED, MOVED_BYTES)
-            + has(LINEAGE, Lineage::BYTES)
+            + has(REVISION, KeyRevision::BYTES)
             + has(HASH_ONLY, 8)
             + has(EXTERNAL | LINKED, 16)
             + has(CODEC, 2)
@@ -263,7 +263,7 @@ struct Packing {
     /// The rank, if the word has no space for it.
     rank: Option<u64>,
     /// The key revision, unless it is the implied one.
-    lineage: Option<Lineage>,
+    revision: Option<KeyRevision>,
 }
 
 impl<'a> EntryHead<'a> {
@@ -295,15 +295,15 @@ impl<'a> EntryHead<'a> {
                 return None;
             }
         };
-        let lineage = Some(self.lineage.unwrap_or(Lineage::UNKNOWN))
-            .filter(|lineage| self.counts_versions() && *lineage != Lineage::first(moved.sequence));
-        let mut flags = self.flags(false) & !MOVED | lineage.map_or(0, |_| PACKED_LINEAGE);
+        let revision = Some(self.revision.unwrap_or(KeyRevision::UNKNOWN))
+            .filter(|revision| self.counts_versions() && *revision != KeyRevision::first(moved.sequence));
+        let mut flags = self.flags(false) & !MOVED | revision.map_or(0, |_| PACKED_REVISION);
         if flags & CODEC != 0 {
             flags ^= CODEC | PACKED_CODEC;
         }
         let lengths = (self.bare_key().len() as u64, inline);
         let (word, rank) = Packed::new(flags, lengths, (moved.sequence, moved.ordinal))?;
-        Some(Packing { word, rank, lineage })
+        Some(Packing { word, rank, revision })
     }
 
     fn flags(&self, chunked: bool) -> u16 {
@@ -328,7 +328,7 @@ impl<'a> EntryHead<'a> {
         set(matches!(self.place, Place::Linked(_)), LINKED);
         set(chunked, CHUNKED);
         set(matches!(self.place, Place::Compressed { .. }), CODEC);
-        set(self.lineage.is_some() && self.moved.is_none(), LINEAGE);
+        set(self.revision.is_some() && self.moved.is_none(), REVISION);
         flags
     }
 
@@ -343,11 +343,11 @@ impl<'a> EntryHead<'a> {
         };
         FIXED as u64
             + if self.deadline.is_some() { 8 } else { 0 }
-            + match (self.moved, self.lineage) {
+            + match (self.moved, self.revision) {
                 (Some(_), _) => self.packing().map_or(MOVED_BYTES, |packing| {
-                    packing.word.rank_bytes() + packing.lineage.map_or(0, |_| Lineage::BYTES)
+                    packing.word.rank_bytes() + packing.revision.map_or(0, |_| KeyRevision::BYTES)
                 }),
-                (None, Some(_)) => Lineage::BYTES,
+                (None, Some(_)) => KeyRevision::BYTES,
                 (None, None) => 0,
             }
             + match self.place {
@@ -391,15 +391,15 @@ impl<'a> EntryHead<'a> {
         if let Some(deadline) = self.deadline {
             buffer.extend_from_slice(&deadline.0.to_le_bytes());
         }
-        if let Some(Packing { lineage, .. }) = packing {
-            buffer.extend(lineage.into_iter().flat_map(Lineage::encode));
+        if let Some(Packing { revision, .. }) = packing {
+            buffer.extend(revision.into_iter().flat_map(KeyRevision::encode));
         } else if let Some(moved) = self.moved {
             buffer.extend_from_slice(&moved.sequence.0.to_le_bytes());
             buffer.extend_from_slice(&moved.time.unwrap_or_default().0.to_le_bytes());
             buffer.extend_from_slice(&moved.ordinal.to_le_bytes());
-            buffer.extend_from_slice(&self.lineage.unwrap_or(Lineage::UNKNOWN).encode());
-        } else if let Some(lineage) = self.lineage {
-            buffer.extend_from_slice(&lineage.encode());
+            buffer.extend_from_slice(&self.revision.unwrap_or(KeyRevision::UNKNOWN).encode());
+        } else if let Some(revision) = self.revision {
+            buffer.extend_from_slice(&revision.encode());
         }
         if let Subject::Hash(hash) | Subject::NamedHash(_, hash) = self.subject {
             buffer.extend_from_slice(&hash.to_le_bytes());
@@ -457,7 +457,8 @@ impl<'a> EntryHead<'a> {
             }
         });
         let moved = moved.or(rank.map(|(sequence, ordinal)| Moved { sequence, time: None, ordinal }));
-        let lineage = (has(MOVED) || has(LINEAGE)).then(|| Lineage::decode(&array_at(bytes, field(12))));
+        let revision =
+            (has(MOVED) || has(REVISION)).then(|| KeyRevision::decode(&array_at(bytes, field(12))));
         let hash = has(HASH_ONLY).then(|| u64_at(bytes, field(8)));
         let external = has(EXTERNAL | LINKED).then(|| {
             let here = field(16);
@@ -477,9 +478,9 @@ impl<'a> EntryHead<'a> {
             || (hash.is_some() && key_length != 0)
             || (namespace == Some(Keyspace::OWN))
             || (namespace == Some(Keyspace::SYSTEM)
-                && (hash.is_some() || deadline.is_some() || external.is_some() || has(LINEAGE)))
-            || (has(LINEAGE) && (has(MOVED) || has(TOMBSTONE)))
-            || lineage == Some(None)
+                && (hash.is_some() || deadline.is_some() || external.is_some() || has(REVISION)))
+            || (has(REVISION) && (has(MOVED) || has(TOMBSTONE)))
+            || revision == Some(None)
             || moved.is_some_and(|moved| moved.sequence.0 >= NUMBERS_END)
             || (has(LINKED) && has(EXTERNAL | MOVED))
             || (has(EXTERNAL)
@@ -507,10 +508,11 @@ impl<'a> EntryHead<'a> {
             (Some(namespace), Some(hash)) => Subject::NamedHash(namespace, hash),
         };
         let layout = Layout::new(start, start + head_length, inline, chunked, alignment);
-        let mut head = Self { subject, place, deadline, moved, lineage: lineage.flatten() };
+        let mut head = Self { subject, place, deadline, moved, revision: revision.flatten() };
         if let Some((sequence, _)) = rank {
-            let implied = if head.counts_versions() { Lineage::first(sequence) } else { Lineage::UNKNOWN };
-            head.lineage.get_or_insert(implied);
+            let implied =
+                if head.counts_versions() { KeyRevision::first(sequence) } else { KeyRevision::UNKNOWN };
+            head.revision.get_or_insert(implied);
             // Only the shortest form is valid.
             if head.packing().map(|packing| packing.word) != fixed.packed {
                 return Err(EntryFault::Malformed);

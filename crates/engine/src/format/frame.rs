@@ -15,7 +15,7 @@ pub(crate) const LENGTH: u64 = BYTES as u64;
 /// The same, as a length in memory.
 pub(crate) const BYTES: usize = 64;
 /// Flag: the entries of the frame record key revisions.
-const LINEAGES: u8 = 1 << 1;
+const KEY_REVISIONS: u8 = 1 << 1;
 
 /// The contents of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,9 +23,9 @@ pub(crate) enum FrameKind {
     /// The entries of one commit.
     Commit,
     /// No contents: the header carries the durable watermark and the time.
-    Mark,
+    SyncMarker,
     /// A new retention watermark of the batch log, or of the records in a record log.
-    Floor,
+    RetentionWatermark,
     /// The system entries of a commit that changes nothing else and has no sequence.
     Metadata,
     /// Numbered records of a record log.
@@ -41,8 +41,8 @@ pub(crate) enum FrameKind {
 impl FrameKind {
     const ALL: [Self; 8] = [
         Self::Commit,
-        Self::Mark,
-        Self::Floor,
+        Self::SyncMarker,
+        Self::RetentionWatermark,
         Self::Metadata,
         Self::Records,
         Self::Moved,
@@ -57,13 +57,13 @@ impl FrameKind {
 
     /// Whether the body is a number.
     pub(crate) fn has_number(self) -> bool {
-        matches!(self, Self::Floor | Self::Truncate)
+        matches!(self, Self::RetentionWatermark | Self::Truncate)
     }
 
     /// Whether such frames are valid in a log of this kind.
     pub(crate) fn belongs_in(self, log: LogKind) -> bool {
         match self {
-            Self::Mark | Self::Floor => true,
+            Self::SyncMarker | Self::RetentionWatermark => true,
             Self::Commit | Self::Metadata | Self::Moved => log == LogKind::Commits,
             Self::Small | Self::Records | Self::Truncate => log == LogKind::Records,
         }
@@ -72,8 +72,8 @@ impl FrameKind {
     fn code(self) -> u8 {
         match self {
             Self::Commit => 1,
-            Self::Mark => 2,
-            Self::Floor => 3,
+            Self::SyncMarker => 2,
+            Self::RetentionWatermark => 3,
             Self::Metadata => 4,
             Self::Records => 5,
             Self::Moved => 6,
@@ -97,11 +97,11 @@ pub(crate) struct FrameHeader {
     pub(crate) sequence: Sequence,
     pub(crate) time: Timestamp,
     /// Every frame up to this one was durable when this frame was written.
-    pub(crate) mark: FrameNumber,
+    pub(crate) durable_watermark: FrameNumber,
     pub(crate) body_length: u64,
     pub(crate) epoch: u32,
     /// An entry without a recorded key revision is the first version of its key. Set for commits only.
-    pub(crate) keeps_lineages: bool,
+    pub(crate) records_revisions: bool,
 }
 
 /// The rank that orders the versions of an entry's key: the sequence of the commit. For a system entry it is
@@ -133,13 +133,13 @@ impl FrameHeader {
     pub(crate) fn encode(&self, bytes: &mut [u8], body_checksum: u32, nonce: Nonce, offset: u64) {
         put_at(bytes, 4, &body_checksum.to_le_bytes());
         bytes[8] = self.kind.code();
-        bytes[9] = if self.keeps_lineages { LINEAGES } else { 0 };
+        bytes[9] = if self.records_revisions { KEY_REVISIONS } else { 0 };
         put_at(bytes, 10, &64u16.to_le_bytes());
         put_at(bytes, 12, &self.entries.to_le_bytes());
         put_at(bytes, 16, &self.number.0.to_le_bytes());
         put_at(bytes, 24, &self.sequence.0.to_le_bytes());
         put_at(bytes, 32, &self.time.0.to_le_bytes());
-        put_at(bytes, 40, &self.mark.0.to_le_bytes());
+        put_at(bytes, 40, &self.durable_watermark.0.to_le_bytes());
         put_at(bytes, 48, &self.body_length.to_le_bytes());
         put_at(bytes, 56, &self.epoch.to_le_bytes());
         put_at(bytes, 60, &0u32.to_le_bytes());
@@ -171,18 +171,18 @@ impl FrameHeader {
             number: FrameNumber(u64_at(bytes, 16)),
             sequence: Sequence(u64_at(bytes, 24)),
             time: Timestamp(u64_at(bytes, 32)),
-            mark: FrameNumber(u64_at(bytes, 40)),
+            durable_watermark: FrameNumber(u64_at(bytes, 40)),
             body_length: u64_at(bytes, 48),
             epoch: u32_at(bytes, 56),
-            keeps_lineages: bytes[9] == LINEAGES,
+            records_revisions: bytes[9] == KEY_REVISIONS,
         };
         // Cheap checks first, because a scan tries every eighth byte.
-        let plausible = (bytes[9] == 0 || (header.keeps_lineages && header.kind == FrameKind::Commit))
+        let plausible = (bytes[9] == 0 || (header.records_revisions && header.kind == FrameKind::Commit))
             && u16_at(bytes, 10) == 64
             && u32_at(bytes, 60) == 0
             && header.epoch != 0
             && header.body_length.is_multiple_of(UNIT)
-            && header.mark < header.number
+            && header.durable_watermark < header.number
             && (header.kind == FrameKind::Commit) == (header.sequence.0 != 0)
             && [header.number.0, header.sequence.0, header.body_length].iter().all(|&n| n < NUMBERS_END);
         plausible.then_some(header)
@@ -201,10 +201,10 @@ mod tests {
             number: FrameNumber(10),
             sequence: Sequence(8),
             time: Timestamp(77),
-            mark: FrameNumber(9),
+            durable_watermark: FrameNumber(9),
             body_length: 128,
             epoch: 2,
-            keeps_lineages: true,
+            records_revisions: true,
         }
     }
 

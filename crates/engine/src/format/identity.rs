@@ -18,7 +18,7 @@ impl FormatVersion {
     /// Entries have no key revision.
     pub(crate) const FIRST: Self = Self(1);
     /// Entries and commit frames may record key revisions.
-    pub(crate) const LINEAGES: Self = Self(2);
+    pub(crate) const KEY_REVISIONS: Self = Self(2);
     /// Range tombstones may occur.
     pub(crate) const RANGE_TOMBSTONES: Self = Self(3);
     /// The newest version that this program reads and writes.
@@ -28,7 +28,7 @@ impl FormatVersion {
     /// version.
     pub(crate) fn of(kind: LogKind) -> Self {
         match kind {
-            LogKind::Commits => Self::LINEAGES,
+            LogKind::Commits => Self::KEY_REVISIONS,
             LogKind::Records => Self::FIRST,
         }
     }
@@ -137,7 +137,7 @@ pub(crate) enum IdentityFault {
 }
 
 /// Whether the bytes have the length of an identity of this version and end with a valid checksum.
-pub(crate) fn checksum_holds(bytes: &[u8]) -> bool {
+pub(crate) fn checksum_is_valid(bytes: &[u8]) -> bool {
     bytes.len() == LENGTH && checksum::plain(&bytes[..124]) == u32_at(bytes, 124)
 }
 
@@ -179,7 +179,7 @@ impl Identity {
         if bytes.len() < 20 || bytes[..16] != MAGIC {
             return Err(IdentityFault::Foreign);
         }
-        let sum_holds = checksum_holds(bytes);
+        let sum_holds = checksum_is_valid(bytes);
         let version = u32_at(bytes, 16);
         // A newer version may have another length and another position for its checksum, so its version
         // number is believed without one. But a number beyond 16 bits comes from a flipped bit, not from a
@@ -234,7 +234,7 @@ mod tests {
             cluster_id: [0; 16],
             created_ns: 3,
             secret: [4; 16],
-            version: FormatVersion::LINEAGES,
+            version: FormatVersion::KEY_REVISIONS,
             features: Features::default(),
         }
     }

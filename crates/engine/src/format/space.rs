@@ -84,7 +84,7 @@ impl Keyspace {
     }
 
     /// The index key of an entry that is stored under a hash alone.
-    pub(crate) fn spell(self, hash: u64) -> Vec<u8> {
+    pub(crate) fn hash_key(self, hash: u64) -> Vec<u8> {
         self.full(&hash.to_be_bytes()).into_owned()
     }
 }

@@ -10,9 +10,9 @@ use std::fmt::Debug;
 use super::version::{Born, VersionKind};
 use crate::env::Scratch;
 use crate::format::address::Address;
-use crate::format::entry::Lineage;
+use crate::format::entry::KeyRevision;
 use crate::format::space::Space;
-use crate::log::payload::InPlace;
+use crate::log::payload::MappedValue;
 use crate::numbers::{Sequence, Timestamp};
 
 /// An entry of the log, as far as the index is concerned.
@@ -26,9 +26,9 @@ pub(crate) struct Entry<'a> {
     pub(crate) bytes: u64,
     pub(crate) born: Born,
     /// The lineage that the entry records.
-    pub(crate) lineage: Option<Lineage>,
+    pub(crate) revision: Option<KeyRevision>,
     /// The value, where it lies in one piece beside the key; the index only passes it on.
-    pub(crate) value: Option<InPlace<'a>>,
+    pub(crate) value: Option<MappedValue<'a>>,
     /// The entry cannot be read any more; the rest means nothing.
     pub(crate) is_damaged: bool,
 }
@@ -52,8 +52,8 @@ impl Entry<'_> {
     }
 }
 
-/// When an entry was written: its commit, and its number in there, from 0. It orders the versions of all keys. A system entry
-/// has the number of its frame in place of that of a commit: it may have none.
+/// When an entry was written: its commit, and its number in there, from 0. It orders the versions of all
+/// keys. A system entry has the number of its frame in place of that of a commit: it may have none.
 pub(crate) type Rank = (Sequence, u32);
 
 /// The log as the index reads it.
@@ -77,8 +77,8 @@ pub(crate) trait Entries: Debug + Send + Sync {
         self.look()
     }
 
-    /// The rank of the entry at `address`; `None` when its segment has gone or the frame cannot be read any more. Costs a
-    /// walk over a few kilobytes of the log.
+    /// The rank of the entry at `address`; `None` when its segment has gone or the frame cannot be read any
+    /// more. Costs a walk over a few kilobytes of the log.
     fn rank(&self, address: Address) -> Option<Rank>;
 }
 
@@ -87,17 +87,17 @@ pub(crate) trait Entries: Debug + Send + Sync {
 /// Its entries stay readable while the caller holds it, even if their segment is removed. It may miss entries
 /// that were written or moved after its creation.
 pub(crate) trait Look: Debug {
-    /// The entry at an address, if it is the value of a key of the user's, lies in one piece and has no deadline. `None` says
-    /// nothing: ask [`Entries::show`].
+    /// The entry at an address, if it is the value of a key of the user's, lies in one piece and has no
+    /// deadline. `None` says nothing: ask [`Entries::show`].
     fn plain(&self, address: Address) -> Option<Entry<'_>>;
 
-    /// Called with the address of an entry that is going to be read at once: fetches what else that takes, beside its first
-    /// line, so that the waiting for both overlaps.
+    /// Called with the address of an entry that is going to be read at once: fetches what else that takes,
+    /// beside its first line, so that the waiting for both overlaps.
     fn reach(&self, address: Address);
 
-    /// The lineage of the entry at an address, which says nothing of it itself; `None` when its segment does not show. Costs at most
-    /// a walk over a few kilobytes of the log.
-    fn lineage(&self, address: Address) -> Option<Lineage>;
+    /// The lineage of the entry at an address, which says nothing of it itself; `None` when its segment does
+    /// not show. Costs at most a walk over a few kilobytes of the log.
+    fn revision(&self, address: Address) -> Option<KeyRevision>;
 
     /// Called with the addresses of entries that are about to be read; may fetch them into the cache.
     fn fetch(&mut self, address: Address);

@@ -1,13 +1,13 @@
 //! Keys as the index names them, and the change that brings one a new version.
 //!
-//! Invariant: which hash belongs to a key is the caller's business, but it must always be the same one. The index keeps
-//! copies only of keys whose hash very many keys share.
+//! Invariant: which hash belongs to a key is the caller's business, but it must always be the same one. The
+//! index keeps copies only of keys whose hash very many keys share.
 
 use super::entries::Rank;
 use super::version::Version;
 use crate::format::entry::Subject;
 use crate::format::space::Space;
-use crate::log::frame_writer::DraftSubject;
+use crate::log::frame_writer::OwnedSubject;
 
 /// A key as it is looked up.
 #[derive(Clone, Copy, Debug)]
@@ -55,16 +55,17 @@ pub(crate) struct Change<'a> {
     /// The hash by which it is found: see [`Space::hash`].
     pub(crate) hash: u64,
     pub(crate) version: Version,
-    /// When it is written: its commit, and its number in there; in [`Space::System`] its frame instead of the commit.
+    /// When it is written: its commit, and its number in there; in [`Space::System`] its frame instead of the
+    /// commit.
     pub(crate) rank: Rank,
-    /// The version before, as [`Index::resolve`](super::Index::resolve) found it. One that is missing, or out of date, costs
-    /// another lookup and changes nothing.
+    /// The version before, as [`Index::resolve`](super::Index::resolve) found it. One that is missing, or out
+    /// of date, costs another lookup and changes nothing.
     pub(crate) before: Option<&'a Version>,
 }
 
 impl Space {
     /// The same, owned.
-    pub(crate) fn draft_subject(self, key: &[u8]) -> DraftSubject {
-        DraftSubject::from(self.subject(key))
+    pub(crate) fn owned_subject(self, key: &[u8]) -> OwnedSubject {
+        OwnedSubject::from(self.subject(key))
     }
 }

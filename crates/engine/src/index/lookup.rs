@@ -26,8 +26,9 @@ use crate::planted::{Bug, planted};
 pub(crate) type Versions = (Arc<[u8]>, Vec<Version>);
 
 impl<E: Entries> Index<E> {
-    /// The newest live entry of a keyspace with this key hash, keyed or not: the highest sequence and, within one commit, the last.
-    /// When very many keys share the hash, the cost follows those of them that were written after the view, not all.
+    /// The newest live entry of a keyspace with this key hash, keyed or not: the highest sequence and, within
+    /// one commit, the last. When very many keys share the hash, the cost follows those of them that were
+    /// written after the view, not all.
     pub(crate) fn newest_with_hash_in(
         &self,
         keyspace: Keyspace,
@@ -57,7 +58,7 @@ impl<E: Entries> Index<E> {
         let mut found = self.among(hash, of_crowd, in_slots);
         // One that cannot be read may be the newest: better an error than another one.
         if let Some(version) = unreadable.get().and_then(|address| self.version_at(address)) {
-            return Some((keyspace.hashes(), Arc::from(keyspace.spell(key_hash)), version));
+            return Some((keyspace.hashes(), Arc::from(keyspace.hash_key(key_hash)), version));
         }
         if found.len() > 1 {
             found.sort_by_cached_key(|(_, _, version)| self.rank(version));
@@ -157,7 +158,8 @@ impl<E: Entries> Index<E> {
         page
     }
 
-    /// The live entry of a keyspace with the highest sequence and, within one commit, the last. Looks at every key.
+    /// The live entry of a keyspace with the highest sequence and, within one commit, the last. Looks at
+    /// every key.
     pub(crate) fn newest_live_in(
         &self,
         keyspace: Keyspace,
@@ -231,8 +233,8 @@ impl<E: Entries> Index<E> {
         match newest.visibility((space, key), view, &hidden) {
             Visibility::Live => Some(newest),
             Visibility::Dead => None,
-            // The horizon may have passed an unregistered view. Its version may then be gone while an older one
-            // remains.
+            // The horizon may have passed an unregistered view. Its version may then be gone while an older
+            // one remains.
             Visibility::TooNew => {
                 self.find_older(space, key, view).filter(|_| self.is_at_or_above_horizon(view))
             }
@@ -249,7 +251,8 @@ impl<E: Entries> Index<E> {
             return found;
         }
         let found = in_slots();
-        // If it has become crowded meanwhile, its keys may have left the slot table before they were looked for.
+        // If it has become crowded meanwhile, its keys may have left the slot table before they were looked
+        // for.
         self.crowds.read(hash, &of_crowd).unwrap_or(found)
     }
 
@@ -294,8 +297,9 @@ impl<E: Entries> Index<E> {
             return ControlFlow::Continue(());
         }
         if found.is_none() && is_other {
-            // An entry that cannot be read, or whose key has changed under our hands, may be the one. Better an error than
-            // "absent"; and whatever stands there now, nobody may take it for the value of this key.
+            // An entry that cannot be read, or whose key has changed under our hands, may be the one. Better
+            // an error than "absent"; and whatever stands there now, nobody may take it for the value of this
+            // key.
             let hash_of = |address| self.entries.show(address, |entry| entry.hash());
             let suspect = unreadable.or_else(|| self.slots.misplaced(hash, hash_of));
             newest = suspect.and_then(|address| {
@@ -381,7 +385,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The live entries of a hash that is not crowded; `unreadable` is shown those that may be and cannot be read.
+    /// The live entries of a hash that is not crowded; `unreadable` is shown those that may be and cannot be
+    /// read.
     fn all_in_slots(
         &self,
         (keyspace, hash): (Keyspace, u64),
@@ -416,8 +421,8 @@ impl<E: Entries> Index<E> {
     }
 }
 
-/// Addresses that led to nothing. Compaction tells the index where an entry went before its old segment goes, so what leads
-/// to nothing a second time belongs to an entry that nobody wants.
+/// Addresses that led to nothing. Compaction tells the index where an entry went before its old segment goes,
+/// so what leads to nothing a second time belongs to an entry that nobody wants.
 #[derive(Debug, Default)]
 pub(super) struct Dead {
     known: Vec<Address>,

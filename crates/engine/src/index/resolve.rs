@@ -17,7 +17,7 @@ use super::quick_look::Newest;
 use super::state::Index;
 use super::version::Version;
 use crate::format::address::Address;
-use crate::format::entry::Lineage;
+use crate::format::entry::KeyRevision;
 use crate::format::space::Space;
 
 /// The newest version of a key.
@@ -25,18 +25,18 @@ use crate::format::space::Space;
 pub(crate) struct Before {
     pub(crate) version: Version,
     /// The lineage that its entry records.
-    pub(crate) lineage: Option<Lineage>,
+    pub(crate) revision: Option<KeyRevision>,
 }
 
 impl Before {
     #[inline]
     fn of(address: Address, entry: &Entry<'_>) -> Self {
-        Self { version: Version::of(address, entry), lineage: entry.lineage }
+        Self { version: Version::of(address, entry), revision: entry.revision }
     }
 }
 
-/// Keys looked up together: as many as the processor has misses under way at once, several times over, and few enough for
-/// the fetched lines to stay in the cache.
+/// Keys looked up together: as many as the processor has misses under way at once, several times over, and
+/// few enough for the fetched lines to stay in the cache.
 const TOGETHER: usize = 64;
 
 impl<E: Entries> Index<E> {
@@ -73,36 +73,36 @@ impl<E: Entries> Index<E> {
     /// The lineage of the previous version; unknown if that version is no longer readable. If compaction has
     /// moved the version, this repeats the lookup: the writes of a replica must not depend on compaction.
     #[inline]
-    pub(crate) fn lineage(&self, name: &Name<'_>, before: &Before, look: &impl Look) -> Lineage {
+    pub(crate) fn revision(&self, name: &Name<'_>, before: &Before, look: &impl Look) -> KeyRevision {
         if !before.version.is_readable() {
-            return Lineage::UNKNOWN;
+            return KeyRevision::UNKNOWN;
         }
-        let said = before.lineage.or_else(|| look.lineage(before.version.address));
-        said.unwrap_or_else(|| self.lineage_of_moved(name, before))
+        let said = before.revision.or_else(|| look.revision(before.version.address));
+        said.unwrap_or_else(|| self.revision_of_moved(name, before))
     }
 
     #[cold]
-    fn lineage_of_moved(&self, name: &Name<'_>, before: &Before) -> Lineage {
+    fn revision_of_moved(&self, name: &Name<'_>, before: &Before) -> KeyRevision {
         let mut gone = before.version.address;
         while let Some(moved) = self.standing_at_length(name).filter(|moved| moved.version.is_readable()) {
             let address = moved.version.address;
-            if let Some(lineage) = moved.lineage.or_else(|| self.glance().lineage(address)) {
-                return lineage;
+            if let Some(revision) = moved.revision.or_else(|| self.glance().revision(address)) {
+                return revision;
             }
             if address == gone {
                 break;
             }
             gone = address;
         }
-        Lineage::UNKNOWN
+        KeyRevision::UNKNOWN
     }
 
     /// Which version of its key the entry at an address is; unknown if it cannot be read any more.
-    pub(crate) fn lineage_at(&self, address: Address) -> Lineage {
+    pub(crate) fn revision_at(&self, address: Address) -> KeyRevision {
         let before = |entry: &Entry<'_>| Before::of(address, entry);
         let shown = self.entries.show(address, before).filter(|before| before.version.is_readable());
-        let lineage = shown.and_then(|before| before.lineage.or_else(|| self.glance().lineage(address)));
-        lineage.unwrap_or(Lineage::UNKNOWN)
+        let revision = shown.and_then(|before| before.revision.or_else(|| self.glance().revision(address)));
+        revision.unwrap_or(KeyRevision::UNKNOWN)
     }
 
     fn standing(&self, name: &Name<'_>, look: &impl Look) -> Option<Before> {

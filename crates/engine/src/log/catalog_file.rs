@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
-use super::writer::Failure;
+use super::writer::WriteFailure;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, Result};
@@ -125,7 +125,7 @@ impl CatalogFile {
     }
 
     /// Writes the next generation, changed by `change`, to both copies.
-    pub(crate) fn update(&self, change: impl FnOnce(&mut Catalog)) -> std::result::Result<(), Failure> {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Catalog)) -> std::result::Result<(), WriteFailure> {
         let mut current = self.current();
         let mut next = current.clone();
         change(&mut next);
@@ -136,8 +136,13 @@ impl CatalogFile {
     }
 }
 
-/// Replaces both copies by `catalog`. Fails with [`Failure::Refused`] only while both copies are untouched.
-pub(crate) fn replace(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> std::result::Result<(), Failure> {
+/// Replaces both copies by `catalog`. Fails with [`WriteFailure::Refused`] only while both copies are
+/// untouched.
+pub(crate) fn replace(
+    disk: &dyn Disk,
+    dir: &Path,
+    catalog: &Catalog,
+) -> std::result::Result<(), WriteFailure> {
     let bytes = catalog.encode();
     debug_assert_eq!(
         Catalog::decode(&bytes).as_ref(),
@@ -150,14 +155,14 @@ pub(crate) fn replace(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> std::re
     if let Err(error) = temporaries.iter().try_for_each(|temporary| write_file(disk, temporary, &bytes, sync))
     {
         temporaries.iter().for_each(|temporary| drop(disk.remove_file(temporary)));
-        return Err(Failure::Refused(error));
+        return Err(WriteFailure::Refused(error));
     }
     for (temporary, name) in temporaries.iter().zip(names::CATALOGS) {
         let path = dir.join(name);
-        disk.rename(temporary, &path).map_err(|e| Failure::Fatal(Error::io("replace", &path, &e)))?;
+        disk.rename(temporary, &path).map_err(|e| WriteFailure::Fatal(Error::io("replace", &path, &e)))?;
         if !planted(Bug::NoDirectorySync) {
             uninterrupted(|| disk.sync_dir(dir))
-                .map_err(|e| Failure::Fatal(Error::io("sync the directory", dir, &e)))?;
+                .map_err(|e| WriteFailure::Fatal(Error::io("sync the directory", dir, &e)))?;
         }
     }
     Ok(())

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use super::scan::Frames;
+use super::frame_reader::FrameReader;
 use super::segment::Segment;
 use super::segment_table::Table;
 use crate::error::{Error, Result};
@@ -19,7 +19,7 @@ use crate::numbers::{LogOffset, SegmentId};
 
 /// The position of a commit.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CommitPlace {
+pub(crate) struct CommitLocation {
     pub(crate) segment: SegmentId,
     /// The offset of its frame in the segment.
     pub(crate) offset: u64,
@@ -28,7 +28,7 @@ pub(crate) struct CommitPlace {
     pub(crate) header: FrameHeader,
 }
 
-impl CommitPlace {
+impl CommitLocation {
     /// The end of its frame in the segment, where the next one starts.
     pub(crate) fn end(&self) -> u64 {
         self.offset + self.header.frame_length()
@@ -40,7 +40,7 @@ impl CommitPlace {
     ///
     /// When they are damaged.
     pub(crate) fn check(&self, segment: &Segment, alignment: u64) -> Result<()> {
-        if self.header.entries == 0 || segment.frame_holds(self.offset + frame::LENGTH, alignment) {
+        if self.header.entries == 0 || segment.verify_frame(self.offset + frame::LENGTH, alignment) {
             return Ok(());
         }
         let text = format!("the keys of commit {} cannot be read any more", self.header.sequence);
@@ -65,7 +65,7 @@ impl CommitSearch {
     /// # Errors
     ///
     /// When a header on the way is damaged.
-    pub(crate) fn next_from(&self, segment: SegmentId, offset: u64) -> Result<Option<CommitPlace>> {
+    pub(crate) fn next_from(&self, segment: SegmentId, offset: u64) -> Result<Option<CommitLocation>> {
         let logs = self.table.logs();
         let at = logs.partition_point(|log| log.id < segment);
         let offset = match logs.get(at) {
@@ -80,7 +80,10 @@ impl CommitSearch {
     /// # Errors
     ///
     /// When a header in the last part of the search is damaged.
-    pub(crate) fn first_not(&self, is_before: impl Fn(&CommitPlace) -> bool) -> Result<Option<CommitPlace>> {
+    pub(crate) fn first_not(
+        &self,
+        is_before: impl Fn(&CommitLocation) -> bool,
+    ) -> Result<Option<CommitLocation>> {
         // An unreadable position does not say on which side it is, so the search skips it.
         let side = |at, offset| Some(self.walk(at, offset).ok()?.is_some_and(|place| is_before(&place)));
         let logs = self.table.logs();
@@ -97,7 +100,7 @@ impl CommitSearch {
     }
 
     /// The first commit at or after `offset` in the `at`-th log segment, or in a later one.
-    fn walk(&self, at: usize, mut offset: u64) -> Result<Option<CommitPlace>> {
+    fn walk(&self, at: usize, mut offset: u64) -> Result<Option<CommitLocation>> {
         for segment in self.table.logs().get(at..).unwrap_or_default() {
             if let Some(found) = next_commit_in(segment, offset)? {
                 return Ok(Some(found));
@@ -109,11 +112,11 @@ impl CommitSearch {
 }
 
 /// The first commit at or after `offset` in a segment.
-fn next_commit_in(segment: &Segment, mut offset: u64) -> Result<Option<CommitPlace>> {
+fn next_commit_in(segment: &Segment, mut offset: u64) -> Result<Option<CommitLocation>> {
     let end = segment.end();
     let map = segment.map()?;
     // Only headers are read, and these do not depend on the alignment of values.
-    let mut frames = Frames::up_to(segment, &map, UNIT, end);
+    let mut frames = FrameReader::up_to(segment, &map, UNIT, end);
     while offset < end {
         let header = frames.header(offset).map_err(|e| Error::io("read", &segment.path, &e))?;
         let Some((header, _)) = header else {
@@ -122,7 +125,7 @@ fn next_commit_in(segment: &Segment, mut offset: u64) -> Result<Option<CommitPla
         };
         if header.kind == FrameKind::Commit {
             let log_offset = segment.log_offset(offset);
-            return Ok(Some(CommitPlace { segment: segment.id, offset, log_offset, header }));
+            return Ok(Some(CommitLocation { segment: segment.id, offset, log_offset, header }));
         }
         offset += header.frame_length();
     }

@@ -210,15 +210,15 @@ fn fill(environment: &Environment, dir: &Path, plan: Plan) -> Result<()> {
         last_frame: FrameNumber(0),
         last_sequence: Sequence(0),
         time: Timestamp(0),
-        mark: FrameNumber(0),
+        durable_watermark: FrameNumber(0),
         active_end: 0,
         // The first number of a commit or a record.
-        floor: Sequence(u64::from(plan.kind == LogKind::Commits)),
+        retention_watermark: Sequence(u64::from(plan.kind == LogKind::Commits)),
         next_segment: SegmentId(1),
         history: Sequence(1),
         segments: Vec::new(),
     };
-    catalog_file::replace(disk, dir, &catalog).map_err(crate::log::writer::Failure::into_error)?;
+    catalog_file::replace(disk, dir, &catalog).map_err(crate::log::writer::WriteFailure::into_error)?;
     let temporary = dir.join(names::IDENTITY_NEW);
     write_file(disk, &temporary, &identity.encode(), !planted(Bug::NoSyncBeforeRename))?;
     let path = dir.join(names::IDENTITY);

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use super::catalog_file;
 use super::catalog_file::read_file;
 use super::create::make_lock;
-use super::recovery::policy::{Policy, Skipped};
+use super::recovery::policy::{RecoveryPolicy, Skipped};
 use crate::env::{Disk, Environment, Lock, LockMode, PathKind, is_incidental};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::bytes::is_zero;
@@ -96,7 +96,11 @@ pub(crate) fn inspect_for(disk: &dyn Disk, path: &Path, wanted: LogKind) -> Resu
 }
 
 /// Like [`inspect`], but if the identity is unreadable, uses its copy in a catalog.
-pub(crate) fn inspect_damaged(disk: &dyn Disk, path: &Path, policy: &mut Policy) -> Result<Directory> {
+pub(crate) fn inspect_damaged(
+    disk: &dyn Disk,
+    path: &Path,
+    policy: &mut RecoveryPolicy,
+) -> Result<Directory> {
     let refusal = match inspect(disk, path) {
         Err(error) if matches!(error.kind(), ErrorKind::Damaged | ErrorKind::NotAStore) => error,
         known => return known,
@@ -107,7 +111,7 @@ pub(crate) fn inspect_damaged(disk: &dyn Disk, path: &Path, policy: &mut Policy)
     let identity_path = path.join(names::IDENTITY);
     let bytes = read_file(disk, &identity_path, identity::LENGTH as u64)?;
     // A valid identity of a newer version, or with unknown features, is not damaged.
-    let is_whole = bytes.as_ref().is_some_and(|bytes| identity::checksum_holds(bytes));
+    let is_whole = bytes.as_ref().is_some_and(|bytes| identity::checksum_is_valid(bytes));
     let Some(catalog) = catalog_file::load(disk, path)?.catalog.filter(|_| !is_whole) else {
         return Err(refusal);
     };

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::checkpoint::page_sums::PageSums;
 use crate::env::File;
 use crate::format::checksum::{self, Nonce, finish_salted};
-use crate::format::entry::{EntryHead, Layout, Lineage, LinkedPlace, Moved, Place, Plain, Subject};
+use crate::format::entry::{EntryHead, KeyRevision, Layout, LinkedPlace, Moved, Place, Plain, Subject};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::keyspace::Keyspace;
 use crate::format::{CHUNK_BYTES, CHUNK_SIZE, UNIT, align_up};
@@ -40,9 +40,9 @@ impl Deref for PayloadBytes {
     }
 }
 
-/// The owned key or hash of a draft.
+/// The owned key or hash of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum DraftSubject {
+pub(crate) enum OwnedSubject {
     Key(Bytes),
     Hash(u64),
     Named(Bytes),
@@ -50,7 +50,7 @@ pub(crate) enum DraftSubject {
     System(Bytes),
 }
 
-impl From<Subject<'_>> for DraftSubject {
+impl From<Subject<'_>> for OwnedSubject {
     fn from(subject: Subject<'_>) -> Self {
         match subject {
             Subject::Key(key) => Self::Key(Bytes::copy_from_slice(key)),
@@ -62,7 +62,7 @@ impl From<Subject<'_>> for DraftSubject {
     }
 }
 
-impl DraftSubject {
+impl OwnedSubject {
     pub(crate) fn as_subject(&self) -> Subject<'_> {
         match self {
             Self::Key(key) => Subject::Key(key),
@@ -74,9 +74,9 @@ impl DraftSubject {
     }
 }
 
-/// The value of a draft.
+/// The value of an owned entry.
 #[derive(Clone, Debug)]
-pub(crate) enum DraftValue {
+pub(crate) enum OwnedValue {
     Tombstone,
     Inline(PayloadBytes),
     Compressed(PayloadBytes),
@@ -86,38 +86,38 @@ pub(crate) enum DraftValue {
 
 /// An owned entry to be written.
 #[derive(Clone, Debug)]
-pub(crate) struct Draft {
-    pub(crate) subject: DraftSubject,
-    pub(crate) value: DraftValue,
+pub(crate) struct OwnedEntry {
+    pub(crate) subject: OwnedSubject,
+    pub(crate) value: OwnedValue,
     pub(crate) deadline: Option<Timestamp>,
     pub(crate) moved: Option<Moved>,
-    pub(crate) lineage: Option<Lineage>,
+    pub(crate) revision: Option<KeyRevision>,
 }
 
-impl Draft {
+impl OwnedEntry {
     /// A tombstone that compaction moves or creates.
-    pub(crate) fn moved_tombstone(subject: DraftSubject, moved: Moved) -> Self {
-        Self { subject, value: DraftValue::Tombstone, deadline: None, moved: Some(moved), lineage: None }
+    pub(crate) fn moved_tombstone(subject: OwnedSubject, moved: Moved) -> Self {
+        Self { subject, value: OwnedValue::Tombstone, deadline: None, moved: Some(moved), revision: None }
     }
 
     /// The borrowed form.
     pub(crate) fn entry(&self) -> FrameEntry<'_> {
         let value = match &self.value {
-            DraftValue::Tombstone => FrameValue::Tombstone,
-            DraftValue::Inline(bytes) => FrameValue::Inline(bytes),
-            DraftValue::Compressed(bytes) => FrameValue::Compressed(bytes),
-            DraftValue::External { segment, length, checksum } => {
+            OwnedValue::Tombstone => FrameValue::Tombstone,
+            OwnedValue::Inline(bytes) => FrameValue::Inline(bytes),
+            OwnedValue::Compressed(bytes) => FrameValue::Compressed(bytes),
+            OwnedValue::External { segment, length, checksum } => {
                 FrameValue::External { segment: *segment, length: *length, checksum: *checksum }
             }
-            DraftValue::Linked(place) => FrameValue::Linked(*place),
+            OwnedValue::Linked(place) => FrameValue::Linked(*place),
         };
-        let Self { deadline, moved, lineage, .. } = *self;
-        FrameEntry { subject: self.subject.as_subject(), value, deadline, moved, lineage }
+        let Self { deadline, moved, revision, .. } = *self;
+        FrameEntry { subject: self.subject.as_subject(), value, deadline, moved, revision }
     }
 
     /// Whether the entry was written by a commit with a sequence, which is unknown for system entries.
     pub(crate) fn is_of_a_commit(&self) -> bool {
-        !matches!(self.subject, DraftSubject::System(_))
+        !matches!(self.subject, OwnedSubject::System(_))
     }
 
     /// The most bytes that the entry can take, at any position.
@@ -133,7 +133,7 @@ pub(crate) struct FrameEntry<'a> {
     pub(crate) value: FrameValue<'a>,
     pub(crate) deadline: Option<Timestamp>,
     pub(crate) moved: Option<Moved>,
-    pub(crate) lineage: Option<Lineage>,
+    pub(crate) revision: Option<KeyRevision>,
 }
 
 /// The value of an entry to be written.
@@ -151,7 +151,7 @@ impl<'a> FrameEntry<'a> {
     #[inline]
     pub(crate) fn plain(key: &'a [u8], value: &'a [u8]) -> Self {
         let (subject, value) = (Subject::Key(key), FrameValue::Inline(value));
-        Self { subject, value, deadline: None, moved: None, lineage: None }
+        Self { subject, value, deadline: None, moved: None, revision: None }
     }
 
     fn head(&self) -> EntryHead<'a> {
@@ -168,8 +168,8 @@ impl<'a> FrameEntry<'a> {
             }
             FrameValue::Linked(place) => Place::Linked(place),
         };
-        let Self { subject, deadline, moved, lineage, .. } = *self;
-        EntryHead { subject, place, deadline, moved, lineage }
+        let Self { subject, deadline, moved, revision, .. } = *self;
+        EntryHead { subject, place, deadline, moved, revision }
     }
 
     /// Bytes of the key, and of the value if it is in the frame.
@@ -205,7 +205,7 @@ impl<'a> FrameEntry<'a> {
 
 /// The position of a written entry in its segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct EntryPosition {
     pub(crate) start: u64,
     pub(crate) end: u64,
     /// The length of its value, if that is in a linked segment.
@@ -259,11 +259,11 @@ const HASHED_PARTS: usize = 64;
 impl<'a> FrameWriter<'a> {
     /// Begins without frames, at `start` of a segment.
     pub(crate) fn new(nonce: Nonce, alignment: u64, start: u64) -> Self {
-        Self::within(Buffers::default(), nonce, alignment, start)
+        Self::with_buffers(Buffers::default(), nonce, alignment, start)
     }
 
     /// The same with reused buffers.
-    pub(crate) fn within(buffers: Buffers, nonce: Nonce, alignment: u64, start: u64) -> Self {
+    pub(crate) fn with_buffers(buffers: Buffers, nonce: Nonce, alignment: u64, start: u64) -> Self {
         let Buffers { bytes: mut buffer, unhashed, hash_buffer } = buffers;
         buffer.clear();
         let (payloads, payload_bytes, hash_from) = (Vec::new(), 0, 0);
@@ -303,7 +303,7 @@ impl<'a> FrameWriter<'a> {
         &mut self,
         header: FrameHeader,
         entries: impl Iterator<Item = FrameEntry<'a>>,
-        mut placed: impl FnMut(Standing),
+        mut placed: impl FnMut(EntryPosition),
     ) {
         let (offset, at) = self.begin();
         let mut hasher = header.salt(self.nonce, offset).hasher();
@@ -355,17 +355,17 @@ impl<'a> FrameWriter<'a> {
     }
 
     #[inline(always)]
-    fn entry(&mut self, entry: &FrameEntry<'a>, hasher: &mut crc32fast::Hasher) -> Standing {
+    fn entry(&mut self, entry: &FrameEntry<'a>, hasher: &mut crc32fast::Hasher) -> EntryPosition {
         if let FrameEntry { subject: Subject::Key(key), deadline: None, moved: None, .. } = *entry
             && let FrameValue::Inline(bytes) = entry.value
             && bytes.len() <= COPIED_BYTES_MAX
         {
-            return self.plain_entry(key, bytes, entry.lineage, hasher);
+            return self.plain_entry(key, bytes, entry.revision, hasher);
         }
         self.any_entry(entry, hasher)
     }
 
-    fn any_entry(&mut self, entry: &FrameEntry<'a>, hasher: &mut crc32fast::Hasher) -> Standing {
+    fn any_entry(&mut self, entry: &FrameEntry<'a>, hasher: &mut crc32fast::Hasher) -> EntryPosition {
         let head = entry.head();
         let Layout { start, payload, payload_length, table, end } =
             head.layout(self.position(), self.alignment);
@@ -382,7 +382,7 @@ impl<'a> FrameWriter<'a> {
             self.pad_to(end);
         }
         let linked_bytes = if let FrameValue::Linked(place) = entry.value { place.length } else { 0 };
-        Standing { start, end, linked_bytes }
+        EntryPosition { start, end, linked_bytes }
     }
 
     /// The same for a plain entry: a value in one piece under a key, without a deadline. Nearly all entries
@@ -391,21 +391,21 @@ impl<'a> FrameWriter<'a> {
         &mut self,
         key: &[u8],
         bytes: &[u8],
-        lineage: Option<Lineage>,
+        revision: Option<KeyRevision>,
         hasher: &mut crc32fast::Hasher,
-    ) -> Standing {
+    ) -> EntryPosition {
         let start = self.position();
         let key_length = u16::try_from(key.len()).expect("key lengths are checked");
         let length = u32::try_from(bytes.len()).expect("value lengths are checked");
         let facts = (key_length, length, checksum::plain(bytes));
-        let plain = Plain::encode((start, self.alignment), lineage, facts, &mut self.buffer);
+        let plain = Plain::encode((start, self.alignment), revision, facts, &mut self.buffer);
         self.buffer.extend_from_slice(key);
         self.pad_to(plain.payload);
         self.queue_for_checksum(hasher);
         self.buffer.extend_from_slice(bytes);
         self.hash_from = self.buffer.len();
         self.pad_to(plain.end());
-        Standing { start, end: plain.end(), linked_bytes: 0 }
+        EntryPosition { start, end: plain.end(), linked_bytes: 0 }
     }
 
     /// Appends a value. The checksum of the body continues after it.

@@ -7,29 +7,29 @@
 //! | task | modules |
 //! | --- | --- |
 //! | find, lock and create a store | [`directory`], [`create`] |
-//! | record the segments and the features in use | [`catalog_file`], [`announce`] |
-//! | append | [`writer`], [`frame_writer`], [`step_writer`] |
+//! | record the segments and the features in use | [`catalog_file`], [`feature_flags`] |
+//! | append | [`writer`], [`frame_writer`], [`aligned_writer`] |
 //! | work on a full disk | [`reserve`] |
 //! | keep the segments of an open store | [`segment`], [`segment_table`] |
-//! | read frames, commits and values | [`scan`], [`frame_of`], [`commit_search`], [`payload`] |
+//! | read frames, commits and values | [`frame_reader`], [`frame_lookup`], [`commit_search`], [`payload`] |
 //! | open after a close or a crash | [`recovery`], [`checkpoint`] |
 //!
 //! Lock order: first the leadership of group commit (`write::queue`), then the reserve, then the catalog.
 //! Readers take none of these locks.
 
-pub(crate) mod announce;
+pub(crate) mod aligned_writer;
 pub(crate) mod catalog_file;
 pub(crate) mod checkpoint;
 pub(crate) mod commit_search;
 pub(crate) mod create;
 pub(crate) mod directory;
-pub(crate) mod frame_of;
+pub(crate) mod feature_flags;
+pub(crate) mod frame_lookup;
+pub(crate) mod frame_reader;
 pub(crate) mod frame_writer;
 pub(crate) mod payload;
 pub(crate) mod recovery;
 pub(crate) mod reserve;
-pub(crate) mod scan;
 pub(crate) mod segment;
 pub(crate) mod segment_table;
-pub(crate) mod step_writer;
 pub(crate) mod writer;

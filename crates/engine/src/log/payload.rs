@@ -7,10 +7,10 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::frame_of::sequence_at;
-use super::scan::chunk_holds;
+use super::frame_lookup::sequence_at;
+use super::frame_reader::chunk_is_valid;
 use super::segment::Segment;
-use super::segment::touched::SHORT_BYTES;
+use super::segment::verified_values::SHORT_BYTES;
 use crate::compression;
 use crate::env::lock::OnceLock;
 use crate::env::{StoreMap, will_read_now, will_read_value};
@@ -39,7 +39,7 @@ pub(crate) struct PayloadRef {
     pub(crate) table: Option<u64>,
     /// The offset under which the segment remembers that the value was verified. Values with a table remember
     /// each chunk.
-    pub(crate) mark: u64,
+    pub(crate) entry_start: u64,
     pub(crate) policy: VerifyReads,
     /// The alignment of values in this store.
     pub(crate) alignment: u64,
@@ -48,13 +48,13 @@ pub(crate) struct PayloadRef {
     /// The key or the hash of the entry, for messages.
     pub(crate) name: Vec<u8>,
     /// Set when the table, or a long value without one, has matched the checksum of the whole value.
-    pub(crate) table_holds: OnceLock<()>,
-    pub(crate) form: Form,
+    pub(crate) table_verified: OnceLock<()>,
+    pub(crate) form: Encoding,
 }
 
 /// The relation between the stored bytes and the value.
 #[derive(Clone, Debug)]
-pub(crate) enum Form {
+pub(crate) enum Encoding {
     Plain,
     /// Reads return the stored bytes, as compaction needs them.
     Compressed,
@@ -63,7 +63,7 @@ pub(crate) enum Form {
 
 /// A value in one piece, in a segment that stays mapped. It may not have been verified yet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct InPlace<'a> {
+pub(crate) struct MappedValue<'a> {
     pub(crate) segment: &'a Segment,
     pub(crate) map: &'a StoreMap,
     /// Offset of the payload in the segment.
@@ -71,10 +71,10 @@ pub(crate) struct InPlace<'a> {
     pub(crate) length: u64,
     pub(crate) checksum: u32,
     /// The offset under which the segment remembers that the value was verified.
-    pub(crate) mark: u64,
+    pub(crate) entry_start: u64,
 }
 
-impl<'a> InPlace<'a> {
+impl<'a> MappedValue<'a> {
     /// The bytes if they match their checksum. If not, the caller takes the general path, which reports the
     /// error.
     #[inline(always)]
@@ -82,11 +82,13 @@ impl<'a> InPlace<'a> {
         let bytes = self.map.slice(self.start, self.length)?;
         will_read_value(bytes);
         let holds = match policy {
-            VerifyReads::FirstTouch => self.segment.touched().contains(self.mark..self.start + self.length),
+            VerifyReads::FirstTouch => {
+                self.segment.verified_values().contains(self.entry_start..self.start + self.length)
+            }
             VerifyReads::Always => false,
             VerifyReads::Never => true,
         };
-        (holds || verify(self.segment, bytes, self.checksum, self.mark..self.start + self.length))
+        (holds || verify(self.segment, bytes, self.checksum, self.entry_start..self.start + self.length))
             .then_some(bytes)
     }
 }
@@ -96,7 +98,7 @@ impl<'a> InPlace<'a> {
 fn verify(segment: &Segment, bytes: &[u8], checksum: u32, part: Range<u64>) -> bool {
     let holds = checksum::plain(requested(bytes)) == checksum;
     if holds {
-        segment.touched().insert(part);
+        segment.verified_values().insert(part);
     }
     holds
 }
@@ -112,12 +114,12 @@ fn requested(bytes: &[u8]) -> &[u8] {
 impl PayloadRef {
     /// Verifies and expands a compressed value.
     pub(crate) fn expanded(mut self) -> Result<Self> {
-        if let Form::Compressed = self.form {
+        if let Encoding::Compressed = self.form {
             let value = compression::expand(self.piece(0)?, self.alignment).ok_or_else(|| {
                 let text = format!("the value of {} cannot be expanded", escape_key(&self.name));
                 Error::damaged(self.path(), self.start, text)
             })?;
-            self.form = Form::Expanded(value);
+            self.form = Encoding::Expanded(value);
         }
         Ok(self)
     }
@@ -128,12 +130,12 @@ impl PayloadRef {
     }
 
     pub(crate) fn length(&self) -> u64 {
-        if let Form::Expanded(value) = &self.form { value.len() as u64 } else { self.length }
+        if let Encoding::Expanded(value) = &self.form { value.len() as u64 } else { self.length }
     }
 
     /// The checksum of the bytes that [`Self::value`] returns.
     pub(crate) fn value_checksum(&self) -> u32 {
-        if let Form::Expanded(value) = &self.form { checksum::plain(value) } else { self.checksum }
+        if let Encoding::Expanded(value) = &self.form { checksum::plain(value) } else { self.checksum }
     }
 
     fn bytes(&self, start: u64, length: u64) -> Result<&[u8]> {
@@ -146,7 +148,7 @@ impl PayloadRef {
 
     /// The whole value, verified.
     pub(crate) fn value(self) -> Result<Value> {
-        if let Form::Expanded(value) = self.form {
+        if let Encoding::Expanded(value) = self.form {
             return Ok(value);
         }
         let bytes = self.bytes(self.start, self.length)?;
@@ -167,7 +169,7 @@ impl PayloadRef {
 
     /// The verified bytes from `position` to the end of its piece. Empty at the end of the value.
     pub(crate) fn piece(&self, position: u64) -> Result<&[u8]> {
-        if let Form::Expanded(value) = &self.form {
+        if let Encoding::Expanded(value) = &self.form {
             return Ok(usize::try_from(position)
                 .ok()
                 .and_then(|start| value.get(start..))
@@ -184,35 +186,36 @@ impl PayloadRef {
         let chunk_start = chunk * CHUNK_BYTES;
         let chunk_length = CHUNK_BYTES.min(self.length - chunk_start);
         let bytes = self.bytes(self.start + chunk_start, chunk_length)?;
-        let mark = self.start + chunk_start;
-        if self.must_verify(mark..mark + chunk_length) {
+        let chunk_at = self.start + chunk_start;
+        if self.must_verify(chunk_at..chunk_at + chunk_length) {
             let table = self.table_bytes()?;
             let index = usize::try_from(chunk).unwrap_or(usize::MAX);
             // The system reads ahead in streams by itself.
             let bytes = if self.segment.kept_map().is_some() { requested(bytes) } else { bytes };
-            if !chunk_holds(bytes, table, index) {
-                return Err(self.corruption_error(mark));
+            if !chunk_is_valid(bytes, table, index) {
+                return Err(self.corruption_error(chunk_at));
             }
-            self.segment.touched().insert(mark..mark + chunk_length);
+            self.segment.verified_values().insert(chunk_at..chunk_at + chunk_length);
         }
         let skipped = usize::try_from(position - chunk_start).expect("a chunk is short");
         Ok(&bytes[skipped..])
     }
 
     fn verify_whole(&self) -> Result<()> {
-        let end = if self.linked.is_some() { self.mark + SHORT_BYTES } else { self.start + self.length };
-        let part = self.mark..end;
-        if self.must_verify(part.clone()) && self.table_holds.get().is_none() {
+        let end =
+            if self.linked.is_some() { self.entry_start + SHORT_BYTES } else { self.start + self.length };
+        let part = self.entry_start..end;
+        if self.must_verify(part.clone()) && self.table_verified.get().is_none() {
             if checksum::plain(requested(self.bytes(self.start, self.length)?)) != self.checksum {
                 return Err(self.corruption_error(self.start));
             }
             // The bitmap takes memory, and compaction reads each value once.
             if self.policy == VerifyReads::FirstTouch {
-                self.segment.touched().insert(part);
+                self.segment.verified_values().insert(part);
             }
             // Otherwise a reader would verify all of a long value for each piece.
             if self.length > CHUNKED_ABOVE {
-                self.table_holds.get_or_init(|| ());
+                self.table_verified.get_or_init(|| ());
             }
         }
         Ok(())
@@ -225,7 +228,7 @@ impl PayloadRef {
         let Some(at) = self.table else { return Ok(&[]) };
         let chunks = self.length.div_ceil(CHUNK_BYTES);
         let table = self.bytes(at, chunks * 4)?;
-        if self.table_holds.get().is_none() {
+        if self.table_verified.get().is_none() {
             let sums = table.chunks_exact(4).zip(0..).map(|(sum, index): (&[u8], u64)| {
                 let sum = u32::from_le_bytes(sum.try_into().expect("four bytes"));
                 (sum, CHUNK_BYTES.min(self.length - index * CHUNK_BYTES))
@@ -233,14 +236,14 @@ impl PayloadRef {
             if checksum::combine(sums) != self.checksum {
                 return Err(self.corruption_error(at));
             }
-            self.table_holds.get_or_init(|| ());
+            self.table_verified.get_or_init(|| ());
         }
         Ok(table)
     }
 
     fn must_verify(&self, part: Range<u64>) -> bool {
         match self.policy {
-            VerifyReads::FirstTouch => !self.segment.touched().contains(part),
+            VerifyReads::FirstTouch => !self.segment.verified_values().contains(part),
             VerifyReads::Always => true,
             VerifyReads::Never => false,
         }
@@ -248,7 +251,7 @@ impl PayloadRef {
 
     fn corruption_error(&self, offset: u64) -> Error {
         let name = escape_key(&self.name);
-        let known = self.sequence.or_else(|| sequence_at(&self.segment, self.alignment, self.mark));
+        let known = self.sequence.or_else(|| sequence_at(&self.segment, self.alignment, self.entry_start));
         let sequence = known.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());
         let what = format!("the value of {name} (sequence {sequence}) fails its checksum");
         Error::damaged(self.path(), offset, what)

@@ -5,19 +5,19 @@
 //! *undecided*: they may exist only in the page cache. `docs/format.md` §8 has the rules.
 //!
 //! This file reads the sealed segments, and [`active`] reads the last one. [`policy`] refuses or skips
-//! corruption. [`without_catalog`] reads a store that has lost both catalogs. [`end_numbers`] refuses numbers
-//! that could overflow. [`resume`] then makes the log writable.
+//! corruption. [`without_catalog`] reads a store that has lost both catalogs. [`counter_limits`] refuses
+//! numbers that could overflow. [`resume`] then makes the log writable.
 //!
 //! Invariant: only [`resume`] changes the disk.
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use self::policy::{Policy, Skipped};
+use self::policy::{RecoveryPolicy, Skipped};
 use super::catalog_file;
-use super::checkpoint::covered::Covered;
-use super::scan::MapSource;
-use super::scan::{Depth, Frames, Verdict};
+use super::checkpoint::coverage::Coverage;
+use super::frame_reader::MapSource;
+use super::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
 use super::segment::Segment;
 use crate::env::{Access, Disk, StoreMap};
 use crate::error::{Error, Result};
@@ -31,7 +31,7 @@ use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
 use crate::numbers::{FrameNumber, Sequence, Timestamp};
 
 mod active;
-pub(crate) mod end_numbers;
+pub(crate) mod counter_limits;
 pub(crate) mod policy;
 pub(crate) mod resume;
 mod without_catalog;
@@ -65,9 +65,9 @@ pub(crate) struct Recovered {
 pub(crate) struct Checkpointed {
     /// The highest durable watermark in any valid checkpoint. It is true even if that checkpoint does not
     /// match the catalog.
-    pub(crate) mark: FrameNumber,
+    pub(crate) durable_watermark: FrameNumber,
     /// The checkpoint from which the open continues.
-    pub(crate) covered: Option<Covered>,
+    pub(crate) covered: Option<Coverage>,
 }
 
 /// The state of a log.
@@ -76,8 +76,8 @@ pub(crate) struct LogState {
     pub(crate) last_frame: FrameNumber,
     pub(crate) last_sequence: Sequence,
     pub(crate) time: Timestamp,
-    pub(crate) mark: FrameNumber,
-    pub(crate) floor: Sequence,
+    pub(crate) durable_watermark: FrameNumber,
+    pub(crate) retention_watermark: Sequence,
     /// The highest epoch of a frame.
     pub(crate) epoch: u32,
 }
@@ -89,7 +89,7 @@ pub(crate) fn recover(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     identity: &Identity,
-    policy: &mut Policy,
+    policy: &mut RecoveryPolicy,
     checkpoint: &Checkpointed,
     replay: &mut dyn Replay,
 ) -> Result<Recovered> {
@@ -105,8 +105,12 @@ pub(crate) fn recover(
         policy.report_recovered(Skipped::at(path, 0, what));
     }
     let mut segments = Vec::new();
-    let mut state = LogState { time: catalog.time, floor: catalog.floor, ..LogState::default() };
-    let mut highest_watermark = catalog.mark.max(checkpoint.mark);
+    let mut state = LogState {
+        time: catalog.time,
+        retention_watermark: catalog.retention_watermark,
+        ..LogState::default()
+    };
+    let mut highest_watermark = catalog.durable_watermark.max(checkpoint.durable_watermark);
     let covered = checkpoint.covered.as_ref();
 
     for record in catalog.of_kind(SegmentKind::Stream) {
@@ -164,7 +168,7 @@ pub(crate) fn recover(
             replay_sealed(&segment, record, start, identity, &mut state, policy, replay)?;
             highest_watermark = highest_watermark.max(state.last_frame);
         } else {
-            state.mark = highest_watermark;
+            state.durable_watermark = highest_watermark;
             let recorded = catalog.last_sequence;
             let scan = ActiveScan { start, epoch, length, recorded, before: FrameNumber(u64::MAX), identity };
             let tail = read_active(segment, &scan, &mut state, policy, replay)?;
@@ -177,9 +181,9 @@ pub(crate) fn recover(
     if active.is_none() {
         state.last_frame = state.last_frame.max(catalog.last_frame);
         state.last_sequence = state.last_sequence.max(catalog.last_sequence);
-        state.mark = highest_watermark;
-        if state.last_frame < state.mark {
-            policy.report(missing_frames(dir, 0, state.last_frame, state.mark))?;
+        state.durable_watermark = highest_watermark;
+        if state.last_frame < state.durable_watermark {
+            policy.report(missing_frames(dir, 0, state.last_frame, state.durable_watermark))?;
         }
     }
     // After a compaction, the newest sequence and time may be in no log frame, but the catalog has them.
@@ -193,7 +197,7 @@ pub(crate) fn recover(
 
 /// Reports frames with an epoch that the catalog does not know. A new epoch is in both copies of the catalog
 /// before its first frame is written. So these copies are out of date, and so is their list of segments.
-fn check_epoch(dir: &Path, recovered: &Recovered, policy: &mut Policy) -> Result<()> {
+fn check_epoch(dir: &Path, recovered: &Recovered, policy: &mut RecoveryPolicy) -> Result<()> {
     let known = recovered.catalog.epoch;
     let undecided = recovered.active.iter().flat_map(|active| &active.undecided);
     let epoch = undecided.map(|(_, header)| header.epoch).chain([recovered.state.epoch]).max().unwrap_or(0);
@@ -212,7 +216,12 @@ fn at_start_of(record: &SegmentRecord) -> LogState {
 
 /// Reports that the frames between the log so far and `segment`, which begins with frame `first`, are
 /// missing.
-fn hole_before(segment: &Segment, first: FrameNumber, state: &LogState, policy: &mut Policy) -> Result<()> {
+fn hole_before(
+    segment: &Segment,
+    first: FrameNumber,
+    state: &LogState,
+    policy: &mut RecoveryPolicy,
+) -> Result<()> {
     let what = format!(
         "begins with frame {first}, and the segment before ends with frame {}: a segment is missing",
         state.last_frame
@@ -227,7 +236,7 @@ fn stream_is_missing(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     record: &SegmentRecord,
-    policy: &mut Policy,
+    policy: &mut RecoveryPolicy,
 ) -> Result<bool> {
     let path = dir.join(names::segment(record.id, record.kind));
     let needed = record.sealed.map_or(0, |sealed| sealed.length);
@@ -248,7 +257,7 @@ pub(crate) fn replay_undecided(
     tail: &ActiveTail,
     identity: &Identity,
     state: &mut LogState,
-    policy: &mut Policy,
+    policy: &mut RecoveryPolicy,
     replay: &mut dyn Replay,
 ) -> Result<()> {
     let segment = &tail.segment;
@@ -274,10 +283,11 @@ pub(crate) fn state_with_undecided(
     let mut frames = frames_of(segment, &map, tail.end, identity);
     let mut state = state;
     for (offset, header) in &tail.undecided {
-        advance(segment, *offset, header, identity, &mut state, &mut Policy::Refuse)?;
-        if header.kind == FrameKind::Floor {
-            let floor = frames.number(*offset).map_err(|e| Error::io("read", &segment.path, &e))?;
-            state.floor = state.floor.max(Sequence(floor));
+        advance(segment, *offset, header, identity, &mut state, &mut RecoveryPolicy::Refuse)?;
+        if header.kind == FrameKind::RetentionWatermark {
+            let retention_watermark =
+                frames.number(*offset).map_err(|e| Error::io("read", &segment.path, &e))?;
+            state.retention_watermark = state.retention_watermark.max(Sequence(retention_watermark));
         }
     }
     Ok(state)
@@ -288,8 +298,8 @@ fn frames_of<'a>(
     map: &'a StoreMap,
     end: u64,
     identity: &Identity,
-) -> Frames<MapSource<'a>> {
-    Frames::up_to(segment, map, identity.alignment.bytes(), end)
+) -> FrameReader<MapSource<'a>> {
+    FrameReader::up_to(segment, map, identity.alignment.bytes(), end)
 }
 
 /// Opens and maps a segment that is not a stream. Returns it with the length of its file, or `None` if it is
@@ -299,8 +309,8 @@ fn open_segment(
     dir: &Path,
     identity: &Identity,
     record: &SegmentRecord,
-    covered: Option<&Covered>,
-    policy: &mut Policy,
+    covered: Option<&Coverage>,
+    policy: &mut RecoveryPolicy,
 ) -> Result<Option<(Arc<Segment>, u64)>> {
     let path = dir.join(names::segment(record.id, record.kind));
     let skipped = |offset, what: String| {
@@ -353,7 +363,7 @@ fn open_segment(
     }
     let segment = Segment::mapped(dir, &record, map);
     let segment = match covered {
-        Some((covered, parts)) => segment.covered(covered, parts.clone()),
+        Some((covered, parts)) => segment.with_checkpoint(covered, parts.clone()),
         None => segment,
     };
     Ok(Some((Arc::new(segment), length)))
@@ -367,7 +377,7 @@ fn replay_sealed(
     mut offset: u64,
     identity: &Identity,
     state: &mut LogState,
-    policy: &mut Policy,
+    policy: &mut RecoveryPolicy,
     replay: &mut dyn Replay,
 ) -> Result<()> {
     let io = |e| Error::io("read", &segment.path, &e);
@@ -376,21 +386,22 @@ fn replay_sealed(
     let length = segment.end();
     let mut frames = frames_of(segment, &map, length, identity);
     while offset < length {
-        let header = match frames.judge(offset, Depth::Keys).map_err(io)? {
-            Verdict::Whole(header) | Verdict::BadPayloads(header, _) => header,
-            Verdict::BadBody(header) => {
+        let header = match frames.verify(offset, VerifyDepth::Keys).map_err(io)? {
+            FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _) => header,
+            FrameStatus::BadBody(header) => {
                 let fault = frames.body_fault(offset, &header).map_err(io)?;
                 policy.report(bad_body(segment, offset, &header, fault))?;
                 state.last_frame = state.last_frame.max(header.number);
                 offset += header.frame_length();
                 continue;
             }
-            Verdict::NoFrame => {
+            FrameStatus::NoFrame => {
                 let next = frames.find_header(offset + UNIT).map_err(io)?;
                 if let Some(next) = next.as_ref().filter(|_| policy.skips()) {
                     let last = (state.last_frame, state.last_sequence);
-                    let reconstructed = frames.judge_headless(offset, last, next, Depth::Keys).map_err(io)?;
-                    if let Verdict::Whole(header) = reconstructed {
+                    let reconstructed =
+                        frames.verify_without_header(offset, last, next, VerifyDepth::Keys).map_err(io)?;
+                    if let FrameStatus::Valid(header) = reconstructed {
                         policy.report_recovered(reconstructed_header(segment, offset, &header));
                         if advance(segment, offset, &header, identity, state, policy)? {
                             replay_frame(segment, &mut frames, offset, &header, state, replay)?;
@@ -426,7 +437,7 @@ fn advance(
     header: &FrameHeader,
     identity: &Identity,
     state: &mut LogState,
-    policy: &mut Policy,
+    policy: &mut RecoveryPolicy,
 ) -> Result<bool> {
     if (header.kind == FrameKind::Moved) != (segment.kind == SegmentKind::Compacted)
         || !header.kind.belongs_in(identity.log_kind())
@@ -453,7 +464,7 @@ fn advance(
         }
     }
     state.last_frame = header.number;
-    state.mark = state.mark.max(header.mark);
+    state.durable_watermark = state.durable_watermark.max(header.durable_watermark);
     state.time = state.time.max(header.time);
     state.epoch = state.epoch.max(header.epoch);
     if header.kind == FrameKind::Commit {
@@ -464,7 +475,7 @@ fn advance(
 
 fn replay_frame(
     segment: &Arc<Segment>,
-    frames: &mut Frames<MapSource<'_>>,
+    frames: &mut FrameReader<MapSource<'_>>,
     offset: u64,
     header: &FrameHeader,
     state: &mut LogState,
@@ -475,8 +486,8 @@ fn replay_frame(
     replay.frame(segment, offset, header);
     if header.kind.has_number() {
         let number = frames.number(offset).map_err(io)?;
-        if header.kind == FrameKind::Floor {
-            state.floor = state.floor.max(Sequence(number));
+        if header.kind == FrameKind::RetentionWatermark {
+            state.retention_watermark = state.retention_watermark.max(Sequence(number));
         }
         replay.number(segment, header.kind, number);
     }

@@ -4,9 +4,9 @@
 //!
 //! Invariant: the reserve is used only by work that failed on a full disk and that frees space, or opens or
 //! closes the store. The store reserves the remaining blocks again before any other work continues. The
-//! callers of [`Reserve::relieve`] decide which work this is. Deletes cannot use the last quarter: they take
-//! space before compaction frees any, and compaction must find some left. Streams are written without the
-//! lock of this module, so a growing stream can take blocks at that moment.
+//! callers of [`Reserve::run_with_reserve`] decide which work this is. Deletes cannot use the last quarter:
+//! they take space before compaction frees any, and compaction must find some left. Streams are written
+//! without the lock of this module, so a growing stream can take blocks at that moment.
 //!
 //! A small store has a small reserve. When the disk has little free space, the reserve grows to four times
 //! the longest segment, so that compaction can move the segments one by one. On a small disk the segments are
@@ -18,8 +18,8 @@ use std::sync::{Arc, PoisonError};
 
 use super::create::Lengths;
 use super::segment_table::SegmentTable;
-use super::writer::Failure;
 use super::writer::PAGE_BYTES;
+use super::writer::WriteFailure;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, ErrorKind, is_full};
@@ -65,14 +65,14 @@ struct Allocation {
 
 /// How much of the disk some work may use.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
+pub(crate) struct SpaceBudget {
     /// The length of a new segment, unless its contents need more.
     pub(crate) segment_bytes: u64,
     /// The segment comes from the reserve, so ordinary commits must not fill it.
     pub(crate) reserved: bool,
 }
 
-impl Room {
+impl SpaceBudget {
     /// The lengths of a segment with space for `bytes` after its header.
     pub(crate) fn lengths(self, bytes: u64) -> Lengths {
         // The reserve is held again at once, so all blocks must be allocated now.
@@ -83,7 +83,7 @@ impl Room {
 
 impl Reserve {
     /// The reserve of the store in `dir`, as an earlier process left it.
-    pub(crate) fn find(
+    pub(crate) fn open(
         disk: &Arc<dyn Disk>,
         dir: &Path,
         segment_bytes: u64,
@@ -103,7 +103,7 @@ impl Reserve {
     }
 
     /// How much ordinary work may use.
-    pub(crate) fn ordinary(&self) -> Room {
+    pub(crate) fn ordinary(&self) -> SpaceBudget {
         let segment_bytes = match self.free_bytes() {
             None => self.segment_bytes,
             Some(free) => {
@@ -112,14 +112,14 @@ impl Reserve {
                 longest.min(self.segment_bytes)
             }
         };
-        Room { segment_bytes, reserved: false }
+        SpaceBudget { segment_bytes, reserved: false }
     }
 
     /// How much work may use from a reserve of `bytes`.
-    fn reserved(&self, bytes: u64) -> Room {
+    fn reserved(&self, bytes: u64) -> SpaceBudget {
         let segment_bytes = whole_pages(bytes / PARTS).max(PAGE_BYTES);
         let segment_bytes = segment_bytes.min(self.segment_bytes).min(RESERVED_SEGMENT_BYTES_MAX);
-        Room { segment_bytes, reserved: true }
+        SpaceBudget { segment_bytes, reserved: true }
     }
 
     /// The free space on the disk; `None` if unknown, which counts as enough.
@@ -142,9 +142,9 @@ impl Reserve {
         let share = (total / 32).checked_ilog2().map_or(0, |log| 1 << log);
         let part = share.clamp(PART_BYTES_MIN, PART_BYTES_MAX).min(self.segment_bytes);
         match self.free_bytes().map(|free| free.saturating_add(held)) {
-            Some(room) if room < SEGMENTS_LEFT * longest => {
+            Some(budget) if budget < SEGMENTS_LEFT * longest => {
                 // At most half of the free space.
-                let enough = longest.min(SCARCE_PART_BYTES_MAX).min(room / PARTS / 2);
+                let enough = longest.min(SCARCE_PART_BYTES_MAX).min(budget / PARTS / 2);
                 (part.max(whole_pages(enough)), true)
             }
             _ => (part, false),
@@ -153,49 +153,52 @@ impl Reserve {
 
     /// Takes as much of the reserve as the disk has space for. Errors are ignored: a store works without a
     /// reserve, and the next write will report a failing disk.
-    pub(crate) fn hold(&self) {
+    pub(crate) fn replenish(&self) {
         self.take(&mut self.held());
     }
 
     /// How much work that frees space can write, with some space left for concurrent deletes.
-    pub(crate) fn room_for_relief(&self) -> u64 {
+    pub(crate) fn maintenance_budget_bytes(&self) -> u64 {
         let reserved = self.held().bytes / PARTS * (PARTS - 1);
         self.free_bytes().map_or(u64::MAX / 2, |free| free.saturating_add(reserved))
     }
 
     /// Runs `work` that frees space, or opens or closes the store. If the disk is full, releases the reserve
     /// and runs it again. Work that fails must leave nothing behind.
-    pub(crate) fn relieve<T>(&self, work: impl FnMut(Room) -> Result<T, Failure>) -> Result<T, Failure> {
-        self.relieve_down_to(0, work)
+    pub(crate) fn run_with_reserve<T>(
+        &self,
+        work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
+    ) -> Result<T, WriteFailure> {
+        self.run_with_reserve_above(0, work)
     }
 
     /// The same for deletes, which cannot use the last part of the reserve.
-    pub(crate) fn relieve_deletes<T>(
+    pub(crate) fn run_delete_with_reserve<T>(
         &self,
-        work: impl FnMut(Room) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
+    ) -> Result<T, WriteFailure> {
         let kept = self.held().part;
-        self.relieve_down_to(kept, work)
+        self.run_with_reserve_above(kept, work)
     }
 
-    fn relieve_down_to<T>(
+    fn run_with_reserve_above<T>(
         &self,
         kept: u64,
-        mut work: impl FnMut(Room) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        mut work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
+    ) -> Result<T, WriteFailure> {
         let refused = match work(self.ordinary()) {
-            Err(Failure::Refused(error)) if error.kind() == ErrorKind::DiskFull => error,
+            Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => error,
             result => return result,
         };
         // Locked until the work is done, so that nobody takes the reserve back before it is used.
         let mut held = self.held();
         if held.bytes <= kept {
-            return Err(Failure::Refused(refused));
+            return Err(WriteFailure::Refused(refused));
         }
-        let room = self.reserved(held.bytes);
+        let budget = self.reserved(held.bytes);
         self.shrink_to(&mut held, kept)
-            .map_err(|e| Failure::Refused(Error::io("release the reserve", &self.path, &e)))?;
-        let result = work(room);
+            .map_err(|e| WriteFailure::Refused(Error::io("release the reserve", &self.path, &e)))?;
+        let result = work(budget);
         self.take(&mut held);
         result
     }

@@ -1,14 +1,14 @@
 //! A segment in memory: the map of its file, its counters, and the record of its verified parts.
 //!
-//! [`proof`] and [`touched`] track the verified keys and values. [`frame_starts`] is a sparse index of the
-//! frames. [`preload`] fills a cold page cache.
+//! [`verified_keys`] and [`verified_values`] track the verified keys and values. [`frame_starts`] is a sparse
+//! index of the frames. [`preload`] fills a cold page cache.
 //!
 //! Invariant: the bytes before the published end never change, and readers use no later byte.
 
 pub(crate) mod frame_starts;
 pub(crate) mod preload;
-pub(crate) mod proof;
-pub(crate) mod touched;
+pub(crate) mod verified_keys;
+pub(crate) mod verified_values;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,9 +18,9 @@ use std::sync::{Arc, PoisonError, Weak};
 
 use self::frame_starts::FrameStarts;
 use self::preload::Preload;
-use self::proof::Proof;
-use self::touched::{SHORT_BYTES, Touched};
-use super::checkpoint::covered::CoveredParts;
+use self::verified_keys::VerifiedKeys;
+use self::verified_values::{SHORT_BYTES, VerifiedValues};
+use super::checkpoint::coverage::SegmentSections;
 use super::checkpoint::page_sums::PageSums;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::{Access, Disk, StoreMap, WeakStoreMap};
@@ -68,9 +68,9 @@ pub(crate) struct Segment {
     frame_starts: FrameStarts,
     page_sums: Mutex<PageSums>,
     /// Tracks which frames are verified. `None` if all frames were read at open or written since.
-    proof: Option<Proof>,
+    verified_keys: Option<VerifiedKeys>,
     preload: OnceLock<Preload>,
-    touched: Touched,
+    verified_values: VerifiedValues,
     map: Mapping,
 }
 
@@ -92,19 +92,25 @@ impl Segment {
     /// A log, compacted or linked segment with its map.
     pub(crate) fn mapped(dir: &Path, record: &SegmentRecord, map: StoreMap) -> Self {
         let end = record.sealed.map_or(segment_header::LENGTH, |sealed| sealed.length);
-        let touched = Touched::new(map.length(), SHORT_BYTES);
-        Self::new(dir, record, end, touched, Mapping::Kept(map))
+        let verified_values = VerifiedValues::new(map.length(), SHORT_BYTES);
+        Self::new(dir, record, end, verified_values, Mapping::Kept(map))
     }
 
     /// A stream segment, which must not be removed while `lease` is held.
     pub(crate) fn stream(dir: &Path, record: &SegmentRecord, disk: Arc<dyn Disk>, lease: Weak<()>) -> Self {
         let length = record.sealed.map_or(0, |sealed| sealed.length);
-        let touched = Touched::new(length, CHUNK_BYTES);
+        let verified_values = VerifiedValues::new(length, CHUNK_BYTES);
         let mapping = Mapping::OnDemand { disk, length, map: Mutex::new(WeakStoreMap::default()) };
-        Self { lease, ..Self::new(dir, record, length, touched, mapping) }
+        Self { lease, ..Self::new(dir, record, length, verified_values, mapping) }
     }
 
-    fn new(dir: &Path, record: &SegmentRecord, end: u64, touched: Touched, map: Mapping) -> Self {
+    fn new(
+        dir: &Path,
+        record: &SegmentRecord,
+        end: u64,
+        verified_values: VerifiedValues,
+        map: Mapping,
+    ) -> Self {
         Self {
             id: record.id,
             kind: record.kind,
@@ -124,15 +130,15 @@ impl Segment {
             slot: OnceLock::new(),
             frame_starts: FrameStarts::default(),
             page_sums: Mutex::default(),
-            proof: None,
+            verified_keys: None,
             preload: OnceLock::new(),
-            touched,
+            verified_values,
             map,
         }
     }
 
     /// Adds the facts from a checkpoint.
-    pub(crate) fn covered(self, covered: &CoveredSegment, parts: CoveredParts) -> Self {
+    pub(crate) fn with_checkpoint(self, covered: &CoveredSegment, parts: SegmentSections) -> Self {
         self.end.fetch_max(covered.end, Ordering::Relaxed);
         self.live_bytes.store(covered.live_bytes.cast_signed(), Ordering::Relaxed);
         self.hiding_bytes.store(covered.hiding_bytes, Ordering::Relaxed);
@@ -141,7 +147,7 @@ impl Segment {
         self.linked_end.store(covered.linked_end.into(), Ordering::Relaxed);
         self.set_slot(covered.slot);
         Self {
-            proof: Some(Proof::new(covered.end)),
+            verified_keys: Some(VerifiedKeys::new(covered.end)),
             frame_starts: FrameStarts::of(parts.starts),
             page_sums: Mutex::new(parts.page_sums),
             ..self
@@ -153,8 +159,8 @@ impl Segment {
         Self {
             frame_starts: self.frame_starts.copy(),
             page_sums: Mutex::new(self.page_sums().clone()),
-            proof: self.proof.clone(),
-            touched: Touched::new(map.length(), SHORT_BYTES),
+            verified_keys: self.verified_keys.clone(),
+            verified_values: VerifiedValues::new(map.length(), SHORT_BYTES),
             map: Mapping::Kept(map),
             ..self.released()
         }
@@ -181,9 +187,9 @@ impl Segment {
             slot: OnceLock::new(),
             frame_starts: FrameStarts::default(),
             page_sums: Mutex::default(),
-            proof: None,
+            verified_keys: None,
             preload: OnceLock::new(),
-            touched: Touched::new(0, SHORT_BYTES),
+            verified_values: VerifiedValues::new(0, SHORT_BYTES),
             map: Mapping::Released,
         }
     }
@@ -230,16 +236,17 @@ impl Segment {
     }
 
     /// Advises the system that reads are random from now on. Read-ahead would evict useful pages.
-    pub(crate) fn read_here_and_there(&self) {
+    pub(crate) fn advise_random(&self) {
         if let Some(map) = self.kept_map() {
-            map.read_here_and_there();
+            map.advise_random();
         }
     }
 
     /// Lets first reads load whole extents; see [`Preload`]. Not in a segment of long values: a lookup of
     /// their keys needs few of its pages, and a read of such a value requests all its pages itself.
     pub(crate) fn allow_preload(&self) {
-        if self.proof.is_some() && self.kept_map().is_some() && self.page_sums().are_dense(self.end()) {
+        if self.verified_keys.is_some() && self.kept_map().is_some() && self.page_sums().are_dense(self.end())
+        {
             self.preload.get_or_init(|| Preload::new(self.end()));
         }
     }
@@ -261,12 +268,12 @@ impl Segment {
 
     /// Whether the open took the segment from a checkpoint, and did not read it.
     pub(crate) fn is_covered(&self) -> bool {
-        self.proof.is_some()
+        self.verified_keys.is_some()
     }
 
     /// The frames that must be verified before use.
-    pub(super) fn proof(&self) -> Option<&Proof> {
-        self.proof.as_ref()
+    pub(super) fn verified_keys(&self) -> Option<&VerifiedKeys> {
+        self.verified_keys.as_ref()
     }
 
     /// The slot in the segment table, if it has one.
@@ -301,8 +308,8 @@ impl Segment {
     }
 
     #[inline]
-    pub(crate) fn touched(&self) -> &Touched {
-        &self.touched
+    pub(crate) fn verified_values(&self) -> &VerifiedValues {
+        &self.verified_values
     }
 
     /// The published end, as an offset in the segment.

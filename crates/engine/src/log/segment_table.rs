@@ -132,11 +132,11 @@ impl SegmentTable {
     }
 
     /// The current segments, for a series of reads.
-    pub(crate) fn for_reads(&self) -> Held<'_> {
+    pub(crate) fn for_reads(&self) -> CachedTable<'_> {
         // The counter is read first. If the table changes in between, the only consequence is a superfluous
         // renewal.
         let changes = self.changes.load(Ordering::Acquire);
-        Held { of: self, table: self.held(), changes }
+        CachedTable { of: self, table: self.held(), changes }
     }
 
     /// The segment with this id, unless compaction has removed it.
@@ -155,7 +155,7 @@ impl SegmentTable {
     }
 
     /// Continues to assign slots from this one on, so that addresses from an earlier table lead to nothing.
-    pub(crate) fn go_on_from(&self, slot: u32) {
+    pub(crate) fn set_next_slot(&self, slot: u32) {
         let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut table = Table::clone(&self.current.load());
         table.next_slot = usize::try_from(slot % SLOTS).expect("20 bits");
@@ -183,13 +183,13 @@ impl SegmentTable {
 /// The segments as held by one reader. Reads need no atomic write, but removed segments stay mapped until the
 /// reader renews the table or drops it.
 #[derive(Debug)]
-pub(crate) struct Held<'t> {
+pub(crate) struct CachedTable<'t> {
     of: &'t SegmentTable,
     table: Arc<Table>,
     changes: u64,
 }
 
-impl Held<'_> {
+impl CachedTable<'_> {
     /// The segments at the last renewal.
     #[inline]
     pub(crate) fn table(&self) -> &Table {

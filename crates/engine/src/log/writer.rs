@@ -21,7 +21,7 @@ use super::catalog_file::CatalogFile;
 use super::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
 use super::frame_writer::{Buffers, FrameWriter};
 use super::recovery::LogState;
-use super::reserve::{Reserve, Room};
+use super::reserve::{Reserve, SpaceBudget};
 use super::segment::Segment;
 use super::segment_table::SegmentTable;
 use crate::env::{Environment, File};
@@ -40,7 +40,7 @@ pub(crate) const PAGE_BYTES: u64 = 4096;
 
 /// The files and counters of an open log, which the writer shares with the rest of the store.
 #[derive(Clone, Debug)]
-pub(crate) struct Shared {
+pub(crate) struct LogContext {
     pub(crate) environment: Environment,
     pub(crate) dir: PathBuf,
     pub(crate) identity: Identity,
@@ -50,7 +50,7 @@ pub(crate) struct Shared {
     pub(crate) reserve: Arc<Reserve>,
 }
 
-impl Shared {
+impl LogContext {
     /// A segment id that no file has ever had.
     pub(crate) fn take_segment_id(&self) -> SegmentId {
         SegmentId(self.next_segment.fetch_add(1, Ordering::Relaxed))
@@ -59,7 +59,7 @@ impl Shared {
 
 /// The segment to which frames are appended.
 #[derive(Debug)]
-pub(crate) struct Active {
+pub(crate) struct ActiveSegment {
     pub(crate) segment: Arc<Segment>,
     pub(crate) file: Box<dyn File>,
     /// The length of the file, for which blocks are reserved.
@@ -72,35 +72,35 @@ pub(crate) struct Active {
     pub(crate) reserved: bool,
 }
 
-impl Active {
-    fn sync(&self) -> Result<(), Failure> {
+impl ActiveSegment {
+    fn sync(&self) -> Result<(), WriteFailure> {
         inject!(Bug::AckBeforeSync, return Ok(()));
-        self.file.sync_whole().map_err(|e| Failure::Fatal(Error::io("sync", &self.segment.path, &e)))
+        self.file.sync_whole().map_err(|e| WriteFailure::Fatal(Error::io("sync", &self.segment.path, &e)))
     }
 }
 
 /// The purpose of a write, which decides how much of the disk reserve it may use. Later variants may use
 /// more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Purpose {
+pub(crate) enum WritePurpose {
     /// Anything that makes the store larger.
     Ordinary,
     /// Deletes, which need space themselves before compaction can free any.
     Delete,
     /// Work that frees space, or that opens or closes the store.
-    Relief,
+    Maintenance,
 }
 
 /// A failed write, and whether the store may write again.
 #[derive(Clone, Debug)]
-pub(crate) enum Failure {
+pub(crate) enum WriteFailure {
     /// The contents of the store have not changed. This request fails, but the next may succeed.
     Refused(Error),
     /// The state of the disk is unknown, so the store must not write any more.
     Fatal(Error),
 }
 
-impl Failure {
+impl WriteFailure {
     /// The error to report.
     pub(crate) fn into_error(self) -> Error {
         match self {
@@ -113,14 +113,14 @@ impl Failure {
 /// Appends frames to the log.
 #[derive(Debug)]
 pub(crate) struct LogWriter {
-    pub(crate) shared: Shared,
-    pub(crate) active: Active,
+    pub(crate) context: LogContext,
+    pub(crate) active: ActiveSegment,
     pub(crate) epoch: u32,
     /// The last assigned frame number, the last commit, the greatest time, the last durable frame, and the
     /// retention watermark.
     pub(crate) state: LogState,
     /// The highest durable watermark in a written frame.
-    pub(crate) written_mark: FrameNumber,
+    pub(crate) written_watermark: FrameNumber,
     /// The number of syncs, for statistics.
     pub(crate) syncs: u64,
     /// Reused buffers for the next group.
@@ -131,8 +131,8 @@ pub(crate) struct LogWriter {
 
 impl LogWriter {
     /// Ensures space for `bytes` in the active segment. Continues in a new segment if there is too little.
-    pub(crate) fn reserve(&mut self, bytes: u64, purpose: Purpose) -> Result<(), Failure> {
-        let free = !self.active.reserved || purpose > Purpose::Ordinary;
+    pub(crate) fn reserve(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
+        let free = !self.active.reserved || purpose > WritePurpose::Ordinary;
         if free && (self.active.tail + bytes <= self.active.capacity || self.grow(bytes, purpose)?) {
             return Ok(());
         }
@@ -141,20 +141,20 @@ impl LogWriter {
 
     /// Extends the file of the active segment. Returns `false` if it has its greatest length or the disk is
     /// full.
-    fn grow(&mut self, bytes: u64, purpose: Purpose) -> Result<bool, Failure> {
-        let Active { file, segment, capacity, tail, longest, .. } = &mut self.active;
+    fn grow(&mut self, bytes: u64, purpose: WritePurpose) -> Result<bool, WriteFailure> {
+        let ActiveSegment { file, segment, capacity, tail, longest, .. } = &mut self.active;
         let end = *tail + bytes;
         if end > *longest {
             return Ok(false);
         }
-        if purpose == Purpose::Ordinary {
+        if purpose == WritePurpose::Ordinary {
             // The reserve is restored before more of the disk is used.
-            self.shared.reserve.hold();
+            self.context.reserve.replenish();
         }
         match grow(&**file, *capacity, end, *longest) {
             Ok(length) => *capacity = length,
             Err(e) if is_full(&e) => return Ok(false),
-            Err(e) => return Err(Failure::Refused(Error::io("reserve space in", &segment.path, &e))),
+            Err(e) => return Err(WriteFailure::Refused(Error::io("reserve space in", &segment.path, &e))),
         }
         Ok(true)
     }
@@ -169,34 +169,34 @@ impl LogWriter {
         self.state.last_frame = self.state.last_frame.next();
         self.state.time = self.state.time.max(time);
         self.state.last_sequence = self.state.last_sequence.max(sequence);
-        self.written_mark = self.state.mark;
+        self.written_watermark = self.state.durable_watermark;
         FrameHeader {
             kind,
             entries: 0,
             number: self.state.last_frame,
             sequence,
             time: self.state.time,
-            mark: self.state.mark,
+            durable_watermark: self.state.durable_watermark,
             body_length: 0,
             epoch: self.epoch,
-            keeps_lineages: false,
+            records_revisions: false,
         }
     }
 
     /// Begins a group at the end of the log.
     pub(crate) fn begin<'a>(&mut self) -> FrameWriter<'a> {
-        let alignment = self.shared.identity.alignment.bytes();
+        let alignment = self.context.identity.alignment.bytes();
         let buffers = std::mem::take(&mut self.buffers);
-        FrameWriter::within(buffers, self.active.segment.nonce, alignment, self.active.tail)
+        FrameWriter::with_buffers(buffers, self.active.segment.nonce, alignment, self.active.tail)
     }
 
     /// Writes a group from [`LogWriter::begin`].
-    pub(crate) fn write(&mut self, frames: FrameWriter<'_>) -> Result<(), Failure> {
+    pub(crate) fn write(&mut self, frames: FrameWriter<'_>) -> Result<(), WriteFailure> {
         debug_assert!(frames.position() <= self.active.capacity, "space was reserved for the group");
         frames
             .write_to(&*self.active.file)
-            .map_err(|e| Failure::Fatal(Error::io("write to", &self.active.segment.path, &e)))?;
-        if self.shared.identity.log_kind() == LogKind::Commits {
+            .map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.active.segment.path, &e)))?;
+        if self.context.identity.log_kind() == LogKind::Commits {
             frames.sum_pages(&mut self.active.segment.page_sums());
         }
         self.active.tail = frames.position();
@@ -206,24 +206,24 @@ impl LogWriter {
     }
 
     /// Makes every frame so far durable.
-    pub(crate) fn sync(&mut self) -> Result<(), Failure> {
-        if self.state.mark == self.state.last_frame {
+    pub(crate) fn sync(&mut self) -> Result<(), WriteFailure> {
+        if self.state.durable_watermark == self.state.last_frame {
             return Ok(());
         }
         self.syncs += 1;
         self.active.sync()?;
         self.check_not_removed()?;
-        self.state.mark = self.state.last_frame;
+        self.state.durable_watermark = self.state.last_frame;
         Ok(())
     }
 
     /// Fails if another process has removed the active segment, usually with its directory. The system still
     /// accepts writes and syncs of such a file, but no open would find them.
-    pub(crate) fn check_not_removed(&self) -> Result<(), Failure> {
+    pub(crate) fn check_not_removed(&self) -> Result<(), WriteFailure> {
         let path = &self.active.segment.path;
         // Some file systems count no links, so the name decides.
         let check = || {
-            if self.active.file.is_unlinked()? && self.shared.environment.disk.kind(path)?.is_none() {
+            if self.active.file.is_unlinked()? && self.context.environment.disk.kind(path)?.is_none() {
                 return Err(io::Error::new(
                     io::ErrorKind::NotFound,
                     "the file was removed while it was open",
@@ -231,7 +231,7 @@ impl LogWriter {
             }
             Ok(())
         };
-        check().map_err(|e| Failure::Fatal(Error::io("write to", path, &e)))
+        check().map_err(|e| WriteFailure::Fatal(Error::io("write to", path, &e)))
     }
 
     /// The end of the log.
@@ -240,61 +240,67 @@ impl LogWriter {
     }
 
     /// Records the state of the log in a catalog.
-    pub(crate) fn stamp(&self, catalog: &mut Catalog) {
+    pub(crate) fn record_state(&self, catalog: &mut Catalog) {
         catalog.epoch = self.epoch;
         catalog.closed = false;
         catalog.last_frame = self.state.last_frame;
         catalog.last_sequence = self.state.last_sequence;
         // The catalog may have a later time, which a compaction recorded there without a frame.
         catalog.time = catalog.time.max(self.state.time);
-        catalog.mark = self.state.mark;
+        catalog.durable_watermark = self.state.durable_watermark;
         catalog.active_end = 0;
-        catalog.floor = catalog.floor.max(self.state.floor);
-        catalog.next_segment = SegmentId(self.shared.next_segment.load(Ordering::Relaxed));
+        catalog.retention_watermark = catalog.retention_watermark.max(self.state.retention_watermark);
+        catalog.next_segment = SegmentId(self.context.next_segment.load(Ordering::Relaxed));
     }
 
     /// Seals the active segment and continues in a new one with space for `bytes`.
-    pub(crate) fn roll(&mut self, bytes: u64, purpose: Purpose) -> Result<(), Failure> {
-        let reserve = Arc::clone(&self.shared.reserve);
+    pub(crate) fn roll(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
+        let reserve = Arc::clone(&self.context.reserve);
         match purpose {
-            Purpose::Relief => reserve.relieve(|room| self.roll_with_budget(room, bytes)),
-            Purpose::Delete => reserve.relieve_deletes(|room| self.roll_with_budget(room, bytes)),
-            Purpose::Ordinary => {
+            WritePurpose::Maintenance => {
+                reserve.run_with_reserve(|budget| self.roll_with_budget(budget, bytes))
+            }
+            WritePurpose::Delete => {
+                reserve.run_delete_with_reserve(|budget| self.roll_with_budget(budget, bytes))
+            }
+            WritePurpose::Ordinary => {
                 // The reserve is restored before more of the disk is used.
-                reserve.hold();
+                reserve.replenish();
                 self.roll_with_budget(reserve.ordinary(), bytes)
             }
         }
     }
 
-    fn roll_with_budget(&mut self, room: Room, bytes: u64) -> Result<(), Failure> {
+    fn roll_with_budget(&mut self, budget: SpaceBudget, bytes: u64) -> Result<(), WriteFailure> {
         let base = LogOffset(self.active.segment.base.0 + self.active.tail);
-        let new = new_log_segment(&self.shared, base, self.state.last_frame.next(), bytes, room)?;
+        let new = new_log_segment(&self.context, base, self.state.last_frame.next(), bytes, budget)?;
         self.sync_before_sealing()?;
         let sealed = self.sealed();
         let old = self.active.segment.id;
-        let listed = self.shared.catalog.update(|catalog| {
-            self.stamp(catalog);
+        let listed = self.context.catalog.update(|catalog| {
+            self.record_state(catalog);
             if let Some(record) = catalog.record_mut(old) {
                 record.sealed = Some(sealed);
             }
             catalog.add(new.record.clone());
         });
         if let Err(failure) = listed {
-            if matches!(failure, Failure::Refused(_)) {
-                discard(&self.shared.environment.disk, &self.shared.dir.join(segment_name(&new)));
+            if matches!(failure, WriteFailure::Refused(_)) {
+                discard(&self.context.environment.disk, &self.context.dir.join(segment_name(&new)));
             }
             return Err(failure);
         }
         inject!(Bug::SealedBeforeSynced, self.sync()?);
         let truncate = self.active.file.set_length(self.active.tail);
         self.active.segment.set_end(self.active.tail);
-        self.active = activate(&self.shared, new, room);
-        truncate.map_err(|e| Failure::Fatal(Error::io("truncate the unwritten end of", &self.shared.dir, &e)))
+        self.active = activate(&self.context, new, budget);
+        truncate.map_err(|e| {
+            WriteFailure::Fatal(Error::io("truncate the unwritten end of", &self.context.dir, &e))
+        })
     }
 
     /// Recovery treats a sealed segment as acknowledged, and later syncs cover only the new file.
-    fn sync_before_sealing(&mut self) -> Result<(), Failure> {
+    fn sync_before_sealing(&mut self) -> Result<(), WriteFailure> {
         inject!(Bug::RollWithoutSync, return Ok(()));
         inject!(Bug::SealedBeforeSynced, return Ok(()));
         self.sync()
@@ -310,42 +316,42 @@ impl LogWriter {
     }
 
     /// Appends a sync marker, which records the time and how far the log is durable.
-    pub(crate) fn append_mark(&mut self, time: Timestamp) -> Result<(), Failure> {
-        self.reserve(frame::LENGTH, Purpose::Relief)?;
+    pub(crate) fn append_sync_marker(&mut self, time: Timestamp) -> Result<(), WriteFailure> {
+        self.reserve(frame::LENGTH, WritePurpose::Maintenance)?;
         let mut frames = self.begin();
-        let header = self.next_header(FrameKind::Mark, Sequence(0), time);
+        let header = self.next_header(FrameKind::SyncMarker, Sequence(0), time);
         frames.plain_frame(header, &[]);
         self.write(frames)
     }
 
-    fn append_final_marker(&mut self, now: impl Fn() -> Timestamp) -> Result<(), Failure> {
+    fn append_final_marker(&mut self, now: impl Fn() -> Timestamp) -> Result<(), WriteFailure> {
         inject!(Bug::LostMark, return Ok(()));
-        match self.append_mark(now()) {
+        match self.append_sync_marker(now()) {
             Ok(()) => self.sync(),
             // A full disk must not prevent a clean close. The catalog records the same facts as the marker.
-            Err(Failure::Refused(_)) => Ok(()),
+            Err(WriteFailure::Refused(_)) => Ok(()),
             Err(fatal) => Err(fatal),
         }
     }
 
     /// Syncs the log, appends a sync marker, truncates the unwritten end of the file, and records the end of
     /// the log in the catalog. Nothing may be appended afterwards.
-    pub(crate) fn finish(&mut self, now: impl Fn() -> Timestamp) -> Result<(), Failure> {
+    pub(crate) fn finish(&mut self, now: impl Fn() -> Timestamp) -> Result<(), WriteFailure> {
         self.sync()?;
         self.append_final_marker(&now)?;
         let end = self.active.tail;
         let path = &self.active.segment.path;
-        let truncate = |e| Failure::Fatal(Error::io("truncate the unwritten end of", path, &e));
+        let truncate = |e| WriteFailure::Fatal(Error::io("truncate the unwritten end of", path, &e));
         self.active.file.set_length(end).map_err(truncate)?;
         self.active.file.sync_whole().map_err(truncate)?;
         let closed = |catalog: &mut Catalog| {
-            self.stamp(catalog);
+            self.record_state(catalog);
             catalog.time = catalog.time.max(now());
-            inject!(Bug::LostMark, catalog.mark = FrameNumber(0));
+            inject!(Bug::LostMark, catalog.durable_watermark = FrameNumber(0));
             catalog.closed = true;
             catalog.active_end = end;
         };
-        self.shared.reserve.relieve(|_| self.shared.catalog.update(closed))
+        self.context.reserve.run_with_reserve(|_| self.context.catalog.update(closed))
     }
 }
 
@@ -355,24 +361,24 @@ fn segment_name(new: &NewSegment) -> String {
 
 /// Creates the file of a log segment with space for at least `bytes`. The catalog does not list it yet.
 pub(crate) fn new_log_segment(
-    shared: &Shared,
+    context: &LogContext,
     base: LogOffset,
     first_frame: FrameNumber,
     bytes: u64,
-    room: Room,
-) -> Result<NewSegment, Failure> {
-    let id = shared.take_segment_id();
-    let plan = SegmentPlan { kind: SegmentKind::Log, id, base, first_frame, lengths: room.lengths(bytes) };
-    create_segment(&shared.environment, &shared.dir, shared.identity.store_id, &plan)
-        .map_err(Failure::Refused)
+    budget: SpaceBudget,
+) -> Result<NewSegment, WriteFailure> {
+    let id = context.take_segment_id();
+    let plan = SegmentPlan { kind: SegmentKind::Log, id, base, first_frame, lengths: budget.lengths(bytes) };
+    create_segment(&context.environment, &context.dir, context.identity.store_id, &plan)
+        .map_err(WriteFailure::Refused)
 }
 
 /// Adds a new log segment to the table and makes it the active one.
-pub(crate) fn activate(shared: &Shared, new: NewSegment, room: Room) -> Active {
+pub(crate) fn activate(context: &LogContext, new: NewSegment, budget: SpaceBudget) -> ActiveSegment {
     let (capacity, longest) = (new.capacity, new.map.length());
-    let segment = Arc::new(Segment::mapped(&shared.dir, &new.record, new.map));
-    segment.read_here_and_there();
-    shared.segments.change([Arc::clone(&segment)], &[]);
+    let segment = Arc::new(Segment::mapped(&context.dir, &new.record, new.map));
+    segment.advise_random();
+    context.segments.change([Arc::clone(&segment)], &[]);
     let tail = segment_header::LENGTH;
-    Active { segment, file: new.file, capacity, longest, tail, reserved: room.reserved }
+    ActiveSegment { segment, file: new.file, capacity, longest, tail, reserved: budget.reserved }
 }

@@ -246,13 +246,13 @@ impl Maintenance {
             // count them twice.
             time: state.time.max(self.state.time.now()),
             epoch: writer.epoch,
-            floor: state.floor,
+            retention_watermark: state.retention_watermark,
             end: (writer.active.segment.id, writer.active.tail),
-            mark: state.last_frame,
+            durable_watermark: state.last_frame,
             slots: image.slots(),
             live: image.accounts.live,
             next_slot: self.state.log.segments.next_slot(),
-            ..Head::new(self.state.log.identity.store_id, writer.shared.take_segment_id())
+            ..Head::new(self.state.log.identity.store_id, writer.context.take_segment_id())
         };
         let segments = segments.into_iter().map(covered).collect();
         Frozen { head, image, segments, tail: writer.tail() }
@@ -351,7 +351,7 @@ impl Maintenance {
             let (sequence, ordinal) = crowded.rank;
             [[crowded.hash, crowded.address.get()], [sequence.0, u64::from(ordinal)]]
         });
-        pairs(writer, SectionKind::Crowds, &mut { crowds })?;
+        pairs(writer, SectionKind::Collisions, &mut { crowds })?;
         let tombstones = image.tombstones.iter().map(|(hash, address)| [*hash, address.get()]);
         pairs(writer, SectionKind::Tombstones, &mut { tombstones })?;
         if !image.ranges.is_empty() {

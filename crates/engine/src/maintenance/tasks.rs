@@ -91,14 +91,14 @@ impl Maintenance {
             // If somebody is writing, that frame carries the mark.
             guard.as_mut().and_then(|guard| guard.as_mut()).is_some_and(|writer| {
                 writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
-                writer.state.mark > writer.written_mark
+                writer.state.durable_watermark > writer.written_watermark
             })
         };
         if !expiries && !unmarked {
             return Ok(());
         }
         let marked = self.committer.at_log_end(|writer| {
-            self.committer.append_mark(writer)?;
+            self.committer.append_sync_marker(writer)?;
             if expiries {
                 writer.sync()?;
             }

@@ -218,7 +218,7 @@ fn compact_until(maintenance: &Maintenance, stop: &Stop) {
             && let Some(shared) = &maintenance.committer.shared
         {
             // Other processes may be filling the disk, and a reserve cannot be taken once it is full.
-            shared.reserve.hold();
+            shared.reserve.replenish();
         }
         // The dropped entries count as garbage from then on.
         maintenance.sweep_namespaces();

@@ -74,7 +74,7 @@ impl Maintenance {
                 (Step::Verify, id) => {
                     self.each_extent(id, |segment, map, extent| {
                         if map.map_cached(extent.clone(), Pages::AsCached) {
-                            segment.prove_pages(extent);
+                            segment.verify_pages(extent);
                         }
                     });
                     next.0 = Step::Enlarge;

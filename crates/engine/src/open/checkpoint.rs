@@ -16,10 +16,10 @@ use crate::format::checkpoint::SectionKind;
 use crate::format::identity::Identity;
 use crate::format::range::RangeId;
 use crate::index::{Crowded, Index, IndexParts, SlotGroups, groups_of};
-use crate::log::checkpoint::covered::{Covered, CoveredParts};
+use crate::log::checkpoint::coverage::{Coverage, SegmentSections};
 use crate::log::checkpoint::page_sums::{PAGE, PageSums};
 use crate::log::checkpoint::reader::{CheckpointFile, Chunks};
-use crate::log::recovery::policy::Policy;
+use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::recovery::{Checkpointed, Recovered, recover};
 use crate::log::segment_table::SegmentTable;
 use crate::log::{catalog_file, checkpoint};
@@ -78,7 +78,7 @@ pub(super) fn find(environment: &Environment, dir: &Path, store_id: [u8; 16]) ->
                 continue;
             }
         };
-        found.said.mark = found.said.mark.max(file.head.mark);
+        found.said.durable_watermark = found.said.durable_watermark.max(file.head.durable_watermark);
         if found.file.is_none()
             && let Some(covered) = covered_of(&file, &catalog, found.helpers)
         {
@@ -96,7 +96,7 @@ pub(super) fn recover_from(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     identity: &Identity,
-    policy: &mut Policy,
+    policy: &mut RecoveryPolicy,
     secret: u64,
     scratch: &Scratch,
 ) -> Result<Read> {
@@ -113,7 +113,7 @@ pub(super) fn recover_from(
             let hiding = Vec::new();
             return Ok(Read { recovered, segments, builder, checkpoint: None, held: None, hiding });
         };
-        segments.go_on_from(file.head.next_slot);
+        segments.set_next_slot(file.head.next_slot);
         // First the segments whose slots are known.
         recovered.segments.sort_by_key(|segment| segment.known_slot().is_none());
         segments.change(recovered.segments.iter().cloned(), &[]);
@@ -129,7 +129,7 @@ pub(super) fn recover_from(
 }
 
 /// The covered part of the log, if the checkpoint is valid and matches the catalog.
-fn covered_of(file: &CheckpointFile, catalog: &Catalog, helpers: Helpers) -> Option<Covered> {
+fn covered_of(file: &CheckpointFile, catalog: &Catalog, helpers: Helpers) -> Option<Coverage> {
     let head = &file.head;
     let halves = |kind| file.of_kind(kind).next().map_or(Some(Vec::new()), |section| file.halves(section));
     // Older checkpoints have no checksums of pages.
@@ -145,13 +145,13 @@ fn covered_of(file: &CheckpointFile, catalog: &Catalog, helpers: Helpers) -> Opt
             return None;
         }
         let page_sums = PageSums::of(sums.by_ref().take(usize::try_from(covered.end / PAGE).ok()?).collect());
-        segments.insert(covered.id, (covered.clone(), CoveredParts { starts: own.to_vec(), page_sums }));
+        segments.insert(covered.id, (covered.clone(), SegmentSections { starts: own.to_vec(), page_sums }));
     }
-    let covered = Covered {
+    let covered = Coverage {
         frame: head.frame,
         sequence: head.sequence,
         time: head.time,
-        floor: head.floor,
+        retention_watermark: head.retention_watermark,
         epoch: head.epoch,
         end: head.end,
         segments,
@@ -191,7 +191,7 @@ pub(super) fn index_of(
         Some(section) => file.pairs(section),
         None => Some(Vec::new()),
     };
-    let crowds = pairs(SectionKind::Crowds)?;
+    let crowds = pairs(SectionKind::Collisions)?;
     let (crowds, []) = crowds.as_chunks::<2>() else { return None };
     let crowd = |[[hash, address], [sequence, ordinal]]: &[[u64; 2]; 2]| {
         let rank = (Sequence(*sequence), u32::try_from(*ordinal).ok()?);

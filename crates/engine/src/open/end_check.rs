@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::Identity;
-use crate::log::recovery::end_numbers::check_numbers;
+use crate::log::recovery::counter_limits::check_numbers;
 use crate::log::recovery::{Recovered, state_with_undecided};
 
 /// Checks that the end of the log is consistent and, unless the store is only read, that there are enough
@@ -21,11 +21,11 @@ pub(super) fn check_end(
         Some(active) => state_with_undecided(active, identity, recovered.state)?,
         None => recovered.state,
     };
-    if state.floor > state.last_sequence.next() {
+    if state.retention_watermark > state.last_sequence.next() {
         let text = format!(
             "the floor of the batch log of {} is {}, behind the last commit, {}",
             dir.display(),
-            state.floor,
+            state.retention_watermark,
             state.last_sequence
         );
         return Err(Error::new(ErrorKind::Damaged, text));

@@ -19,17 +19,17 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::{align_up, names};
 use crate::index::View;
-use crate::log::announce::Announced;
 use crate::log::catalog_file::CatalogFile;
 use crate::log::commit_search::CommitSearch;
 use crate::log::create::{Plan, find_or_create, sync_name};
 use crate::log::directory;
-use crate::log::recovery::policy::Policy;
+use crate::log::feature_flags::FeatureFlags;
+use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::recovery::replay_undecided;
 use crate::log::recovery::resume::resume;
 use crate::log::reserve::Reserve;
 use crate::log::segment_table::SegmentTable;
-use crate::log::writer::{PAGE_BYTES, Shared};
+use crate::log::writer::{LogContext, PAGE_BYTES};
 use crate::maintenance::checkpoint::Checkpoints;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::{SegmentId, Sequence};
@@ -70,7 +70,7 @@ impl OpenStore {
         if !read_only {
             sync_name(&**disk, &dir)?;
         }
-        Self::start(load(dir, *identity, options, read_only, Policy::Refuse, lock)?)
+        Self::start(load(dir, *identity, options, read_only, RecoveryPolicy::Refuse, lock)?)
     }
 }
 
@@ -98,7 +98,7 @@ fn load(
     identity: Identity,
     options: &Options,
     read_only: bool,
-    mut policy: Policy,
+    mut policy: RecoveryPolicy,
     lock: Box<dyn Lock>,
 ) -> Result<Maintenance> {
     let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
@@ -107,11 +107,11 @@ fn load(
     environment.disk = Arc::new(RememberingDisk::new(environment.disk, Arc::clone(&poisoned)));
     let secret = u64::from_le_bytes(identity.secret[..8].try_into().expect("eight of sixteen bytes"));
     let mut found = match policy {
-        Policy::Refuse => {
+        RecoveryPolicy::Refuse => {
             let found = checkpoint::find(&environment, &dir, identity.store_id)?;
             if options.whole_history { found.without_index() } else { found }
         }
-        Policy::Skip(_) => FoundCheckpoint::default(),
+        RecoveryPolicy::Skip(_) => FoundCheckpoint::default(),
     };
     let scratch = scratch_of(options, &dir, read_only);
     let unread = found.unread.take();
@@ -128,7 +128,7 @@ fn load(
         Arc::new(CatalogFile::new(Arc::clone(&environment.disk), dir.clone(), recovered.catalog.clone()));
 
     let segment_bytes = align_up(options.segment_bytes, PAGE_BYTES);
-    let reserve = Arc::new(Reserve::find(&environment.disk, &dir, segment_bytes, &segments));
+    let reserve = Arc::new(Reserve::open(&environment.disk, &dir, segment_bytes, &segments));
     let torn_bytes = recovered.active.as_ref().map_or(0, |active| active.torn_bytes);
     let mut log_state = recovered.state;
     let history = recovered.catalog.history;
@@ -145,7 +145,7 @@ fn load(
         };
         (None, None, tail)
     } else {
-        let shared = Shared {
+        let shared = LogContext {
             environment: environment.clone(),
             dir: dir.clone(),
             identity,
@@ -168,11 +168,12 @@ fn load(
         // them.
         let newest = segments.all().iter().map(|segment| segment.last_sequence()).max().unwrap_or(0);
         log_state.last_sequence = log_state.last_sequence.max(Sequence(newest));
-        log_state.floor = log_state.last_sequence.next();
+        log_state.retention_watermark = log_state.last_sequence.next();
     }
     segments.now().assign_linked();
     let time = StoreTime::new(Arc::clone(&environment.clock), log_state.time);
-    let batches = batches_of(&segments, log_state.floor.max(Sequence(1)), log_state.last_sequence.next());
+    let batches =
+        batches_of(&segments, log_state.retention_watermark.max(Sequence(1)), log_state.last_sequence.next());
     if let Some(Retention::Commits(count)) = options.retention {
         batches.keep_newest(count);
     }
@@ -188,7 +189,7 @@ fn load(
     // The index reads single entries. The pages around them are worth reading only if they stay in memory.
     let fits_in_memory = segments.now().fits_in_memory();
     if !fits_in_memory {
-        segments.now().all().for_each(|segment| segment.read_here_and_there());
+        segments.now().all().for_each(|segment| segment.advise_random());
     }
     if let Some(index) = &held {
         ranges.restore(index, &segments)?;
@@ -201,15 +202,15 @@ fn load(
     counters.opened(tail);
     if fits_in_memory {
         for segment in segments.now().all() {
-            segment.read_here_and_there();
+            segment.advise_random();
             segment.allow_preload();
         }
     }
     let checkpoints = Checkpoints::new(checkpoint.as_deref(), unread, &segments);
-    let announced = Announced::by(&identity, &catalog);
+    let feature_flags = FeatureFlags::load(&identity, &catalog);
     let mut state = StoreState {
         lifecycle: Lifecycle::new(dir.clone(), read_only, poisoned, lock, process),
-        log: LogFiles { identity, announced, catalog, segments, reserve, skipped: policy.into_skipped() },
+        log: LogFiles { identity, feature_flags, catalog, segments, reserve, skipped: policy.into_skipped() },
         environment,
         dir,
         options: options.clone(),
@@ -275,15 +276,15 @@ fn scratch_of(options: &Options, dir: &Path, read_only: bool) -> Scratch {
     Scratch::new(Arc::clone(&options.environment.disk), dir.to_owned(), options.index_memory_bytes, least)
 }
 
-/// The commits from `floor` up to `next` that the log contains.
-fn batches_of(segments: &SegmentTable, floor: Sequence, next: Sequence) -> BatchLog {
-    if floor >= next {
-        return BatchLog::new(floor, next);
+/// The commits from `retention_watermark` up to `next` that the log contains.
+fn batches_of(segments: &SegmentTable, retention_watermark: Sequence, next: Sequence) -> BatchLog {
+    if retention_watermark >= next {
+        return BatchLog::new(retention_watermark, next);
     }
     // If that header is unreadable, the recorded floor applies, and reading the commit reports the damage.
     let first = CommitSearch::new(segments.held()).next_from(SegmentId(0), 0);
-    let first = first.map_or(floor, |place| place.map_or(next, |place| place.header.sequence));
-    BatchLog::new(floor.max(first), next)
+    let first = first.map_or(retention_watermark, |place| place.map_or(next, |place| place.header.sequence));
+    BatchLog::new(retention_watermark.max(first), next)
 }
 
 impl OpenStore {

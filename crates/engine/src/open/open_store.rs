@@ -3,13 +3,14 @@
 //! Invariant: after a successful close, the next open knows the end of the log and that it is durable.
 //!
 //! Lock order: the compaction lock or the settings, the leadership of the commit queue, the log writer, the
-//! catalog. The pins, the scrub and the index come last and are held only for moments. Readers take only those.
+//! catalog. The pins, the scrub and the index come last and are held only for moments. Readers take only
+//! those.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::error::{Error, Result};
-use crate::log::writer::{Failure, LogWriter};
+use crate::log::writer::{LogWriter, WriteFailure};
 use crate::maintenance::tasks::Maintenance;
 use crate::maintenance::threads::Threads;
 use crate::state::store_state::StoreState;
@@ -31,8 +32,8 @@ pub(crate) struct OpenStore {
 impl Drop for OpenStore {
     fn drop(&mut self) {
         if self.state.lifecycle.process.is_current() {
-            // A caller who needs the error calls `close`. If closing fails here, recovery repairs it at the next
-            // open.
+            // A caller who needs the error calls `close`. If closing fails here, recovery repairs it at the
+            // next open.
             drop(self.close());
         } else {
             // The files and threads belong to the parent of this process.
@@ -84,7 +85,7 @@ impl OpenStore {
                 // marked as closed properly.
                 return Err(Error::new(cause.kind(), format!("closed after a failure: {cause}")));
             }
-            self.finish(&mut writer).map_err(Failure::into_error)
+            self.finish(&mut writer).map_err(WriteFailure::into_error)
         };
         let result =
             self.committer.queue.exclusive(|| self.state.lifecycle.poison_on_panic("closing", finish));
@@ -94,8 +95,9 @@ impl OpenStore {
         result
     }
 
-    fn finish(&self, writer: &mut LogWriter) -> Result<(), Failure> {
-        writer.state.floor = writer.state.floor.max(self.state.batches.oldest_or_next());
+    fn finish(&self, writer: &mut LogWriter) -> Result<(), WriteFailure> {
+        writer.state.retention_watermark =
+            writer.state.retention_watermark.max(self.state.batches.oldest_or_next());
         writer.finish(|| self.state.time.now())?;
         self.maintenance.checkpoint_at_close(writer);
         Ok(())

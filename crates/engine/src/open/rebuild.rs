@@ -68,11 +68,11 @@ impl IndexBuilder {
         // Entries of a segment that recovery has replaced were replayed again from the new one.
         let slots: Vec<Option<u32>> =
             self.segments.iter().map(|id| segments.get(*id).map(|segment| segment.slot())).collect();
-        let readdress = |met: Address| Some(Address::at(slots[met.slot()]?, met.offset()));
+        let readdress = |met: Address| Some(Address::at(slots[met.segment_slot()]?, met.offset()));
         let table = segments.now();
         let entries = LogEntries::new(Arc::clone(segments), alignment, self.scratch);
         Index::rebuild(self.secret, entries, (self.met, readdress), (oldest, now.time), &mut |version| {
-            if let Some(segment) = table.in_slot(version.address.slot()) {
+            if let Some(segment) = table.in_slot(version.address.segment_slot()) {
                 segment.count_live(version.bytes.cast_signed());
             }
         })

@@ -140,7 +140,7 @@ impl Tail {
         }
         let table = segments.now();
         let mut dropped = |version: &Extent| {
-            if let Some(segment) = table.in_slot(version.address.slot()) {
+            if let Some(segment) = table.in_slot(version.address.segment_slot()) {
                 segment.count_live(-version.bytes.cast_signed());
             }
         };

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::deleted_keys::Lists;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::keyspace::Keyspace;
-use crate::log::commit_search::CommitPlace;
-use crate::log::scan::Frames;
+use crate::log::commit_search::CommitLocation;
+use crate::log::frame_reader::FrameReader;
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 use crate::state::store_state::StoreState;
@@ -63,7 +63,7 @@ impl StoreState {
         &self,
         of: (Keyspace, bool),
         segment: &Arc<Segment>,
-        place: &CommitPlace,
+        place: &CommitLocation,
     ) -> Result<Option<CommitRecord>> {
         match self.read_commit(of, segment, place) {
             // A stream segment is removed together with the last segment that refers to it.
@@ -76,11 +76,11 @@ impl StoreState {
         &self,
         (keyspace, with_deletes): (Keyspace, bool),
         segment: &Arc<Segment>,
-        place: &CommitPlace,
+        place: &CommitLocation,
     ) -> Result<CommitRecord> {
         let map = segment.map()?;
         let end = segment.end();
-        let mut frames = Frames::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
+        let mut frames = FrameReader::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
         place.check(segment, self.log.identity.alignment.bytes())?;
         let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), Lists::default());
         frames
@@ -100,7 +100,7 @@ impl StoreState {
             .map(|(key, at)| {
                 let value = at
                     .map(|at| {
-                        let subject = keyspace.keys().draft_subject(&keyspace.full(&key));
+                        let subject = keyspace.keys().owned_subject(&keyspace.full(&key));
                         self.payload_in(segment, at, &subject)?.value()
                     })
                     .transpose()?;
@@ -160,8 +160,9 @@ mod tests {
     use crate::numbers::Sequence;
     use crate::options::{Options, Retention};
 
-    /// A reader has found the frame of a commit with a stream. Then the commit is pruned, and compaction removes
-    /// the frame and the stream. The reader once reported a damaged store instead of a missing commit.
+    /// A reader has found the frame of a commit with a stream. Then the commit is pruned, and compaction
+    /// removes the frame and the stream. The reader once reported a damaged store instead of a missing
+    /// commit.
     #[test]
     fn f12_a_commit_that_is_given_up_while_it_is_read_is_not_damage() {
         let dir = tempfile::tempdir().unwrap();

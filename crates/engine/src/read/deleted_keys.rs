@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::format::entry::{EntryHead, Layout, Subject};
 use crate::format::keyspace::Keyspace;
 use crate::format::range::{DELETED_KEYS, DeletedKeys};
-use crate::log::frame_writer::DraftSubject;
+use crate::log::frame_writer::OwnedSubject;
 use crate::log::payload::PayloadRef;
 use crate::log::segment::Segment;
 use crate::options::VerifyReads;
@@ -59,7 +59,7 @@ impl Lists {
             window.contains(&(at - 1))
         };
         for &place in &self.places {
-            let subject = DraftSubject::System(Bytes::from_static(DELETED_KEYS));
+            let subject = OwnedSubject::System(Bytes::from_static(DELETED_KEYS));
             let payload = state.payload_in(segment, place, &subject)?;
             let value = PayloadRef { policy: VerifyReads::Always, ..payload }.value()?;
             let strange = || {

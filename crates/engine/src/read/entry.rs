@@ -10,9 +10,9 @@ use crate::format::keyspace::Keyspace;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{CHUNKED_ABOVE, segment_header};
 use crate::index::Version;
-use crate::log::frame_of::{sequence_around, sequence_at};
-use crate::log::frame_writer::{DraftSubject, DraftValue, PayloadBytes};
-use crate::log::payload::{Form, PayloadRef};
+use crate::log::frame_lookup::{sequence_around, sequence_at};
+use crate::log::frame_writer::{OwnedSubject, OwnedValue, PayloadBytes};
+use crate::log::payload::{Encoding, PayloadRef};
 use crate::log::segment::Segment;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
 use crate::state::store_state::StoreState;
@@ -40,12 +40,12 @@ pub struct EntryInfo {
     pub deadline: Option<Timestamp>,
 }
 
-fn name_of(subject: &DraftSubject) -> Vec<u8> {
+fn name_of(subject: &OwnedSubject) -> Vec<u8> {
     match subject {
-        DraftSubject::Key(key) => key.to_vec(),
-        DraftSubject::Named(full) => full.get(Keyspace::BYTES..).unwrap_or_default().to_vec(),
-        DraftSubject::Hash(hash) | DraftSubject::NamedHash(_, hash) => format!("#{hash:016x}").into_bytes(),
-        DraftSubject::System(key) => [b"system entry ", &key[..]].concat(),
+        OwnedSubject::Key(key) => key.to_vec(),
+        OwnedSubject::Named(full) => full.get(Keyspace::BYTES..).unwrap_or_default().to_vec(),
+        OwnedSubject::Hash(hash) | OwnedSubject::NamedHash(_, hash) => format!("#{hash:016x}").into_bytes(),
+        OwnedSubject::System(key) => [b"system entry ", &key[..]].concat(),
     }
 }
 
@@ -60,16 +60,16 @@ impl StoreState {
 
     /// The segment that contains a version; `None` if compaction has moved the entry since.
     pub(crate) fn segment_of(&self, version: &Version) -> Option<Arc<Segment>> {
-        self.log.segments.now().in_slot(version.address.slot()).cloned()
+        self.log.segments.now().in_slot(version.address.segment_slot()).cloned()
     }
 
-    fn segment_is_gone(&self, version: &Version, subject: &DraftSubject) -> Error {
+    fn segment_is_gone(&self, version: &Version, subject: &OwnedSubject) -> Error {
         let text = format!("the segment of {} is gone", escape_key(&name_of(subject)));
         Error::damaged(&self.dir, version.address.offset(), text)
     }
 
     /// The value of a version whose segment is known to exist.
-    pub(crate) fn payload_at(&self, version: &Version, subject: &DraftSubject) -> Result<PayloadRef> {
+    pub(crate) fn payload_at(&self, version: &Version, subject: &OwnedSubject) -> Result<PayloadRef> {
         let segment = self.segment_of(version).ok_or_else(|| self.segment_is_gone(version, subject))?;
         self.payload_in(&segment, version.address.offset(), subject)
     }
@@ -79,7 +79,7 @@ impl StoreState {
         &self,
         segment: &Arc<Segment>,
         offset: u64,
-        subject: &DraftSubject,
+        subject: &OwnedSubject,
     ) -> Result<PayloadRef> {
         self.stored_in(segment, offset, subject)?.expanded()
     }
@@ -89,22 +89,26 @@ impl StoreState {
         &self,
         segment: &Arc<Segment>,
         offset: u64,
-        subject: &DraftSubject,
+        subject: &OwnedSubject,
     ) -> Result<PayloadRef> {
         let map = segment.map().map_err(|e| e.reading(&name_of(subject)))?;
         let (head, layout) = self.head_in(segment, &map, offset, subject)?;
         let payload = |map, length, checksum| PayloadRef {
-            form: if matches!(head.place, Place::Compressed { .. }) { Form::Compressed } else { Form::Plain },
+            form: if matches!(head.place, Place::Compressed { .. }) {
+                Encoding::Compressed
+            } else {
+                Encoding::Plain
+            },
             start: layout.payload,
             length,
             checksum,
             table: layout.table,
-            mark: layout.start,
+            entry_start: layout.start,
             policy: self.options.verify_reads,
             alignment: self.log.identity.alignment.bytes(),
             sequence: None,
             name: name_of(subject),
-            table_holds: OnceLock::new(),
+            table_verified: OnceLock::new(),
             segment: Arc::clone(segment),
             linked: None,
             map,
@@ -151,7 +155,7 @@ impl StoreState {
         length: u64,
         checksum: u32,
         sequence: Option<Sequence>,
-        subject: &DraftSubject,
+        subject: &OwnedSubject,
     ) -> Result<Option<PayloadRef>> {
         let Some(segment) = self.log.segments.get(stream) else { return Ok(None) };
         if (segment.payload_length, segment.payload_checksum) != (length, checksum) {
@@ -161,17 +165,17 @@ impl StoreState {
         }
         let map = segment.map().map_err(|e| e.reading(&name_of(subject)))?;
         Ok(Some(PayloadRef {
-            form: Form::Plain,
+            form: Encoding::Plain,
             start: segment_header::LENGTH,
             length,
             checksum,
             table: Some(segment.stream_table()),
-            mark: segment_header::LENGTH,
+            entry_start: segment_header::LENGTH,
             policy: self.options.verify_reads,
             alignment: self.log.identity.alignment.bytes(),
             sequence,
             name: name_of(subject),
-            table_holds: OnceLock::new(),
+            table_verified: OnceLock::new(),
             segment,
             linked: None,
             map,
@@ -185,7 +189,7 @@ impl StoreState {
         map: &'a StoreMap,
         offset: u64,
     ) -> Result<Subject<'a>> {
-        let is_believed = segment.holds(offset, self.log.identity.alignment.bytes());
+        let is_believed = segment.verify_key(offset, self.log.identity.alignment.bytes());
         let decoded =
             segment.head_at(map, offset, self.log.identity.alignment.bytes()).filter(|_| is_believed);
         let (head, _) = decoded
@@ -199,9 +203,9 @@ impl StoreState {
         segment: &Segment,
         map: &'a StoreMap,
         offset: u64,
-        subject: &DraftSubject,
+        subject: &OwnedSubject,
     ) -> Result<(EntryHead<'a>, Layout)> {
-        let is_believed = segment.holds(offset, self.log.identity.alignment.bytes());
+        let is_believed = segment.verify_key(offset, self.log.identity.alignment.bytes());
         let decoded = segment
             .head_at(map, offset, self.log.identity.alignment.bytes())
             .filter(|_| is_believed)
@@ -217,10 +221,10 @@ impl StoreState {
 
     /// The value of a version, ready to be written under another key. A stream is shared; any other value is
     /// read from the map.
-    pub(crate) fn draft_value_at(&self, version: &Version, subject: &DraftSubject) -> Result<DraftValue> {
+    pub(crate) fn owned_value_at(&self, version: &Version, subject: &OwnedSubject) -> Result<OwnedValue> {
         let payload = self.payload_at(version, subject)?;
         if payload.segment.kind == SegmentKind::Stream {
-            return Ok(DraftValue::External {
+            return Ok(OwnedValue::External {
                 segment: payload.segment.id,
                 length: payload.length,
                 checksum: payload.checksum,
@@ -230,19 +234,19 @@ impl StoreState {
             payload.linked.is_some() || payload.table.is_some() == (payload.length > CHUNKED_ABOVE),
             "chunked as the format says"
         );
-        Ok(DraftValue::Inline(PayloadBytes::Mapped(payload.value()?)))
+        Ok(OwnedValue::Inline(PayloadBytes::Mapped(payload.value()?)))
     }
 
     /// The metadata of a version.
     pub(crate) fn info_at(
         &self,
         version: &Version,
-        subject: &DraftSubject,
+        subject: &OwnedSubject,
         key_hash: u64,
     ) -> Result<EntryInfo> {
         let payload = self.payload_at(version, subject)?;
-        let lineage = self.index.lineage_at(version.address);
-        let (created, versions) = lineage.known().unzip();
+        let revision = self.index.revision_at(version.address);
+        let (created, versions) = revision.known().unzip();
         let sequence = self.sequence_of(version);
         // Read this last: if the segment still exists now, it also existed when the fields above were read.
         // If not, the caller looks the key up again.

@@ -1,11 +1,11 @@
 //! Point reads, in any keyspace, now or in a snapshot.
 //!
-//! The fast path reads only the newest entry of a key, and writes no shared memory. It answers if the view sees
-//! that entry and the value lies in one piece. The general path (`lookup.rs`) answers everything else: older
-//! versions, expired keys, long values, lookups by hash, and damage.
+//! The fast path reads only the newest entry of a key, and writes no shared memory. It answers if the view
+//! sees that entry and the value lies in one piece. The general path (`lookup.rs`) answers everything else:
+//! older versions, expired keys, long values, lookups by hash, and damage.
 //!
-//! Invariant: a read without a snapshot returns a state that was published at some moment during the call. The
-//! fast path holds the segment table while it lends a value, so a compaction cannot unmap the bytes.
+//! Invariant: a read without a snapshot returns a state that was published at some moment during the call.
+//! The fast path holds the segment table while it lends a value, so a compaction cannot unmap the bytes.
 
 use super::entry::EntryInfo;
 use super::lookup::{Hit, Target};
@@ -16,7 +16,7 @@ use crate::error::Result;
 use crate::format::address::Address;
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::index::{Begun, Entry, Hidden, Look, Newest, VersionKind, View, Visibility};
-use crate::log::payload::InPlace;
+use crate::log::payload::MappedValue;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
 
@@ -44,7 +44,7 @@ enum Fast<T> {
 /// A verified value.
 #[derive(Debug)]
 enum Found<'a> {
-    Borrowed(InPlace<'a>, &'a [u8]),
+    Borrowed(MappedValue<'a>, &'a [u8]),
     Owned(Value),
 }
 
@@ -179,7 +179,8 @@ impl<'a> PointReader<'a> {
         }
     }
 
-    /// Looks up a few keys at a time in three passes (slots, entries, values), so that their cache misses overlap.
+    /// Looks up a few keys at a time in three passes (slots, entries, values), so that their cache misses
+    /// overlap.
     fn read_many<K: AsRef<[u8]>>(self, keys: &[K], mut each: impl FnMut(Option<Found<'_>>)) -> Result<()> {
         self.state.lifecycle.check_open()?;
         if !self.keyspace.is_own() {
@@ -211,8 +212,8 @@ impl<'a> PointReader<'a> {
         Ok(())
     }
 
-    /// Answers from the newest entry of a key. `newest` is that entry, if the inlined lookup could decode it. `take`
-    /// gets the entry if it is live. The caller must take `hidden` before it looks up the entry.
+    /// Answers from the newest entry of a key. `newest` is that entry, if the inlined lookup could decode it.
+    /// `take` gets the entry if it is live. The caller must take `hidden` before it looks up the entry.
     #[inline(always)]
     fn fast_path<T>(
         self,
@@ -242,7 +243,8 @@ impl<'a> PointReader<'a> {
         let Self { state, keyspace, .. } = self;
         let decide = |_, entry: &Entry<'_>| {
             self.decide(entry, hidden, |entry| {
-                // The view that decided may be older than this one. So a namespace that this one shows existed for both.
+                // The view that decided may be older than this one. So a namespace that this one shows
+                // existed for both.
                 state.namespaces.shows(keyspace, self.commits()).then(|| take(entry))?
             })
         };
@@ -294,7 +296,7 @@ impl<'a> PointReader<'a> {
     fn ask_disk_for(self, address: Address) {
         will_read_entry(|length| {
             let table = self.state.log.segments.now();
-            let segment = table.in_slot(address.slot())?;
+            let segment = table.in_slot(address.segment_slot())?;
             // Small pages would keep the preload from using a huge one.
             if segment.preload().is_some_and(|preload| preload.is_pending(address.offset())) {
                 return None;

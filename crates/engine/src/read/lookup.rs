@@ -9,9 +9,9 @@ use super::unpinned::{look_up_unpinned, read_unmoved};
 use crate::error::Result;
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::index::{Name, Spelled, Version, View};
-use crate::log::frame_writer::DraftSubject;
+use crate::log::frame_reader::FrameReader;
+use crate::log::frame_writer::OwnedSubject;
 use crate::log::payload::PayloadRef;
-use crate::log::scan::Frames;
 use crate::numbers::Sequence;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
@@ -31,7 +31,7 @@ pub(crate) enum Target<'a> {
 #[derive(Debug)]
 pub(crate) struct Hit {
     pub(crate) version: Version,
-    pub(crate) subject: DraftSubject,
+    pub(crate) subject: OwnedSubject,
     /// The hash of its key, or the hash that it was stored under.
     pub(crate) hash: u64,
 }
@@ -45,21 +45,21 @@ impl StoreState {
         let keyed = |key: &[u8], hash| {
             let full = keyspace.full(key);
             let version = self.index.find(keyspace.keys(), &full, keyspace.mixed(hash), view)?;
-            Some(Hit { version, subject: keyspace.keys().draft_subject(&full), hash })
+            Some(Hit { version, subject: keyspace.keys().owned_subject(&full), hash })
         };
         match target {
             Target::Key(key) => keyed(key, key_hash(key)),
             Target::KeyOrHash(key) => {
                 let hash = key_hash(key);
                 keyed(key, hash).or_else(|| {
-                    let (space, spelled) = (keyspace.hashes(), keyspace.spell(hash));
+                    let (space, spelled) = (keyspace.hashes(), keyspace.hash_key(hash));
                     let version = self.index.find(space, &spelled, keyspace.mixed(hash), view)?;
-                    Some(Hit { version, subject: space.draft_subject(&spelled), hash })
+                    Some(Hit { version, subject: space.owned_subject(&spelled), hash })
                 })
             }
             Target::Hash(hash) => {
                 let (space, key, version) = self.index.newest_with_hash_in(keyspace, hash, view)?;
-                Some(Hit { version, subject: space.draft_subject(&key), hash })
+                Some(Hit { version, subject: space.owned_subject(&key), hash })
             }
         }
     }
@@ -127,7 +127,7 @@ impl StoreState {
             let Some(segment) = self.log.segments.get(place.segment) else { break };
             let map = segment.map()?;
             let end = segment.end();
-            let mut frames = Frames::up_to(&segment, &map, self.log.identity.alignment.bytes(), end);
+            let mut frames = FrameReader::up_to(&segment, &map, self.log.identity.alignment.bytes(), end);
             if place.check(&segment, self.log.identity.alignment.bytes()).is_err() {
                 break;
             }
@@ -143,7 +143,7 @@ impl StoreState {
                     }
                     let found = self.index.find(space, key, hash, view);
                     if let Some(version) = found.filter(|version| version.address == at) {
-                        let subject = DraftSubject::from(head.subject);
+                        let subject = OwnedSubject::from(head.subject);
                         newest = Some(Hit { version, subject, hash: keyspace.mixed(hash) });
                     }
                 })
@@ -155,7 +155,7 @@ impl StoreState {
         }
         Ok(self.index.newest_live_in(keyspace, view).map(|(space, key, version)| {
             let hash = keyspace.mixed(space.hash(&key));
-            Hit { version, subject: space.draft_subject(&key), hash }
+            Hit { version, subject: space.owned_subject(&key), hash }
         }))
     }
 }

@@ -16,8 +16,8 @@ use crate::format::entry::Subject;
 use crate::format::keyspace::key_hash;
 use crate::format::segment_header;
 use crate::index::{Direction, Rank};
-use crate::log::frame_writer::DraftSubject;
-use crate::log::scan::Frames;
+use crate::log::frame_reader::FrameReader;
+use crate::log::frame_writer::OwnedSubject;
 use crate::log::segment::Segment;
 use crate::log::segment_table::Table;
 use crate::numbers::Sequence;
@@ -70,8 +70,8 @@ impl Snapshot {
         left.sort_unstable_by_key(|(_, address)| *address);
         let mut rest = &mut left[..];
         while let Some((_, first)) = rest.first() {
-            let slot = first.slot();
-            let count = rest.partition_point(|(_, address)| address.slot() == slot);
+            let slot = first.segment_slot();
+            let count = rest.partition_point(|(_, address)| address.segment_slot() == slot);
             let (of_segment, others) = rest.split_at_mut(count);
             let segment = table.in_slot(slot).ok_or_else(|| state.lifecycle.closed_error())?;
             rank(state, segment, of_segment)?;
@@ -104,7 +104,7 @@ impl Snapshot {
 fn rank(state: &StoreState, segment: &Segment, places: &mut [(Rank, Address)]) -> Result<()> {
     let map = segment.map()?;
     let (end, alignment) = (segment.end(), state.log.identity.alignment.bytes());
-    let mut frames = Frames::up_to(segment, &map, alignment, end);
+    let mut frames = FrameReader::up_to(segment, &map, alignment, end);
     let io = |e| Error::io("read", &segment.path, &e);
     let mut left = places.iter_mut().peekable();
     let mut offset = segment_header::LENGTH;
@@ -116,7 +116,7 @@ fn rank(state: &StoreState, segment: &Segment, places: &mut [(Rank, Address)]) -
         };
         let frame_end = offset + header.frame_length();
         if wanted < frame_end {
-            if !segment.frame_holds(wanted, alignment) {
+            if !segment.verify_frame(wanted, alignment) {
                 return Err(Error::damaged(&segment.path, wanted, "an entry cannot be read any more"));
             }
             let mut ordinal = 0;
@@ -147,7 +147,8 @@ impl Entries {
     fn read(&self, rank: Rank, address: Address) -> Result<Entry> {
         let state = &self.pinned.state;
         state.lifecycle.check_open()?;
-        let segment = self.table.in_slot(address.slot()).ok_or_else(|| state.lifecycle.closed_error())?;
+        let segment =
+            self.table.in_slot(address.segment_slot()).ok_or_else(|| state.lifecycle.closed_error())?;
         let map = segment.map()?;
         let subject = state.subject_in(segment, &map, address.offset())?;
         let (key, key_hash) = match subject {
@@ -163,7 +164,7 @@ impl Entries {
             }
         };
         let key = key.map(Bytes::copy_from_slice);
-        let subject = DraftSubject::from(subject);
+        let subject = OwnedSubject::from(subject);
         let value = state.payload_in(segment, address.offset(), &subject)?.value()?;
         Ok(Entry { sequence: rank.0, key, key_hash, value })
     }

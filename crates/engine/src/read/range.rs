@@ -1,6 +1,7 @@
 //! Ranges: the rows of one consistent view in key order, from both ends.
 //!
-//! A range takes the fast path (`quick_scan.rs`) as far as that goes, then a page of rows the long way, and so on.
+//! A range takes the fast path (`quick_scan.rs`) as far as that goes, then a page of rows the long way, and
+//! so on.
 //!
 //! Invariant: an idle range holds no memory map, so it does not keep the files that compaction removes.
 
@@ -232,7 +233,7 @@ impl Range {
         state.lifecycle.check_open()?;
         let keyspace = self.pinned.keyspace;
         let own = keyspace.strip(&key);
-        let hit = Hit { version, subject: keyspace.keys().draft_subject(&key), hash: key_hash(own) };
+        let hit = Hit { version, subject: keyspace.keys().owned_subject(&key), hash: key_hash(own) };
         let item = match state.try_read(&hit, &read) {
             ControlFlow::Break(result) => result?,
             // Compaction has moved the entry since the page was fetched. The view still sees it.

@@ -11,8 +11,8 @@ use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::keyspace::prefix_bounds;
 use crate::format::space::Space;
-use crate::log::frame_of::sequence_around;
-use crate::log::frame_writer::DraftSubject;
+use crate::log::frame_lookup::sequence_around;
+use crate::log::frame_writer::OwnedSubject;
 use crate::log::payload::PayloadRef;
 use crate::options::VerifyReads;
 use crate::state::store_state::StoreState;
@@ -56,7 +56,7 @@ impl StoreState {
     }
 
     fn lost_system_entry(&self, address: Address) -> Error {
-        let segment = self.log.segments.now().in_slot(address.slot()).cloned();
+        let segment = self.log.segments.now().in_slot(address.segment_slot()).cloned();
         let place = segment.as_ref().map_or(&self.dir, |segment| &segment.path);
         let sequence = segment.as_ref().and_then(|segment| {
             sequence_around(segment, self.log.identity.alignment.bytes(), address.offset())
@@ -79,7 +79,7 @@ impl StoreState {
     fn look_up_system(&self, key: &[u8]) -> Option<Hit> {
         let hash = Space::System.hash(key);
         let version = self.index.get_system(key, hash)?;
-        Some(Hit { version, subject: DraftSubject::System(Bytes::copy_from_slice(key)), hash })
+        Some(Hit { version, subject: OwnedSubject::System(Bytes::copy_from_slice(key)), hash })
     }
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::open::RecordLogOptions;
 use super::operation::Callback;
-use super::shared_record::SharedRecord;
+use super::share::SharedRecord;
 use super::state::RecordLogState;
 use super::state::RecordLogStats;
 use crate::env::lock::Mutex;

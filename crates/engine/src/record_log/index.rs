@@ -1,9 +1,10 @@
 //! The records as readers see them: the addresses of written records, the newest records themselves, and the
 //! small records.
 //!
-//! Invariants: the records `first_retained..next` exist without a hole. The addresses of `floor..floor +
-//! positions.len()` are known. Records from `next - recent.len()` on are in memory, including all without a
-//! known address. The index takes 8 bytes per record, and the bytes of the recent records.
+//! Invariants: the records `first_retained..next` exist without a hole. The addresses of
+//! `first_retained..first_retained + positions.len()` are known. Records from `next - recent.len()` on are in
+//! memory, including all without a known address. The index takes 8 bytes per record, and the bytes of the
+//! recent records.
 //!
 //! The index changes when a call is made, not when it is written, so addresses arrive late. An address is
 //! accepted only if its record was neither purged nor truncated meanwhile. [`Index::pending_truncations`]

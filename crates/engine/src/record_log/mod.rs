@@ -20,8 +20,7 @@ mod operation;
 mod queue;
 mod read;
 mod replay;
-mod share;
-pub(crate) mod shared_record;
+pub(crate) mod share;
 mod state;
 mod writer;
 

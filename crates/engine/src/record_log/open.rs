@@ -20,17 +20,17 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::limits::Alignment;
 use crate::format::{align_up, names};
-use crate::log::announce::Announced;
 use crate::log::catalog_file::CatalogFile;
 use crate::log::create::{Plan, find_or_create, sync_name};
 use crate::log::directory::{hold, take_lock};
-use crate::log::recovery::end_numbers::check_numbers;
-use crate::log::recovery::policy::Policy;
+use crate::log::feature_flags::FeatureFlags;
+use crate::log::recovery::counter_limits::check_numbers;
+use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::recovery::resume::resume;
 use crate::log::recovery::{Checkpointed, recover, replay_undecided};
 use crate::log::reserve::Reserve;
 use crate::log::segment_table::SegmentTable;
-use crate::log::writer::{PAGE_BYTES, Shared};
+use crate::log::writer::{LogContext, PAGE_BYTES};
 
 /// Settings of a [`RecordLog`]. The defaults work.
 #[derive(Clone, Debug)]
@@ -147,15 +147,16 @@ fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions)
     let segments = Arc::new(SegmentTable::default());
     let mut replayed = ReplayState::new(Arc::clone(&segments));
     let none = Checkpointed::default();
-    let recovered = recover(&environment.disk, &dir, &identity, &mut Policy::Refuse, &none, &mut replayed)?;
-    let first_retained = recovered.catalog.floor.0;
+    let recovered =
+        recover(&environment.disk, &dir, &identity, &mut RecoveryPolicy::Refuse, &none, &mut replayed)?;
+    let first_retained = recovered.catalog.retention_watermark.0;
     replayed.check(&dir, first_retained)?;
     let mut end = recovered.state;
     if let Some(active) = recovered.active.as_ref().filter(|active| !active.undecided.is_empty()) {
         // The undecided frames are replayed on a copy first, because a refusal must come before they are
         // written again.
         let mut tried = replayed.clone();
-        replay_undecided(active, &identity, &mut end, &mut Policy::Refuse, &mut tried)?;
+        replay_undecided(active, &identity, &mut end, &mut RecoveryPolicy::Refuse, &mut tried)?;
         active.segment.set_end(active.durable_end);
         tried.check(&dir, first_retained)?;
     }
@@ -164,22 +165,22 @@ fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions)
     segments.change(recovered.segments.iter().cloned(), &[]);
     let catalog = CatalogFile::new(Arc::clone(&environment.disk), dir.clone(), recovered.catalog.clone());
     let segment_bytes = align_up(options.segment_bytes, PAGE_BYTES);
-    let shared = Shared {
+    let context = LogContext {
         environment: environment.clone(),
         dir: dir.clone(),
         identity,
         catalog: Arc::new(catalog),
         segments: Arc::clone(&segments),
         next_segment: Arc::new(AtomicU64::new(0)),
-        reserve: Arc::new(Reserve::find(&environment.disk, &dir, segment_bytes, &segments)),
+        reserve: Arc::new(Reserve::open(&environment.disk, &dir, segment_bytes, &segments)),
     };
-    let writer = resume(shared, recovered, &mut replayed)?;
+    let writer = resume(context, recovered, &mut replayed)?;
     if let Some(error) = poisoned.get() {
         return Err(error.clone());
     }
     replayed.check(&dir, first_retained)?;
     let (index, written) = replayed.finish();
-    let sharing = Sharing::new(Announced::by(&identity, &writer.shared.catalog), segment_bytes);
+    let sharing = Sharing::new(FeatureFlags::load(&identity, &writer.context.catalog), segment_bytes);
     let clock = Arc::clone(&environment.clock);
     let closing = Arc::new(AtomicBool::new(false));
     let waits_for_space = options.waits_for_space && environment.background;

@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::recovery::end_numbers::START_NUMBER_MAX;
+use crate::log::recovery::counter_limits::START_NUMBER_MAX;
 
 /// The longest record, in bytes.
 pub const RECORD_BYTES_MAX: u64 = 1 << 30;

@@ -103,7 +103,7 @@ impl RecordLogState {
         bytes_max: u64,
     ) -> Result<Option<Bytes>> {
         let offset = address.offset();
-        let segment = table.in_slot(address.slot()).ok_or_else(|| {
+        let segment = table.in_slot(address.segment_slot()).ok_or_else(|| {
             Error::damaged(&self.dir, offset, format!("the segment of record {number} is gone"))
         })?;
         let damaged = |what: &str| Error::damaged(&segment.path, offset, format!("record {number} {what}"));
@@ -135,7 +135,7 @@ impl RecordLogState {
         self.queue.with(|index| {
             // The table is taken under the lock, so it has the segments of all records.
             let table = self.segments.now();
-            let offset = |at: Address| Some(table.in_slot(at.slot())?.log_offset(at.offset()).0);
+            let offset = |at: Address| Some(table.in_slot(at.segment_slot())?.log_offset(at.offset()).0);
             let last = last.min(index.written_end().checked_sub(1)?);
             let limit = offset(index.position(last)?)?.checked_sub(bytes)?;
             index.last_matching(|address| offset(address) <= Some(limit))

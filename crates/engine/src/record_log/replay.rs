@@ -22,7 +22,7 @@ use crate::format::checksum;
 use crate::format::entry::{EntryHead, Layout, Place, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::log::recovery::Replay;
-use crate::log::recovery::end_numbers::START_NUMBER_MAX;
+use crate::log::recovery::counter_limits::START_NUMBER_MAX;
 use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
 
@@ -50,7 +50,7 @@ impl ReplayState {
             positions: VecDeque::new(),
             first_retained: 0,
             written: SegmentContents::default(),
-            kind: FrameKind::Mark,
+            kind: FrameKind::SyncMarker,
             fault: None,
             corrupt: BTreeMap::new(),
             corrupt_small: BTreeMap::new(),
@@ -139,7 +139,7 @@ impl Replay for ReplayState {
 
     fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {
         let (Subject::Key(key), Place::Inline { length, checksum }, None, None, None) =
-            (head.subject, head.place, head.deadline, head.moved, head.lineage)
+            (head.subject, head.place, head.deadline, head.moved, head.revision)
         else {
             return self.note_fault(segment, layout.start, "an entry is not a valid record");
         };
@@ -178,7 +178,7 @@ impl Replay for ReplayState {
                 "it has a purge or a truncation with a number that no log reaches",
             );
         }
-        if kind == FrameKind::Floor {
+        if kind == FrameKind::RetentionWatermark {
             self.written.watermark_segment = Some(segment.id);
             return self.purge_before(number);
         }

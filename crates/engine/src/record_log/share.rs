@@ -1,26 +1,28 @@
-//! Decides which records a store may refer to.
+//! Lets a store refer to values where the record log has written them, and decides when that pays.
 //!
 //! A store keeps a whole segment for the values in it, and all other bytes of the segment are garbage there.
 //! With more than an eighth of garbage an idle store compacts, and then writes the values after all. So the
 //! log shares a segment only while values make up seven eighths of its recent bytes, and only from near its
 //! beginning.
 //!
-//! Invariant: the log has set the feature flag for linked segments before it shares a record, so no recovery
-//! cuts it off.
+//! Invariant: a shared record is synced, and its bytes never change. The log sets the feature flag for linked
+//! segments first, so no recovery truncates them.
 
-use std::sync::PoisonError;
+use std::fmt;
+use std::sync::{Arc, PoisonError};
+
+use bytes::Bytes;
 
 use super::read::HEAD_BYTES;
-use super::shared_record::SharedRecord;
 use super::state::RecordLogState;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::Result;
-use crate::format::align_up;
-use crate::log::announce::{Announced, News};
+use crate::format::{UNIT, align_up};
+use crate::log::feature_flags::{Feature, FeatureFlags};
 use crate::log::segment::Segment;
-use crate::log::writer::Failure;
-use crate::log::writer::{LogWriter, Purpose};
+use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::numbers::{LogOffset, SegmentId};
+use crate::write::batch::{Payload, PayloadSource};
 
 /// The part of a shared segment that may be garbage is one in this many bytes.
 const GARBAGE_DIVISOR: u64 = 8;
@@ -30,7 +32,7 @@ const THRESHOLD_DIVISOR: u64 = 64;
 /// The decisions of a record log about sharing.
 #[derive(Debug)]
 pub(super) struct Sharing {
-    announced: Announced,
+    feature_flags: FeatureFlags,
     segment_bytes: u64,
     state: Mutex<State>,
 }
@@ -48,8 +50,8 @@ struct State {
 }
 
 impl Sharing {
-    pub(super) fn new(announced: Announced, segment_bytes: u64) -> Self {
-        Self { announced, segment_bytes, state: Mutex::default() }
+    pub(super) fn new(feature_flags: FeatureFlags, segment_bytes: u64) -> Self {
+        Self { feature_flags, segment_bytes, state: Mutex::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -72,7 +74,7 @@ impl Sharing {
         state.credit = left.saturating_add(value_bytes.min(2 * threshold)).min(4 * threshold);
         state.last = Some((at, value_bytes));
         if state.shared != Some(segment.id) && left >= threshold {
-            if self.is_late(offset) || !self.announced.has(News::LinkedSegments) {
+            if self.is_late(offset) || !self.feature_flags.is_enabled(Feature::LinkedSegments) {
                 state.wanted = Some(segment.id);
             } else {
                 state.shared = Some(segment.id);
@@ -83,14 +85,18 @@ impl Sharing {
 
     /// Makes the next records shareable, if an offer has asked for that. A refusal, as on a full disk,
     /// changes nothing, and the next offer asks again.
-    pub(super) fn prepare(&self, writer: &mut LogWriter) -> Result<(), Failure> {
+    pub(super) fn prepare(&self, writer: &mut LogWriter) -> Result<(), WriteFailure> {
         let Some(wanted) = self.state().wanted.take() else { return Ok(()) };
-        let shared = &writer.shared;
-        let announced =
-            self.announced.say(News::LinkedSegments, &*shared.environment.disk, &shared.dir, &shared.catalog);
+        let context = &writer.context;
+        let enabled = self.feature_flags.enable(
+            Feature::LinkedSegments,
+            &*context.environment.disk,
+            &context.dir,
+            &context.catalog,
+        );
         let must_roll = writer.active.segment.id == wanted && self.is_late(writer.active.tail);
-        match announced.and_then(|()| if must_roll { writer.roll(0, Purpose::Ordinary) } else { Ok(()) }) {
-            Err(Failure::Refused(_)) => Ok(()),
+        match enabled.and_then(|()| if must_roll { writer.roll(0, WritePurpose::Ordinary) } else { Ok(()) }) {
+            Err(WriteFailure::Refused(_)) => Ok(()),
             result => result,
         }
     }
@@ -102,7 +108,7 @@ impl RecordLogState {
             Some((index.durable_position(number)?, index.recent(number).cloned(), self.segments.held()))
         });
         let Some((address, recent, table)) = found else { return Ok(None) };
-        let segment = table.in_slot(address.slot());
+        let segment = table.in_slot(address.segment_slot());
         let Some(segment) =
             segment.filter(|segment| self.sharing.admits(segment, address.offset(), value_bytes))
         else {
@@ -114,5 +120,76 @@ impl RecordLogState {
         };
         let start = align_up(address.offset() + HEAD_BYTES, self.alignment);
         Ok(bytes.map(|bytes| SharedRecord { segment: segment.clone(), start, bytes }))
+    }
+}
+
+/// A durable record from [`RecordLog::share`](crate::RecordLog::share).
+///
+/// A store that is given a [part](SharedRecord::part) of it makes a hard link to the record's segment, and
+/// writes only the position of the value. The value outlives the record and its log. Compaction later copies
+/// it, and removes the link.
+///
+/// ```
+/// # let dir = tempfile::tempdir()?;
+/// # let store = pentad_engine::Store::open(dir.path().join("store"))?;
+/// # let log = pentad_engine::RecordLog::open(dir.path().join("log"))?;
+/// # log.append(0, vec![vec![7; 65_536].into()], drop)?;
+/// match log.share(0, 65_536)? {
+///     Some(record) => store.put("key", record.part(record.bytes()))?,
+///     None => store.put("key", log.read(0..1, 0)?.remove(0).1)?,
+/// };
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone)]
+pub struct SharedRecord {
+    pub(crate) segment: Arc<Segment>,
+    /// The offset of the bytes in the segment.
+    pub(crate) start: u64,
+    pub(crate) bytes: Bytes,
+}
+
+/// A part of a shared record. It is not empty, and its end fits into 32 bits.
+#[derive(Clone, Debug)]
+pub(crate) struct SharedValue {
+    /// The segment of the record log.
+    pub(crate) segment: Arc<Segment>,
+    pub(crate) start: u32,
+    pub(crate) bytes: Bytes,
+}
+
+impl SharedRecord {
+    /// The record.
+    pub fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// A value to put. `part` should be a slice of [`SharedRecord::bytes`] that begins at a multiple of 8
+    /// bytes.
+    ///
+    /// The store copies any other value. It also copies if it cannot link the segment, if it compresses, or
+    /// if it aligns values to 64 bytes. Readers see no difference.
+    pub fn part(&self, part: &Bytes) -> Payload<'static> {
+        let Some(start) = self.start_of(part) else { return part.into() };
+        let value = SharedValue { segment: Arc::clone(&self.segment), start, bytes: part.clone() };
+        Payload(PayloadSource::Shared(Box::new(value)))
+    }
+
+    /// The offset of `part` in the segment, if an entry can refer to it there.
+    fn start_of(&self, part: &[u8]) -> Option<u32> {
+        let skipped = part.as_ptr().addr().checked_sub(self.bytes.as_ptr().addr())?;
+        let is_inside = !part.is_empty() && skipped.checked_add(part.len())? <= self.bytes.len();
+        let start =
+            is_inside.then(|| self.start + skipped as u64).filter(|start| start.is_multiple_of(UNIT))?;
+        u32::try_from(start + part.len() as u64).and(u32::try_from(start)).ok()
+    }
+}
+
+impl fmt::Debug for SharedRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedRecord")
+            .field("file", &self.segment.path)
+            .field("start", &self.start)
+            .field("length", &self.bytes.len())
+            .finish()
     }
 }

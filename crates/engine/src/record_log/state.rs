@@ -21,7 +21,7 @@ use crate::env::lock::{Mutex, OnceLock};
 use crate::env::{Environment, Lock};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::segment_table::SegmentTable;
-use crate::log::writer::Failure;
+use crate::log::writer::WriteFailure;
 use crate::numbers::Timestamp;
 
 /// The size of a [`RecordLog`](super::RecordLog) at one moment.
@@ -208,10 +208,12 @@ impl RecordLogState {
         if let Some(cause) = self.poisoned.get() {
             return Err(cause.clone());
         }
-        self.sharing.prepare(&mut record_writer.writer).map_err(Failure::into_error)?;
-        record_writer.write(calls, &mut |events| self.update_index(events)).map_err(Failure::into_error)?;
+        self.sharing.prepare(&mut record_writer.writer).map_err(WriteFailure::into_error)?;
+        record_writer
+            .write(calls, &mut |events| self.update_index(events))
+            .map_err(WriteFailure::into_error)?;
         if calls.iter().any(|call| !call.lazy) {
-            record_writer.writer.sync().map_err(Failure::into_error)?;
+            record_writer.writer.sync().map_err(WriteFailure::into_error)?;
             self.queue.with(Index::synced);
         }
         Ok(())
@@ -223,7 +225,7 @@ impl RecordLogState {
         let Some(record_writer) = guard.as_mut().filter(|_| self.poisoned.get().is_none()) else {
             return Ok(());
         };
-        record_writer.free_segments().map_err(Failure::into_error)
+        record_writer.free_segments().map_err(WriteFailure::into_error)
     }
 
     fn update_index(&self, events: Vec<WriteEvent>) {
@@ -268,7 +270,7 @@ impl RecordLogState {
         let Some(record_writer) = guard.as_mut().filter(|_| self.poisoned.get().is_none()) else { return };
         match record_writer.append_marker_if_due() {
             // On a full disk the sync marker can wait, because the next frame records the same fact.
-            Ok(()) | Err(Failure::Refused(_)) => {}
+            Ok(()) | Err(WriteFailure::Refused(_)) => {}
             Err(fatal) => {
                 self.poison(&fatal.into_error());
             }
@@ -292,7 +294,7 @@ impl RecordLogState {
             Some(cause) => Err(Error::new(cause.kind(), format!("closed after a failure: {cause}"))),
             None => {
                 let clock = Arc::clone(&record_writer.clock);
-                record_writer.writer.finish(|| Timestamp(clock.wall_ns())).map_err(Failure::into_error)
+                record_writer.writer.finish(|| Timestamp(clock.wall_ns())).map_err(WriteFailure::into_error)
             }
         };
         drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner).take());

@@ -22,9 +22,9 @@ use crate::format::address::Address;
 use crate::format::entry::Subject;
 use crate::format::frame;
 use crate::format::frame::FrameKind;
+use crate::log::frame_reader::NUMBER_BODY;
 use crate::log::frame_writer::{Buffers, FrameEntry, FrameValue};
-use crate::log::scan::NUMBER_BODY;
-use crate::log::writer::{Failure, LogWriter, Purpose};
+use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 use crate::planted::{Bug, inject, planted};
 
@@ -73,7 +73,7 @@ pub(super) enum WriteEvent {
 pub(super) enum PendingFrame<'a> {
     Records { first: u64, records: Vec<&'a Bytes>, bytes: u64 },
     Truncate(u64),
-    Floor(u64),
+    Purge(u64),
     Small(Vec<(&'a Bytes, &'a Bytes)>),
 }
 
@@ -100,7 +100,7 @@ impl<'a> PendingFrame<'a> {
                     }
                 }
                 Operation::Truncate { first } => planned.push(Self::Truncate(*first)),
-                Operation::Purge { first_retained } => planned.push(Self::Floor(*first_retained)),
+                Operation::Purge { first_retained } => planned.push(Self::Purge(*first_retained)),
                 // Nobody waits for this record and a later one replaces it. Without it, there are fewer and
                 // larger frames.
                 Operation::Small { key, .. } if call.lazy && is_replaced(key, &calls[at + 1..]) => {}
@@ -119,7 +119,7 @@ impl<'a> PendingFrame<'a> {
             Self::Records { records, .. } => {
                 records.iter().map(|record| entry(&[0; 8], record).bytes_max(alignment)).sum()
             }
-            Self::Truncate(_) | Self::Floor(_) => NUMBER_BODY,
+            Self::Truncate(_) | Self::Purge(_) => NUMBER_BODY,
             Self::Small(small) => {
                 small.iter().map(|(key, value)| entry(key, value).bytes_max(alignment)).sum()
             }
@@ -131,7 +131,7 @@ impl<'a> PendingFrame<'a> {
         match self {
             Self::Records { .. } => FrameKind::Records,
             Self::Truncate(_) => FrameKind::Truncate,
-            Self::Floor(_) => FrameKind::Floor,
+            Self::Purge(_) => FrameKind::RetentionWatermark,
             Self::Small(_) => FrameKind::Small,
         }
     }
@@ -151,7 +151,7 @@ fn is_replaced(key: &Bytes, later: &[Call]) -> bool {
 /// An entry with a value and a key. The key of a record is its number.
 fn entry<'a>(key: &'a [u8], value: &'a [u8]) -> FrameEntry<'a> {
     let (subject, value) = (Subject::Key(key), FrameValue::Inline(value));
-    FrameEntry { subject, value, deadline: None, moved: None, lineage: None }
+    FrameEntry { subject, value, deadline: None, moved: None, revision: None }
 }
 
 impl RecordWriter {
@@ -161,7 +161,7 @@ impl RecordWriter {
         &mut self,
         calls: &[Call],
         report: &mut dyn FnMut(Vec<WriteEvent>),
-    ) -> Result<(), Failure> {
+    ) -> Result<(), WriteFailure> {
         let planned = PendingFrame::of(calls);
         self.write_frames(&planned, report)
     }
@@ -170,8 +170,8 @@ impl RecordWriter {
         &mut self,
         mut planned: &[PendingFrame<'_>],
         report: &mut dyn FnMut(Vec<WriteEvent>),
-    ) -> Result<(), Failure> {
-        let alignment = self.writer.shared.identity.alignment.bytes();
+    ) -> Result<(), WriteFailure> {
+        let alignment = self.writer.context.identity.alignment.bytes();
         while !planned.is_empty() {
             let (mut count, mut bytes) = (0, 0);
             while let Some(pending) = planned.get(count) {
@@ -189,9 +189,13 @@ impl RecordWriter {
     }
 
     /// Writes frames of at most `bytes` bytes into one segment.
-    fn write_chunk(&mut self, planned: &[PendingFrame<'_>], bytes: u64) -> Result<Vec<WriteEvent>, Failure> {
+    fn write_chunk(
+        &mut self,
+        planned: &[PendingFrame<'_>],
+        bytes: u64,
+    ) -> Result<Vec<WriteEvent>, WriteFailure> {
         let grows = planned.iter().any(|pending| matches!(pending, PendingFrame::Records { .. }));
-        self.reserve(bytes, if grows { Purpose::Ordinary } else { Purpose::Relief })?;
+        self.reserve(bytes, if grows { WritePurpose::Ordinary } else { WritePurpose::Maintenance })?;
         let segment = Arc::clone(&self.writer.active.segment);
         let time = Timestamp(self.clock.wall_ns());
         let keys: Vec<Vec<[u8; 8]>> = planned.iter().map(number_keys).collect();
@@ -213,9 +217,10 @@ impl RecordWriter {
                     events.push(WriteEvent::Written { first: *first, addresses });
                 }
                 PendingFrame::Truncate(first) => frames.plain_frame(header, &first.to_le_bytes()),
-                PendingFrame::Floor(first_retained) => {
+                PendingFrame::Purge(first_retained) => {
                     frames.plain_frame(header, &first_retained.to_le_bytes());
-                    self.writer.state.floor = self.writer.state.floor.max(Sequence(*first_retained));
+                    self.writer.state.retention_watermark =
+                        self.writer.state.retention_watermark.max(Sequence(*first_retained));
                     self.written.watermark_segment = Some(segment.id);
                 }
                 PendingFrame::Small(small) => {
@@ -235,25 +240,25 @@ impl RecordWriter {
 
     /// Reserves space for frames. If the log waits on a full disk, retries until the disk has space. That is
     /// safe because none of these frames was written yet.
-    fn reserve(&mut self, bytes: u64, purpose: Purpose) -> Result<(), Failure> {
+    fn reserve(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
         loop {
             let refused = match self.writer.reserve(bytes, purpose) {
-                Err(Failure::Refused(error)) if error.kind() == ErrorKind::DiskFull => error,
+                Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => error,
                 result => return result,
             };
             if self.stop_waiting.as_ref().is_none_or(|stop_waiting| stop_waiting.load(Ordering::Relaxed)) {
-                return Err(Failure::Refused(refused));
+                return Err(WriteFailure::Refused(refused));
             }
             std::thread::sleep(DISK_FULL_RETRY);
         }
     }
 
     /// Appends a sync marker if no later frame has recorded the last sync.
-    pub(super) fn append_marker_if_due(&mut self) -> Result<(), Failure> {
-        if self.writer.state.mark <= self.writer.written_mark {
+    pub(super) fn append_marker_if_due(&mut self) -> Result<(), WriteFailure> {
+        if self.writer.state.durable_watermark <= self.writer.written_watermark {
             return Ok(());
         }
-        self.writer.append_mark(Timestamp(self.clock.wall_ns()))?;
+        self.writer.append_sync_marker(Timestamp(self.clock.wall_ns()))?;
         self.writer.active.segment.set_end(self.writer.active.tail);
         Ok(())
     }
@@ -263,45 +268,45 @@ impl RecordWriter {
     /// # Errors
     ///
     /// Only fatal ones; a full disk is not an error.
-    pub(super) fn free_segments(&mut self) -> Result<(), Failure> {
+    pub(super) fn free_segments(&mut self) -> Result<(), WriteFailure> {
         match self.try_free_segments() {
-            Err(Failure::Refused(_)) => Ok(()),
+            Err(WriteFailure::Refused(_)) => Ok(()),
             result => result,
         }
     }
 
-    fn try_free_segments(&mut self) -> Result<(), Failure> {
+    fn try_free_segments(&mut self) -> Result<(), WriteFailure> {
         let freed = self.purged_segments();
         let (Some(first), Some(last)) = (freed.first(), freed.last()) else { return Ok(()) };
         let is_freed = |segment| (*first..=*last).contains(&segment);
         if !planted(Bug::CutBeforeSmall) {
             self.rewrite_needed(&is_freed)?;
         }
-        let shared = &self.writer.shared;
-        shared.reserve.relieve(|_| {
-            shared.catalog.update(|catalog| {
-                self.writer.stamp(catalog);
+        let context = &self.writer.context;
+        context.reserve.run_with_reserve(|_| {
+            context.catalog.update(|catalog| {
+                self.writer.record_state(catalog);
                 catalog.segments.retain(|segment| !freed.contains(&segment.id));
             })
         })?;
-        let held = shared.segments.held();
-        shared.segments.change([], &freed);
+        let held = context.segments.held();
+        context.segments.change([], &freed);
         for segment in held.logs().iter().filter(|segment| freed.contains(&segment.id)) {
             self.written.ends.remove(&segment.id);
             // If this fails, the next open removes the file. Readers keep their maps.
-            drop(shared.environment.disk.remove_file(&segment.path));
+            drop(context.environment.disk.remove_file(&segment.path));
         }
         // Restores the reserve before more of the disk is used.
-        self.writer.shared.reserve.hold();
+        self.writer.context.reserve.replenish();
         inject!(Bug::CutBeforeSmall, self.rewrite_needed(&is_freed)?);
         Ok(())
     }
 
     /// The segments at the beginning of the log that have only purged records.
     fn purged_segments(&self) -> Vec<SegmentId> {
-        let first_retained = self.writer.state.floor.0;
+        let first_retained = self.writer.state.retention_watermark.0;
         let active = self.writer.active.segment.id;
-        let held = self.writer.shared.segments.held();
+        let held = self.writer.context.segments.held();
         let is_below =
             |segment: &SegmentId| self.written.ends.get(segment).is_none_or(|&end| end <= first_retained);
         let logs = held.logs().iter().map(|segment| segment.id);
@@ -309,7 +314,7 @@ impl RecordWriter {
     }
 
     /// Copies the small records and the retention watermark out of the segments to be freed, and syncs them.
-    fn rewrite_needed(&mut self, is_freed: &dyn Fn(SegmentId) -> bool) -> Result<(), Failure> {
+    fn rewrite_needed(&mut self, is_freed: &dyn Fn(SegmentId) -> bool) -> Result<(), WriteFailure> {
         let small: Vec<(Bytes, Bytes)> = self
             .written
             .small
@@ -321,9 +326,9 @@ impl RecordWriter {
         if !small.is_empty() {
             planned.push(PendingFrame::Small(small.iter().map(|(key, value)| (key, value)).collect()));
         }
-        let first_retained = self.writer.state.floor.0;
+        let first_retained = self.writer.state.retention_watermark.0;
         if first_retained > 0 && self.written.watermark_segment.is_none_or(is_freed) {
-            planned.push(PendingFrame::Floor(first_retained));
+            planned.push(PendingFrame::Purge(first_retained));
         }
         self.write_frames(&planned, &mut |_| {})?;
         self.writer.sync()

@@ -7,26 +7,26 @@ use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::env::lock::{Mutex, MutexGuard};
-use crate::log::commit_search::CommitPlace;
+use crate::log::commit_search::CommitLocation;
 use crate::numbers::Sequence;
 
 /// The ends of the batch log.
 #[derive(Debug)]
 pub(crate) struct BatchLog {
     /// The oldest retained commit, or the next one if there is none.
-    floor: AtomicU64,
+    retention_watermark: AtomicU64,
     /// The sequence of the next commit.
     next: AtomicU64,
     /// The last known position of the oldest retained commit. Held while the floor is moved.
-    oldest: Mutex<Option<CommitPlace>>,
+    oldest: Mutex<Option<CommitLocation>>,
 }
 
 impl BatchLog {
-    /// Retains the commits from `floor` up to `next`, which does not exist yet.
-    pub(crate) fn new(floor: Sequence, next: Sequence) -> Self {
+    /// Retains the commits from `retention_watermark` up to `next`, which does not exist yet.
+    pub(crate) fn new(retention_watermark: Sequence, next: Sequence) -> Self {
         Self {
-            floor: AtomicU64::new(floor.0),
-            next: AtomicU64::new(next.0.max(floor.0)),
+            retention_watermark: AtomicU64::new(retention_watermark.0),
+            next: AtomicU64::new(next.0.max(retention_watermark.0)),
             oldest: Mutex::default(),
         }
     }
@@ -44,13 +44,13 @@ impl BatchLog {
 
     /// The oldest retained commit, or the next one if there is none.
     pub(crate) fn oldest_or_next(&self) -> Sequence {
-        Sequence(self.floor.load(Ordering::Acquire))
+        Sequence(self.retention_watermark.load(Ordering::Acquire))
     }
 
     /// The oldest retained commit, if it is published.
     pub(crate) fn oldest(&self, published: Sequence) -> Option<Sequence> {
-        let floor = self.oldest_or_next();
-        (self.retains(floor) && floor <= published).then_some(floor)
+        let retention_watermark = self.oldest_or_next();
+        (self.retains(retention_watermark) && retention_watermark <= published).then_some(retention_watermark)
     }
 
     /// Whether a commit is retained.
@@ -58,9 +58,9 @@ impl BatchLog {
         sequence >= self.oldest_or_next() && sequence < self.next()
     }
 
-    /// Drops the commits before `floor`.
-    pub(crate) fn prune(&self, floor: Sequence) {
-        self.floor.fetch_max(floor.0.min(self.next().0), Ordering::AcqRel);
+    /// Drops the commits before `retention_watermark`.
+    pub(crate) fn prune(&self, retention_watermark: Sequence) {
+        self.retention_watermark.fetch_max(retention_watermark.0.min(self.next().0), Ordering::AcqRel);
     }
 
     /// Drops all but the newest `count` commits.
@@ -69,7 +69,7 @@ impl BatchLog {
     }
 
     /// The last known position of the oldest retained commit, for a caller that moves the floor.
-    pub(crate) fn oldest_place(&self) -> MutexGuard<'_, Option<CommitPlace>> {
+    pub(crate) fn oldest_place(&self) -> MutexGuard<'_, Option<CommitLocation>> {
         self.oldest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -7,13 +7,13 @@ use arc_swap::Guard;
 
 use crate::env::{Scratch, blocks_read};
 use crate::format::address::Address;
-use crate::format::entry::{EntryHead, Layout, Lineage, Place, Plain};
+use crate::format::entry::{EntryHead, KeyRevision, Layout, Place, Plain};
 use crate::format::space::Space;
 use crate::index::{Born, Entries, Entry, Look, Name, Rank, Spelled, VersionKind, View, Visibility};
-use crate::log::frame_of::{FrameOf, frame_of, lineage_of_silent};
-use crate::log::payload::InPlace;
+use crate::log::frame_lookup::{EnclosingFrame, frame_of, implied_revision};
+use crate::log::payload::MappedValue;
 use crate::log::segment::Segment;
-use crate::log::segment_table::{Held, SegmentTable, Table};
+use crate::log::segment_table::{CachedTable, SegmentTable, Table};
 use crate::numbers::Sequence;
 
 /// The log as the indexes read it.
@@ -31,10 +31,10 @@ impl LogEntries {
 
     /// Finds the ranks of entries. For ascending addresses it walks each frame only once.
     pub(crate) fn ranker(&self) -> impl FnMut(Address) -> Option<Rank> {
-        let mut last: Option<(Arc<Segment>, FrameOf)> = None;
+        let mut last: Option<(Arc<Segment>, EnclosingFrame)> = None;
         move |address| {
             let (segment, offset) =
-                (Arc::clone(self.segments.now().in_slot(address.slot())?), address.offset());
+                (Arc::clone(self.segments.now().in_slot(address.segment_slot())?), address.offset());
             let (head, _) = any_head(&segment, address, self.alignment)?;
             if let Some(moved) = head.moved {
                 return Some((moved.sequence, moved.ordinal));
@@ -55,7 +55,7 @@ impl Entries for LogEntries {
     #[inline]
     fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
         let table = self.segments.now();
-        Some(show_in(table.in_slot(address.slot())?, address, self.alignment, read))
+        Some(show_in(table.in_slot(address.segment_slot())?, address, self.alignment, read))
     }
 
     fn scratch(&self) -> &Scratch {
@@ -83,7 +83,7 @@ impl Entries for LogEntries {
 /// A reader that holds the segment table.
 #[derive(Debug)]
 struct LogLook<'t> {
-    held: Held<'t>,
+    held: CachedTable<'t>,
     alignment: u64,
 }
 
@@ -103,8 +103,8 @@ impl Look for LogLook<'_> {
         fetch_in(self.held.table(), address);
     }
 
-    fn lineage(&self, address: Address) -> Option<Lineage> {
-        lineage_in(self.held.table(), address)
+    fn revision(&self, address: Address) -> Option<KeyRevision> {
+        revision_in(self.held.table(), address)
     }
 
     #[inline]
@@ -148,8 +148,8 @@ impl Look for LogGlance<'_> {
         reach_in(self.table(), address);
     }
 
-    fn lineage(&self, address: Address) -> Option<Lineage> {
-        lineage_in(self.table(), address)
+    fn revision(&self, address: Address) -> Option<KeyRevision> {
+        revision_in(self.table(), address)
     }
 
     fn is_current(&self) -> bool {
@@ -163,11 +163,11 @@ impl Look for LogGlance<'_> {
 
 #[inline(always)]
 fn plain_in(table: &Table, address: Address, alignment: u64) -> Option<Entry<'_>> {
-    plain_entry(table.in_slot(address.slot())?, address.offset(), alignment)
+    plain_entry(table.in_slot(address.segment_slot())?, address.offset(), alignment)
 }
 
-fn lineage_in(table: &Table, address: Address) -> Option<Lineage> {
-    Some(lineage_of_silent(table.in_slot(address.slot())?, address.offset()))
+fn revision_in(table: &Table, address: Address) -> Option<KeyRevision> {
+    Some(implied_revision(table.in_slot(address.segment_slot())?, address.offset()))
 }
 
 /// Cache lines to prefetch per entry: enough for all of a short entry, wherever it begins in its first line.
@@ -175,20 +175,20 @@ const LINES_AHEAD: usize = 3;
 
 #[inline(always)]
 fn reach_in(table: &Table, address: Address) {
-    let Some(segment) = table.in_slot(address.slot()) else { return };
+    let Some(segment) = table.in_slot(address.segment_slot()) else { return };
     if let Some(map) = segment.kept_map() {
         map.prefetch::<LINES_AHEAD>(address.offset());
-        segment.touched().prefetch(address.offset());
+        segment.verified_values().prefetch(address.offset());
     }
 }
 
 #[inline(always)]
 pub(crate) fn fetch_in(table: &Table, address: Address) {
-    let Some(segment) = table.in_slot(address.slot()) else { return };
+    let Some(segment) = table.in_slot(address.segment_slot()) else { return };
     let Some(map) = segment.kept_map() else { return };
-    map.read_ahead(address.offset(), address.slot());
+    map.read_ahead(address.offset(), address.segment_slot());
     map.prefetch::<LINES_AHEAD>(address.offset());
-    segment.touched().prefetch(address.offset());
+    segment.verified_values().prefetch(address.offset());
 }
 
 /// Calls `read` with the entry at an address of this segment.
@@ -204,11 +204,15 @@ fn show_in<R>(segment: &Segment, address: Address, alignment: u64, read: impl Fn
 
 /// The layout, birth, key and value of an entry without unusual flags.
 #[inline(always)]
-fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, Born, &[u8], InPlace<'_>)> {
+fn plain_parts(
+    segment: &Segment,
+    offset: u64,
+    alignment: u64,
+) -> Option<(Plain, Born, &[u8], MappedValue<'_>)> {
     let map = segment.kept_map()?;
-    let proven = segment.enter(offset);
+    let verified_end = segment.verified_end(offset);
     let plain = Plain::decode(map.slice(offset, Plain::BYTES)?, offset, alignment)?;
-    if !segment.head_holds(offset..plain.key + plain.key_length, proven, alignment) {
+    if !segment.verify_head(offset..plain.key + plain.key_length, verified_end, alignment) {
         return None;
     }
     let born = if plain.is_moved() {
@@ -218,7 +222,7 @@ fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain,
         Born::At(segment.log_offset(offset))
     };
     let Plain { payload: start, payload_length: length, checksum, .. } = plain;
-    let value = InPlace { segment, map, start, length, checksum, mark: offset };
+    let value = MappedValue { segment, map, start, length, checksum, entry_start: offset };
     Some((plain, born, map.slice(plain.key, plain.key_length)?, value))
 }
 
@@ -230,8 +234,9 @@ pub(crate) fn plain_row<'t>(
     address: Address,
     alignment: u64,
     view: &View,
-) -> Option<(&'t [u8], InPlace<'t>)> {
-    let (_, born, key, value) = plain_parts(table.in_slot(address.slot())?, address.offset(), alignment)?;
+) -> Option<(&'t [u8], MappedValue<'t>)> {
+    let (_, born, key, value) =
+        plain_parts(table.in_slot(address.segment_slot())?, address.offset(), alignment)?;
     let visibility = view.visibility(born, VersionKind::Value { deadline: None }, || view.time, || false);
     (visibility == Visibility::Live).then_some((key, value))
 }
@@ -240,10 +245,10 @@ pub(crate) fn plain_row<'t>(
 #[inline(always)]
 fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
     let (plain, born, key, value) = plain_parts(segment, offset, alignment)?;
-    let lineage = match (plain.lineage, born) {
+    let revision = match (plain.revision, born) {
         (None, Born::At(_)) => None,
-        (None, Born::In(sequence)) => Some(Lineage::first(sequence)),
-        (Some(at), _) => Some(Lineage::decode(value.map.slice(at, Lineage::BYTES)?.first_chunk()?)?),
+        (None, Born::In(sequence)) => Some(KeyRevision::first(sequence)),
+        (Some(at), _) => Some(KeyRevision::decode(value.map.slice(at, KeyRevision::BYTES)?.first_chunk()?)?),
     };
     Some(Entry {
         space: Space::Keys,
@@ -251,7 +256,7 @@ fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'
         kind: VersionKind::Value { deadline: None },
         bytes: plain.end() - offset,
         born,
-        lineage,
+        revision,
         value: Some(value),
         is_damaged: false,
     })
@@ -264,7 +269,7 @@ pub(crate) fn any_head(
     alignment: u64,
 ) -> Option<(EntryHead<'_>, Layout)> {
     let offset = address.offset();
-    let map = segment.kept_map().filter(|_| segment.holds(offset, alignment))?;
+    let map = segment.kept_map().filter(|_| segment.verify_key(offset, alignment))?;
     segment.head_at(map, offset, alignment)
 }
 
@@ -273,14 +278,14 @@ fn show_any(segment: &Segment, address: Address, alignment: u64, read: &mut dyn 
     let plain = VersionKind::Value { deadline: None };
     let Some((head, layout)) = any_head(segment, address, alignment) else {
         let (space, key, born) = (Space::Keys, &b""[..], Born::In(Sequence(0)));
-        let lineage = None;
+        let revision = None;
         return read(&Entry {
             space,
             key,
             kind: plain,
             bytes: 0,
             born,
-            lineage,
+            revision,
             value: None,
             is_damaged: true,
         });
@@ -299,11 +304,16 @@ pub(crate) fn entry_of<'a>(
     let born =
         head.moved.map_or(Born::At(segment.log_offset(layout.start)), |moved| Born::In(moved.sequence));
     let value = match (head.place, segment.kept_map()) {
-        (Place::Inline { length, checksum }, Some(map)) if layout.table.is_none() => {
-            Some(InPlace { segment, map, start: layout.payload, length, checksum, mark: layout.start })
-        }
+        (Place::Inline { length, checksum }, Some(map)) if layout.table.is_none() => Some(MappedValue {
+            segment,
+            map,
+            start: layout.payload,
+            length,
+            checksum,
+            entry_start: layout.start,
+        }),
         _ => None,
     };
-    let (kind, bytes, lineage) = (VersionKind::of(head), head.disk_bytes(layout), head.lineage);
-    Entry { space, key, kind, bytes, born, lineage, value, is_damaged: false }
+    let (kind, bytes, revision) = (VersionKind::of(head), head.disk_bytes(layout), head.revision);
+    Entry { space, key, kind, bytes, born, revision, value, is_damaged: false }
 }

@@ -41,7 +41,7 @@ struct Base {
     sequence: Sequence,
     tail: LogOffset,
     /// The base is readable until the floor of the batch log passes this commit.
-    floor_max: Sequence,
+    retention_watermark_max: Sequence,
 }
 
 impl Base {
@@ -51,8 +51,8 @@ impl Base {
 }
 
 impl Held {
-    fn readable_base(&self, floor: Sequence) -> Option<Base> {
-        self.base.filter(|base| floor <= base.floor_max)
+    fn readable_base(&self, retention_watermark: Sequence) -> Option<Base> {
+        self.base.filter(|base| retention_watermark <= base.retention_watermark_max)
     }
 
     fn pin(&mut self, view: View, now: Timestamp) {
@@ -91,15 +91,15 @@ impl Pins {
         is_within
     }
 
-    /// Pins the view at `sequence` if that is the newest commit or the base of the history. `floor` is the floor
-    /// of the batch log, and `now` returns the present view.
+    /// Pins the view at `sequence` if that is the newest commit or the base of the history.
+    /// `retention_watermark` is the floor of the batch log, and `now` returns the present view.
     ///
-    /// Entries that expired soon after the commit may be gone. So the view has the time of the next commit, or
-    /// the present time while there is no history.
+    /// Entries that expired soon after the commit may be gone. So the view has the time of the next commit,
+    /// or the present time while there is no history.
     pub(crate) fn pin_newest_or_base(
         &self,
         sequence: Sequence,
-        floor: Sequence,
+        retention_watermark: Sequence,
         now: impl FnOnce() -> View,
     ) -> Option<View> {
         let mut held = self.held();
@@ -107,7 +107,7 @@ impl Pins {
         let view = if sequence == now.sequence {
             now
         } else {
-            let base = held.readable_base(floor).filter(|base| base.sequence == sequence)?;
+            let base = held.readable_base(retention_watermark).filter(|base| base.sequence == sequence)?;
             held.before.unwrap_or(base.view(now.time))
         };
         held.pin(view, now.time);
@@ -115,8 +115,8 @@ impl Pins {
     }
 
     /// The base of the history, if it is readable with this floor of the batch log.
-    pub(crate) fn base(&self, floor: Sequence) -> Option<Sequence> {
-        self.held().readable_base(floor).map(|base| base.sequence)
+    pub(crate) fn base(&self, retention_watermark: Sequence) -> Option<Sequence> {
+        self.held().readable_base(retention_watermark).map(|base| base.sequence)
     }
 
     /// Pins an already pinned view once more.
@@ -135,14 +135,14 @@ impl Pins {
         }
     }
 
-    /// Ends the history, and makes the present view the base of the next one. `floor` is the floor of the batch
-    /// log. Does nothing if `now` returns no view.
-    pub(crate) fn end_history(&self, floor: Sequence, now: impl FnOnce() -> Option<View>) {
+    /// Ends the history, and makes the present view the base of the next one. `retention_watermark` is the
+    /// floor of the batch log. Does nothing if `now` returns no view.
+    pub(crate) fn end_history(&self, retention_watermark: Sequence, now: impl FnOnce() -> Option<View>) {
         let mut held = self.held();
         let Some(View { sequence, tail, .. }) = now() else { return };
         held.begin = held.begin.max(sequence.next());
         held.before = None;
-        held.base = Some(Base { sequence, tail, floor_max: floor.max(sequence) });
+        held.base = Some(Base { sequence, tail, retention_watermark_max: retention_watermark.max(sequence) });
     }
 
     /// The first commit of the history. If there is none, the first commit with which the next one may begin.

@@ -8,8 +8,8 @@ use std::sync::PoisonError;
 
 use super::store_state::StoreState;
 use crate::error::Result;
-use crate::log::announce::News;
-use crate::log::commit_search::{CommitPlace, CommitSearch};
+use crate::log::commit_search::{CommitLocation, CommitSearch};
+use crate::log::feature_flags::Feature;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
 use crate::options::Retention;
 
@@ -86,7 +86,7 @@ impl StoreState {
 
     /// The bytes of the linked segments of the log, from a log segment on.
     fn linked_bytes_from(&self, first: SegmentId) -> u64 {
-        if !self.log.announced.has(News::LinkedSegments) {
+        if !self.log.feature_flags.is_enabled(Feature::LinkedSegments) {
             return 0;
         }
         let table = self.log.segments.now();
@@ -97,7 +97,7 @@ impl StoreState {
     /// The beginning of the last `window` bytes of the log, whose linked segments count too. If it falls into
     /// a log segment that has one, the window includes all of that segment.
     fn window_start(&self, tail: LogOffset, mut window: u64) -> LogOffset {
-        if self.log.announced.has(News::LinkedSegments) {
+        if self.log.feature_flags.is_enabled(Feature::LinkedSegments) {
             for log in self.log.segments.now().logs().iter().rev().filter(|log| log.base < tail) {
                 let Some(linked) = log.linked() else { continue };
                 if tail.0.saturating_sub(log.log_offset(log.end()).0) >= window {
@@ -113,7 +113,7 @@ impl StoreState {
     }
 
     /// Drops the oldest commits, for which `is_before` is true.
-    fn keep_from(&self, is_before: impl Fn(&CommitPlace) -> bool) -> Result<()> {
+    fn keep_from(&self, is_before: impl Fn(&CommitLocation) -> bool) -> Result<()> {
         let mut held = self.batches.oldest_place();
         let mut found = self.oldest_place(&mut held)?;
         let search = CommitSearch::new(self.log.segments.held());
@@ -126,20 +126,20 @@ impl StoreState {
             };
             steps += 1;
         }
-        let floor = found.map_or_else(|| self.batches.next(), |place| place.header.sequence);
-        self.batches.prune(floor);
+        let retention_watermark = found.map_or_else(|| self.batches.next(), |place| place.header.sequence);
+        self.batches.prune(retention_watermark);
         *held = found;
         Ok(())
     }
 
     /// The position of the oldest retained commit; `None` if there is none.
-    fn oldest_place(&self, held: &mut Option<CommitPlace>) -> Result<Option<CommitPlace>> {
-        let floor = self.batches.oldest_or_next();
-        if !self.batches.retains(floor) {
+    fn oldest_place(&self, held: &mut Option<CommitLocation>) -> Result<Option<CommitLocation>> {
+        let retention_watermark = self.batches.oldest_or_next();
+        if !self.batches.retains(retention_watermark) {
             return Ok(None);
         }
-        if held.is_none_or(|place| place.header.sequence != floor) {
-            *held = self.find_commit(floor, None)?;
+        if held.is_none_or(|place| place.header.sequence != retention_watermark) {
+            *held = self.find_commit(retention_watermark, None)?;
         }
         Ok(*held)
     }
@@ -150,12 +150,12 @@ impl StoreState {
         &self,
         sequence: Sequence,
         near: Option<(SegmentId, u64)>,
-    ) -> Result<Option<CommitPlace>> {
+    ) -> Result<Option<CommitLocation>> {
         if !self.batches.retains(sequence) {
             return Ok(None);
         }
         let search = CommitSearch::new(self.log.segments.held());
-        let is_it = |place: &CommitPlace| place.header.sequence == sequence;
+        let is_it = |place: &CommitLocation| place.header.sequence == sequence;
         let mut found = match near {
             Some((segment, offset)) => search.next_from(segment, offset),
             None => Ok(None),

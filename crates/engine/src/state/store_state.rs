@@ -21,8 +21,8 @@ use crate::env::lock::{Mutex, MutexGuard};
 use crate::env::{Environment, Scratch};
 use crate::format::identity::Identity;
 use crate::index::{Extent, Index, View};
-use crate::log::announce::Announced;
 use crate::log::catalog_file::CatalogFile;
+use crate::log::feature_flags::FeatureFlags;
 use crate::log::recovery::policy::Skipped;
 use crate::log::reserve::Reserve;
 use crate::log::segment_table::SegmentTable;
@@ -66,7 +66,7 @@ pub(crate) struct LogFiles {
     /// The identity at the time of the open.
     pub(crate) identity: Identity,
     /// The feature flags in the identity on disk.
-    pub(crate) announced: Announced,
+    pub(crate) feature_flags: FeatureFlags,
     pub(crate) catalog: Arc<CatalogFile>,
     pub(crate) segments: Arc<SegmentTable>,
     /// The disk reserve. A read-only store has its state at the open.
@@ -122,7 +122,7 @@ impl StoreState {
 
     /// Notes that no reader can reach an entry any more.
     pub(crate) fn count_dead(&self, version: &Extent) {
-        if let Some(segment) = self.log.segments.now().in_slot(version.address.slot()) {
+        if let Some(segment) = self.log.segments.now().in_slot(version.address.segment_slot()) {
             segment.count_live(-version.bytes.cast_signed());
         }
     }
@@ -132,8 +132,8 @@ impl StoreState {
         self.log.segments.now().all().map(|segment| segment.live_bytes()).sum()
     }
 
-    /// Unmaps the files of a closed store whose threads have ended, so that their removal frees their space. If
-    /// a view is in use, the last one does it.
+    /// Unmaps the files of a closed store whose threads have ended, so that their removal frees their space.
+    /// If a view is in use, the last one does it.
     pub(crate) fn release_files(&self) {
         self.lifecycle.release_is_due.store(true, Ordering::SeqCst);
         self.release_files_if_due();

@@ -11,7 +11,7 @@ use super::range_tombstones::StandingRanges;
 use super::settings::Settings;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::{Error, Result};
-use crate::log::writer::{Failure, LogWriter, Shared};
+use crate::log::writer::{LogContext, LogWriter, WriteFailure};
 use crate::state::store_state::StoreState;
 
 /// The write path of a store. A read-only store has one too, which refuses every job.
@@ -22,7 +22,7 @@ pub(crate) struct Committer {
     /// The end of the log, which the group leader uses. `None` after the close, and in a read-only store.
     pub(crate) writer: Mutex<Option<LogWriter>>,
     /// Creates segments. `None` in a read-only store.
-    pub(crate) shared: Option<Shared>,
+    pub(crate) shared: Option<LogContext>,
     /// The range tombstones in the log.
     pub(crate) standing_ranges: StandingRanges,
     /// The settings in the log. Held while a change of them is committed.
@@ -49,7 +49,10 @@ impl Committer {
 
     /// Runs `work` at the end of the log while nobody commits. If it fails fatally or panics, the store is
     /// poisoned.
-    pub(crate) fn at_log_end<T>(&self, work: impl FnOnce(&mut LogWriter) -> Result<T, Failure>) -> Result<T> {
+    pub(crate) fn at_log_end<T>(
+        &self,
+        work: impl FnOnce(&mut LogWriter) -> Result<T, WriteFailure>,
+    ) -> Result<T> {
         self.state.lifecycle.check_process()?;
         self.queue.exclusive(|| {
             self.state.lifecycle.poison_on_panic("writing to the log", || {
@@ -64,8 +67,8 @@ impl Committer {
     }
 
     /// Poisons the store if a failure was fatal. Returns the error.
-    pub(crate) fn note_failure(&self, failure: Failure) -> Error {
-        let fatal = matches!(failure, Failure::Fatal(_));
+    pub(crate) fn note_failure(&self, failure: WriteFailure) -> Error {
+        let fatal = matches!(failure, WriteFailure::Fatal(_));
         let error = failure.into_error();
         if fatal {
             self.state.lifecycle.poison(&error);
@@ -74,7 +77,7 @@ impl Committer {
     }
 
     /// Appends a mark, which records the time and how far the log is durable.
-    pub(crate) fn append_mark(&self, writer: &mut LogWriter) -> Result<(), Failure> {
-        writer.append_mark(self.state.time.now())
+    pub(crate) fn append_sync_marker(&self, writer: &mut LogWriter) -> Result<(), WriteFailure> {
+        writer.append_sync_marker(self.state.time.now())
     }
 }

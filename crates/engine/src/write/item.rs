@@ -6,13 +6,13 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use crate::format::entry::{Lineage, Subject};
+use crate::format::entry::{KeyRevision, Subject};
 use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
 use crate::index::{Name, Spelled, VersionKind};
-use crate::log::frame_writer::{DraftValue, FrameEntry, FrameValue, PayloadBytes};
+use crate::log::frame_writer::{FrameEntry, FrameValue, OwnedValue, PayloadBytes};
 use crate::numbers::{SegmentId, Timestamp};
-use crate::record_log::shared_record::SharedValue;
+use crate::record_log::share::SharedValue;
 
 /// An entry that a commit will write.
 #[derive(Clone, Debug)]
@@ -78,13 +78,13 @@ impl Item<'_> {
                 FrameValue::External { segment: *segment, length: *length, checksum: *checksum }
             }
         };
-        FrameEntry { subject, value, deadline: self.deadline, moved: None, lineage: None }
+        FrameEntry { subject, value, deadline: self.deadline, moved: None, revision: None }
     }
 
     /// The same with its lineage.
     #[inline(always)]
-    pub(crate) fn entry_with(&self, lineage: Option<Lineage>) -> FrameEntry<'_> {
-        FrameEntry { lineage, ..self.entry() }
+    pub(crate) fn entry_with(&self, revision: Option<KeyRevision>) -> FrameEntry<'_> {
+        FrameEntry { revision, ..self.entry() }
     }
 
     /// The name of the item in the index.
@@ -134,14 +134,14 @@ impl<'g> ItemKey<'g> {
     }
 }
 
-impl From<DraftValue> for ItemValue<'_> {
-    fn from(value: DraftValue) -> Self {
+impl From<OwnedValue> for ItemValue<'_> {
+    fn from(value: OwnedValue) -> Self {
         match value {
-            DraftValue::Tombstone => Self::Tombstone,
-            DraftValue::Inline(bytes) => Self::Made(bytes),
-            DraftValue::Compressed(bytes) => Self::Compressed(bytes),
-            DraftValue::Linked(_) => unreachable!("only recovery writes a linked value again"),
-            DraftValue::External { segment, length, checksum } => {
+            OwnedValue::Tombstone => Self::Tombstone,
+            OwnedValue::Inline(bytes) => Self::Made(bytes),
+            OwnedValue::Compressed(bytes) => Self::Compressed(bytes),
+            OwnedValue::Linked(_) => unreachable!("only recovery writes a linked value again"),
+            OwnedValue::External { segment, length, checksum } => {
                 Self::External { segment, length, checksum }
             }
         }

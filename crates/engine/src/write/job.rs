@@ -3,7 +3,7 @@
 use super::batch::{Batch, Contents, Outcome};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
-use crate::log::writer::Purpose;
+use crate::log::writer::WritePurpose;
 use crate::numbers::Sequence;
 use crate::options::Options;
 
@@ -23,13 +23,13 @@ pub(crate) type JobResult = Result<Outcome>;
 
 impl Job {
     /// The purpose of the job, which decides how much of the disk reserve it may use.
-    pub(crate) fn purpose(&self) -> Purpose {
+    pub(crate) fn purpose(&self) -> WritePurpose {
         match self {
             Self::Commit(batch) if matches!(batch.contents.summary.deletes, deletes @ 1.. if deletes == batch.len()) => {
-                Purpose::Delete
+                WritePurpose::Delete
             }
-            Self::Commit(_) => Purpose::Ordinary,
-            Self::Sync | Self::Prune(_) => Purpose::Relief,
+            Self::Commit(_) => WritePurpose::Ordinary,
+            Self::Sync | Self::Prune(_) => WritePurpose::Maintenance,
         }
     }
 

@@ -12,18 +12,18 @@ use super::committer::Committer;
 use super::evaluate::{Evaluation, Plan};
 use super::item::Item;
 use super::job::{Job, JobResult};
-use super::lineage::{Ancestry, lineages};
 use super::planted;
 use super::publish::{Entries, Written};
 use super::queue::Leader;
+use super::revision::{Ancestry, revisions};
 use super::step::Step;
 use super::stream::StagedStream;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::index::Name;
-use crate::log::announce::News;
+use crate::log::feature_flags::Feature;
 use crate::log::segment::Segment;
-use crate::log::writer::{Failure, LogWriter, Purpose};
+use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::options::Durability;
 
@@ -94,8 +94,8 @@ impl Committer {
         });
         let mut evaluation = Evaluation::new(&self.state, time, writer.state.last_sequence, batches);
         let mut last_sequence = writer.state.last_sequence;
-        let mut floor = self.state.batches.oldest_or_next();
-        let mut recorded = writer.state.floor;
+        let mut retention_watermark = self.state.batches.oldest_or_next();
+        let mut recorded = writer.state.retention_watermark;
         let mut disk = false;
         let steps: Vec<Step<'_>> = jobs
             .iter()
@@ -114,18 +114,18 @@ impl Committer {
                 }
                 Job::Prune(before) => {
                     disk = true;
-                    let wanted = (*before).min(last_sequence.next()).max(floor);
-                    let count = wanted.0 - floor.0;
-                    floor = wanted;
-                    let is_news = floor > recorded;
-                    recorded = recorded.max(floor);
-                    Step::Prune { floor, count, is_news }
+                    let wanted = (*before).min(last_sequence.next()).max(retention_watermark);
+                    let count = wanted.0 - retention_watermark.0;
+                    retention_watermark = wanted;
+                    let is_news = retention_watermark > recorded;
+                    recorded = recorded.max(retention_watermark);
+                    Step::Prune { retention_watermark, count, is_news }
                 }
             })
             .collect();
         let streams = evaluation.into_streams();
         // The job with the weakest claim on the disk reserve decides for the whole group.
-        let purpose = jobs.iter().map(|job| job.purpose()).min().unwrap_or(Purpose::Relief);
+        let purpose = jobs.iter().map(|job| job.purpose()).min().unwrap_or(WritePurpose::Maintenance);
         let mut tail = self.state.published.tail();
         match self.carry_out(writer, &steps, &streams, time, disk, purpose) {
             Ok(tails) => {
@@ -151,7 +151,7 @@ impl Committer {
     }
 
     /// If the disk was full for a group, runs only those of its jobs that may use more of the reserve.
-    fn lead_relief(&self, jobs: &[&Job], refused: Purpose, full: &Error) -> Vec<JobResult> {
+    fn lead_relief(&self, jobs: &[&Job], refused: WritePurpose, full: &Error) -> Vec<JobResult> {
         let may = |job: &&Job| job.purpose() > refused;
         let again: Vec<bool> = jobs.iter().map(may).collect();
         let relieving: Vec<&Job> = jobs.iter().copied().filter(may).collect();
@@ -168,44 +168,44 @@ impl Committer {
         streams: &[StagedStream],
         time: Timestamp,
         disk: bool,
-        purpose: Purpose,
-    ) -> Result<Vec<LogOffset>, Failure> {
+        purpose: WritePurpose,
+    ) -> Result<Vec<LogOffset>, WriteFailure> {
         let bytes: u64 = steps.iter().map(Step::bytes_max).sum();
         let mut written = Vec::new();
         let mut entries = Entries::default();
         if bytes > 0 {
-            self.announce(News::NamedEntries, steps, |plan| {
+            self.announce(Feature::NamedEntries, steps, |plan| {
                 plan.items.iter().any(|item| item.key.is_system())
             })?;
-            self.announce(News::RangeTombstones, steps, |plan| !plan.ranges.is_empty())?;
-            self.announce(News::CompressedValues, steps, |plan| plan.is_compressed)?;
-            let keeps_lineages = self.announce_lineages(steps)?;
+            self.announce(Feature::RangeTombstones, steps, |plan| !plan.ranges.is_empty())?;
+            self.announce(Feature::CompressedValues, steps, |plan| plan.is_compressed)?;
+            let records_revisions = self.enable_key_revisions(steps)?;
             let offers = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
             let linking =
                 self.reserve_and_link(writer, offers.flat_map(|plan| &plan.items), bytes, purpose)?;
             self.resolve(steps, &mut entries);
-            if keeps_lineages {
+            if records_revisions {
                 let group = steps.iter().filter_map(Step::plan).flat_map(Ancestry::of);
-                entries.lineages = lineages(&self.state.index, group, &entries.before);
+                entries.revisions = revisions(&self.state.index, group, &entries.before);
             } else {
-                entries.lineages.resize(entries.before.len(), None);
+                entries.revisions.resize(entries.before.len(), None);
             }
             self.list_streams(writer, streams)?;
             let mut frames = writer.begin();
-            let mut lineages = &entries.lineages[..];
+            let mut revisions = &entries.revisions[..];
             for step in steps {
                 match step {
                     Step::Commit(plan) if plan.is_written() => {
                         let Plan { sequence, time, .. } = plan;
                         let kind = if sequence.is_some() { FrameKind::Commit } else { FrameKind::Metadata };
                         let header = writer.next_header(kind, sequence.unwrap_or_default(), *time);
-                        let keeps_lineages = keeps_lineages && kind == FrameKind::Commit;
-                        let header = FrameHeader { keeps_lineages, ..header };
+                        let records_revisions = records_revisions && kind == FrameKind::Commit;
+                        let header = FrameHeader { records_revisions, ..header };
                         let (offset, frame) = (frames.position(), header.number);
                         let mut placed = |standing| entries.standing.push(standing);
                         let items = planted::items_in_one_frame(plan);
-                        let (these, others) = lineages.split_at(plan.items.len());
-                        lineages = others;
+                        let (these, others) = revisions.split_at(plan.items.len());
+                        revisions = others;
                         let along = items.iter().zip(these);
                         if let Some(linking) = linking.as_ref().filter(|_| plan.has_shared) {
                             frames.frame(
@@ -226,10 +226,10 @@ impl Committer {
                         let tail = writer.active.segment.log_offset(frames.position());
                         written.push(Written { frame, sequence: *sequence, offset, tail });
                     }
-                    Step::Prune { floor, is_news: true, .. } => {
-                        let header = writer.next_header(FrameKind::Floor, Sequence(0), time);
-                        frames.plain_frame(header, &floor.0.to_le_bytes());
-                        writer.state.floor = *floor;
+                    Step::Prune { retention_watermark, is_news: true, .. } => {
+                        let header = writer.next_header(FrameKind::RetentionWatermark, Sequence(0), time);
+                        frames.plain_frame(header, &retention_watermark.0.to_le_bytes());
+                        writer.state.retention_watermark = *retention_watermark;
                     }
                     _ => {}
                 }
@@ -256,15 +256,16 @@ impl Committer {
     /// Announces a feature in the identity before the first commit that `uses` it is written.
     fn announce(
         &self,
-        news: News,
+        feature: Feature,
         steps: &[Step<'_>],
         uses: impl Fn(&Plan<'_>) -> bool,
-    ) -> Result<(), Failure> {
-        if self.state.log.announced.has(news) || !steps.iter().filter_map(Step::plan).any(uses) {
+    ) -> Result<(), WriteFailure> {
+        if self.state.log.feature_flags.is_enabled(feature) || !steps.iter().filter_map(Step::plan).any(uses)
+        {
             return Ok(());
         }
-        self.state.log.announced.say(
-            news,
+        self.state.log.feature_flags.enable(
+            feature,
             &*self.state.environment.disk,
             &self.state.dir,
             &self.state.log.catalog,
@@ -302,13 +303,13 @@ impl Committer {
 
     /// Announces lineages in the identity before the first one is written, which happens at the first commit
     /// into a store of an older format. Returns whether they are announced.
-    fn announce_lineages(&self, steps: &[Step<'_>]) -> Result<bool, Failure> {
+    fn enable_key_revisions(&self, steps: &[Step<'_>]) -> Result<bool, WriteFailure> {
         let is_commit = |step: &Step<'_>| step.plan().is_some_and(|plan| plan.sequence.is_some());
-        if self.state.log.announced.has(News::Lineages) || !steps.iter().any(is_commit) {
-            return Ok(self.state.log.announced.has(News::Lineages));
+        if self.state.log.feature_flags.is_enabled(Feature::KeyRevisions) || !steps.iter().any(is_commit) {
+            return Ok(self.state.log.feature_flags.is_enabled(Feature::KeyRevisions));
         }
-        match self.state.log.announced.say(
-            News::Lineages,
+        match self.state.log.feature_flags.enable(
+            Feature::KeyRevisions,
             &*self.state.environment.disk,
             &self.state.dir,
             &self.state.log.catalog,
@@ -316,13 +317,13 @@ impl Committer {
             Ok(()) => Ok(true),
             // On a full disk, a delete must not fail because the announcement needs space. The next commit
             // tries again.
-            Err(Failure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
+            Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
             Err(failure) => Err(failure),
         }
     }
 
     /// Adds staged streams to the catalog and the segment table before a frame refers to them.
-    fn list_streams(&self, writer: &mut LogWriter, streams: &[StagedStream]) -> Result<(), Failure> {
+    fn list_streams(&self, writer: &mut LogWriter, streams: &[StagedStream]) -> Result<(), WriteFailure> {
         let new: Vec<&StagedStream> = {
             let mut seen = std::collections::BTreeSet::new();
             streams.iter().filter(|stream| !stream.is_listed() && seen.insert(stream.record().id)).collect()
@@ -334,10 +335,10 @@ impl Committer {
         // remove.
         writer.sync()?;
         let listed = self.state.log.catalog.update(|catalog| {
-            writer.stamp(catalog);
+            writer.record_state(catalog);
             new.iter().for_each(|stream| catalog.add(stream.record().clone()));
         });
-        if !matches!(listed, Err(Failure::Refused(_))) {
+        if !matches!(listed, Err(WriteFailure::Refused(_))) {
             // Refer to the streams before the index does, so that compaction never considers them unused.
             new.iter().for_each(|stream| writer.active.segment.refer(stream.record().id));
             // Also after a partial failure, because one copy of the catalog may list the file.

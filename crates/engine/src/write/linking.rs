@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - The link is durable, and in both copies of the catalog, before a frame refers to it.
-//! - A log segment refers to one linked segment at most, and only the active one begins to refer to it. So the
-//!   two together are about as large as an ordinary segment, and compaction removes them together.
+//! - A log segment refers to one linked segment at most, and only the active one begins to refer to it. So
+//!   the two together are about as large as an ordinary segment, and compaction removes them together.
 //! - Copying is always possible. Room is reserved as for a copy, and a refused link fails no commit.
 
 use std::path::Path;
@@ -16,17 +16,17 @@ use crate::env::{Access, uninterrupted};
 use crate::error::Error;
 use crate::format::catalog::SegmentRecord;
 use crate::format::checksum::Nonce;
-use crate::format::entry::{Lineage, LinkedPlace};
+use crate::format::entry::{KeyRevision, LinkedPlace};
 use crate::format::limits::Alignment;
 use crate::format::segment_header::{SegmentHeader, SegmentKind};
 use crate::format::{checksum, names, segment_header};
-use crate::log::announce::News;
 use crate::log::create::discard;
+use crate::log::feature_flags::Feature;
 use crate::log::frame_writer::{FrameEntry, FrameValue};
 use crate::log::segment::Segment;
-use crate::log::writer::{Failure, LogWriter, Purpose};
+use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::planted::{Bug, planted};
-use crate::record_log::shared_record::SharedValue;
+use crate::record_log::share::SharedValue;
 
 /// The name of this work in [`Stats::upkeep_failures`](crate::Stats::upkeep_failures).
 const LINKING: &str = "linking long values, which are written twice instead";
@@ -41,8 +41,8 @@ pub(super) struct Linking {
 
 impl Linking {
     /// The entry of an item, which is about to be written.
-    pub(super) fn entry<'i>(&self, item: &'i Item<'_>, lineage: Option<Lineage>) -> FrameEntry<'i> {
-        let entry = item.entry_with(lineage);
+    pub(super) fn entry<'i>(&self, item: &'i Item<'_>, revision: Option<KeyRevision>) -> FrameEntry<'i> {
+        let entry = item.entry_with(revision);
         let Some(value) = offer_in(item).filter(|value| self.reaches(value)) else { return entry };
         let place = LinkedPlace {
             segment: self.linked.id,
@@ -75,8 +75,8 @@ impl Committer {
         writer: &mut LogWriter,
         items: impl DoubleEndedIterator<Item = &'i Item<'i>>,
         bytes: u64,
-        purpose: Purpose,
-    ) -> Result<Option<Linking>, Failure> {
+        purpose: WritePurpose,
+    ) -> Result<Option<Linking>, WriteFailure> {
         let can_link = self.state.log.identity.alignment == Alignment::Compact
             && self.state.options.compression == Compression::None;
         let Some(offer) = items.rev().find_map(offer_in).filter(|_| can_link) else {
@@ -97,7 +97,7 @@ impl Committer {
                     self.state.log.segments.change([linked], &[]);
                     self.state.upkeep.note(LINKING, Ok(()));
                 }
-                Err(Failure::Refused(error)) => self.state.upkeep.note::<()>(LINKING, Err(error)),
+                Err(WriteFailure::Refused(error)) => self.state.upkeep.note::<()>(LINKING, Err(error)),
                 Err(fatal) => return Err(fatal),
             }
         }
@@ -105,32 +105,38 @@ impl Committer {
     }
 
     /// Begins a new log segment if the active one has a linked segment. Returns `false` if that was refused.
-    fn leave_linked(&self, writer: &mut LogWriter, bytes: u64, purpose: Purpose) -> Result<bool, Failure> {
+    fn leave_linked(
+        &self,
+        writer: &mut LogWriter,
+        bytes: u64,
+        purpose: WritePurpose,
+    ) -> Result<bool, WriteFailure> {
         let Some(linked) = writer.active.segment.linked().cloned() else { return Ok(true) };
-        // The bytes after the last value are garbage too. Without their number, compaction comes a little later.
+        // The bytes after the last value are garbage too. Without their number, compaction comes a little
+        // later.
         let file = self.state.environment.disk.open(&linked.path, Access::Read);
         if let Ok(length) = file.and_then(|file| file.length()) {
             linked.set_end(linked.end().max(length));
         }
         match writer.roll(bytes, purpose) {
-            Err(Failure::Refused(_)) => Ok(false),
+            Err(WriteFailure::Refused(_)) => Ok(false),
             rolled => rolled.map(|()| true),
         }
     }
 
     /// Gives a segment of a record log a name in the store, and lists it in the catalog.
-    fn link(&self, writer: &LogWriter, source: &Segment) -> Result<Arc<Segment>, Failure> {
-        let (disk, map) = (&self.state.environment.disk, source.map().map_err(Failure::Refused)?);
-        let record = SegmentRecord::linked(writer.shared.take_segment_id(), source.nonce);
+    fn link(&self, writer: &LogWriter, source: &Segment) -> Result<Arc<Segment>, WriteFailure> {
+        let (disk, map) = (&self.state.environment.disk, source.map().map_err(WriteFailure::Refused)?);
+        let record = SegmentRecord::linked(writer.context.take_segment_id(), source.nonce);
         let path = self.state.dir.join(names::segment(record.id, SegmentKind::Linked));
-        disk.link(&source.path, &path).map_err(|e| Failure::Refused(Error::io("link", &path, &e)))?;
+        disk.link(&source.path, &path).map_err(|e| WriteFailure::Refused(Error::io("link", &path, &e)))?;
         let listed = self.check_nonce(&path, source.nonce).and_then(|()| {
             if !planted(Bug::NoDirectorySync) {
                 uninterrupted(|| disk.sync_dir(&self.state.dir))
-                    .map_err(|e| Failure::Fatal(Error::io("sync the directory", &self.state.dir, &e)))?;
+                    .map_err(|e| WriteFailure::Fatal(Error::io("sync the directory", &self.state.dir, &e)))?;
             }
-            self.state.log.announced.say(
-                News::LinkedSegments,
+            self.state.log.feature_flags.enable(
+                Feature::LinkedSegments,
                 &**disk,
                 &self.state.dir,
                 &self.state.log.catalog,
@@ -138,14 +144,14 @@ impl Committer {
             self.state.log.catalog.update(|catalog| catalog.add(record.clone()))
         });
         // After a partial failure, one copy of the catalog may list the file, so it must stay.
-        if matches!(listed, Err(Failure::Refused(_))) {
+        if matches!(listed, Err(WriteFailure::Refused(_))) {
             discard(disk, &path);
         }
         listed.map(|()| Arc::new(Segment::mapped(&self.state.dir, &record, map)))
     }
 
     /// Refuses a file that has taken the name of the segment since it was shared.
-    fn check_nonce(&self, path: &Path, nonce: Nonce) -> Result<(), Failure> {
+    fn check_nonce(&self, path: &Path, nonce: Nonce) -> Result<(), WriteFailure> {
         let mut bytes = [0; segment_header::BYTES];
         let read = self
             .state
@@ -153,10 +159,10 @@ impl Committer {
             .disk
             .open(path, Access::Read)
             .and_then(|file| file.read_full_at(&mut bytes, 0));
-        let read = read.map_err(|e| Failure::Refused(Error::io("read", path, &e)))?;
+        let read = read.map_err(|e| WriteFailure::Refused(Error::io("read", path, &e)))?;
         match SegmentHeader::decode(&bytes[..read]) {
             Some(header) if header.nonce == nonce => Ok(()),
-            _ => Err(Failure::Refused(Error::damaged(path, 0, "it is not the segment that was shared"))),
+            _ => Err(WriteFailure::Refused(Error::damaged(path, 0, "it is not the segment that was shared"))),
         }
     }
 }

@@ -9,8 +9,8 @@ use super::publish::{Entries, Written};
 use super::step::Step;
 use crate::format::frame::FrameKind;
 use crate::index::View;
-use crate::log::frame_writer::{FrameWriter, Standing};
-use crate::log::writer::{Failure, LogWriter};
+use crate::log::frame_writer::{EntryPosition, FrameWriter};
+use crate::log::writer::{LogWriter, WriteFailure};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::planted::{Bug, planted};
 use crate::state::store_state::StoreState;
@@ -29,7 +29,7 @@ pub(super) fn publish_then_write(
     (steps, written, entries): (&[Step<'_>], &[Written], &Entries),
     time: Timestamp,
     disk: bool,
-) -> Result<Vec<LogOffset>, Failure> {
+) -> Result<Vec<LogOffset>, WriteFailure> {
     if planted(Bug::IndexBeforeLog) {
         committer.make_visible(writer, steps, written, entries, time);
     } else {
@@ -63,7 +63,7 @@ pub(super) fn frame_the_rest<'a>(
     frames: &mut FrameWriter<'a>,
     rest: &'a [Item<'_>],
     time: Timestamp,
-    placed: impl FnMut(Standing),
+    placed: impl FnMut(EntryPosition),
 ) {
     if !rest.is_empty() {
         let header = writer.next_header(FrameKind::Metadata, Sequence(0), time);

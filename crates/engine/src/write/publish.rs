@@ -9,10 +9,10 @@ use super::evaluate::RangeDelete;
 use super::item::ItemValue;
 use super::planted;
 use super::step::Step;
-use crate::format::entry::Lineage;
+use crate::format::entry::KeyRevision;
 use crate::format::frame::rank_in;
 use crate::index::{Before, Born, Change, Extent, Name, RangeTombstone, Version, View};
-use crate::log::frame_writer::Standing;
+use crate::log::frame_writer::EntryPosition;
 use crate::log::writer::LogWriter;
 use crate::numbers::{FrameNumber, LogOffset, Sequence, Timestamp};
 
@@ -32,9 +32,9 @@ pub(super) struct Entries {
     /// The version before each entry, as found before the group was written.
     pub(super) before: Vec<Option<Before>>,
     /// The lineage of each entry, if it must be written.
-    pub(super) lineages: Vec<Option<Lineage>>,
+    pub(super) revisions: Vec<Option<KeyRevision>>,
     /// The new position of each entry.
-    pub(super) standing: Vec<Standing>,
+    pub(super) standing: Vec<EntryPosition>,
 }
 
 impl Committer {
@@ -109,8 +109,8 @@ impl Committer {
             self.state.published.publish(writer.state.last_sequence, last.tail);
         }
         for step in steps {
-            if let Step::Prune { floor, .. } = step {
-                self.state.batches.prune(*floor);
+            if let Step::Prune { retention_watermark, .. } = step {
+                self.state.batches.prune(*retention_watermark);
             }
         }
         self.state.retain(writer.tail());
@@ -147,7 +147,7 @@ pub(crate) struct DeadBytes {
 impl DeadBytes {
     /// Adds an entry that no reader can reach any more.
     pub(crate) fn note(&mut self, version: &Extent) {
-        let slot = version.address.slot();
+        let slot = version.address.segment_slot();
         if self.by_slot.get(self.last).is_none_or(|(last, _)| *last != slot) {
             let known = self.by_slot.iter().position(|(known, _)| *known == slot);
             self.last = known.unwrap_or(self.by_slot.len());

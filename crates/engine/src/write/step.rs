@@ -17,7 +17,7 @@ pub(super) enum Step<'g> {
     Sync,
     /// `is_news` is false if the log implies the floor already: retention moves the floor without a frame.
     Prune {
-        floor: Sequence,
+        retention_watermark: Sequence,
         count: u64,
         is_news: bool,
     },

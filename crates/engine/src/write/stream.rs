@@ -17,10 +17,10 @@ use crate::format::checksum::{self, Nonce};
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentHeader, SegmentKind, stream_file_length};
 use crate::format::{CHUNK_BYTES, CHUNK_SIZE, UNIT, align_up};
+use crate::log::aligned_writer::AlignedWriter;
 use crate::log::catalog_file::CatalogFile;
 use crate::log::create::{discard, new_nonce};
-use crate::log::step_writer::StepWriter;
-use crate::log::writer::Shared;
+use crate::log::writer::LogContext;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId};
 use crate::planted::{Bug, planted};
 
@@ -40,7 +40,7 @@ pub struct StreamWriter {
     /// The piece that is not written yet.
     chunk: Vec<u8>,
     written: u64,
-    steps: StepWriter,
+    steps: AlignedWriter,
     table: Vec<u8>,
     whole: crc32fast::Hasher,
     /// Set by a failed write, after which the file lacks some of the input.
@@ -73,7 +73,7 @@ impl Drop for Unlisted {
 }
 
 impl StreamWriter {
-    pub(crate) fn create(shared: &Shared) -> Result<Self> {
+    pub(crate) fn create(shared: &LogContext) -> Result<Self> {
         let id = shared.take_segment_id();
         let path = shared.dir.join(names::segment(id, SegmentKind::Stream));
         let disk = &shared.environment.disk;
@@ -99,7 +99,7 @@ impl StreamWriter {
             catalog: Arc::clone(&shared.catalog),
             chunk: Vec::with_capacity(CHUNK_SIZE),
             written: 0,
-            steps: StepWriter::new(segment_header::LENGTH),
+            steps: AlignedWriter::new(segment_header::LENGTH),
             table: Vec::new(),
             whole: crc32fast::Hasher::new(),
             failed: false,

@@ -71,5 +71,5 @@ fn f03_a_hole_in_the_sequences_is_reported_though_no_frame_is_missing() {
     catalog.segments[1].sealed.as_mut().unwrap().last_sequence.0 += 1;
     let found = damage(&store, catalog);
     let [hole] = &found[..] else { panic!("one hole: {found:?}") };
-    assert!(hole.what.contains("stands where commit"), "{hole:?}");
+    assert!(hole.what.contains("expected commit"), "{hole:?}");
 }

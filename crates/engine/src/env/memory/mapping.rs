@@ -112,11 +112,17 @@ impl Map {
 
     /// Tells the system that reads will be random, so that it loads missing pages one by one. Otherwise it
     /// also loads up to megabytes around each page, which can displace other pages.
-    pub fn read_here_and_there(&self) {
+    pub fn advise_random(&self) {
         if let Source::StoreFile(map) | Source::File(map) = &self.mapped.source {
             // The advice only affects speed, so errors are ignored.
             drop(map.advise(Advice::Random));
         }
+    }
+
+    /// The former name of [`Self::advise_random`].
+    #[deprecated(note = "it is called `Map::advise_random` now")]
+    pub fn read_here_and_there(&self) {
+        self.advise_random();
     }
 
     /// Asks the system to load a part that will be read soon, as far as it is mapped.
@@ -211,7 +217,8 @@ impl StoreMap {
         self.map.prefetch::<LINES>(offset);
     }
 
-    /// Announces a read at `offset`, in case it needs the disk. Maps that are read by turns need different lanes.
+    /// Announces a read at `offset`, in case it needs the disk. Maps that are read by turns need different
+    /// lanes.
     #[inline]
     pub(crate) fn read_ahead(&self, offset: u64, lane: usize) {
         if let Ok(offset) = usize::try_from(offset)
@@ -222,9 +229,9 @@ impl StoreMap {
         }
     }
 
-    /// See [`Map::read_here_and_there`].
-    pub(crate) fn read_here_and_there(&self) {
-        self.map.read_here_and_there();
+    /// See [`Map::advise_random`].
+    pub(crate) fn advise_random(&self) {
+        self.map.advise_random();
     }
 
     /// See [`Map::fetch`].

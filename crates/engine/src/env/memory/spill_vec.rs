@@ -39,7 +39,8 @@ impl<T: Pod> Growing<T> {
         Self::part_of(capacity, capacity, scratch)
     }
 
-    /// The same for one of several arrays with `whole` items together. Judged alone, they would take all memory.
+    /// The same for one of several arrays with `whole` items together. Judged alone, they would take all
+    /// memory.
     pub(crate) fn part_of(whole: usize, capacity: usize, scratch: &Scratch) -> Self {
         let [whole, bytes] = [whole, capacity].map(|items| items.saturating_mul(size_of::<T>()));
         let (share, file) = scratch.place(bytes as u64, whole as u64);
@@ -79,7 +80,7 @@ impl<T: Pod> Growing<T> {
     }
 
     /// Tells the system to load missing pages one by one. The reader asks for the others itself.
-    pub(crate) fn read_here_and_there(&self) {
+    pub(crate) fn advise_random(&self) {
         if let Some(place) = &self.place {
             // The advice only affects speed, so errors are ignored.
             drop(place.advise(Advice::Random));

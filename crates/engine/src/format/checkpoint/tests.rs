@@ -40,9 +40,9 @@ fn head() -> Head {
         sequence: Sequence(10),
         time: Timestamp(u64::MAX),
         epoch: 4,
-        floor: Sequence(2),
+        retention_watermark: Sequence(2),
         end: (SegmentId(6), 4096),
-        mark: FrameNumber(13),
+        durable_watermark: FrameNumber(13),
         slots: (2, 5),
         live: 4,
         next_slot: 2,
@@ -98,6 +98,6 @@ fn f04_a_table_that_leads_out_of_its_file_is_none() {
 
 #[test]
 fn a_head_that_covers_more_than_was_durable_is_none() {
-    let (head, _) = Head { mark: FrameNumber(11), ..head() }.seal(&table());
+    let (head, _) = Head { durable_watermark: FrameNumber(11), ..head() }.seal(&table());
     assert_eq!(Head::decode(&head.encode()), None);
 }

@@ -1,7 +1,7 @@
 //! The fast decoder and encoder for the most common entries.
 
 use super::packed::Packed;
-use super::{FIXED, LINEAGE, Layout, Lineage, MOVED, MOVED_BYTES, PACKED_LINEAGE};
+use super::{FIXED, KeyRevision, Layout, MOVED, MOVED_BYTES, PACKED_REVISION, REVISION};
 use crate::format::bytes::{put_at, u16_at, u32_at};
 use crate::format::{CHUNKED_ABOVE, NUMBERS_END, UNIT, align_up};
 use crate::numbers::Sequence;
@@ -18,7 +18,7 @@ pub(crate) struct Plain {
     pub(crate) checksum: u32,
     commit: Commit,
     /// The offset of the key revision, if the entry records it.
-    pub(crate) lineage: Option<u64>,
+    pub(crate) revision: Option<u64>,
 }
 
 /// Where a plain entry records its commit.
@@ -43,17 +43,19 @@ impl Plain {
         let mut key_length = u64::from(u16_at(fixed, 2));
         let mut payload_length = u64::from(u32_at(fixed, 4));
         let optional = start + FIXED as u64;
-        let (key, commit, lineage) = match flags {
+        let (key, commit, revision) = match flags {
             0 => (optional, Commit::Frame, None),
-            LINEAGE => (optional + Lineage::BYTES, Commit::Frame, Some(optional)),
-            MOVED => (optional + MOVED_BYTES, Commit::Field, Some(optional + MOVED_BYTES - Lineage::BYTES)),
+            REVISION => (optional + KeyRevision::BYTES, Commit::Frame, Some(optional)),
+            MOVED => {
+                (optional + MOVED_BYTES, Commit::Field, Some(optional + MOVED_BYTES - KeyRevision::BYTES))
+            }
             _ => {
                 let word = Packed::of(fixed)?;
                 (key_length, payload_length) = (word.key_length(), word.payload_length());
                 let behind = optional + word.rank_bytes();
                 match word.flags() {
                     0 => (behind, Commit::Packed(word), None),
-                    PACKED_LINEAGE => (behind + Lineage::BYTES, Commit::Packed(word), Some(behind)),
+                    PACKED_REVISION => (behind + KeyRevision::BYTES, Commit::Packed(word), Some(behind)),
                     _ => return None,
                 }
             }
@@ -62,7 +64,7 @@ impl Plain {
             return None;
         }
         let payload = align_up(key + key_length, if payload_length == 0 { UNIT } else { alignment });
-        Some(Self { key, key_length, payload, payload_length, checksum: u32_at(fixed, 8), commit, lineage })
+        Some(Self { key, key_length, payload, payload_length, checksum: u32_at(fixed, 8), commit, revision })
     }
 
     /// Whether compaction has moved the entry here. Without a recorded key revision it is then the first
@@ -87,7 +89,7 @@ impl Plain {
     /// first version of a key.
     #[inline]
     pub(crate) fn decode_first(fixed: &[u8], start: u64, alignment: u64) -> Option<Self> {
-        Self::decode(fixed, start, alignment).filter(|plain| plain.lineage.is_none() && !plain.is_moved())
+        Self::decode(fixed, start, alignment).filter(|plain| plain.revision.is_none() && !plain.is_moved())
     }
 
     /// The general layout of this entry, which starts at `start`.
@@ -102,20 +104,20 @@ impl Plain {
     #[inline]
     pub(crate) fn encode(
         (start, alignment): (u64, u64),
-        lineage: Option<Lineage>,
+        revision: Option<KeyRevision>,
         (key_length, payload_length, checksum): (u16, u32, u32),
         buffer: &mut Vec<u8>,
     ) -> Self {
         let mut fixed = [0; FIXED];
-        put_at(&mut fixed, 0, &(if lineage.is_some() { LINEAGE } else { 0 }).to_le_bytes());
+        put_at(&mut fixed, 0, &(if revision.is_some() { REVISION } else { 0 }).to_le_bytes());
         put_at(&mut fixed, 2, &key_length.to_le_bytes());
         put_at(&mut fixed, 4, &payload_length.to_le_bytes());
         put_at(&mut fixed, 8, &checksum.to_le_bytes());
         let plain = Self::decode(&fixed, start, alignment).expect("it was made one");
         buffer.reserve(usize::try_from(plain.end() - start).expect("it fits a buffer"));
         buffer.extend_from_slice(&fixed);
-        if let Some(lineage) = lineage {
-            buffer.extend_from_slice(&lineage.encode());
+        if let Some(revision) = revision {
+            buffer.extend_from_slice(&revision.encode());
         }
         plain
     }

@@ -2,7 +2,7 @@
 
 use proptest::prelude::{Just, Strategy, any, prop_assert_eq, prop_oneof, proptest};
 
-use super::{EntryFault, EntryHead, Lineage, Moved, Place, Plain, Subject};
+use super::{EntryFault, EntryHead, KeyRevision, Moved, Place, Plain, Subject};
 use crate::format::NUMBERS_END;
 use crate::format::bytes::{array_at, u64_at};
 use crate::numbers::{SegmentId, Sequence, Timestamp};
@@ -32,7 +32,7 @@ proptest! {
         place in place(),
         deadline in proptest::option::of(any::<u64>()),
         moved in proptest::option::of((0..NUMBERS_END, any::<u64>(), any::<u32>())),
-        lineage in proptest::option::of((1..NUMBERS_END, 1..=u32::MAX)),
+        revision in proptest::option::of((1..NUMBERS_END, 1..=u32::MAX)),
         start in (16u64..10_000).prop_map(|n| n * 8),
         wide in any::<bool>(),
     ) {
@@ -43,9 +43,9 @@ proptest! {
             deadline: deadline.filter(|_| place != Place::None).map(Timestamp),
             moved: moved.map(|(s, t, ordinal)| Moved { sequence: Sequence(s), time: Some(Timestamp(t)), ordinal }),
             // A moved entry always has a key revision, and a tombstone never has one.
-            lineage: match lineage.filter(|_| place != Place::None) {
-                None => moved.map(|_| Lineage::UNKNOWN),
-                Some((created, versions)) => Some(Lineage { created: Sequence(created), versions }),
+            revision: match revision.filter(|_| place != Place::None) {
+                None => moved.map(|_| KeyRevision::UNKNOWN),
+                Some((created, versions)) => Some(KeyRevision { created: Sequence(created), versions }),
             },
         };
         let mut bytes = Vec::new();
@@ -65,13 +65,13 @@ proptest! {
             prop_assert_eq!((plain.payload, plain.payload_length), (layout.payload, layout.payload_length));
             prop_assert_eq!(plain.layout(start), layout);
             let first = Plain::decode_first(&bytes, start, alignment);
-            prop_assert_eq!(first, Some(plain).filter(|_| head.lineage.is_none()));
+            prop_assert_eq!(first, Some(plain).filter(|_| head.revision.is_none()));
             let checksum = plain.checksum;
             prop_assert_eq!(Place::Inline { length: plain.payload_length, checksum }, place);
             let sequence = plain.sequence(|| Some(u64_at(&bytes, 12))).map(|sequence| sequence.0);
             prop_assert_eq!(sequence, moved.map(|(sequence, ..)| sequence));
-            let lineage = plain.lineage.map(|at| array_at(&bytes, usize::try_from(at - start).unwrap()));
-            prop_assert_eq!(lineage.and_then(|bytes| Lineage::decode(&bytes)), head.lineage);
+            let revision = plain.revision.map(|at| array_at(&bytes, usize::try_from(at - start).unwrap()));
+            prop_assert_eq!(revision.and_then(|bytes| KeyRevision::decode(&bytes)), head.revision);
         }
         if layout.payload_length > 0 {
             prop_assert_eq!(layout.payload % alignment, 0);
@@ -101,11 +101,11 @@ proptest! {
             place: if is_tombstone { Place::None } else { Place::Inline { length, checksum: 9 } },
             deadline: (ends && is_value).then_some(Timestamp(3)),
             moved: None,
-            lineage: (is_value && !is_first).then(|| Lineage::first(Sequence(1)).next()),
+            revision: (is_value && !is_first).then(|| KeyRevision::first(Sequence(1)).next()),
         };
-        let implied = if is_value { Lineage::first(sequence) } else { Lineage::UNKNOWN };
+        let implied = if is_value { KeyRevision::first(sequence) } else { KeyRevision::UNKNOWN };
         let moved = Some(Moved { sequence, time: None, ordinal });
-        let head = EntryHead { moved, lineage: logged.lineage.or(Some(implied)), ..logged };
+        let head = EntryHead { moved, revision: logged.revision.or(Some(implied)), ..logged };
         let mut bytes = Vec::new();
         head.encode(&mut bytes);
         prop_assert_eq!(bytes.len() as u64, head.head_length());
@@ -141,11 +141,11 @@ fn a_short_entry_costs_twelve_bytes() {
         place: Place::Inline { length: 100, checksum: 1 },
         deadline: None,
         moved: None,
-        lineage: None,
+        revision: None,
     };
     assert_eq!(head.head_length(), 12 + 16);
     assert_eq!(head.layout(128, 8).end - 128, 136, "28 and 4 of padding, 100 and 4");
-    let again = EntryHead { lineage: Some(Lineage::first(Sequence(1)).next()), ..head };
+    let again = EntryHead { revision: Some(KeyRevision::first(Sequence(1)).next()), ..head };
     assert_eq!(again.head_length(), 24 + 16);
     assert_eq!(again.layout(128, 8).end - 128, 144, "40, 100 and 4");
 }
@@ -159,7 +159,7 @@ fn f15_an_entry_with_a_number_that_no_store_reaches_is_malformed() {
         place: Place::External { segment: SegmentId(2), length: 3, checksum: 4 },
         deadline: None,
         moved: Some(Moved { sequence: Sequence(5), time: Some(Timestamp(u64::MAX)), ordinal: 6 }),
-        lineage: Some(Lineage::first(Sequence(4))),
+        revision: Some(KeyRevision::first(Sequence(4))),
     };
     let decoded = |head: EntryHead<'_>| {
         let mut bytes = Vec::new();
@@ -168,16 +168,16 @@ fn f15_an_entry_with_a_number_that_no_store_reaches_is_malformed() {
     };
     assert_eq!(decoded(sound), Ok(()));
     let late = Moved { sequence: Sequence(NUMBERS_END), time: None, ordinal: 0 };
-    let lineage = |created, versions| Some(Lineage { created: Sequence(created), versions });
+    let revision = |created, versions| Some(KeyRevision { created: Sequence(created), versions });
     let unmoved = EntryHead { moved: None, ..sound };
     assert_eq!(decoded(unmoved), Ok(()));
     let far = |segment, length| Place::External { segment: SegmentId(segment), length, checksum: 4 };
     for head in [
         EntryHead { moved: Some(late), ..sound },
         EntryHead { place: far(NUMBERS_END, 3), ..sound },
-        EntryHead { lineage: lineage(NUMBERS_END, 1), ..sound },
-        EntryHead { lineage: lineage(0, 1), ..unmoved },
-        EntryHead { lineage: lineage(1, 0), ..unmoved },
+        EntryHead { revision: revision(NUMBERS_END, 1), ..sound },
+        EntryHead { revision: revision(0, 1), ..unmoved },
+        EntryHead { revision: revision(1, 0), ..unmoved },
         EntryHead { place: Place::None, ..unmoved },
         EntryHead {
             subject: Subject::System(b"key"),

@@ -190,7 +190,7 @@ impl<const N: usize> Snapshot<N> {
     pub(crate) fn merge(self, scratch: &Scratch) -> Merge<N> {
         let mut words = Growing::with_capacity(self.len() * N, scratch);
         self.iter().for_each(|item| words.extend_from_slice(&item));
-        words.read_here_and_there();
+        words.advise_random();
         Merge { inputs: self, output: Run::new(words.into_words()) }
     }
 }

@@ -1,4 +1,5 @@
-//! The queue of versions that no view will see any more once the horizon has passed the commit that replaced them.
+//! The queue of versions that no view will see any more once the horizon has passed the commit that replaced
+//! them.
 //!
 //! Invariant: a version is queued once: when a newer version replaces it or, for a tombstone, when it
 //! arrives. So the horizon alone determines which versions are free. The queue follows versions that
@@ -40,8 +41,8 @@ pub(crate) enum Waste {
 pub(crate) struct Garbage {
     older: Line<3>,
     tombstones: Line<4>,
-    /// Expired keys, which come in the order of their deadlines: by their version's place in the log, or by its commit where
-    /// compaction has moved it.
+    /// Expired keys, which come in the order of their deadlines: by their version's place in the log, or by
+    /// its commit where compaction has moved it.
     expired_at: BinaryHeap<Reverse<Lapse>>,
     expired_in: BinaryHeap<Reverse<Lapse>>,
     /// Compaction brings it up to date when it asks, so that commits do not pay for it, and drops it when it
@@ -59,8 +60,8 @@ type Lapse = (u64, Deadline);
 /// Twice the place of a version in its line, plus 1 if it is a tombstone.
 type Spot = u64;
 
-/// Finds the waiting versions of some segments by their addresses. It may also lead to versions that have left
-/// or moved.
+/// Finds the waiting versions of some segments by their addresses. It may also lead to versions that have
+/// left or moved.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
     /// The slots of these segments.
@@ -95,7 +96,7 @@ impl Directory {
     ) -> impl Iterator<Item = (Address, Spot)> {
         let versions = line.since(*end).take(limit).inspect(|(place, _)| *end = place + 1);
         let spots = versions.map(move |(place, words)| (extent(words).address, 2 * place + number));
-        spots.filter(|(address, _)| slots.contains(&address.slot()))
+        spots.filter(|(address, _)| slots.contains(&address.segment_slot()))
     }
 
     /// Shows the versions that are not entered yet, looking at `limit` of each line at most.
@@ -132,7 +133,8 @@ impl Garbage {
         Self { older: Line::new(scratch), tombstones: Line::new(scratch), ..Self::default() }
     }
 
-    /// Queues a version until every view in use includes the commit that replaced it; called in the order of commits.
+    /// Queues a version until every view in use includes the commit that replaced it; called in the order of
+    /// commits.
     pub(crate) fn push_older(&mut self, due: Sequence, extent: Extent) {
         push(&mut self.older, [due.0, extent.address.get(), extent.bytes]);
         self.bytes += extent.bytes;
@@ -144,7 +146,8 @@ impl Garbage {
         self.bytes += extent.bytes;
     }
 
-    /// Queues a key whose newest version, born then, has expired, until every view in use includes that version.
+    /// Queues a key whose newest version, born then, has expired, until every view in use includes that
+    /// version.
     pub(crate) fn push_expired(&mut self, born: Born, deadline: Deadline) {
         match born {
             Born::At(offset) => self.expired_at.push(Reverse((offset.0, deadline))),
@@ -159,7 +162,7 @@ impl Garbage {
         let mut bytes = HashMap::new();
         let older = self.older.iter().map(|words| extent(words));
         for extent in older.chain(self.tombstones.iter().map(|words| extent(words))) {
-            *bytes.entry(extent.address.slot()).or_insert(0) += extent.bytes;
+            *bytes.entry(extent.address.segment_slot()).or_insert(0) += extent.bytes;
         }
         let tombstones = self.tombstones.iter().map(|words| (words[HASH], extent(words).address));
         (bytes, tombstones.collect())
@@ -204,7 +207,7 @@ impl Garbage {
         let before = std::mem::replace(&mut words[BYTES], to.bytes);
         self.bytes = self.bytes - before + to.bytes;
         self.moves += 1;
-        if self.directory.slots.contains(&to.address.slot()) {
+        if self.directory.slots.contains(&to.address.segment_slot()) {
             self.directory.later.insert(to.address, spot);
         }
     }
@@ -213,7 +216,7 @@ impl Garbage {
     fn find(&mut self, address: Address) -> Option<(Spot, &mut [u64])> {
         let Self { directory, older, tombstones, .. } = self;
         let is_stale = directory.later.len() > 2 * (older.len() + tombstones.len());
-        if directory.slots.insert(address.slot()) || is_stale {
+        if directory.slots.insert(address.segment_slot()) || is_stale {
             *directory = Directory { slots: std::mem::take(&mut directory.slots), ..Directory::default() };
         }
         let Directory { slots, ends, later, .. } = directory;
@@ -231,7 +234,8 @@ impl Garbage {
         self.directory = Directory::default();
     }
 
-    /// The next versions, `limit` of each sort at most, that wait for what every view at or above `horizon` includes.
+    /// The next versions, `limit` of each sort at most, that wait for what every view at or above `horizon`
+    /// includes.
     pub(crate) fn take(&mut self, horizon: View, limit: usize) -> Vec<Waste> {
         let older = due(&self.older, horizon.sequence).take(limit);
         let mut taken: Vec<Waste> = older.map(|words| Waste::Older(extent(words))).collect();
@@ -261,8 +265,8 @@ impl Garbage {
         older.chain(due(&self.tombstones, horizon).map(|words| words[BYTES])).sum()
     }
 
-    /// The oldest commit that every view has to include before so many bytes of replaced versions are free; `None` when they
-    /// are not that many.
+    /// The oldest commit that every view has to include before so many bytes of replaced versions are free;
+    /// `None` when they are not that many.
     pub(crate) fn due_for(&self, bytes: u64) -> Option<Sequence> {
         let mut free = 0;
         let enough = self.older.iter().find(|words| {

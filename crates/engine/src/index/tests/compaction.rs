@@ -1,5 +1,5 @@
-//! Compaction as the store does it, on the log in memory: copy what is held, tell the index, drop what was left out, and only
-//! then remove.
+//! Compaction as the store does it, on the log in memory: copy what is held, tell the index, drop what was
+//! left out, and only then remove.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +29,9 @@ pub(super) fn copy_held(log: &FakeLog, index: &Index<FakeLog>, inputs: &BTreeSet
             let Some((last, _)) = page.last() else { break };
             after = Some(Arc::clone(last));
             for (key, versions) in page {
-                for from in versions.into_iter().filter(|version| inputs.contains(&version.address.slot())) {
+                for from in
+                    versions.into_iter().filter(|version| inputs.contains(&version.address.segment_slot()))
+                {
                     let to = log.copy(from.address, output);
                     moved.push(Moved { space, key: Arc::clone(&key), from, to });
                 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 
 use crate::format::address::Address;
-use crate::format::entry::Lineage;
+use crate::format::entry::KeyRevision;
 use crate::format::space::Space;
 use crate::index::{Born, Entries, Entry, Look, Met, Rank, Version, VersionKind};
 use crate::numbers::{LogOffset, Sequence};
@@ -25,7 +25,8 @@ pub(super) struct Stored {
     pub(super) space: Space,
     pub(super) key: Vec<u8>,
     pub(super) kind: VersionKind,
-    /// The size that it says it has. Tests give every entry another one and know it by that, wherever it is moved.
+    /// The size that it says it has. Tests give every entry another one and know it by that, wherever it is
+    /// moved.
     pub(super) bytes: u64,
     pub(super) born: Born,
     pub(super) rank: Rank,
@@ -131,8 +132,8 @@ impl FakeLog {
         state.changes += 1;
     }
 
-    /// The slots that compaction may take in: those that it wrote to, and as many of the oldest of the others, of commits up to
-    /// `last`.
+    /// The slots that compaction may take in: those that it wrote to, and as many of the oldest of the
+    /// others, of commits up to `last`.
     pub(super) fn oldest(&self, others: usize, last: u64) -> BTreeSet<usize> {
         let state = self.0.read().unwrap();
         let there = |slot: &usize| state.segments[*slot].is_some();
@@ -182,11 +183,11 @@ impl State {
     }
 
     fn at(&self, address: Address) -> Option<Arc<Stored>> {
-        let place = address.slot() * SEGMENT_ENTRIES + place_of(address);
+        let place = address.segment_slot() * SEGMENT_ENTRIES + place_of(address);
         let is_far = self.last_read.swap(place, Ordering::Relaxed).abs_diff(place) > 30;
         self.jumps.fetch_add(is_far.into(), Ordering::Relaxed);
         self.reads.fetch_add(1, Ordering::Relaxed);
-        let segment = self.segments.get(address.slot())?.as_ref()?;
+        let segment = self.segments.get(address.segment_slot())?.as_ref()?;
         Some(Arc::clone(&segment[place_of(address)]))
     }
 }
@@ -199,7 +200,8 @@ fn place_of(address: Address) -> usize {
     usize::try_from(address.offset() / ENTRY_BYTES).unwrap() - 1
 }
 
-/// Entries that a look can keep. With more than that it says nothing of some, so that both ways of reading are taken.
+/// Entries that a look can keep. With more than that it says nothing of some, so that both ways of reading
+/// are taken.
 const KEPT: usize = 64;
 
 /// Keeps the entries that it has shown.
@@ -227,7 +229,7 @@ impl Look for FakeLook {
             kind,
             bytes,
             born,
-            lineage: None,
+            revision: None,
             value: None,
             is_damaged: false,
         })
@@ -235,8 +237,8 @@ impl Look for FakeLook {
 
     fn reach(&self, _: Address) {}
 
-    fn lineage(&self, address: Address) -> Option<Lineage> {
-        self.log.at(address).map(|stored| Lineage::first(stored.rank.0))
+    fn revision(&self, address: Address) -> Option<KeyRevision> {
+        self.log.at(address).map(|stored| KeyRevision::first(stored.rank.0))
     }
 
     fn fetch(&mut self, _: Address) {}
@@ -262,7 +264,7 @@ impl Entries for FakeLog {
     fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
         let stored = self.at(address)?;
         let Stored { space, ref key, kind, bytes, born, .. } = *stored;
-        Some(read(&Entry { space, key, kind, bytes, born, lineage: None, value: None, is_damaged: false }))
+        Some(read(&Entry { space, key, kind, bytes, born, revision: None, value: None, is_damaged: false }))
     }
 
     fn disk_bytes(&self) -> u64 {

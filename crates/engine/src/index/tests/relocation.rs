@@ -3,7 +3,7 @@
 use super::compaction;
 use super::store::{DELETE, PLAIN, Store, hash_of, key, keyed};
 use crate::format::address::Address;
-use crate::format::entry::Lineage;
+use crate::format::entry::KeyRevision;
 use crate::format::space::Space;
 use crate::index::{Name, Version};
 use crate::numbers::Sequence;
@@ -23,8 +23,8 @@ fn f11_the_lineage_of_what_is_moved_between_lookup_and_question_is_still_known()
     store.write(&keys.iter().map(|key| keyed(key, PLAIN)).collect::<Vec<_>>());
     let name = Name { space: Space::Keys, key: &keys[0], hash: hash_of(Space::Keys, &keys[0]) };
     let before = store.index.resolve(&[name])[0].expect("it was written");
-    let (look, first) = (store.index.look(), Lineage::first(Sequence(1)));
-    assert_eq!(store.index.lineage(&name, &before, &look), first);
+    let (look, first) = (store.index.look(), KeyRevision::first(Sequence(1)));
+    assert_eq!(store.index.revision(&name, &before, &look), first);
 
     let inputs = store.log.oldest(1, 1);
     compaction::compact(&store.log, &store.index, &inputs, &mut |_| ());
@@ -35,8 +35,8 @@ fn f11_the_lineage_of_what_is_moved_between_lookup_and_question_is_still_known()
         "it is gone from there"
     );
     // By the look from before, and by one that knows the new segment.
-    assert_eq!(store.index.lineage(&name, &before, &look), first);
-    assert_eq!(store.index.lineage(&name, &before, &store.index.look()), first);
+    assert_eq!(store.index.revision(&name, &before, &look), first);
+    assert_eq!(store.index.revision(&name, &before, &store.index.look()), first);
 }
 
 #[test]

@@ -71,7 +71,7 @@ impl World {
     }
 
     fn count(&self, version: &Extent, step: i64) {
-        *self.live.lock().unwrap().entry(version.address.slot()).or_default() += step;
+        *self.live.lock().unwrap().entry(version.address.segment_slot()).or_default() += step;
     }
 
     fn collect(&self) {
@@ -137,8 +137,8 @@ impl World {
     }
 }
 
-/// Waits until every thread has got something done, as they may start late on a busy machine, but not for one that
-/// has failed.
+/// Waits until every thread has got something done, as they may start late on a busy machine, but not for one
+/// that has failed.
 type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 fn wait_for(counters: &[&AtomicU64]) {
@@ -235,7 +235,7 @@ fn check_the_end(plan: &Plan, world: &World) {
         world.count(&versions[0].extent(), -1);
     }
     assert_eq!(all.len(), plan.commits.iter().map(Vec::len).sum::<usize>());
-    let there: BTreeSet<usize> = world.log.all().iter().map(|(address, _)| address.slot()).collect();
+    let there: BTreeSet<usize> = world.log.all().iter().map(|(address, _)| address.segment_slot()).collect();
     let live = std::mem::take(&mut *world.live.lock().unwrap());
     let miscounted: Vec<_> =
         live.into_iter().filter(|(slot, live)| there.contains(slot) && *live != 0).collect();
@@ -293,8 +293,9 @@ fn a_key_written_again_while_its_tombstone_is_collected_is_not_lost() {
                 world.collect();
             }
         });
-        // The collector takes the tombstones in the order of the keys, all in one slice, so the keys that come back first are
-        // those that it turns to last. On a busy machine it may start late: rounds count from then on, up to a limit.
+        // The collector takes the tombstones in the order of the keys, all in one slice, so the keys that
+        // come back first are those that it turns to last. On a busy machine it may start late: rounds count
+        // from then on, up to a limit.
         let lost = (0..10_000).find_map(|_| {
             let before = freed();
             commit(&numbers, DELETE);

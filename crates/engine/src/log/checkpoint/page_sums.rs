@@ -1,5 +1,5 @@
 //! A checksum for each page of a segment. Checkpoints store them, so that the first read of an entry after an
-//! open verifies one page and not a whole frame (`proof.rs`).
+//! open verifies one page and not a whole frame (`verified_keys.rs`).
 //!
 //! Invariant: a checksum is computed from the bytes that are being written, or from frames that were just
 //! verified. A page that was not seen completely has none.
@@ -61,7 +61,8 @@ impl PageSums {
         self.sums.get(index(page)).copied().filter(|sum| *sum != NONE)
     }
 
-    /// Whether a quarter of the pages before `end` have a checksum, which the inner pages of long values lack.
+    /// Whether a quarter of the pages before `end` have a checksum, which the inner pages of long values
+    /// lack.
     pub(in crate::log) fn are_dense(&self, end: u64) -> bool {
         self.sums.iter().filter(|sum| **sum != NONE).count() as u64 * 4 * PAGE >= end
     }

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::format::bytes::length_u64;
 use crate::format::checkpoint::{ALIGN, Chunk, HEAD_BYTES, Head, Section, SectionKind, Table};
 use crate::format::{CHUNK_SIZE, align_up, checksum, names};
-use crate::log::step_writer::StepWriter;
+use crate::log::aligned_writer::AlignedWriter;
 use crate::planted::{Bug, planted};
 
 /// How many bytes to pass on at once.
@@ -23,7 +23,7 @@ pub(crate) struct CheckpointWriter {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     file: Box<dyn File>,
-    steps: StepWriter,
+    steps: AlignedWriter,
     /// Bytes that are not passed on yet, and their offset in the file.
     buffer: Vec<u8>,
     buffer_at: u64,
@@ -45,7 +45,7 @@ impl CheckpointWriter {
         };
         Ok(Self {
             file: create().map_err(|e| Error::io("create", &path, &e))?,
-            steps: StepWriter::new(length_u64(HEAD_BYTES)),
+            steps: AlignedWriter::new(length_u64(HEAD_BYTES)),
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
             buffer: Vec::with_capacity(WRITE_BYTES + CHUNK_SIZE),

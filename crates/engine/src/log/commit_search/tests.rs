@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{CommitPlace, CommitSearch};
+use super::{CommitLocation, CommitSearch};
 use crate::env::{Access, Environment};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::segment_header::{self, SegmentKind};
@@ -48,13 +48,13 @@ fn log(dir: &Path, note_starts: bool) -> Log {
             number += 1;
             sequence += u64::from(!is_marker);
             let header = FrameHeader {
-                keeps_lineages: false,
-                kind: if is_marker { FrameKind::Mark } else { FrameKind::Commit },
+                records_revisions: false,
+                kind: if is_marker { FrameKind::SyncMarker } else { FrameKind::Commit },
                 entries: 0,
                 number: FrameNumber(number),
                 sequence: Sequence(if is_marker { 0 } else { sequence }),
                 time: Timestamp(sequence * 2),
-                mark: FrameNumber(0),
+                durable_watermark: FrameNumber(0),
                 body_length: 0,
                 epoch: 1,
             };
@@ -79,7 +79,7 @@ fn log(dir: &Path, note_starts: bool) -> Log {
     Log { table, places }
 }
 
-fn named(place: CommitPlace) -> (SegmentId, u64, LogOffset, Sequence) {
+fn named(place: CommitLocation) -> (SegmentId, u64, LogOffset, Sequence) {
     (place.segment, place.offset, place.log_offset, place.header.sequence)
 }
 
@@ -90,7 +90,7 @@ fn every_commit_is_found_by_sequence_place_and_time() {
         let log = log(dir.path(), note_starts);
         let search = CommitSearch::new(log.table.held());
         let first_not =
-            |is_before: &dyn Fn(&CommitPlace) -> bool| search.first_not(is_before).unwrap().map(named);
+            |is_before: &dyn Fn(&CommitLocation) -> bool| search.first_not(is_before).unwrap().map(named);
         for &place in &log.places {
             let (_, _, at, sequence) = place;
             assert_eq!(first_not(&|found| found.header.sequence < sequence), Some(place));

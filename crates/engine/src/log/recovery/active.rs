@@ -6,15 +6,15 @@
 
 use std::sync::Arc;
 
-use super::policy::Policy;
+use super::policy::RecoveryPolicy;
 use super::{FrameHeader, FrameKind, LogState, Replay, advance, frames_of, replay_frame};
 use super::{bad_body, bad_header, reconstructed_header};
 use crate::error::{Error, Result};
 use crate::format::bytes::trailing_zeros;
 use crate::format::identity::Identity;
 use crate::format::{CHUNK_BYTES, UNIT, frame};
-use crate::log::scan::{Depth, Frames, Verdict};
-use crate::log::scan::{MapSource, Source as _};
+use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
+use crate::log::frame_reader::{MapSource, Source as _};
 use crate::log::segment::Segment;
 use crate::numbers::{FrameNumber, Sequence};
 use crate::planted::{Bug, planted};
@@ -59,7 +59,7 @@ struct Candidate {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Validity {
-    Whole,
+    Valid,
     BadPayloads,
     BadBody,
 }
@@ -69,7 +69,7 @@ pub(super) fn read_active(
     segment: Arc<Segment>,
     scan: &ActiveScan<'_>,
     state: &mut LogState,
-    policy: &mut Policy,
+    policy: &mut RecoveryPolicy,
     replay: &mut dyn Replay,
 ) -> Result<ActiveTail> {
     let io = |e| Error::io("read", &segment.path, &e);
@@ -77,40 +77,41 @@ pub(super) fn read_active(
     let length = scan.length;
     let mut frames = frames_of(&segment, &map, length, scan.identity);
 
-    // First pass: collect all consecutive frames, even with damaged values. Under [`Policy::Skip`], continue
-    // after unreadable bytes. Frames there cannot be stale ones, because a segment with an unfinished write
-    // is never continued.
+    // First pass: collect all consecutive frames, even with damaged values. Under [`RecoveryPolicy::Skip`],
+    // continue after unreadable bytes. Frames there cannot be stale ones, because a segment with an
+    // unfinished write is never continued.
     let mut found: Vec<Candidate> = Vec::new();
     let mut offset = scan.start;
     let (mut number, mut epoch) = (state.last_frame, scan.epoch);
     let mut bad_body_at = None;
     loop {
-        let (header, validity) = match frames.judge(offset, Depth::Payloads).map_err(io)? {
-            Verdict::Whole(header) => (header, Validity::Whole),
-            Verdict::BadPayloads(header, _) => (header, Validity::BadPayloads),
-            Verdict::BadBody(header) if policy.skips() => (header, Validity::BadBody),
-            Verdict::BadBody(header) => {
+        let (header, validity) = match frames.verify(offset, VerifyDepth::Payloads).map_err(io)? {
+            FrameStatus::Valid(header) => (header, Validity::Valid),
+            FrameStatus::BadPayloads(header, _) => (header, Validity::BadPayloads),
+            FrameStatus::BadBody(header) if policy.skips() => (header, Validity::BadBody),
+            FrameStatus::BadBody(header) => {
                 bad_body_at = Some(header);
                 break;
             }
-            Verdict::NoFrame if planted(Bug::ZerosValid) && offset + frame::LENGTH <= length => {
-                (header_from_zeros(number, state), Validity::Whole)
+            FrameStatus::NoFrame if planted(Bug::ZerosValid) && offset + frame::LENGTH <= length => {
+                (header_from_zeros(number, state), Validity::Valid)
             }
-            Verdict::NoFrame if policy.skips() => match frames.find_header(offset + UNIT).map_err(io)? {
+            FrameStatus::NoFrame if policy.skips() => match frames.find_header(offset + UNIT).map_err(io)? {
                 Some(next) => {
                     let last = found.iter().rev().find(|frame| frame.header.kind == FrameKind::Commit);
                     let last = last.map_or(state.last_sequence, |commit| commit.header.sequence);
-                    let judged = frames.judge_headless(offset, (number, last), &next, Depth::Payloads);
-                    let (header, validity) = match judged.map_err(io)? {
-                        Verdict::Whole(header) => (header, Validity::Whole),
-                        Verdict::BadPayloads(header, _) => (header, Validity::BadPayloads),
+                    let status =
+                        frames.verify_without_header(offset, (number, last), &next, VerifyDepth::Payloads);
+                    let (header, validity) = match status.map_err(io)? {
+                        FrameStatus::Valid(header) => (header, Validity::Valid),
+                        FrameStatus::BadPayloads(header, _) => (header, Validity::BadPayloads),
                         _ => {
                             offset = next.0;
                             continue;
                         }
                     };
                     // Above the durable watermark, this is a torn write.
-                    if header.number > state.mark.max(next.1.mark) {
+                    if header.number > state.durable_watermark.max(next.1.durable_watermark) {
                         offset = next.0;
                         continue;
                     }
@@ -119,7 +120,7 @@ pub(super) fn read_active(
                 }
                 None => break,
             },
-            Verdict::NoFrame => break,
+            FrameStatus::NoFrame => break,
         };
         let stale = header.epoch < epoch && !planted(Bug::StaleFramesValid);
         let follows = if policy.skips() { header.number > number } else { header.number == number.next() };
@@ -127,7 +128,7 @@ pub(super) fn read_active(
             break;
         }
         (number, epoch) = (header.number, header.epoch);
-        state.mark = state.mark.max(header.mark);
+        state.durable_watermark = state.durable_watermark.max(header.durable_watermark);
         found.push(Candidate { offset, header, validity });
         offset += header.frame_length();
     }
@@ -136,7 +137,7 @@ pub(super) fn read_active(
     let mut last_seen = offset;
     while let Some((at, header)) = frames.find_header(behind).map_err(io)? {
         if !planted(Bug::LostMark) {
-            state.mark = state.mark.max(header.mark);
+            state.durable_watermark = state.durable_watermark.max(header.durable_watermark);
         }
         last_seen = at + header.frame_length();
         behind = at + UNIT;
@@ -147,14 +148,14 @@ pub(super) fn read_active(
     let mut undecided = Vec::new();
     let mut end = durable_end;
     for Candidate { offset, header, validity } in found {
-        // Only [`Policy::Skip`] can find a hole here. Frames up to the durable watermark were acknowledged,
-        // so their loss is a finding. A hole above the durable watermark is the end of the log.
-        let hole_end = FrameNumber(header.number.0 - 1).min(state.mark);
+        // Only [`RecoveryPolicy::Skip`] can find a hole here. Frames up to the durable watermark were
+        // acknowledged, so their loss is a finding. A hole above the durable watermark is the end of the log.
+        let hole_end = FrameNumber(header.number.0 - 1).min(state.durable_watermark);
         if undecided.is_empty() && state.last_frame < hole_end {
             policy.report(bad_header(&segment, end, state, hole_end))?;
             state.last_frame = hole_end;
         }
-        if header.number <= state.mark {
+        if header.number <= state.durable_watermark {
             if validity == Validity::BadBody {
                 let fault = frames.body_fault(offset, &header).map_err(io)?;
                 policy.report(bad_body(&segment, offset, &header, fault))?;
@@ -167,7 +168,7 @@ pub(super) fn read_active(
         } else {
             let last =
                 undecided.last().map_or(state.last_frame, |(_, header): &(u64, FrameHeader)| header.number);
-            if validity != Validity::Whole || header.number != last.next() {
+            if validity != Validity::Valid || header.number != last.next() {
                 break;
             }
             undecided.push((offset, header));
@@ -182,22 +183,22 @@ pub(super) fn read_active(
         durable.last_sequence = state.last_sequence;
     }
     let accepted = undecided.last().map_or(state.last_frame, |(_, header)| header.number);
-    if accepted < state.mark && !planted(Bug::TrimOnAnyError) {
-        let mark = state.mark;
+    if accepted < state.durable_watermark && !planted(Bug::TrimOnAnyError) {
+        let durable_watermark = state.durable_watermark;
         policy.report(match bad_body_at {
             Some(header) if header.number == accepted.next() => {
                 let fault = frames.body_fault(end, &header).map_err(io)?;
                 bad_body(&segment, end, &header, fault)
             }
-            _ => bad_header(&segment, end, state, mark),
+            _ => bad_header(&segment, end, state, durable_watermark),
         })?;
-        state.last_frame = mark;
-        durable.last_frame = mark;
+        state.last_frame = durable_watermark;
+        durable.last_frame = durable_watermark;
     }
     if planted(Bug::RefuseOnAnyGap) && last_seen > end {
         policy.report(bad_header(&segment, end, state, state.last_frame))?;
     }
-    durable.mark = state.mark;
+    durable.durable_watermark = state.durable_watermark;
     let torn_bytes = torn_bytes(&mut frames, end, last_seen.min(length)).map_err(io)?;
     Ok(ActiveTail { segment, durable_end, durable, undecided, end, torn_bytes })
 }
@@ -210,16 +211,16 @@ fn header_from_zeros(last: FrameNumber, state: &LogState) -> FrameHeader {
         number: last.next(),
         sequence: state.last_sequence.next(),
         time: state.time,
-        mark: FrameNumber(0),
+        durable_watermark: FrameNumber(0),
         body_length: 0,
         epoch: u32::MAX,
-        keeps_lineages: false,
+        records_revisions: false,
     }
 }
 
 /// How many bytes were written after `end`: up to the last non-zero byte, or up to the end that a frame
 /// claims.
-fn torn_bytes(frames: &mut Frames<MapSource<'_>>, end: u64, claimed: u64) -> std::io::Result<u64> {
+fn torn_bytes(frames: &mut FrameReader<MapSource<'_>>, end: u64, claimed: u64) -> std::io::Result<u64> {
     let mut last = claimed.max(end);
     let mut at = frames.end;
     while at > last {

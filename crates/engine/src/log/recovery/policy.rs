@@ -1,7 +1,7 @@
 //! The recovery policy for unreadable acknowledged bytes: refuse the store, or skip and report them.
 //!
-//! Invariant: nothing is skipped silently. Under [`Policy::Refuse`] the first finding is an error; under
-//! [`Policy::Skip`] every finding is in the list of the store's handle.
+//! Invariant: nothing is skipped silently. Under [`RecoveryPolicy::Refuse`] the first finding is an error;
+//! under [`RecoveryPolicy::Skip`] every finding is in the list of the store's handle.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -48,14 +48,14 @@ impl Skipped {
 
 /// The reaction to unreadable acknowledged bytes.
 #[derive(Debug)]
-pub(crate) enum Policy {
+pub(crate) enum RecoveryPolicy {
     /// The open fails, because otherwise nobody would notice the missing data.
     Refuse,
     /// They are skipped and added to this list.
     Skip(Vec<Skipped>),
 }
 
-impl Policy {
+impl RecoveryPolicy {
     /// Whether reading continues after unreadable bytes.
     pub(crate) fn skips(&self) -> bool {
         matches!(self, Self::Skip(_))

@@ -20,81 +20,89 @@ use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{NUMBERS_END, align_up};
 use crate::log::checkpoint;
 use crate::log::create::{NewSegment, discard};
-use crate::log::frame_writer::{Buffers, Draft, DraftSubject, DraftValue, FrameWriter, PayloadBytes};
-use crate::log::reserve::Room;
-use crate::log::scan::{Depth, Frames, Verdict};
+use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
+use crate::log::frame_writer::{Buffers, FrameWriter, OwnedEntry, OwnedSubject, OwnedValue, PayloadBytes};
+use crate::log::reserve::SpaceBudget;
 use crate::log::segment::Segment;
-use crate::log::writer::Failure;
-use crate::log::writer::{Active, LogWriter, PAGE_BYTES, Shared, activate, new_log_segment};
+use crate::log::writer::WriteFailure;
+use crate::log::writer::{ActiveSegment, LogContext, LogWriter, PAGE_BYTES, activate, new_log_segment};
 use crate::numbers::{FrameNumber, LogOffset};
 use crate::planted::{Bug, NewerBug, planted};
 use crate::value::Value;
 
 /// Makes the recovered log writable.
-pub(crate) fn resume(shared: Shared, recovered: Recovered, replay: &mut dyn Replay) -> Result<LogWriter> {
+pub(crate) fn resume(
+    context: LogContext,
+    recovered: Recovered,
+    replay: &mut dyn Replay,
+) -> Result<LogWriter> {
     let closed = recovered.catalog.closed;
     let epoch = recovered.catalog.epoch.checked_add(1).ok_or_else(|| {
         let text = format!(
             "{} was opened for writing 2^32 times, the limit of its format; `pentad repair` copies it into a new store",
-            shared.dir.display()
+            context.dir.display()
         );
         Error::new(ErrorKind::LimitExceeded, text)
     })?;
     let epoch = if planted(Bug::ReusedEpoch) { recovered.catalog.epoch.max(1) } else { epoch };
-    next_segment_id(&shared)?;
+    next_segment_id(&context)?;
     let new_epoch = |catalog: &mut Catalog| {
         catalog.epoch = epoch;
         catalog.closed = false;
         catalog.active_end = 0;
     };
-    shared.reserve.relieve(|_| shared.catalog.update(new_epoch)).map_err(Failure::into_error)?;
+    context
+        .reserve
+        .run_with_reserve(|_| context.catalog.update(new_epoch))
+        .map_err(WriteFailure::into_error)?;
 
     let state = recovered.state;
     let writer = match recovered.active {
         Some(tail) if closed && tail.undecided.is_empty() && tail.torn_bytes == 0 => {
-            let active = continue_segment(&shared, tail)?;
+            let active = continue_segment(&context, tail)?;
             LogWriter {
-                shared,
+                context,
                 active,
                 epoch,
                 state,
-                written_mark: state.mark,
+                written_watermark: state.durable_watermark,
                 syncs: 0,
                 buffers: Buffers::default(),
                 link_attempts: BTreeSet::new(),
             }
         }
-        Some(tail) => replace_segment(shared, &tail, epoch, replay)?,
+        Some(tail) => replace_segment(context, &tail, epoch, replay)?,
         None => {
-            let base = log_end(&shared);
-            let new = new_segment(&shared, base, state.last_frame.next(), 0)?;
-            add_to_catalog(shared, new, state, epoch, None)?
+            let base = log_end(&context);
+            let new = new_segment(&context, base, state.last_frame.next(), 0)?;
+            add_to_catalog(context, new, state, epoch, None)?
         }
     };
-    remove_orphans(&writer.shared)?;
-    writer.shared.reserve.hold();
+    remove_orphans(&writer.context)?;
+    writer.context.reserve.replenish();
     Ok(writer)
 }
 
 /// Sets the next segment id above the ids of all files in the directory, listed or not.
-fn next_segment_id(shared: &Shared) -> Result<()> {
-    let mut next = shared.catalog.current().next_segment.0;
-    let checkpoints = checkpoint::reader::list(&*shared.environment.disk, &shared.dir)?;
+fn next_segment_id(context: &LogContext) -> Result<()> {
+    let mut next = context.catalog.current().next_segment.0;
+    let checkpoints = checkpoint::reader::list(&*context.environment.disk, &context.dir)?;
     let checkpoints = checkpoints.into_iter().map(|(id, _)| (id.0, names::checkpoint(id)));
-    for (id, name) in segment_files(shared)?.into_iter().chain(checkpoints) {
+    for (id, name) in segment_files(context)?.into_iter().chain(checkpoints) {
         if id >= NUMBERS_END / 2 {
-            let path = shared.dir.join(name);
+            let path = context.dir.join(name);
             let text = format!("{} has a number that no store reaches; move it away", path.display());
             return Err(Error::new(ErrorKind::Damaged, text));
         }
         next = next.max(id + 1);
     }
-    shared.next_segment.store(next, Ordering::Relaxed);
+    context.next_segment.store(next, Ordering::Relaxed);
     Ok(())
 }
 
-fn segment_files(shared: &Shared) -> Result<Vec<(u64, String)>> {
-    let listed = shared.environment.disk.list(&shared.dir).map_err(|e| Error::io("list", &shared.dir, &e))?;
+fn segment_files(context: &LogContext) -> Result<Vec<(u64, String)>> {
+    let listed =
+        context.environment.disk.list(&context.dir).map_err(|e| Error::io("list", &context.dir, &e))?;
     Ok(listed
         .into_iter()
         .filter_map(|name| name.into_string().ok())
@@ -103,31 +111,31 @@ fn segment_files(shared: &Shared) -> Result<Vec<(u64, String)>> {
 }
 
 /// The log offset after all log segments.
-fn log_end(shared: &Shared) -> LogOffset {
-    let catalog = shared.catalog.current();
+fn log_end(context: &LogContext) -> LogOffset {
+    let catalog = context.catalog.current();
     let ends =
         catalog.of_kind(SegmentKind::Log).map(|s| s.base.0 + s.sealed.map_or(0, |sealed| sealed.length));
     LogOffset(ends.max().unwrap_or(0))
 }
 
 /// Continues a segment that was closed cleanly.
-fn continue_segment(shared: &Shared, tail: ActiveTail) -> Result<Active> {
+fn continue_segment(context: &LogContext, tail: ActiveTail) -> Result<ActiveSegment> {
     let segment = tail.segment;
     let path = &segment.path;
-    let disk = &shared.environment.disk;
+    let disk = &context.environment.disk;
     let file = disk.open(path, Access::Write).map_err(|e| Error::io("open", path, &e))?;
     // The file grows at the first commit, so that a full disk does not prevent the open.
-    let longest = align_up(tail.end.max(shared.reserve.ordinary().segment_bytes), PAGE_BYTES);
+    let longest = align_up(tail.end.max(context.reserve.ordinary().segment_bytes), PAGE_BYTES);
     let map = file.map_ahead_for_store(longest).map_err(|e| Error::io("map", path, &e))?;
     let segment = Arc::new(segment.remapped(map));
-    shared.segments.change([Arc::clone(&segment)], &[]);
-    Ok(Active { segment, file, capacity: tail.end, longest, tail: tail.end, reserved: false })
+    context.segments.change([Arc::clone(&segment)], &[]);
+    Ok(ActiveSegment { segment, file, capacity: tail.end, longest, tail: tail.end, reserved: false })
 }
 
 /// Seals a segment that was not closed cleanly at its last durable frame, and writes the following frames
 /// into a new one.
 fn replace_segment(
-    shared: Shared,
+    context: LogContext,
     tail: &ActiveTail,
     epoch: u32,
     replay: &mut dyn Replay,
@@ -137,23 +145,23 @@ fn replace_segment(
     let base = LogOffset(old.base.0 + tail.durable_end);
     // Padding depends on the position, so each frame and entry may need one more alignment.
     let count: u64 = tail.undecided.iter().map(|(_, header)| 1 + u64::from(header.entries)).sum();
-    let bytes = undecided + count * shared.identity.alignment.bytes();
-    let new = new_segment(&shared, base, tail.durable.last_frame.next(), bytes)?;
+    let bytes = undecided + count * context.identity.alignment.bytes();
+    let new = new_segment(&context, base, tail.durable.last_frame.next(), bytes)?;
 
     let mut state = tail.durable;
-    let end = rewrite(&shared, tail, &new.0, epoch, &mut state)?;
+    let end = rewrite(&context, tail, &new.0, epoch, &mut state)?;
     if planted(Bug::OrphanRemovedTooEarly) {
-        discard(&shared.environment.disk, &old.path);
+        discard(&context.environment.disk, &old.path);
     }
-    let mut writer = add_to_catalog(shared, new, state, epoch, Some(tail))?;
+    let mut writer = add_to_catalog(context, new, state, epoch, Some(tail))?;
     writer.active.tail = end;
     replay_rewritten(&writer, replay)?;
     // A store may have values in frames that were synced after the last recorded durable watermark.
-    let identity = &writer.shared.identity;
+    let identity = &writer.context.identity;
     let may_be_linked = identity.log_kind() == LogKind::Records && identity.features.has_linked_segments();
     if tail.durable_end > segment_header::LENGTH && (!may_be_linked || planted(NewerBug::LinkedSegmentCut)) {
         let truncate = || {
-            let file = writer.shared.environment.disk.open(&old.path, Access::Write)?;
+            let file = writer.context.environment.disk.open(&old.path, Access::Write)?;
             file.set_length(tail.durable_end)
         };
         truncate().map_err(|e| Error::io("truncate", &old.path, &e))?;
@@ -163,39 +171,46 @@ fn replace_segment(
 
 /// Writes the undecided frames into `new` and syncs them. Returns their end.
 fn rewrite(
-    shared: &Shared,
+    context: &LogContext,
     tail: &ActiveTail,
     new: &NewSegment,
     epoch: u32,
     state: &mut LogState,
 ) -> Result<u64> {
-    let path = shared.dir.join(names::segment(new.record.id, new.record.kind));
-    let alignment = shared.identity.alignment.bytes();
+    let path = context.dir.join(names::segment(new.record.id, new.record.kind));
+    let alignment = context.identity.alignment.bytes();
     let map = tail.segment.map()?;
-    let mut frames = Frames::up_to(&tail.segment, &map, alignment, tail.end);
+    let mut frames = FrameReader::up_to(&tail.segment, &map, alignment, tail.end);
     let read = |e| Error::io("read", &tail.segment.path, &e);
     let mut entries = Vec::with_capacity(tail.undecided.len());
     for (offset, header) in &tail.undecided {
-        let mut drafts = Vec::new();
+        let mut owned_entries = Vec::new();
         if header.kind.has_entries() {
-            let mut draft = |head: &EntryHead<'_>, layout: &Layout| drafts.push(draft_of(head, layout, &map));
-            frames.entries(*offset, header, &mut draft).map_err(read)?;
+            let mut owned = |head: &EntryHead<'_>, layout: &Layout| {
+                owned_entries.push(owned_entry_of(head, layout, &map))
+            };
+            frames.entries(*offset, header, &mut owned).map_err(read)?;
         }
-        entries.push(drafts);
+        entries.push(owned_entries);
     }
     let mut writer = FrameWriter::new(new.record.nonce, alignment, segment_header::LENGTH);
-    for ((offset, header), drafts) in tail.undecided.iter().zip(&entries) {
-        let again = FrameHeader { epoch, mark: tail.durable.mark, body_length: 0, ..*header };
+    for ((offset, header), owned_entries) in tail.undecided.iter().zip(&entries) {
+        let again = FrameHeader {
+            epoch,
+            durable_watermark: tail.durable.durable_watermark,
+            body_length: 0,
+            ..*header
+        };
         match header.kind {
             kind if kind.has_number() => {
                 let number = frames.number(*offset).map_err(read)?;
-                if kind == FrameKind::Floor {
-                    state.floor.0 = state.floor.0.max(number);
+                if kind == FrameKind::RetentionWatermark {
+                    state.retention_watermark.0 = state.retention_watermark.0.max(number);
                 }
                 writer.plain_frame(again, &number.to_le_bytes());
             }
             kind if kind.has_entries() => {
-                writer.frame(again, drafts.iter().map(Draft::entry), |_| {});
+                writer.frame(again, owned_entries.iter().map(OwnedEntry::entry), |_| {});
             }
             _ => writer.plain_frame(again, &[]),
         }
@@ -207,45 +222,45 @@ fn rewrite(
     if !tail.undecided.is_empty() && !planted(Bug::NoSyncAfterRecovery) {
         new.file.sync_whole().map_err(|e| Error::io("sync", &path, &e))?;
     }
-    state.mark = state.last_frame;
+    state.durable_watermark = state.last_frame;
     Ok(writer.position())
 }
 
-/// Converts an entry in a map to a draft, so that it can be written again.
-pub(crate) fn draft_of(head: &EntryHead<'_>, layout: &Layout, map: &StoreMap) -> Draft {
-    let subject = DraftSubject::from(head.subject);
+/// Converts an entry in a map to its owned form, so that it can be written again.
+pub(crate) fn owned_entry_of(head: &EntryHead<'_>, layout: &Layout, map: &StoreMap) -> OwnedEntry {
+    let subject = OwnedSubject::from(head.subject);
     let stored = |length| PayloadBytes::Mapped(Value::new(map.clone(), layout.payload, length));
     let value = match head.place {
-        Place::None => DraftValue::Tombstone,
-        Place::Inline { length, .. } => DraftValue::Inline(stored(length)),
-        Place::Compressed { length, .. } => DraftValue::Compressed(stored(length)),
-        Place::External { segment, length, checksum } => DraftValue::External { segment, length, checksum },
-        Place::Linked(place) => DraftValue::Linked(place),
+        Place::None => OwnedValue::Tombstone,
+        Place::Inline { length, .. } => OwnedValue::Inline(stored(length)),
+        Place::Compressed { length, .. } => OwnedValue::Compressed(stored(length)),
+        Place::External { segment, length, checksum } => OwnedValue::External { segment, length, checksum },
+        Place::Linked(place) => OwnedValue::Linked(place),
     };
-    Draft { subject, value, deadline: head.deadline, moved: head.moved, lineage: head.lineage }
+    OwnedEntry { subject, value, deadline: head.deadline, moved: head.moved, revision: head.revision }
 }
 
 /// Creates the next segment, from the reserve if necessary.
 fn new_segment(
-    shared: &Shared,
+    context: &LogContext,
     base: LogOffset,
     first_frame: FrameNumber,
     bytes: u64,
-) -> Result<(NewSegment, Room)> {
-    let made = |room| Ok((new_log_segment(shared, base, first_frame, bytes, room)?, room));
-    shared.reserve.relieve(made).map_err(Failure::into_error)
+) -> Result<(NewSegment, SpaceBudget)> {
+    let made = |budget| Ok((new_log_segment(context, base, first_frame, bytes, budget)?, budget));
+    context.reserve.run_with_reserve(made).map_err(WriteFailure::into_error)
 }
 
 /// Adds the new segment to the catalog, and seals or drops the previous active one.
 fn add_to_catalog(
-    shared: Shared,
-    (new, room): (NewSegment, Room),
+    context: LogContext,
+    (new, budget): (NewSegment, SpaceBudget),
     state: LogState,
     epoch: u32,
     tail: Option<&ActiveTail>,
 ) -> Result<LogWriter> {
     let record = new.record.clone();
-    let path = shared.dir.join(names::segment(record.id, record.kind));
+    let path = context.dir.join(names::segment(record.id, record.kind));
     let last_durable = tail.map_or(FrameNumber(0), |tail| tail.durable.last_frame);
     let change = |catalog: &mut Catalog| {
         if let Some(tail) = tail {
@@ -264,33 +279,33 @@ fn add_to_catalog(
         catalog.last_frame = state.last_frame;
         catalog.last_sequence = state.last_sequence;
         catalog.time = state.time;
-        catalog.mark = state.mark;
-        catalog.floor = catalog.floor.max(state.floor);
+        catalog.durable_watermark = state.durable_watermark;
+        catalog.retention_watermark = catalog.retention_watermark.max(state.retention_watermark);
         if catalog.history.0 == 0 {
             catalog.history = state.last_sequence.next();
         }
         catalog.add(record.clone());
     };
-    let listed = shared.reserve.relieve(|_| shared.catalog.update(change));
+    let listed = context.reserve.run_with_reserve(|_| context.catalog.update(change));
     if let Err(failure) = listed {
         // After a partial failure, one copy of the catalog may list the file, so it must stay.
-        if matches!(failure, Failure::Refused(_)) {
-            discard(&shared.environment.disk, &path);
+        if matches!(failure, WriteFailure::Refused(_)) {
+            discard(&context.environment.disk, &path);
         }
         return Err(failure.into_error());
     }
     if let Some(tail) = tail
         && tail.durable_end == segment_header::LENGTH
     {
-        shared.segments.change([], &[tail.segment.id]);
+        context.segments.change([], &[tail.segment.id]);
     }
-    let active = activate(&shared, new, room);
+    let active = activate(&context, new, budget);
     Ok(LogWriter {
-        shared,
+        context,
         active,
         epoch,
         state,
-        written_mark: state.mark,
+        written_watermark: state.durable_watermark,
         syncs: 0,
         buffers: Buffers::default(),
         link_attempts: BTreeSet::new(),
@@ -302,11 +317,11 @@ fn replay_rewritten(writer: &LogWriter, replay: &mut dyn Replay) -> Result<()> {
     let segment: &Arc<Segment> = &writer.active.segment;
     let end = writer.active.tail;
     let map = segment.map()?;
-    let mut frames = Frames::up_to(segment, &map, writer.shared.identity.alignment.bytes(), end);
+    let mut frames = FrameReader::up_to(segment, &map, writer.context.identity.alignment.bytes(), end);
     let io = |e| Error::io("read", &segment.path, &e);
     let mut offset = segment_header::LENGTH;
     while offset < end {
-        let Verdict::Whole(header) = frames.judge(offset, Depth::Payloads).map_err(io)? else {
+        let FrameStatus::Valid(header) = frames.verify(offset, VerifyDepth::Payloads).map_err(io)? else {
             return Err(Error::damaged(
                 &segment.path,
                 offset,
@@ -328,17 +343,17 @@ fn replay_rewritten(writer: &LogWriter, replay: &mut dyn Replay) -> Result<()> {
 }
 
 /// Removes temporary files and segment files that the catalog does not list.
-fn remove_orphans(shared: &Shared) -> Result<()> {
-    let disk = &shared.environment.disk;
-    let known: Vec<u64> = shared.catalog.current().segments.iter().map(|segment| segment.id.0).collect();
+fn remove_orphans(context: &LogContext) -> Result<()> {
+    let disk = &context.environment.disk;
+    let known: Vec<u64> = context.catalog.current().segments.iter().map(|segment| segment.id.0).collect();
     let orphans =
-        segment_files(shared)?.into_iter().filter(|(id, _)| !known.contains(id)).map(|(_, name)| name);
+        segment_files(context)?.into_iter().filter(|(id, _)| !known.contains(id)).map(|(_, name)| name);
     let temporary = names::CATALOGS_NEW
         .iter()
         .chain([&names::IDENTITY_NEW, &names::CREATING, &names::CHECKPOINT_NEW])
         .map(|&name| name.to_owned());
     for name in orphans.chain(temporary) {
-        let path = shared.dir.join(name);
+        let path = context.dir.join(name);
         match disk.remove_file(&path) {
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(Error::io("remove", &path, &e)),
             _ => {}

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use super::active::{ActiveScan, read_active};
-use super::policy::{Policy, Skipped};
+use super::policy::{RecoveryPolicy, Skipped};
 use super::{
     LogState, Recovered, Replay, at_start_of, frames_of, hole_before, open_segment, replay_sealed,
     replay_undecided,
@@ -31,7 +31,7 @@ pub(super) fn recover(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     identity: &Identity,
-    policy: &mut Policy,
+    policy: &mut RecoveryPolicy,
     replay: &mut dyn Replay,
 ) -> Result<Recovered> {
     let mut replay = StreamCollector { inner: replay, streams: BTreeMap::new() };
@@ -78,7 +78,7 @@ pub(super) fn recover(
         let before = later.unwrap_or(FrameNumber(u64::MAX));
         state.last_frame = FrameNumber(record.first_frame.0.saturating_sub(1));
         // Only the durable watermarks in this segment prove that frames after a hole in it were acknowledged.
-        state.mark = FrameNumber(0);
+        state.durable_watermark = FrameNumber(0);
         let (start, epoch, recorded) = (segment_header::LENGTH, 0, state.last_sequence);
         let scan = ActiveScan { start, epoch, length: *length, recorded, before, identity };
         let tail = read_active(Arc::clone(segment), &scan, &mut state, policy, &mut replay)?;
@@ -86,7 +86,7 @@ pub(super) fn recover(
         segments.push(Arc::clone(segment));
         catalog.add(record.clone());
     }
-    state.mark = state.last_frame;
+    state.durable_watermark = state.last_frame;
 
     let named = replay.streams;
     for mut record in of_kind(&records, SegmentKind::Stream) {
@@ -118,9 +118,9 @@ fn empty_catalog(identity: &Identity) -> Catalog {
         last_frame: FrameNumber(0),
         last_sequence: Sequence(0),
         time: Timestamp(0),
-        mark: FrameNumber(0),
+        durable_watermark: FrameNumber(0),
         active_end: 0,
-        floor: Sequence(0),
+        retention_watermark: Sequence(0),
         next_segment: SegmentId(1),
         history: Sequence(0),
         segments: Vec::new(),
@@ -136,7 +136,7 @@ fn records(
     disk: &dyn Disk,
     dir: &Path,
     identity: &Identity,
-    policy: &mut Policy,
+    policy: &mut RecoveryPolicy,
 ) -> Result<Vec<SegmentRecord>> {
     let listed = disk.list(dir).map_err(|e| Error::io("list", dir, &e))?;
     let mut ids: Vec<_> =

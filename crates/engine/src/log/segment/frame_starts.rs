@@ -7,7 +7,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::env::lock::RwLock;
-use crate::format::entry::Lineage;
+use crate::format::entry::KeyRevision;
 use crate::format::{UNIT, segment_header};
 use crate::numbers::Sequence;
 
@@ -26,7 +26,7 @@ struct Starts {
     starts: Vec<u32>,
     /// The cached key revision of each start, in the encoding of [`encode_revision`]. It applies to entries
     /// without a recorded key revision up to the next start, and exists only if all of them are in one frame.
-    lineages: Vec<AtomicU64>,
+    revisions: Vec<AtomicU64>,
 }
 
 /// The nearest remembered start.
@@ -35,7 +35,7 @@ pub(in crate::log) struct Nearest {
     /// The start of a frame, at or before the requested offset.
     pub(in crate::log) start: u64,
     /// The key revision of an entry there that does not record one, if it is cached.
-    pub(in crate::log) lineage: Option<Lineage>,
+    pub(in crate::log) revision: Option<KeyRevision>,
 }
 
 impl Starts {
@@ -50,20 +50,21 @@ fn bytes(start: u32) -> u64 {
 }
 
 /// Encodes a key revision in a word that is never zero.
-fn encode_revision(lineage: Lineage) -> u64 {
-    lineage.known().map_or(0, |(created, _)| created.0) << 1 | 1
+fn encode_revision(revision: KeyRevision) -> u64 {
+    revision.known().map_or(0, |(created, _)| created.0) << 1 | 1
 }
 
-fn decode_revision(word: u64) -> Option<Lineage> {
-    let of = |created| if created == 0 { Lineage::UNKNOWN } else { Lineage::first(Sequence(created)) };
+fn decode_revision(word: u64) -> Option<KeyRevision> {
+    let of =
+        |created| if created == 0 { KeyRevision::UNKNOWN } else { KeyRevision::first(Sequence(created)) };
     (word != 0).then(|| of(word >> 1))
 }
 
 impl FrameStarts {
     /// These starts, ascending, in units of [`UNIT`] bytes.
     pub(crate) fn of(starts: Vec<u32>) -> Self {
-        let lineages = starts.iter().map(|_| AtomicU64::new(0)).collect();
-        Self { known: RwLock::new(Starts { starts, lineages }) }
+        let revisions = starts.iter().map(|_| AtomicU64::new(0)).collect();
+        Self { known: RwLock::new(Starts { starts, revisions }) }
     }
 
     fn read<R>(&self, read: impl FnOnce(&Starts) -> R) -> R {
@@ -84,7 +85,7 @@ impl FrameStarts {
             && let Ok(start) = u32::try_from(offset / UNIT)
         {
             known.starts.push(start);
-            known.lineages.push(AtomicU64::new(0));
+            known.revisions.push(AtomicU64::new(0));
         }
     }
 
@@ -98,21 +99,21 @@ impl FrameStarts {
     pub(in crate::log) fn nearest(&self, offset: u64) -> Nearest {
         self.read(|known| {
             let Some(at) = known.at(offset) else {
-                return Nearest { start: segment_header::LENGTH, lineage: None };
+                return Nearest { start: segment_header::LENGTH, revision: None };
             };
             // Relaxed: the word is complete in itself, and the key revision never changes.
-            let lineage = decode_revision(known.lineages[at].load(Ordering::Relaxed));
-            Nearest { start: bytes(known.starts[at]), lineage }
+            let revision = decode_revision(known.revisions[at].load(Ordering::Relaxed));
+            Nearest { start: bytes(known.starts[at]), revision }
         })
     }
 
     /// Caches the key revision of the frame from `start` to `end`, if it is the only frame up to the next
     /// remembered start.
-    pub(in crate::log) fn cache_revision(&self, start: u64, end: u64, lineage: Lineage) {
+    pub(in crate::log) fn cache_revision(&self, start: u64, end: u64, revision: KeyRevision) {
         self.read(|known| {
             let Some(at) = known.at(start).filter(|at| bytes(known.starts[*at]) == start) else { return };
             if known.starts.get(at + 1).is_some_and(|next| bytes(*next) == end) {
-                known.lineages[at].store(encode_revision(lineage), Ordering::Relaxed);
+                known.revisions[at].store(encode_revision(revision), Ordering::Relaxed);
             }
         });
     }
@@ -134,7 +135,7 @@ impl FrameStarts {
     /// Heap bytes in use.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.read(|known| {
-            known.starts.capacity() * size_of::<u32>() + known.lineages.capacity() * size_of::<u64>()
+            known.starts.capacity() * size_of::<u32>() + known.revisions.capacity() * size_of::<u64>()
         }) as u64
     }
 }
@@ -142,7 +143,7 @@ impl FrameStarts {
 #[cfg(test)]
 mod tests {
     use super::{FrameStarts, Nearest, SPACING};
-    use crate::format::entry::Lineage;
+    use crate::format::entry::KeyRevision;
     use crate::format::segment_header;
     use crate::numbers::Sequence;
 
@@ -151,22 +152,22 @@ mod tests {
         let starts = FrameStarts::default();
         let [first, second, third] = [64, 64 + SPACING, 64 + 3 * SPACING];
         [first, second, third].into_iter().for_each(|start| starts.note(start));
-        let lineage = Lineage::first(Sequence(7));
-        let cached = |offset| starts.nearest(offset).lineage;
+        let revision = KeyRevision::first(Sequence(7));
+        let cached = |offset| starts.nearest(offset).revision;
 
-        starts.cache_revision(first, second, lineage);
-        assert_eq!(starts.nearest(second - 8), Nearest { start: first, lineage: Some(lineage) });
+        starts.cache_revision(first, second, revision);
+        assert_eq!(starts.nearest(second - 8), Nearest { start: first, revision: Some(revision) });
         assert_eq!(cached(second), None);
         // Not cached: a frame with a neighbour before the next start, a frame that begins at no remembered
         // start, and a frame with no start after it.
-        starts.cache_revision(second, second + 8, lineage);
-        starts.cache_revision(second + 8, third, lineage);
-        starts.cache_revision(third, third + 4 * SPACING, lineage);
+        starts.cache_revision(second, second + 8, revision);
+        starts.cache_revision(second + 8, third, revision);
+        starts.cache_revision(third, third + 4 * SPACING, revision);
         assert_eq!((cached(second), cached(second + 8), cached(third)), (None, None, None));
         // "Unknown" is cached too.
-        starts.cache_revision(second, third, Lineage::UNKNOWN);
-        assert_eq!(cached(third - 1), Some(Lineage::UNKNOWN));
-        assert_eq!(starts.nearest(8), Nearest { start: segment_header::LENGTH, lineage: None });
-        assert_eq!(starts.copy().nearest(first).lineage, None);
+        starts.cache_revision(second, third, KeyRevision::UNKNOWN);
+        assert_eq!(cached(third - 1), Some(KeyRevision::UNKNOWN));
+        assert_eq!(starts.nearest(8), Nearest { start: segment_header::LENGTH, revision: None });
+        assert_eq!(starts.copy().nearest(first).revision, None);
     }
 }

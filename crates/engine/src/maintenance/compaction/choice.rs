@@ -1,7 +1,7 @@
 //! Which segments a compaction takes in, and when one is due.
 //!
-//! Invariant: log segments are taken oldest first without a gap, sealed, and wholly below the floor of the batch log; a
-//! segment that is left alone because of damage holds back those of the log behind it.
+//! Invariant: log segments are taken oldest first without a gap, sealed, and wholly below the floor of the
+//! batch log; a segment that is left alone because of damage holds back those of the log behind it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{UNIT, segment_header};
 use crate::log::segment::Segment;
-use crate::log::writer::{PAGE_BYTES, Purpose};
+use crate::log::writer::{PAGE_BYTES, WritePurpose};
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
@@ -72,7 +72,8 @@ impl Garbage {
     }
 }
 
-/// Bytes of garbage that the last compaction under each limit could do nothing about, which is no reason for another one.
+/// Bytes of garbage that the last compaction under each limit could do nothing about, which is no reason for
+/// another one.
 #[derive(Debug, Default)]
 pub(crate) struct Left {
     busy: u64,
@@ -130,8 +131,8 @@ impl Maintenance {
         garbage.exceeds(limit) && garbage.bytes() > left.under(limit) + self.state.options.segment_bytes / 64
     }
 
-    /// Lets go of what nobody needs any more for no other reason than that time has passed: commits that have left the window,
-    /// entries that have expired, what snapshots alone held that were dropped.
+    /// Lets go of what nobody needs any more for no other reason than that time has passed: commits that have
+    /// left the window, entries that have expired, what snapshots alone held that were dropped.
     pub(super) fn let_go(&self) {
         self.state.retain(self.state.published.tail());
         self.state.index.collect(self.state.horizon(), &mut |version| self.state.count_dead(version));
@@ -228,7 +229,7 @@ impl Maintenance {
     /// that needs the least room; if none is worthwhile, takes the first log segment. Returns `None` if that
     /// segment does not fit either, or would free no space.
     pub(super) fn choose_alone(&self, damaged: &BTreeSet<SegmentId>) -> Option<Arc<Segment>> {
-        let room = self.committer.shared.as_ref()?.reserve.room_for_relief();
+        let room = self.committer.shared.as_ref()?.reserve.maintenance_budget_bytes();
         let (logs, compacted): (Vec<_>, Vec<_>) =
             self.inputs(damaged).into_iter().partition(|segment| segment.kind == SegmentKind::Log);
         let is_worthwhile = |segment: &Arc<Segment>| {
@@ -263,17 +264,17 @@ impl Maintenance {
 
     /// Lets the active segment be compacted if nothing in it is retained.
     pub(super) fn roll_if_compactable(&self) -> Result<()> {
-        let floor = self.state.batches.oldest_or_next();
+        let retention_watermark = self.state.batches.oldest_or_next();
         self.committer.at_log_end(|writer| {
-            let compactable =
-                writer.state.last_sequence < floor && writer.active.tail > segment_header::LENGTH;
-            if compactable { writer.roll(0, Purpose::Relief) } else { Ok(()) }
+            let compactable = writer.state.last_sequence < retention_watermark
+                && writer.active.tail > segment_header::LENGTH;
+            if compactable { writer.roll(0, WritePurpose::Maintenance) } else { Ok(()) }
         })
     }
 
     /// The segments to compact: compacted ones, and the oldest log segments without a retained commit.
     pub(super) fn inputs(&self, damaged: &BTreeSet<SegmentId>) -> Vec<Arc<Segment>> {
-        let floor = self.state.batches.oldest_or_next();
+        let retention_watermark = self.state.batches.oldest_or_next();
         let sealed: BTreeSet<SegmentId> = self
             .state
             .log
@@ -292,7 +293,7 @@ impl Maintenance {
             SegmentKind::Log => {
                 // Behind one that is left alone nothing goes, or else the log would have a hole.
                 open_ended &= sealed.contains(&segment.id)
-                    && segment.last_sequence() < floor.0
+                    && segment.last_sequence() < retention_watermark.0
                     && !damaged.contains(&segment.id);
                 open_ended
             }
@@ -308,7 +309,8 @@ impl Maintenance {
 
     /// How many log segments only wait for those that are left alone.
     pub(super) fn held_back(&self, damaged: &BTreeSet<SegmentId>) -> u64 {
-        // Asked once: a prune or a roll in between would make two answers of two moments, and the later one the larger.
+        // Asked once: a prune or a roll in between would make two answers of two moments, and the later one
+        // the larger.
         let mut logs = self.inputs(&BTreeSet::new());
         logs.retain(|segment| segment.kind == SegmentKind::Log);
         let is_damaged = |segment: &Arc<Segment>| damaged.contains(&segment.id);

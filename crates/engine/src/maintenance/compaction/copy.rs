@@ -1,7 +1,7 @@
 //! Makes the copy of one entry for a compaction.
 //!
-//! Invariant: the value is verified at this moment, whatever earlier reads have found, because the copy gets a
-//! checksum of its own.
+//! Invariant: the value is verified at this moment, whatever earlier reads have found, because the copy gets
+//! a checksum of its own.
 
 use super::source::{Birth, Source, Sources};
 use crate::error::{Error, Result};
@@ -9,36 +9,36 @@ use crate::format::address::Address;
 use crate::format::checksum;
 use crate::format::entry::{EntryHead, Layout, Place, Subject};
 use crate::format::segment_header::SegmentKind;
-use crate::log::frame_writer::{Draft, DraftSubject, DraftValue, PayloadBytes};
-use crate::log::payload::{Form, LONG_BYTES};
-use crate::log::recovery::resume::draft_of;
+use crate::log::frame_writer::{OwnedEntry, OwnedSubject, OwnedValue, PayloadBytes};
+use crate::log::payload::{Encoding, LONG_BYTES};
+use crate::log::recovery::resume::owned_entry_of;
 use crate::maintenance::tasks::Maintenance;
 use crate::options::VerifyReads;
 
 /// Prefetches the memory in which [`Maintenance::moved_draft`] finds the commit of an entry.
 pub(super) fn prefetch_birth(address: Address, inputs: &Sources) {
-    if let Some(source) = inputs.get(&address.slot()) {
+    if let Some(source) = inputs.get(&address.segment_slot()) {
         source.prefetch(address.offset());
     }
 }
 
 impl Maintenance {
-    /// The copy of the entry at `address`; a tombstone if it only `hides` older ones. An entry whose subject is
-    /// not the `expected` one counts as damaged.
+    /// The copy of the entry at `address`; a tombstone if it only `hides` older ones. An entry whose subject
+    /// is not the `expected` one counts as damaged.
     pub(super) fn moved_draft(
         &self,
         address: Address,
         hides: bool,
         expected: Option<Subject<'_>>,
         inputs: &Sources,
-    ) -> Result<Draft> {
-        let source = inputs.get(&address.slot());
+    ) -> Result<OwnedEntry> {
+        let source = inputs.get(&address.segment_slot());
         let found = source.and_then(|source| {
             let (head, layout) = source.head_at(address)?;
             let birth = source.birth_of(address.offset(), &head)?;
             expected.is_none_or(|subject| subject == head.subject).then_some((source, head, layout, birth))
         });
-        let Some((source, head, layout, Birth { moved, lineage })) = found else {
+        let Some((source, head, layout, Birth { moved, revision })) = found else {
             let path = source.map_or(&self.state.dir, |source| &source.segment.path);
             return Err(Error::damaged(
                 path,
@@ -47,32 +47,36 @@ impl Maintenance {
             ));
         };
         if hides || head.is_tombstone() {
-            return Ok(Draft::moved_tombstone(head.subject.into(), moved));
+            return Ok(OwnedEntry::moved_tombstone(head.subject.into(), moved));
         }
-        let (moved, lineage) = (Some(moved), Some(lineage));
+        let (moved, revision) = (Some(moved), Some(revision));
         if let Some(draft) = short_draft(source, &head, &layout) {
-            return Ok(Draft { moved, lineage, ..draft });
+            return Ok(OwnedEntry { moved, revision, ..draft });
         }
-        let subject = DraftSubject::from(head.subject);
+        let subject = OwnedSubject::from(head.subject);
         let mut payload = self.state.stored_in(&source.segment, address.offset(), &subject)?;
         let value = if payload.segment.kind == SegmentKind::Stream {
             let (segment, length, checksum) = (payload.segment.id, payload.length, payload.checksum);
-            DraftValue::External { segment, length, checksum }
+            OwnedValue::External { segment, length, checksum }
         } else {
             payload.policy = VerifyReads::Always;
-            let draft =
-                if let Form::Compressed = payload.form { DraftValue::Compressed } else { DraftValue::Inline };
+            let draft = if let Encoding::Compressed = payload.form {
+                OwnedValue::Compressed
+            } else {
+                OwnedValue::Inline
+            };
             draft(PayloadBytes::Mapped(payload.value()?))
         };
-        Ok(Draft { subject, value, deadline: head.deadline, moved, lineage })
+        Ok(OwnedEntry { subject, value, deadline: head.deadline, moved, revision })
     }
 }
 
 /// The fast path, for a short value that matches its checksum.
-fn short_draft(source: &Source, head: &EntryHead<'_>, layout: &Layout) -> Option<Draft> {
+fn short_draft(source: &Source, head: &EntryHead<'_>, layout: &Layout) -> Option<OwnedEntry> {
     let (Place::Inline { length, checksum } | Place::Compressed { length, checksum }) = head.place else {
         return None;
     };
     let map = source.segment.kept_map().filter(|_| length < LONG_BYTES as u64)?;
-    (checksum::plain(map.slice(layout.payload, length)?) == checksum).then(|| draft_of(head, layout, map))
+    (checksum::plain(map.slice(layout.payload, length)?) == checksum)
+        .then(|| owned_entry_of(head, layout, map))
 }

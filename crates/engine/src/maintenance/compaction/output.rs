@@ -11,13 +11,13 @@ use crate::format::catalog::{Sealed, SegmentRecord};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::segment_header::SegmentKind;
 use crate::format::{UNIT, frame, names, segment_header};
-use crate::log::announce::News;
 use crate::log::checkpoint::page_sums::PageSums;
 use crate::log::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
-use crate::log::frame_writer::{Buffers, Draft, DraftSubject, DraftValue, FrameWriter, PayloadBytes};
-use crate::log::reserve::Room;
+use crate::log::feature_flags::Feature;
+use crate::log::frame_writer::{Buffers, FrameWriter, OwnedEntry, OwnedSubject, OwnedValue, PayloadBytes};
+use crate::log::reserve::SpaceBudget;
 use crate::log::segment::Segment;
-use crate::log::writer::{Failure, Shared};
+use crate::log::writer::{LogContext, WriteFailure};
 use crate::maintenance::rate_limiter::Pace;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence};
 use crate::planted::{NewerBug, planted};
@@ -45,7 +45,8 @@ pub(crate) struct MovedEntry {
 pub(super) enum Origin {
     /// The index holds the one that stands here.
     Held(Address),
-    /// The index wants none of this key; the one that stands here stays as a tombstone because of what it hides.
+    /// The index wants none of this key; the one that stands here stays as a tombstone because of what it
+    /// hides.
     Hiding(Address),
     /// The same, and where it stood does not matter any more.
     Nowhere,
@@ -81,7 +82,7 @@ impl MovedEntry {
 #[derive(Debug)]
 pub(crate) struct Output<'a> {
     committer: &'a Committer,
-    pub(crate) shared: &'a Shared,
+    pub(crate) shared: &'a LogContext,
     epoch: u32,
     base: LogOffset,
     /// The reserve of disk suffices for all of it, so that its use is not in vain.
@@ -99,7 +100,7 @@ pub(crate) struct Output<'a> {
     pub(crate) streams: BTreeSet<SegmentId>,
     current: Option<Current>,
     /// The entries of the next frame.
-    pending: Vec<(Draft, Origin)>,
+    pending: Vec<(OwnedEntry, Origin)>,
     pending_bytes: u64,
     buffers: Buffers,
 }
@@ -124,11 +125,11 @@ impl<'a> Output<'a> {
     /// An output for about so many bytes of entries.
     pub(crate) fn new(committer: &'a Committer, base: LogOffset, bytes: u64) -> Result<Self> {
         let shared = committer.shared.as_ref().ok_or_else(|| committer.state.lifecycle.closed_error())?;
-        let packs = committer.state.log.announced.has(News::PackedEntries)
+        let packs = committer.state.log.feature_flags.is_enabled(Feature::PackedEntries)
             || (bytes > 0
-                && (planted(NewerBug::PackingNotAnnounced) || announce(committer, News::PackedEntries)?));
+                && (planted(NewerBug::PackingNotAnnounced) || announce(committer, Feature::PackedEntries)?));
         let compresses = committer.state.options.compression != Compression::None
-            && announce(committer, News::CompressedValues)?;
+            && announce(committer, Feature::CompressedValues)?;
         Ok(Self {
             committer,
             shared,
@@ -136,7 +137,7 @@ impl<'a> Output<'a> {
             base,
             packs,
             compression: if compresses { committer.state.options.compression } else { Compression::None },
-            relief: bytes <= shared.reserve.room_for_relief(),
+            relief: bytes <= shared.reserve.maintenance_budget_bytes(),
             segments: Vec::new(),
             moved: Growing::new(&committer.state.scratch),
             reported_entries: 0,
@@ -155,15 +156,15 @@ impl<'a> Output<'a> {
     }
 
     /// Adds a copy of an entry.
-    pub(super) fn add(&mut self, mut draft: Draft, from: Origin, pace: &Pace<'_>) -> Result<()> {
+    pub(super) fn add(&mut self, mut draft: OwnedEntry, from: Origin, pace: &Pace<'_>) -> Result<()> {
         if let Some(moved) = &mut draft.moved {
             moved.time = if self.packs { None } else { Some(moved.time.unwrap_or_default()) };
         }
-        if let DraftValue::Inline(value) = &draft.value
+        if let OwnedValue::Inline(value) = &draft.value
             && draft.is_of_a_commit()
             && let Some(stored) = self.compression.apply(value)
         {
-            draft.value = DraftValue::Compressed(PayloadBytes::Owned(stored.into()));
+            draft.value = OwnedValue::Compressed(PayloadBytes::Owned(stored.into()));
         }
         let bytes = draft.bytes_max(self.committer.state.log.identity.alignment.bytes());
         self.pending_bytes += bytes;
@@ -210,7 +211,7 @@ impl<'a> Output<'a> {
         };
         let alignment = self.committer.state.log.identity.alignment.bytes();
         let buffers = std::mem::take(&mut self.buffers);
-        let mut frames = FrameWriter::within(buffers, current.new.record.nonce, alignment, current.end);
+        let mut frames = FrameWriter::with_buffers(buffers, current.new.record.nonce, alignment, current.end);
         current.frame = current.frame.next();
         current.frame_starts.push(current.end);
         let header = FrameHeader {
@@ -219,10 +220,10 @@ impl<'a> Output<'a> {
             number: current.frame,
             sequence: Sequence(0),
             time: self.committer.state.time.now(),
-            mark: FrameNumber(0),
+            durable_watermark: FrameNumber(0),
             body_length: 0,
             epoch: self.epoch,
-            keeps_lineages: false,
+            records_revisions: false,
         };
         let number =
             u32::try_from(self.segments.len()).map_err(|_| self.committer.state.lifecycle.closed_error())?;
@@ -233,7 +234,7 @@ impl<'a> Output<'a> {
         frames.sum_pages(&mut current.page_sums);
         let written = frames.write_to(&*current.new.file);
         for ((draft, from), place) in self.pending.iter().zip(places) {
-            if let DraftValue::External { segment, .. } = draft.value {
+            if let OwnedValue::External { segment, .. } = draft.value {
                 current.streams.insert(segment);
             }
             if let Some(entry) = draft.moved.filter(|_| draft.is_of_a_commit()) {
@@ -246,7 +247,7 @@ impl<'a> Output<'a> {
             if let Origin::Held(from) | Origin::Hiding(from) = *from {
                 let start = u32::try_from(place.start / UNIT).expect("an address has 28 bits for it");
                 self.moved.push(MovedEntry { from: from.get(), segment: number, start: start | mark });
-                let is_setting = matches!(&draft.subject, DraftSubject::System(key) if is_setting(key));
+                let is_setting = matches!(&draft.subject, OwnedSubject::System(key) if is_setting(key));
                 self.reported_entries += u64::from(!is_setting);
             }
         }
@@ -266,7 +267,8 @@ impl<'a> Output<'a> {
         synced.map_err(|e| Error::io("write to", &path, &e))
     }
 
-    /// Whether the current segment, if there is one, takes so many bytes more; its file is made longer for them.
+    /// Whether the current segment, if there is one, takes so many bytes more; its file is made longer for
+    /// them.
     fn has_room(&mut self, bytes: u64) -> Result<bool> {
         let Some(current) = &mut self.current else { return Ok(true) };
         let (new, end) = (&mut current.new, current.end + bytes);
@@ -288,7 +290,7 @@ impl<'a> Output<'a> {
     fn begin(&self, bytes: u64) -> Result<Current> {
         let id = self.shared.take_segment_id();
         let (kind, base, first_frame) = (SegmentKind::Compacted, self.base, FrameNumber(1));
-        let make = |room: Room| {
+        let make = |room: SpaceBudget| {
             let plan = SegmentPlan { kind, id, base, first_frame, lengths: room.lengths(bytes) };
             create_segment(
                 &self.committer.state.environment,
@@ -296,11 +298,11 @@ impl<'a> Output<'a> {
                 self.committer.state.log.identity.store_id,
                 &plan,
             )
-            .map_err(Failure::Refused)
+            .map_err(WriteFailure::Refused)
         };
         let reserve = &self.shared.reserve;
-        let made = if self.relief { reserve.relieve(make) } else { make(reserve.ordinary()) };
-        let new = made.map_err(Failure::into_error)?;
+        let made = if self.relief { reserve.run_with_reserve(make) } else { make(reserve.ordinary()) };
+        let new = made.map_err(WriteFailure::into_error)?;
         Ok(Current {
             new,
             end: segment_header::LENGTH,
@@ -332,7 +334,7 @@ impl<'a> Output<'a> {
         current.frame_starts.iter().for_each(|&start| segment.frame_starts().note(start));
         *segment.page_sums() = current.page_sums;
         segment.count_hiding(current.hiding_bytes);
-        segment.read_here_and_there();
+        segment.advise_random();
         self.base = segment.log_offset(current.end);
         self.streams.extend(current.streams);
         self.segments.push((record, Arc::new(segment)));
@@ -341,21 +343,21 @@ impl<'a> Output<'a> {
 }
 
 /// Announces a feature. Returns `false` if the disk has no room for that: compaction has to make room.
-fn announce(committer: &Committer, news: News) -> Result<bool> {
-    if committer.state.log.announced.has(news) {
+fn announce(committer: &Committer, feature: Feature) -> Result<bool> {
+    if committer.state.log.feature_flags.is_enabled(feature) {
         return Ok(true);
     }
     let say = |_| {
-        committer.state.log.announced.say(
-            news,
+        committer.state.log.feature_flags.enable(
+            feature,
             &*committer.state.environment.disk,
             &committer.state.dir,
             &committer.state.log.catalog,
         )
     };
-    committer.at_log_end(|_| match committer.state.log.reserve.relieve(say) {
+    committer.at_log_end(|_| match committer.state.log.reserve.run_with_reserve(say) {
         Ok(()) => Ok(true),
-        Err(Failure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
+        Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
         Err(failure) => Err(failure),
     })
 }

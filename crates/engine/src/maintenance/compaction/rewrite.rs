@@ -22,7 +22,7 @@ use crate::format::entry::Moved;
 use crate::format::segment_header;
 use crate::format::space::Space;
 use crate::index::{Look, Name, Spelled, Version};
-use crate::log::frame_writer::Draft;
+use crate::log::frame_writer::OwnedEntry;
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::Pace;
 use crate::maintenance::tasks::Maintenance;
@@ -70,7 +70,7 @@ const LOOK_BYTES: u64 = 16;
 
 /// Notes that the segment of an entry has to be left alone, if that is what an error says.
 fn note_damage_at(error: &Error, address: Address, inputs: &Sources, damaged: &mut BTreeSet<SegmentId>) {
-    if let Some(source) = inputs.get(&address.slot()) {
+    if let Some(source) = inputs.get(&address.segment_slot()) {
         note_damage(error, source.segment.id, damaged);
     }
 }
@@ -81,7 +81,8 @@ impl Maintenance {
         self.compacting(None, || self.compact_whole(pace))
     }
 
-    /// Compacts the segments that give back the most for the least, until no more garbage is left than `limit` allows.
+    /// Compacts the segments that give back the most for the least, until no more garbage is left than
+    /// `limit` allows.
     pub(crate) fn compact_garbage(&self, limit: Limit, wait: Option<&Wait<'_>>) -> Result<CompactReport> {
         self.compacting(Some(limit), || self.compact_parts(limit, &Pace::new(&self.state, wait)))
     }
@@ -103,7 +104,7 @@ impl Maintenance {
         self.state.counters.compaction_ended();
         // Both ways: it may have become room, and what was written of the reserve in vain is free again.
         if let Some(shared) = &self.committer.shared {
-            shared.reserve.hold();
+            shared.reserve.replenish();
         }
         if result.is_ok() {
             left.note(self.garbage(), limit);
@@ -325,7 +326,7 @@ impl Maintenance {
                     }
                     let kept = if planted(Bug::CompactionDropsPinned) { 1 } else { versions.len() };
                     for version in &versions[..kept] {
-                        if !inputs.contains_key(&version.address.slot()) {
+                        if !inputs.contains_key(&version.address.segment_slot()) {
                             pace.step(LOOK_BYTES)?;
                             continue;
                         }
@@ -358,23 +359,23 @@ impl Maintenance {
                 break;
             }
             let ((space, key), (_, moved)) = first.remove_entry();
-            let subject = space.draft_subject(&key);
-            let draft = Draft::moved_tombstone(subject, moved);
+            let subject = space.owned_subject(&key);
+            let draft = OwnedEntry::moved_tombstone(subject, moved);
             output.add(draft, Origin::Nowhere, pace)?;
         }
         Ok(())
     }
 
-    /// Entries of the inputs that the index does not hold because they are deleted or expired, and that may hide older ones in
-    /// segments that are left alone: the newest of each key, to be kept as a tombstone.
+    /// Entries of the inputs that the index does not hold because they are deleted or expired, and that may
+    /// hide older ones in segments that are left alone: the newest of each key, to be kept as a tombstone.
     fn hiding(&self, inputs: &[Arc<Segment>], damaged: &mut BTreeSet<SegmentId>) -> Result<Tombstones> {
         let mut tombstones = Tombstones::new();
         for segment in inputs {
             self.note_newest(segment, &mut tombstones)
                 .inspect_err(|error| note_damage(error, segment.id, damaged))?;
         }
-        // Where the oldest view in use sees something of the key, that version is kept, and hides what is older from it and
-        // from all others.
+        // Where the oldest view in use sees something of the key, that version is kept, and hides what is
+        // older from it and from all others.
         let view = self.state.index.horizon();
         tombstones.retain(|(space, key), (hash, _)| match space {
             Space::System => self.state.index.get_system(key, *hash).is_none(),

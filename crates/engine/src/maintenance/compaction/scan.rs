@@ -168,7 +168,7 @@ impl Scan {
     }
 
     fn rank(&self, address: Address) -> Option<(Sequence, u32)> {
-        let source = self.sources.get(&address.slot())?;
+        let source = self.sources.get(&address.segment_slot())?;
         let birth = source.birth_of(address.offset(), &source.head_at(address)?.0)?;
         Some((birth.moved.sequence, birth.moved.ordinal))
     }

@@ -49,8 +49,8 @@ impl Sample {
         let step = state.index.sample_ranges(count, RANGE_KEYS, &mut |addresses| {
             let mut last = BTreeMap::new();
             for address in addresses {
-                let visits = by_slot.entry(address.slot()).or_default();
-                let before = last.insert(address.slot(), address.offset());
+                let visits = by_slot.entry(address.segment_slot()).or_default();
+                let before = last.insert(address.segment_slot(), address.offset());
                 visits.entries += 1;
                 visits.ranges += u64::from(before.is_none());
                 visits.jumps +=

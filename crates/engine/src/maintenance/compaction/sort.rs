@@ -45,8 +45,8 @@ fn price(inputs: &[Arc<Segment>]) -> u64 {
     copies * inputs.iter().map(|input| input.live_bytes() + input.hiding_bytes()).sum::<u64>()
 }
 
-/// How many inputs to sort first if a sort may write `room` bytes. The parts are of equal size, because a small
-/// rest would stay unsorted.
+/// How many inputs to sort first if a sort may write `room` bytes. The parts are of equal size, because a
+/// small rest would stay unsorted.
 fn first_part(inputs: &[Arc<Segment>], room: u64) -> usize {
     let fitting = (0..=inputs.len()).rev().find(|count| price(&inputs[..*count]) <= room).unwrap_or(0);
     if fitting == 0 { 0 } else { inputs.len().div_ceil(inputs.len().div_ceil(fitting)) }
@@ -66,7 +66,7 @@ impl Maintenance {
         let known = sorts.damaged.len();
         let sorted = self.sort(&inputs, true, &mut sorts.damaged, &Pace::new(&self.state, wait));
         self.state.counters.compaction_ended();
-        self.state.log.reserve.hold();
+        self.state.log.reserve.replenish();
         Some(match sorted {
             Ok(_) => {
                 self.state.upkeep.note("forgetting deleted ranges", self.retire_ranges());

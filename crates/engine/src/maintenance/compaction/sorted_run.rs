@@ -1,7 +1,7 @@
 //! Reads a run of a sort back, entry by entry.
 //!
-//! A merge reads all runs by turns. So each run copies its current frame: the page cache would evict the rest of
-//! the frame before its turn comes, and read it again and again.
+//! A merge reads all runs by turns. So each run copies its current frame: the page cache would evict the rest
+//! of the frame before its turn comes, and read it again and again.
 //!
 //! Invariant: an entry is returned only after its frame and its value were verified, because the copy gets
 //! checksums of its own.
@@ -14,9 +14,9 @@ use crate::format::entry::{EntryHead, HEAD_BYTES_MAX, Layout};
 use crate::format::frame;
 use crate::format::space::Space;
 use crate::index::{Name, Spelled};
-use crate::log::frame_writer::Draft;
-use crate::log::recovery::resume::draft_of;
-use crate::log::scan::{Depth, Verdict};
+use crate::log::frame_reader::{FrameStatus, VerifyDepth};
+use crate::log::frame_writer::OwnedEntry;
+use crate::log::recovery::resume::owned_entry_of;
 use crate::log::segment::Segment;
 use crate::state::store_state::StoreState;
 
@@ -35,7 +35,7 @@ pub(super) struct SortedRun<'a> {
     /// The entries behind the current frame.
     later: &'a [MovedEntry],
     frame: Option<Frame>,
-    current: Option<(Draft, Origin)>,
+    current: Option<(OwnedEntry, Origin)>,
 }
 
 /// A verified frame.
@@ -75,12 +75,12 @@ impl<'a> SortedRun<'a> {
         name.clone_into(key);
         let origin = if entry.hides() { Origin::Hiding(entry.from()) } else { Origin::Held(entry.from()) };
         let layout = Layout { payload: layout.payload - *base, ..layout };
-        self.current = Some((draft_of(&head, &layout, bytes), origin));
+        self.current = Some((owned_entry_of(&head, &layout, bytes), origin));
         Ok(Some(space))
     }
 
     /// Takes the current entry, with its address in the inputs of the sort.
-    pub(super) fn take(&mut self) -> (Draft, Origin) {
+    pub(super) fn take(&mut self) -> (OwnedEntry, Origin) {
         self.current.take().expect("each entry is taken once")
     }
 
@@ -92,8 +92,8 @@ impl<'a> SortedRun<'a> {
         let (start, damaged) = (offset - frame::LENGTH, || damaged(segment, offset));
         let map = segment.kept_map().ok_or_else(damaged)?;
         map.fetch(start, FETCH_BYTES);
-        let verdict = frames_of(self.state, segment, map).judge(start, Depth::Payloads);
-        let Verdict::Whole(header) = verdict.map_err(|e| Error::io("read", &segment.path, &e))? else {
+        let verdict = frames_of(self.state, segment, map).verify(start, VerifyDepth::Payloads);
+        let FrameStatus::Valid(header) = verdict.map_err(|e| Error::io("read", &segment.path, &e))? else {
             return Err(damaged());
         };
         let length = header.frame_length();

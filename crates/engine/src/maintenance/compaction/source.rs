@@ -9,10 +9,10 @@ use std::sync::Arc;
 use crate::env::{StoreMap, prefetch};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
-use crate::format::entry::{EntryHead, Layout, Lineage, Moved, Subject};
+use crate::format::entry::{EntryHead, KeyRevision, Layout, Moved, Subject};
 use crate::format::frame::{FrameHeader, rank_in};
 use crate::format::{UNIT, segment_header};
-use crate::log::scan::{Depth, Frames, MapSource, Verdict};
+use crate::log::frame_reader::{FrameReader, FrameStatus, MapSource, VerifyDepth};
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::Pace;
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
@@ -33,16 +33,17 @@ pub(super) fn note_damage(error: &Error, segment: SegmentId, damaged: &mut BTree
 
 /// The header of a frame whose entry heads and keys hold.
 pub(super) fn header_at(
-    frames: &mut Frames<MapSource<'_>>,
+    frames: &mut FrameReader<MapSource<'_>>,
     segment: &Segment,
     offset: u64,
 ) -> Result<FrameHeader> {
     // Check the frame even if it was whole at open, because the copy gets a new checksum.
-    let what = match frames.judge(offset, Depth::Keys).map_err(|e| Error::io("read", &segment.path, &e))? {
-        Verdict::Whole(header) | Verdict::BadPayloads(header, _) => return Ok(header),
-        Verdict::NoFrame => "the header of a frame cannot be read any more",
-        Verdict::BadBody(_) => "the keys of a frame cannot be read any more",
-    };
+    let what =
+        match frames.verify(offset, VerifyDepth::Keys).map_err(|e| Error::io("read", &segment.path, &e))? {
+            FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _) => return Ok(header),
+            FrameStatus::NoFrame => "the header of a frame cannot be read any more",
+            FrameStatus::BadBody(_) => "the keys of a frame cannot be read any more",
+        };
     Err(Error::damaged(&segment.path, offset, what))
 }
 
@@ -50,8 +51,8 @@ pub(super) fn frames_of<'a>(
     state: &StoreState,
     segment: &Segment,
     map: &'a StoreMap,
-) -> Frames<MapSource<'a>> {
-    Frames::up_to(segment, map, state.log.identity.alignment.bytes(), segment.end())
+) -> FrameReader<MapSource<'a>> {
+    FrameReader::up_to(segment, map, state.log.identity.alignment.bytes(), segment.end())
 }
 
 /// An observer that sees the entries of an input while compaction reads it.
@@ -69,8 +70,8 @@ impl Visit for Nobody {
 /// The inputs of a compaction, by their slots in the segment table, which addresses of entries name.
 pub(super) type Sources = BTreeMap<usize, Source>;
 
-/// Where the entries of an input came from. An entry that was moved before says so itself; of the others the starts are kept,
-/// four bytes for each.
+/// Where the entries of an input came from. An entry that was moved before says so itself; of the others the
+/// starts are kept, four bytes for each.
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) segment: Arc<Segment>,
@@ -100,14 +101,14 @@ struct Commit {
     number: FrameNumber,
     sequence: Sequence,
     time: Timestamp,
-    keeps_lineages: bool,
+    records_revisions: bool,
 }
 
 /// The origin of an entry, which it keeps when compaction moves it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Birth {
     pub(super) moved: Moved,
-    pub(super) lineage: Lineage,
+    pub(super) revision: KeyRevision,
 }
 
 impl Source {
@@ -141,8 +142,8 @@ impl Source {
                 })
                 .map_err(io)?;
             if starts.len() > usize::try_from(first).map_err(|_| state.lifecycle.closed_error())? {
-                let FrameHeader { number, sequence, time, keeps_lineages, .. } = header;
-                commits.push(Commit { first, number, sequence, time, keeps_lineages });
+                let FrameHeader { number, sequence, time, records_revisions, .. } = header;
+                commits.push(Commit { first, number, sequence, time, records_revisions });
             }
             pace.step(header.frame_length())?;
             offset += header.frame_length();
@@ -182,9 +183,9 @@ impl Source {
 
     /// The commit of the entry at `offset`.
     pub(super) fn birth_of(&self, offset: u64, head: &EntryHead<'_>) -> Option<Birth> {
-        let said = |or: Lineage| head.lineage.unwrap_or(or);
+        let said = |or: KeyRevision| head.revision.unwrap_or(or);
         if let Some(moved) = head.moved {
-            return Some(Birth { moved, lineage: said(Lineage::UNKNOWN) });
+            return Some(Birth { moved, revision: said(KeyRevision::UNKNOWN) });
         }
         let start = u32::try_from(offset / UNIT).ok()?;
         let [from, to] = self.stretch_at(offset)?;
@@ -196,8 +197,8 @@ impl Source {
         let sequence = rank_in(commit.number, commit.sequence, head.subject);
         let moved = Moved { sequence, time: Some(commit.time), ordinal: at - commit.first };
         let is_value = !head.is_tombstone() && !matches!(head.subject, Subject::System(_));
-        let is_first = commit.keeps_lineages && is_value;
-        let silent = if is_first { Lineage::first(commit.sequence) } else { Lineage::UNKNOWN };
-        Some(Birth { moved, lineage: said(silent) })
+        let is_first = commit.records_revisions && is_value;
+        let silent = if is_first { KeyRevision::first(commit.sequence) } else { KeyRevision::UNKNOWN };
+        Some(Birth { moved, revision: said(silent) })
     }
 }

@@ -1,8 +1,8 @@
 //! The end of a compaction: its output takes the place of its inputs.
 //!
-//! Invariants: the swap is one catalog generation, made after a sync of the log, because a version is left out on the
-//! strength of a newer one; the index is told every new place before an input leaves the table; no file is removed before both
-//! copies of the catalog are durable.
+//! Invariants: the swap is one catalog generation, made after a sync of the log, because a version is left
+//! out on the strength of a newer one; the index is told every new place before an input leaves the table; no
+//! file is removed before both copies of the catalog are durable.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::format::catalog::Catalog;
 use crate::log::create::discard;
 use crate::log::segment::Segment;
-use crate::log::writer::Failure;
+use crate::log::writer::WriteFailure;
 use crate::maintenance::rate_limiter::Pace;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
@@ -39,7 +39,7 @@ impl Maintenance {
         }
         let gone: BTreeSet<SegmentId> = inputs.iter().map(|segment| segment.id).collect();
         let unused = self.unused_streams(&gone, &output);
-        let floor = self.state.batches.oldest_or_next();
+        let retention_watermark = self.state.batches.oldest_or_next();
         let removed: Vec<Arc<Segment>> = inputs.iter().cloned().chain(unused).collect();
         let removed_ids: Vec<SegmentId> = removed.iter().map(|segment| segment.id).collect();
         // The entries that hide the omitted versions may be at level `Os`. They must be durable before those
@@ -55,11 +55,13 @@ impl Maintenance {
             catalog.time = catalog.time.max(time);
             catalog.segments.retain(|record| !removed_ids.contains(&record.id));
             output.segments.iter().for_each(|(record, _)| catalog.add(record.clone()));
-            catalog.floor = catalog.floor.max(floor);
+            catalog.retention_watermark = catalog.retention_watermark.max(retention_watermark);
             catalog.history = catalog.history.max(history);
         };
-        if let Err(failure) = output.shared.reserve.relieve(|_| self.state.log.catalog.update(swapped)) {
-            if matches!(failure, Failure::Refused(_)) {
+        if let Err(failure) =
+            output.shared.reserve.run_with_reserve(|_| self.state.log.catalog.update(swapped))
+        {
+            if matches!(failure, WriteFailure::Refused(_)) {
                 output.discard();
             }
             return Err(self.committer.note_failure(failure));

@@ -5,7 +5,7 @@
 use crate::format::address::Address;
 use crate::format::entry::Subject;
 use crate::index::{Hidden, NewestVersions, Visibility};
-use crate::log::payload::InPlace;
+use crate::log::payload::MappedValue;
 use crate::log::segment_table::Table;
 use crate::read::snapshot::PinnedView;
 use crate::state::log_entries::{any_head, entry_of, fetch_in, plain_row};
@@ -27,7 +27,7 @@ pub(crate) fn next_row<'t>(
     versions: &mut NewestVersions,
     pinned: &PinnedView,
     table: &'t Table,
-) -> Result<(&'t [u8], InPlace<'t>, &'t [u8]), Stop> {
+) -> Result<(&'t [u8], MappedValue<'t>, &'t [u8]), Stop> {
     let state = &*pinned.state;
     for _ in 0..DEAD_MAX {
         let Some(address) = versions.next(&state.index, |address| fetch_in(table, address)) else {
@@ -52,8 +52,8 @@ fn any_row<'t>(
     pinned: &PinnedView,
     table: &'t Table,
     address: Address,
-) -> Option<Option<(&'t [u8], InPlace<'t>)>> {
-    let segment = table.in_slot(address.slot())?;
+) -> Option<Option<(&'t [u8], MappedValue<'t>)>> {
+    let segment = table.in_slot(address.segment_slot())?;
     let (head, layout) = any_head(segment, address, pinned.state.log.identity.alignment.bytes())?;
     let (Subject::Key(key) | Subject::Named(key)) = head.subject else { return None };
     let entry = entry_of(segment, (pinned.keyspace.keys(), key), &head, &layout);

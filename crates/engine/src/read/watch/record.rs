@@ -13,8 +13,8 @@ use crate::error::{Error, Result};
 use crate::format::keyspace::Keyspace;
 use crate::format::limits::BATCH_OPERATIONS_MAX;
 use crate::index::View;
-use crate::log::commit_search::CommitPlace;
-use crate::log::scan::Frames;
+use crate::log::commit_search::CommitLocation;
+use crate::log::frame_reader::FrameReader;
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Sequence};
 use crate::read::deleted_keys::Lists;
@@ -66,13 +66,13 @@ impl StoreState {
     fn changes_of(
         &self,
         segment: &std::sync::Arc<Segment>,
-        place: &CommitPlace,
+        place: &CommitLocation,
         (keyspace, filter): (Keyspace, &WatchFilter),
         told: usize,
     ) -> Result<(WatchedCommit, bool)> {
         let map = segment.map()?;
         let end = segment.end();
-        let mut frames = Frames::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
+        let mut frames = FrameReader::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
         let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), Lists::default());
         frames
             .entries(place.offset, &place.header, &mut |head, layout| {
@@ -90,7 +90,7 @@ impl StoreState {
         let is_wanted = |key: &[u8]| filter.matches(key);
         let goes_on = lists.add_to(of, &mut found, &numbers, &window, is_wanted, |key| (key, None, None))?;
         let changes = found.into_iter().map(|(key, at, deadline)| {
-            let subject = keyspace.keys().draft_subject(&keyspace.full(&key));
+            let subject = keyspace.keys().owned_subject(&keyspace.full(&key));
             let value = at.map(|at| self.payload_in(segment, at, &subject)?.value()).transpose()?;
             Ok(WatchedChange { key, value, deadline, previous: None })
         });
@@ -104,7 +104,7 @@ impl StoreState {
         &self,
         keyspace: Keyspace,
         commit: &mut WatchedCommit,
-        place: &CommitPlace,
+        place: &CommitLocation,
     ) -> Result<bool> {
         let view =
             View { sequence: Sequence(commit.sequence.0 - 1), tail: place.log_offset, time: commit.time };

@@ -34,16 +34,16 @@ fn put(store: &Store, number: u64) {
 }
 
 /// Reads all retained commits in order, and checks that earlier ones are gone.
-fn check(store: &Store, floor: Sequence) {
-    assert_eq!(store.oldest_batch(), Some(floor));
+fn check(store: &Store, retention_watermark: Sequence) {
+    assert_eq!(store.oldest_batch(), Some(retention_watermark));
     let last = store.sequence();
     let read: Vec<Sequence> =
         store.commits(Sequence(1)).unwrap().map(|record| record.unwrap().sequence).collect();
-    assert_eq!(read, (floor.0..=last.0).map(Sequence).collect::<Vec<_>>());
-    for sequence in [floor, Sequence(floor.0.midpoint(last.0)), last] {
+    assert_eq!(read, (retention_watermark.0..=last.0).map(Sequence).collect::<Vec<_>>());
+    for sequence in [retention_watermark, Sequence(retention_watermark.0.midpoint(last.0)), last] {
         assert_eq!(store.batch(sequence).unwrap().unwrap().len(), 1, "commit {sequence}");
     }
-    assert_eq!(store.batch(Sequence(floor.0 - 1)).unwrap(), None);
+    assert_eq!(store.batch(Sequence(retention_watermark.0 - 1)).unwrap(), None);
 }
 
 #[test]
@@ -56,18 +56,18 @@ fn a_window_of_bytes_is_kept_whole_and_little_more() {
         if number % 100 == 0 {
             store.compact().unwrap();
             let state = store.state();
-            let floor = store.oldest_batch().unwrap();
-            let place = state.find_commit(floor, None).unwrap().unwrap();
+            let retention_watermark = store.oldest_batch().unwrap();
+            let place = state.find_commit(retention_watermark, None).unwrap().unwrap();
             let kept = store.tail().0 - place.log_offset.0;
             // Frames in this test have fewer than 256 bytes.
             let least = WINDOW.min(store.tail().0) - 256;
             assert!((least..=WINDOW + WINDOW / 64).contains(&kept), "{kept} bytes are kept");
         }
     }
-    let floor = store.oldest_batch().unwrap();
-    check(&store, floor);
+    let retention_watermark = store.oldest_batch().unwrap();
+    check(&store, retention_watermark);
     store.close().unwrap();
-    check(&world.options.open(STORE).unwrap(), floor);
+    check(&world.options.open(STORE).unwrap(), retention_watermark);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::env::{BURST, prefetch_bytes};
 use crate::format::keyspace::Bounds;
 use crate::format::keyspace::Keyspace;
 use crate::numbers::Sequence;
-use crate::record_log::shared_record::SharedValue;
+use crate::record_log::share::SharedValue;
 use crate::value::Value;
 use crate::write::stream::StagedStream;
 

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::record_log::shared_record::SharedValue;
+use crate::record_log::share::SharedValue;
 use crate::value::Value;
 use crate::write::stream::StagedStream;
 

@@ -8,7 +8,7 @@ use super::Evaluation;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::entry::Subject;
 use crate::index::{Name, Spelled, Version};
-use crate::log::frame_writer::DraftSubject;
+use crate::log::frame_writer::OwnedSubject;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 use crate::value::Value;
 use crate::write::batch::{Contents, Expect, Operation};
@@ -107,9 +107,9 @@ impl<'g> Evaluation<'g> {
         &self,
         version: &Version,
         key: &[u8],
-        read: impl Fn(&Version, &DraftSubject) -> Result<T>,
+        read: impl Fn(&Version, &OwnedSubject) -> Result<T>,
     ) -> Result<T> {
-        let subject = self.keyspace.keys().draft_subject(&self.keyspace.full(key));
+        let subject = self.keyspace.keys().owned_subject(&self.keyspace.full(key));
         let mut version = *version;
         loop {
             let result = read(&version, &subject);
@@ -128,7 +128,7 @@ impl<'g> Evaluation<'g> {
         match at {
             EntryPlace::Group(value, _) => Ok(value.clone()),
             EntryPlace::Index(version) => self.where_it_is(version, key, |version, subject| {
-                Ok(self.state.draft_value_at(version, subject)?.into())
+                Ok(self.state.owned_value_at(version, subject)?.into())
             }),
         }
     }
@@ -208,7 +208,7 @@ impl<'g> Evaluation<'g> {
     /// The value of a stream that an earlier commit of the group has moved. A stream that the same batch puts
     /// is not in the catalog yet.
     fn external(&self, segment: SegmentId, length: u64, checksum: u32, key: &[u8]) -> Result<Value> {
-        let subject = self.keyspace.keys().draft_subject(&self.keyspace.full(key));
+        let subject = self.keyspace.keys().owned_subject(&self.keyspace.full(key));
         let payload =
             self.state.external_payload(segment, length, checksum, None, &subject)?.ok_or_else(|| {
                 let text = "a batch cannot look at the value of a stream that it puts itself";

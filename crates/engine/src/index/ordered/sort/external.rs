@@ -106,7 +106,7 @@ impl<T: Item> Sorter<T> {
     pub(crate) fn finish(mut self) -> Sorted<T> {
         self.end_batch();
         // Otherwise a page fault reads up to megabytes of one batch, and evicts the pages of the others.
-        self.sorted.records.read_here_and_there();
+        self.sorted.records.advise_random();
         self.sorted
     }
 }
@@ -166,8 +166,8 @@ impl<T: Item> Sorted<T> {
         &self.prefix
     }
 
-    /// Shows the items in the order of their keys and ranks, until a function fails. `key_of` finds a key that
-    /// was not copied, or drops the item.
+    /// Shows the items in the order of their keys and ranks, until a function fails. `key_of` finds a key
+    /// that was not copied, or drops the item.
     pub(crate) fn merge<E>(
         &self,
         key_of: impl Fn(&T) -> Result<Option<Vec<u8>>, E>,

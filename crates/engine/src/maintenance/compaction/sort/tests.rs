@@ -33,7 +33,8 @@ fn pages(store: &Store) -> usize {
     let (mut ranges, mut pages) = (0, 0);
     store.state().index.sample_ranges(64, 256, &mut |addresses| {
         ranges += 1;
-        pages += addresses.iter().map(|at| (at.slot(), at.offset() / 4096)).collect::<BTreeSet<_>>().len();
+        pages +=
+            addresses.iter().map(|at| (at.segment_slot(), at.offset() / 4096)).collect::<BTreeSet<_>>().len();
     });
     pages / ranges
 }

@@ -6,7 +6,7 @@
 
 use super::evaluate::Plan;
 use super::item::{Item, ItemValue};
-use crate::format::entry::Lineage;
+use crate::format::entry::KeyRevision;
 use crate::index::{Before, Entries, Index, Name};
 use crate::numbers::{Sequence, Timestamp};
 use crate::planted::{Bug, planted};
@@ -38,14 +38,14 @@ impl<'p> Ancestry<'p> {
 
 /// The lineages of the entries of a group; `None` for the first version of a key and for a tombstone.
 /// `before` has the version of each key in the index before the group.
-pub(super) fn lineages<'p, E: Entries>(
+pub(super) fn revisions<'p, E: Entries>(
     index: &Index<E>,
     entries: impl Iterator<Item = Ancestry<'p>>,
     before: &[Option<Before>],
-) -> Vec<Option<Lineage>> {
+) -> Vec<Option<KeyRevision>> {
     let mut group = Vec::with_capacity(before.len());
     entries.for_each(|entry| group.push(entry));
-    let mut lineages: Vec<Option<Lineage>> = Vec::with_capacity(group.len());
+    let mut revisions: Vec<Option<KeyRevision>> = Vec::with_capacity(group.len());
     let mut seen = Seen::of(group.len());
     let look = index.glance();
     for (number, entry) in group.iter().enumerate() {
@@ -56,23 +56,24 @@ pub(super) fn lineages<'p, E: Entries>(
             other.space == space && other.key == key
         };
         let earlier = seen.replace(hash, number, is_same).filter(|_| !planted(Bug::CountFromBeforeTheGroup));
-        lineages.push(match (earlier, &before[number]) {
+        revisions.push(match (earlier, &before[number]) {
             _ if !entry.is_value() => None,
             (Some(earlier), _) => {
                 let of = &group[earlier];
-                let lineage = || lineages[earlier].unwrap_or_else(|| Lineage::first(of.sequence));
-                of.is_found_at(entry.time).then(|| lineage().next())
+                let revision = || revisions[earlier].unwrap_or_else(|| KeyRevision::first(of.sequence));
+                of.is_found_at(entry.time).then(|| revision().next())
             }
             (None, Some(before)) if before.version.is_live_at(entry.time) => {
-                Some(index.lineage(&name, before, &look).next())
+                Some(index.revision(&name, before, &look).next())
             }
             (None, _) => None,
         });
     }
-    lineages
+    revisions
 }
 
-/// The last entry of each key in the group, in a hash table with open addressing that is at most a quarter full.
+/// The last entry of each key in the group, in a hash table with open addressing that is at most a quarter
+/// full.
 struct Seen {
     /// The number of each entry and the upper bits of its hash; [`Self::NONE`] in a free slot.
     places: Vec<(u32, u32)>,

@@ -7,23 +7,23 @@
 
 use std::io;
 
-use super::scan::Frames;
-use super::scan::MapSource;
+use super::frame_reader::FrameReader;
+use super::frame_reader::MapSource;
 use super::segment::Segment;
 use crate::format::UNIT;
-use crate::format::entry::Lineage;
+use crate::format::entry::KeyRevision;
 use crate::format::frame::{self, FrameHeader};
 use crate::numbers::Sequence;
 
 /// The frame around an entry.
 #[derive(Debug)]
-pub(crate) struct FrameOf {
+pub(crate) struct EnclosingFrame {
     pub(crate) header: FrameHeader,
     /// The offsets of its entries.
     starts: Vec<u64>,
 }
 
-impl FrameOf {
+impl EnclosingFrame {
     /// The number of the entry at `offset` in this frame, from 0.
     pub(crate) fn ordinal(&self, offset: u64) -> Option<u32> {
         self.starts.binary_search(&offset).ok()?.try_into().ok()
@@ -31,23 +31,23 @@ impl FrameOf {
 }
 
 /// The frame of the entry at `offset` of a log or compacted segment; `None` if the frame is damaged.
-pub(crate) fn frame_of(segment: &Segment, alignment: u64, offset: u64) -> io::Result<Option<FrameOf>> {
-    if !segment.frame_holds(offset, alignment) {
+pub(crate) fn frame_of(segment: &Segment, alignment: u64, offset: u64) -> io::Result<Option<EnclosingFrame>> {
+    if !segment.verify_frame(offset, alignment) {
         return Ok(None);
     }
     let map = segment.map()?;
     let end = segment.end();
-    let mut frames = Frames::up_to(segment, &map, alignment, end);
+    let mut frames = FrameReader::up_to(segment, &map, alignment, end);
     let Some((start, header)) = frame_around(&mut frames, segment, offset)? else { return Ok(None) };
     let mut starts = Vec::new();
     frames.entries(start, &header, &mut |_, layout| starts.push(layout.start))?;
-    Ok(starts.contains(&offset).then_some(FrameOf { header, starts }))
+    Ok(starts.contains(&offset).then_some(EnclosingFrame { header, starts }))
 }
 
 /// The start and header of the frame around `offset`; `None` if that header is damaged. Damaged frames before
 /// it are skipped.
 fn frame_around(
-    frames: &mut Frames<MapSource<'_>>,
+    frames: &mut FrameReader<MapSource<'_>>,
     segment: &Segment,
     offset: u64,
 ) -> io::Result<Option<(u64, FrameHeader)>> {
@@ -72,7 +72,7 @@ fn frame_around(
 pub(crate) fn sequence_around(segment: &Segment, alignment: u64, offset: u64) -> Option<Sequence> {
     let map = segment.kept_map()?;
     let end = segment.end();
-    let mut frames = Frames::up_to(segment, map, alignment, end);
+    let mut frames = FrameReader::up_to(segment, map, alignment, end);
     let (_, header) = frame_around(&mut frames, segment, offset).ok()??;
     Some(header.sequence).filter(|sequence| sequence.0 > 0)
 }
@@ -82,28 +82,34 @@ pub(crate) fn sequence_around(segment: &Segment, alignment: u64, offset: u64) ->
 ///
 /// This is called for every value that is overwritten for the first time. So each header is verified only
 /// once, like a value, and is not read at all if its key revision is cached.
-pub(crate) fn lineage_of_silent(segment: &Segment, offset: u64) -> Lineage {
+pub(crate) fn implied_revision(segment: &Segment, offset: u64) -> KeyRevision {
     let nearest = segment.frame_starts().nearest(offset);
-    nearest.lineage.or_else(|| lineage_on_the_way(segment, nearest.start, offset)).unwrap_or(Lineage::UNKNOWN)
+    nearest
+        .revision
+        .or_else(|| revision_from_headers(segment, nearest.start, offset))
+        .unwrap_or(KeyRevision::UNKNOWN)
 }
 
-fn lineage_on_the_way(segment: &Segment, mut start: u64, offset: u64) -> Option<Lineage> {
+fn revision_from_headers(segment: &Segment, mut start: u64, offset: u64) -> Option<KeyRevision> {
     let map = segment.kept_map().filter(|_| offset < segment.end())?;
     while start <= offset {
         let bytes = map.slice(start, frame::LENGTH)?;
-        let header = if segment.touched().headers.contains(start) {
+        let header = if segment.verified_values().headers.contains(start) {
             FrameHeader::decode_verified(bytes)?
         } else {
             let (header, _) = FrameHeader::decode(bytes, segment.nonce, start)?;
-            segment.touched().headers.insert(start);
+            segment.verified_values().headers.insert(start);
             header
         };
         let end = start + header.frame_length();
         if end > offset {
-            let lineage =
-                if header.keeps_lineages { Lineage::first(header.sequence) } else { Lineage::UNKNOWN };
-            segment.frame_starts().cache_revision(start, end, lineage);
-            return Some(lineage);
+            let revision = if header.records_revisions {
+                KeyRevision::first(header.sequence)
+            } else {
+                KeyRevision::UNKNOWN
+            };
+            segment.frame_starts().cache_revision(start, end, revision);
+            return Some(revision);
         }
         start = end;
     }
@@ -112,13 +118,13 @@ fn lineage_on_the_way(segment: &Segment, mut start: u64, offset: u64) -> Option<
 
 /// The commit that wrote the entry at `offset`; `None` if it is no longer readable.
 pub(crate) fn sequence_at(segment: &Segment, alignment: u64, offset: u64) -> Option<Sequence> {
-    let map = segment.kept_map().filter(|_| segment.holds(offset, alignment))?;
+    let map = segment.kept_map().filter(|_| segment.verify_key(offset, alignment))?;
     let (head, _) = segment.head_at(map, offset, alignment)?;
     if let Some(moved) = head.moved {
         return Some(moved.sequence);
     }
     // Not `frame_of`, which walks over all entries of the frame.
-    let mut frames = Frames::up_to(segment, map, alignment, segment.end());
+    let mut frames = FrameReader::up_to(segment, map, alignment, segment.end());
     let (_, header) = frame_around(&mut frames, segment, offset).ok()??;
     Some(header.rank_of(head.subject))
 }

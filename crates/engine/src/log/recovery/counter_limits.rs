@@ -19,7 +19,7 @@ pub(crate) fn check_numbers(dir: &Path, recovered: &Recovered, state: &LogState)
     let numbers = [
         ("frame", state.last_frame.0),
         ("commit", state.last_sequence.0),
-        ("retention watermark", state.floor.0),
+        ("retention watermark", state.retention_watermark.0),
         ("log offset", ends.max().unwrap_or(0)),
         ("segment", catalog.next_segment.0),
         ("catalog generation", catalog.generation),

@@ -16,12 +16,12 @@ use super::Segment;
 use crate::format::entry::{EntryHead, Plain};
 use crate::format::{UNIT, checksum};
 use crate::log::checkpoint::page_sums::{PAGE, page_start};
-use crate::log::scan::{Depth, Frames, Verdict};
+use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
 use crate::planted::{Bug, planted};
 
 /// The pages of a segment whose keys are verified.
 #[derive(Clone, Debug)]
-pub(crate) struct Proof {
+pub(crate) struct VerifiedKeys {
     /// The end of the part that the checkpoint covers. Everything after it was read at open.
     end: u64,
     /// The pages whose heads and keys are valid.
@@ -53,7 +53,7 @@ impl Pages {
     }
 }
 
-impl Proof {
+impl VerifiedKeys {
     /// Nothing before `end` is verified yet.
     pub(in crate::log) fn new(end: u64) -> Self {
         let none = || Pages((0..end.div_ceil(64 * PAGE)).map(|_| AtomicU64::new(0)).collect());
@@ -73,64 +73,70 @@ impl Proof {
 impl Segment {
     /// Whether the head and the key of the entry at `offset` are valid.
     #[inline]
-    pub(crate) fn holds(&self, offset: u64, alignment: u64) -> bool {
+    pub(crate) fn verify_key(&self, offset: u64, alignment: u64) -> bool {
         let length = || EntryHead::head_length_of(self.kept_map()?.slice(offset, Plain::BYTES)?).ok();
-        self.proof().is_none_or(|proof| offset >= proof.end) || {
-            let proven = self.enter(offset);
-            self.head_holds(offset..offset + length().unwrap_or(Plain::BYTES), proven, alignment)
+        self.verified_keys().is_none_or(|verified_keys| offset >= verified_keys.end) || {
+            let verified_end = self.verified_end(offset);
+            self.verify_head(offset..offset + length().unwrap_or(Plain::BYTES), verified_end, alignment)
         }
     }
 
     /// Must be called before the head at `offset` is read. Returns how far heads and keys are known to be
     /// valid from there on.
     #[inline(always)]
-    pub(crate) fn enter(&self, offset: u64) -> u64 {
-        let Some(proof) = self.proof().filter(|proof| offset < proof.end) else { return u64::MAX };
-        if proof.heads.has(offset / PAGE) {
+    pub(crate) fn verified_end(&self, offset: u64) -> u64 {
+        let Some(verified_keys) = self.verified_keys().filter(|verified_keys| offset < verified_keys.end)
+        else {
+            return u64::MAX;
+        };
+        if verified_keys.heads.has(offset / PAGE) {
             return (offset / PAGE + 1) * PAGE;
         }
         self.before_first_read(offset);
         offset
     }
 
-    /// [`Self::holds`] for a caller that has read the length of the head. The first page proves that length.
-    /// `proven` is the result of [`Self::enter`].
+    /// [`Self::verify_key`] for a caller that has read the length of the head. The first page proves that
+    /// length. `verified_end` is the result of [`Self::verified_end`].
     #[inline(always)]
-    pub(crate) fn head_holds(&self, head: Range<u64>, proven: u64, alignment: u64) -> bool {
-        head.end <= proven || self.proof().is_none_or(|proof| self.verify_head_pages(proof, head, alignment))
+    pub(crate) fn verify_head(&self, head: Range<u64>, verified_end: u64, alignment: u64) -> bool {
+        head.end <= verified_end
+            || self
+                .verified_keys()
+                .is_none_or(|verified_keys| self.verify_head_pages(verified_keys, head, alignment))
     }
 
     /// Whether all heads and keys in the frame around `offset` are valid.
-    pub(crate) fn frame_holds(&self, offset: u64, alignment: u64) -> bool {
-        self.proof().is_none_or(|proof| {
-            offset >= proof.end
-                || proof.frames.has(offset / PAGE)
-                || self.verify_frames_at(proof, offset, alignment)
+    pub(crate) fn verify_frame(&self, offset: u64, alignment: u64) -> bool {
+        self.verified_keys().is_none_or(|verified_keys| {
+            offset >= verified_keys.end
+                || verified_keys.frames.has(offset / PAGE)
+                || self.verify_frames_at(verified_keys, offset, alignment)
         })
     }
 
     /// Verifies pages before their first read. If a page fails here, that read verifies its frames.
-    pub(crate) fn prove_pages(&self, bytes: Range<u64>) {
-        let Some(proof) = self.proof() else { return };
-        for page in (bytes.start / PAGE..bytes.end / PAGE).filter(|page| !proof.heads.has(*page)) {
-            self.verify_page(proof, page);
+    pub(crate) fn verify_pages(&self, bytes: Range<u64>) {
+        let Some(verified_keys) = self.verified_keys() else { return };
+        for page in (bytes.start / PAGE..bytes.end / PAGE).filter(|page| !verified_keys.heads.has(*page)) {
+            self.verify_page(verified_keys, page);
         }
     }
 
     #[cold]
-    fn verify_head_pages(&self, proof: &Proof, head: Range<u64>, alignment: u64) -> bool {
+    fn verify_head_pages(&self, verified_keys: &VerifiedKeys, head: Range<u64>, alignment: u64) -> bool {
         (head.start / PAGE..head.end.div_ceil(PAGE))
-            .all(|page| proof.heads.has(page) || self.verify_page(proof, page))
-            || self.frame_holds(head.start, alignment)
+            .all(|page| verified_keys.heads.has(page) || self.verify_page(verified_keys, page))
+            || self.verify_frame(head.start, alignment)
     }
 
-    fn verify_page(&self, proof: &Proof, page: u64) -> bool {
+    fn verify_page(&self, verified_keys: &VerifiedKeys, page: u64) -> bool {
         let (start, end) = (page_start(page), (page + 1) * PAGE);
-        let Some(sum) = self.page_sums().get(page).filter(|_| end <= proof.end) else { return false };
+        let Some(sum) = self.page_sums().get(page).filter(|_| end <= verified_keys.end) else { return false };
         let bytes = self.kept_map().and_then(|map| map.slice(start, end - start));
         let holds = bytes.map(checksum::plain) == Some(sum);
         if holds {
-            proof.heads.insert(page);
+            verified_keys.heads.insert(page);
         }
         holds
     }
@@ -138,13 +144,13 @@ impl Segment {
     /// Verifies the frames that reach into the page of `offset`. Returns whether the frame at `offset` is
     /// valid.
     #[cold]
-    fn verify_frames_at(&self, proof: &Proof, offset: u64, alignment: u64) -> bool {
+    fn verify_frames_at(&self, verified_keys: &VerifiedKeys, offset: u64, alignment: u64) -> bool {
         if planted(Bug::CoveredKeysBelieved) {
             return true;
         }
         let Some(map) = self.kept_map() else { return false };
-        let end = proof.end.min(map.length());
-        let mut frames = Frames::up_to(self, map, alignment, end);
+        let end = verified_keys.end.min(map.length());
+        let mut frames = FrameReader::up_to(self, map, alignment, end);
         let page = offset / PAGE * PAGE;
         // Frames that end before the page are skipped.
         let mut at = self.frame_starts().before(page);
@@ -169,15 +175,17 @@ impl Segment {
                     // Every page has a key. One request replaces a page fault for each.
                     map.fetch(at, header.frame_length());
                 }
-                let is_whole =
-                    matches!(frames.judge(at, Depth::Keys), Ok(Verdict::Whole(_) | Verdict::BadPayloads(..)));
+                let is_whole = matches!(
+                    frames.verify(at, VerifyDepth::Keys),
+                    Ok(FrameStatus::Valid(_) | FrameStatus::BadPayloads(..))
+                );
                 whole_from = if is_whole { whole_from.or(Some(at)) } else { None };
                 holds |= is_whole && (at..next).contains(&offset);
             }
             at = next;
         }
         if let Some(start) = whole_from {
-            proof.note(if start <= SEGMENT_START { 0 } else { start }, at);
+            verified_keys.note(if start <= SEGMENT_START { 0 } else { start }, at);
         }
         holds
     }

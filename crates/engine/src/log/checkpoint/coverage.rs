@@ -15,28 +15,28 @@ use crate::planted::{Bug, planted};
 
 /// The part of the log that a checkpoint covers.
 #[derive(Debug)]
-pub(crate) struct Covered {
+pub(crate) struct Coverage {
     /// The last covered frame; and the last commit, the greatest time, the retention watermark and the epoch
     /// as of that frame.
     pub(crate) frame: FrameNumber,
     pub(crate) sequence: Sequence,
     pub(crate) time: Timestamp,
-    pub(crate) floor: Sequence,
+    pub(crate) retention_watermark: Sequence,
     pub(crate) epoch: u32,
     /// The segment and offset at which that frame ends.
     pub(crate) end: (SegmentId, u64),
     /// The covered segments.
-    pub(crate) segments: BTreeMap<SegmentId, (CoveredSegment, CoveredParts)>,
+    pub(crate) segments: BTreeMap<SegmentId, (CoveredSegment, SegmentSections)>,
 }
 
 /// The parts of the sections that belong to one segment.
 #[derive(Clone, Debug)]
-pub(crate) struct CoveredParts {
+pub(crate) struct SegmentSections {
     pub(crate) starts: Vec<u32>,
     pub(crate) page_sums: PageSums,
 }
 
-impl Covered {
+impl Coverage {
     /// Whether the checkpoint matches the segments of a catalog.
     pub(crate) fn fits(&self, catalog: &Catalog) -> bool {
         if planted(Bug::StaleCheckpointBelieved) {
@@ -53,7 +53,7 @@ impl Covered {
             last_frame: self.frame,
             last_sequence: self.sequence,
             time: before.time.max(self.time),
-            floor: before.floor.max(self.floor),
+            retention_watermark: before.retention_watermark.max(self.retention_watermark),
             epoch: before.epoch.max(self.epoch),
             ..before
         }

@@ -8,7 +8,7 @@ use crate::format::entry::Moved;
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::log::create::{Lengths, SegmentPlan, create_segment};
-use crate::log::frame_writer::{Draft, DraftSubject, DraftValue, FrameWriter, Standing};
+use crate::log::frame_writer::{EntryPosition, FrameWriter, OwnedEntry, OwnedSubject, OwnedValue};
 use crate::log::segment::Segment;
 use crate::log::segment::frame_starts::SPACING;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
@@ -16,7 +16,7 @@ use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 const ALIGNMENT: u64 = 8;
 
 /// A segment of `frames` frames, with all their positions. Frame n has n % 7 + 1 entries and the sequence n.
-fn written(dir: &Path, frames: u64, moved: Option<Moved>) -> (Segment, Vec<(u64, Vec<Standing>)>) {
+fn written(dir: &Path, frames: u64, moved: Option<Moved>) -> (Segment, Vec<(u64, Vec<EntryPosition>)>) {
     let length = 1 << 20;
     let plan = SegmentPlan {
         kind: SegmentKind::Log,
@@ -26,33 +26,33 @@ fn written(dir: &Path, frames: u64, moved: Option<Moved>) -> (Segment, Vec<(u64,
         lengths: Lengths::whole(0, length),
     };
     let new = create_segment(&Environment::real(), dir, [7; 16], &plan).unwrap();
-    let draft = |number: u64, entry: u64| Draft {
-        lineage: None,
-        subject: DraftSubject::Key(format!("key {number} {entry}").into_bytes().into()),
-        value: DraftValue::Tombstone,
+    let owned = |number: u64, entry: u64| OwnedEntry {
+        revision: None,
+        subject: OwnedSubject::Key(format!("key {number} {entry}").into_bytes().into()),
+        value: OwnedValue::Tombstone,
         deadline: None,
         moved,
     };
-    let drafts: Vec<Vec<Draft>> =
-        (1..=frames).map(|number| (0..=number % 7).map(|entry| draft(number, entry)).collect()).collect();
+    let owned_entries: Vec<Vec<OwnedEntry>> =
+        (1..=frames).map(|number| (0..=number % 7).map(|entry| owned(number, entry)).collect()).collect();
     let mut writer = FrameWriter::new(new.record.nonce, ALIGNMENT, segment_header::LENGTH);
     let mut places = Vec::new();
-    for (number, drafts) in (1..).zip(&drafts) {
+    for (number, owned_entries) in (1..).zip(&owned_entries) {
         let header = FrameHeader {
-            keeps_lineages: false,
+            records_revisions: false,
             kind: FrameKind::Commit,
             entries: 0,
             number: FrameNumber(number),
             sequence: Sequence(number),
             time: Timestamp(number),
-            mark: FrameNumber(0),
+            durable_watermark: FrameNumber(0),
             body_length: 0,
             epoch: 1,
         };
         let start = writer.position();
-        let mut standing = Vec::new();
-        writer.frame(header, drafts.iter().map(Draft::entry), |place| standing.push(place));
-        places.push((start, standing));
+        let mut positions = Vec::new();
+        writer.frame(header, owned_entries.iter().map(OwnedEntry::entry), |place| positions.push(place));
+        places.push((start, positions));
     }
     writer.write_to(&*new.file).unwrap();
     let segment = Segment::mapped(dir, &new.record, new.map);
@@ -60,7 +60,7 @@ fn written(dir: &Path, frames: u64, moved: Option<Moved>) -> (Segment, Vec<(u64,
     (segment, places)
 }
 
-fn check(segment: &Segment, places: &[(u64, Vec<Standing>)]) {
+fn check(segment: &Segment, places: &[(u64, Vec<EntryPosition>)]) {
     for ((_, layouts), sequence) in places.iter().zip(1..) {
         for (layout, ordinal) in layouts.iter().zip(0..) {
             let found = frame_of(segment, ALIGNMENT, layout.start).unwrap().expect("an entry starts here");

@@ -8,7 +8,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::catalog_file::{CatalogFile, write_file};
-use super::writer::Failure;
+use super::writer::WriteFailure;
 use crate::env::lock::Mutex;
 use crate::env::{Disk, uninterrupted};
 use crate::error::Error;
@@ -17,11 +17,11 @@ use crate::format::names;
 
 /// A format feature that older versions of Pentad do not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum Feature {
     /// Entries can belong to a namespace.
     NamedEntries,
     /// Entries and commit frames can record key revisions.
-    Lineages,
+    KeyRevisions,
     /// Range tombstones can delete whole ranges.
     RangeTombstones,
     /// Moved entries can be packed.
@@ -32,14 +32,14 @@ pub(crate) enum News {
     LinkedSegments,
 }
 
-impl News {
+impl Feature {
     fn is_in(self, identity: &Identity) -> bool {
         match self {
             Self::NamedEntries => identity.features.has_named_entries(),
             Self::PackedEntries => identity.features.incompatible & Features::PACKED_ENTRIES != 0,
             Self::CompressedValues => identity.features.incompatible & Features::COMPRESSED_VALUES != 0,
             Self::LinkedSegments => identity.features.has_linked_segments(),
-            Self::Lineages => identity.version >= FormatVersion::LINEAGES,
+            Self::KeyRevisions => identity.version >= FormatVersion::KEY_REVISIONS,
             Self::RangeTombstones => identity.version >= FormatVersion::RANGE_TOMBSTONES,
         }
     }
@@ -50,7 +50,7 @@ impl News {
             Self::PackedEntries => identity.features.incompatible |= Features::PACKED_ENTRIES,
             Self::CompressedValues => identity.features.incompatible |= Features::COMPRESSED_VALUES,
             Self::LinkedSegments => identity.features.incompatible |= Features::LINKED_SEGMENTS,
-            Self::Lineages => identity.version = identity.version.max(FormatVersion::LINEAGES),
+            Self::KeyRevisions => identity.version = identity.version.max(FormatVersion::KEY_REVISIONS),
             Self::RangeTombstones => identity.version = identity.version.max(FormatVersion::RANGE_TOMBSTONES),
         }
     }
@@ -58,79 +58,80 @@ impl News {
 
 /// The feature flags of an open store.
 #[derive(Debug)]
-pub(crate) struct Announced {
+pub(crate) struct FeatureFlags {
     /// The identity with all flags so far.
     identity: Mutex<Identity>,
     named_entries: AtomicBool,
-    lineages: AtomicBool,
+    revisions: AtomicBool,
     range_tombstones: AtomicBool,
     packed_entries: AtomicBool,
     compressed_values: AtomicBool,
     linked_segments: AtomicBool,
 }
 
-impl Announced {
+impl FeatureFlags {
     /// The flags that are set in both the identity and its copy in the catalog.
-    pub(crate) fn by(identity: &Identity, catalog: &CatalogFile) -> Self {
+    pub(crate) fn load(identity: &Identity, catalog: &CatalogFile) -> Self {
         let copy = Identity::decode(&catalog.current().identity);
-        let is_in_both =
-            |news: News| AtomicBool::new(news.is_in(identity) && copy.is_ok_and(|copy| news.is_in(&copy)));
+        let is_in_both = |feature: Feature| {
+            AtomicBool::new(feature.is_in(identity) && copy.is_ok_and(|copy| feature.is_in(&copy)))
+        };
         Self {
             identity: Mutex::new(*identity),
-            named_entries: is_in_both(News::NamedEntries),
-            lineages: is_in_both(News::Lineages),
-            range_tombstones: is_in_both(News::RangeTombstones),
-            packed_entries: is_in_both(News::PackedEntries),
-            compressed_values: is_in_both(News::CompressedValues),
-            linked_segments: is_in_both(News::LinkedSegments),
+            named_entries: is_in_both(Feature::NamedEntries),
+            revisions: is_in_both(Feature::KeyRevisions),
+            range_tombstones: is_in_both(Feature::RangeTombstones),
+            packed_entries: is_in_both(Feature::PackedEntries),
+            compressed_values: is_in_both(Feature::CompressedValues),
+            linked_segments: is_in_both(Feature::LinkedSegments),
         }
     }
 
-    fn flag(&self, news: News) -> &AtomicBool {
-        match news {
-            News::NamedEntries => &self.named_entries,
-            News::Lineages => &self.lineages,
-            News::RangeTombstones => &self.range_tombstones,
-            News::PackedEntries => &self.packed_entries,
-            News::CompressedValues => &self.compressed_values,
-            News::LinkedSegments => &self.linked_segments,
+    fn flag(&self, feature: Feature) -> &AtomicBool {
+        match feature {
+            Feature::NamedEntries => &self.named_entries,
+            Feature::KeyRevisions => &self.revisions,
+            Feature::RangeTombstones => &self.range_tombstones,
+            Feature::PackedEntries => &self.packed_entries,
+            Feature::CompressedValues => &self.compressed_values,
+            Feature::LinkedSegments => &self.linked_segments,
         }
     }
 
     /// Whether a feature is enabled.
-    pub(crate) fn has(&self, news: News) -> bool {
-        self.flag(news).load(Ordering::Acquire)
+    pub(crate) fn is_enabled(&self, feature: Feature) -> bool {
+        self.flag(feature).load(Ordering::Acquire)
     }
 
     /// Enables a feature, unless it is enabled already. The caller must be allowed to write to the log. If
-    /// this fails with [`Failure::Refused`], the store is unchanged, or has the flag of a feature that it
-    /// does not use.
-    pub(crate) fn say(
+    /// this fails with [`WriteFailure::Refused`], the store is unchanged, or has the flag of a feature that
+    /// it does not use.
+    pub(crate) fn enable(
         &self,
-        news: News,
+        feature: Feature,
         disk: &dyn Disk,
         dir: &Path,
         catalog: &CatalogFile,
-    ) -> Result<(), Failure> {
-        if self.has(news) {
+    ) -> Result<(), WriteFailure> {
+        if self.is_enabled(feature) {
             return Ok(());
         }
         let mut current = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         let mut wanted = *current;
-        news.add_to(&mut wanted);
+        feature.add_to(&mut wanted);
         let bytes = wanted.encode();
         let (path, temporary) = (dir.join(names::IDENTITY), dir.join(names::IDENTITY_NEW));
         write_file(disk, &temporary, &bytes, true).map_err(|error| {
             drop(disk.remove_file(&temporary));
-            Failure::Refused(error)
+            WriteFailure::Refused(error)
         })?;
-        disk.rename(&temporary, &path).map_err(|e| Failure::Fatal(Error::io("replace", &path, &e)))?;
+        disk.rename(&temporary, &path).map_err(|e| WriteFailure::Fatal(Error::io("replace", &path, &e)))?;
         // The new identity may be on disk from here on, and the next flag must not undo it.
         *current = wanted;
         uninterrupted(|| disk.sync_dir(dir))
-            .map_err(|e| Failure::Fatal(Error::io("sync the directory", dir, &e)))?;
+            .map_err(|e| WriteFailure::Fatal(Error::io("sync the directory", dir, &e)))?;
         catalog.update(|catalog| catalog.identity = bytes)?;
-        self.flag(news).store(true, Ordering::Release);
+        self.flag(feature).store(true, Ordering::Release);
         Ok(())
     }
 }

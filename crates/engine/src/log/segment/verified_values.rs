@@ -4,7 +4,8 @@
 //! Long values have a bitmap of their own, with an eighth of the bits. It stays in the processor's cache, and
 //! first reads take fewer page faults for it.
 //!
-//! Invariant: two parts never share a bit, because each bitmap takes only parts that are as long as its granule.
+//! Invariant: two parts never share a bit, because each bitmap takes only parts that are as long as its
+//! granule.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,14 +20,14 @@ const LONG_BYTES: u64 = 128;
 
 /// The verified parts of a segment.
 #[derive(Debug)]
-pub(crate) struct Touched {
+pub(crate) struct VerifiedValues {
     long: Bitmap,
     short: Bitmap,
     /// The headers of frames.
     pub(in crate::log) headers: Bitmap,
 }
 
-impl Touched {
+impl VerifiedValues {
     /// Nothing is verified in a segment of `length` bytes whose values are at least `granule` bytes apart, a
     /// power of two.
     pub(crate) fn new(length: u64, granule: u64) -> Self {
@@ -109,7 +110,7 @@ impl Bitmap {
 
 #[cfg(test)]
 mod tests {
-    use super::{SHORT_BYTES, Touched};
+    use super::{SHORT_BYTES, VerifiedValues};
     use crate::format::entry::Plain;
     use crate::format::{UNIT, align_up};
 
@@ -120,20 +121,20 @@ mod tests {
             for (length, next_length) in lengths().flat_map(|first| lengths().map(move |next| (first, next)))
             {
                 let next = align_up(start + length, UNIT);
-                let touched = Touched::new(1024, SHORT_BYTES);
-                touched.insert(start..start + length);
-                assert!(touched.contains(start..start + length));
-                assert!(!touched.contains(next..next + next_length), "{length} bytes at {start}");
-                assert!(!touched.headers.contains(start));
+                let verified_values = VerifiedValues::new(1024, SHORT_BYTES);
+                verified_values.insert(start..start + length);
+                assert!(verified_values.contains(start..start + length));
+                assert!(!verified_values.contains(next..next + next_length), "{length} bytes at {start}");
+                assert!(!verified_values.headers.contains(start));
             }
         }
     }
 
     #[test]
     fn long_values_take_one_bit_for_128_bytes() {
-        let touched = Touched::new(1 << 20, SHORT_BYTES);
-        touched.insert((1 << 20) - 136..(1 << 20) - 4);
-        assert!(!touched.contains(1 << 40..(1 << 40) + 200), "past the end");
-        assert_eq!(touched.memory_bytes(), (1 << 10) + 8);
+        let verified_values = VerifiedValues::new(1 << 20, SHORT_BYTES);
+        verified_values.insert((1 << 20) - 136..(1 << 20) - 4);
+        assert!(!verified_values.contains(1 << 40..(1 << 40) + 200), "past the end");
+        assert_eq!(verified_values.memory_bytes(), (1 << 10) + 8);
     }
 }

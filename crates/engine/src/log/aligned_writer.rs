@@ -1,7 +1,7 @@
 //! Appends to a long file in aligned steps of 2 MiB. The system can cache each step in one huge page, which a
 //! reader maps with one page fault.
 //!
-//! Invariant: the file has all appended bytes only after [`StepWriter::flush`].
+//! Invariant: the file has all appended bytes only after [`AlignedWriter::flush`].
 
 use std::io;
 
@@ -15,13 +15,13 @@ const SHORT_BYTES: u64 = 2 * STEP_BYTES;
 
 /// Buffers appended bytes up to the next multiple of 2 MiB.
 #[derive(Debug)]
-pub(crate) struct StepWriter {
+pub(crate) struct AlignedWriter {
     /// The offset of the buffer in the file.
     start: u64,
     buffer: Vec<u8>,
 }
 
-impl StepWriter {
+impl AlignedWriter {
     /// Appends from `start` on.
     pub(crate) fn new(start: u64) -> Self {
         Self { start, buffer: Vec::new() }

@@ -40,7 +40,7 @@ impl Source for MapSource<'_> {
 }
 
 /// A rate limiter that runs before every read of a file. It can delay or stop the scan.
-pub(crate) trait Gate: Debug {
+pub(crate) trait ReadThrottle: Debug {
     /// Waits until about this many bytes may be read.
     fn admit(&self, bytes: u64) -> io::Result<()>;
     /// The least number of bytes to read at once.
@@ -51,7 +51,7 @@ pub(crate) trait Gate: Debug {
 #[derive(Debug)]
 struct Unthrottled;
 
-impl Gate for Unthrottled {
+impl ReadThrottle for Unthrottled {
     fn admit(&self, _bytes: u64) -> io::Result<()> {
         Ok(())
     }
@@ -66,16 +66,16 @@ impl Gate for Unthrottled {
 #[derive(Debug)]
 pub(crate) struct FileSource<'a> {
     file: &'a dyn File,
-    gate: &'a dyn Gate,
+    throttle: &'a dyn ReadThrottle,
     buffer: Vec<u8>,
     /// The offset of the buffer in the file.
     start: u64,
 }
 
 impl<'a> FileSource<'a> {
-    /// Reads a file through `gate`, or without a limit if there is none.
-    pub(crate) fn new(file: &'a dyn File, gate: Option<&'a dyn Gate>) -> Self {
-        Self { file, gate: gate.unwrap_or(&Unthrottled), buffer: Vec::new(), start: 0 }
+    /// Reads a file through `throttle`, or without a limit if there is none.
+    pub(crate) fn new(file: &'a dyn File, throttle: Option<&'a dyn ReadThrottle>) -> Self {
+        Self { file, throttle: throttle.unwrap_or(&Unthrottled), buffer: Vec::new(), start: 0 }
     }
 }
 
@@ -85,8 +85,8 @@ impl Source for FileSource<'_> {
         if offset < self.start || offset + length > end {
             // At least the requested length, but not beyond the end of the file.
             let rest = self.file.length()?.saturating_sub(offset);
-            let wanted = length.max(self.gate.piece_bytes()).min(rest);
-            self.gate.admit(wanted)?;
+            let wanted = length.max(self.throttle.piece_bytes()).min(rest);
+            self.throttle.admit(wanted)?;
             self.buffer.resize(usize::try_from(wanted).map_err(io::Error::other)?, 0);
             let read = self.file.read_full_at(&mut self.buffer, offset)?;
             self.buffer.truncate(read);
@@ -101,7 +101,7 @@ impl Source for FileSource<'_> {
 
 /// The result of verifying a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum FrameStatus {
     /// There is no frame: the header fails its checksum.
     NoFrame,
     /// The header is valid, but the body (entry heads, keys, padding) is not.
@@ -109,12 +109,12 @@ pub(crate) enum Verdict {
     /// Header and body are valid, but the values of the entries at these offsets are not.
     BadPayloads(FrameHeader, Vec<u64>),
     /// Everything that was checked is valid.
-    Whole(FrameHeader),
+    Valid(FrameHeader),
 }
 
 /// How much of a frame to verify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Depth {
+pub(crate) enum VerifyDepth {
     /// Header, entry heads, keys and padding.
     Keys,
     /// Also the values.
@@ -123,7 +123,7 @@ pub(crate) enum Depth {
 
 /// Reads the frames of one segment.
 #[derive(Debug)]
-pub(crate) struct Frames<S> {
+pub(crate) struct FrameReader<S> {
     pub(crate) source: S,
     pub(crate) nonce: Nonce,
     pub(crate) alignment: u64,
@@ -131,14 +131,14 @@ pub(crate) struct Frames<S> {
     pub(crate) end: u64,
 }
 
-impl<'m> Frames<MapSource<'m>> {
+impl<'m> FrameReader<MapSource<'m>> {
     /// The frames of a segment up to `end`, read through its map.
     pub(crate) fn up_to(segment: &Segment, map: &'m StoreMap, alignment: u64, end: u64) -> Self {
         Self { source: MapSource { map, end }, nonce: segment.nonce, alignment, end }
     }
 }
 
-impl<S: Source> Frames<S> {
+impl<S: Source> FrameReader<S> {
     /// The header at `offset`, if it is valid.
     pub(crate) fn header(&mut self, offset: u64) -> io::Result<Option<(FrameHeader, u32)>> {
         if offset + frame::LENGTH > self.end {
@@ -149,31 +149,31 @@ impl<S: Source> Frames<S> {
     }
 
     /// Verifies the frame at `offset`.
-    pub(crate) fn judge(&mut self, offset: u64, depth: Depth) -> io::Result<Verdict> {
+    pub(crate) fn verify(&mut self, offset: u64, depth: VerifyDepth) -> io::Result<FrameStatus> {
         match self.header(offset)? {
-            Some((header, body_checksum)) => self.judge_body(offset, header, body_checksum, depth),
-            None => Ok(Verdict::NoFrame),
+            Some((header, body_checksum)) => self.verify_body(offset, header, body_checksum, depth),
+            None => Ok(FrameStatus::NoFrame),
         }
     }
 
     /// Verifies the frame at `offset`, whose header is damaged. The frames around it, the last valid one
     /// before it and the one at `end`, determine its number, and the checksum of its body is valid for that
     /// number only.
-    pub(crate) fn judge_headless(
+    pub(crate) fn verify_without_header(
         &mut self,
         offset: u64,
         (last_frame, last_sequence): (FrameNumber, Sequence),
         (end, next): &(u64, FrameHeader),
-        depth: Depth,
-    ) -> io::Result<Verdict> {
+        depth: VerifyDepth,
+    ) -> io::Result<FrameStatus> {
         let number = last_frame.next();
         let body = offset + frame::LENGTH;
         if next.number != number.next() || *end <= body {
-            return Ok(Verdict::NoFrame);
+            return Ok(FrameStatus::NoFrame);
         }
         let (mut at, mut entries, mut is_system) = (body, 0, true);
         while at < *end {
-            let Some((layout, _)) = self.entry(at, *end, None)? else { return Ok(Verdict::NoFrame) };
+            let Some((layout, _)) = self.entry(at, *end, None)? else { return Ok(FrameStatus::NoFrame) };
             let head = self.source.slice(at, layout.payload - at)?;
             let head = EntryHead::decode(head, at, self.alignment).map_err(|_| changed())?.0;
             is_system &= matches!(head.subject, Subject::System(_));
@@ -192,27 +192,34 @@ impl<S: Source> Frames<S> {
         let checksum = self.source.slice(offset + 4, 4)?;
         let checksum = checksum.try_into().map(u32::from_le_bytes).map_err(|_| changed())?;
         let body_length = *end - body;
-        let header =
-            FrameHeader { kind, entries, number, sequence, body_length, mark: FrameNumber(0), ..*next };
-        let keeps_lineages = next.keeps_lineages && kind == FrameKind::Commit;
-        match self.judge_body(offset, FrameHeader { keeps_lineages, ..header }, checksum, depth)? {
-            Verdict::BadBody(_) => Ok(Verdict::NoFrame),
-            _ if !follows => Ok(Verdict::NoFrame),
-            verdict => Ok(verdict),
+        let header = FrameHeader {
+            kind,
+            entries,
+            number,
+            sequence,
+            body_length,
+            durable_watermark: FrameNumber(0),
+            ..*next
+        };
+        let records_revisions = next.records_revisions && kind == FrameKind::Commit;
+        match self.verify_body(offset, FrameHeader { records_revisions, ..header }, checksum, depth)? {
+            FrameStatus::BadBody(_) => Ok(FrameStatus::NoFrame),
+            _ if !follows => Ok(FrameStatus::NoFrame),
+            status => Ok(status),
         }
     }
 
     /// Verifies a frame with a valid header.
-    fn judge_body(
+    fn verify_body(
         &mut self,
         offset: u64,
         header: FrameHeader,
         body_checksum: u32,
-        depth: Depth,
-    ) -> io::Result<Verdict> {
+        depth: VerifyDepth,
+    ) -> io::Result<FrameStatus> {
         let body = offset + frame::LENGTH;
         if header.body_length > self.end - body {
-            return Ok(Verdict::BadBody(header));
+            return Ok(FrameStatus::BadBody(header));
         }
         let mut hasher = BufferedHasher::new(header.salt(self.nonce, offset).hasher());
         let body_end = body + header.body_length;
@@ -228,7 +235,7 @@ impl<S: Source> Frames<S> {
                     let Some((layout, checksum)) = self.entry(at, body_end, Some(&mut hasher))? else {
                         break false;
                     };
-                    if depth == Depth::Payloads && layout.payload_length > 0 {
+                    if depth == VerifyDepth::Payloads && layout.payload_length > 0 {
                         payloads.push((layout, checksum));
                     }
                     count += 1;
@@ -242,7 +249,7 @@ impl<S: Source> Frames<S> {
             _ => header.body_length == 0 && header.entries == 0,
         };
         if !fits || finish_salted(hasher.finish()) != body_checksum {
-            return Ok(Verdict::BadBody(header));
+            return Ok(FrameStatus::BadBody(header));
         }
         let mut bad = Vec::new();
         for (layout, checksum) in payloads {
@@ -250,7 +257,7 @@ impl<S: Source> Frames<S> {
                 bad.push(layout.start);
             }
         }
-        Ok(if bad.is_empty() { Verdict::Whole(header) } else { Verdict::BadPayloads(header, bad) })
+        Ok(if bad.is_empty() { FrameStatus::Valid(header) } else { FrameStatus::BadPayloads(header, bad) })
     }
 
     /// The layout and value checksum of the entry at `at`; `None` if it does not end by `limit`. Feeds the
@@ -292,7 +299,7 @@ impl<S: Source> Frames<S> {
         Ok(Some((layout, checksum)))
     }
 
-    /// Describes the damage in a body that [`Frames::judge`] found invalid.
+    /// Describes the damage in a body that [`FrameReader::verify`] found invalid.
     pub(crate) fn body_fault(&mut self, offset: u64, header: &FrameHeader) -> io::Result<&'static str> {
         const UNKNOWN: &str =
             "have flags that this program does not know: a newer Pentad wrote them, or they are damaged";
@@ -322,7 +329,7 @@ impl<S: Source> Frames<S> {
         Ok(hasher.finalize())
     }
 
-    /// Visits the entries of a frame that [`Frames::judge`] found valid, in order.
+    /// Visits the entries of a frame that [`FrameReader::verify`] found valid, in order.
     pub(crate) fn entries(
         &mut self,
         offset: u64,
@@ -378,6 +385,6 @@ fn changed() -> io::Error {
 }
 
 /// Whether the checksum of a chunk equals the one in the table.
-pub(crate) fn chunk_holds(chunk: &[u8], table: &[u8], index: usize) -> bool {
+pub(crate) fn chunk_is_valid(chunk: &[u8], table: &[u8], index: usize) -> bool {
     table.get(index * 4..index * 4 + 4) == Some(&checksum::plain(chunk).to_le_bytes()[..])
 }
