@@ -1,4 +1,4 @@
-//! The clocks of the engine. Store time (`time.rs`) is computed from their two readings.
+//! The clocks of the engine. Store time (`state/time.rs`) is computed from their two readings.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ pub struct SystemClock {
 
 impl SystemClock {
     /// Starts the monotonic time now.
-    #[expect(clippy::disallowed_methods, reason = "this is the seam")]
+    #[expect(clippy::disallowed_methods, reason = "env is the interface to the system")]
     pub fn new() -> Self {
         Self { start: std::time::Instant::now() }
     }
@@ -86,7 +86,7 @@ impl Default for SystemClock {
 }
 
 impl Clock for SystemClock {
-    #[expect(clippy::disallowed_methods, reason = "this is the seam")]
+    #[expect(clippy::disallowed_methods, reason = "env is the interface to the system")]
     fn wall_ns(&self) -> u64 {
         // A wall clock before 1970 counts as 1970. Store time never runs backwards anyway.
         let since_epoch =

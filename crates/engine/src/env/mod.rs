@@ -12,6 +12,7 @@ mod random;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
 mod threads;
+mod uptime;
 
 pub use clock::{Clock, StoppedClock, SystemClock};
 pub use environment::Environment;
@@ -43,3 +44,4 @@ pub(crate) use memory::spill_vec::Growing;
 pub use random::{OsRandom, Random};
 pub(crate) use threads::parallel::Helpers;
 pub(crate) use threads::{lock, sync};
+pub use uptime::Uptime;

@@ -3,8 +3,8 @@
 //! The system gives a forked child a share in every lock of its parent. So the lock would outlive a killed
 //! parent, and the child could release it for a living one.
 //!
-//! Invariant: `OPEN` owns the descriptors of all locks, and a forked child closes its copies before `fork`
-//! returns. No fork happens between the open of a descriptor and its entry in `OPEN`.
+//! Invariant: `LOCKED_FILES` owns the descriptors of all locks, and a forked child closes its copies before `fork`
+//! returns. No fork happens between the open of a descriptor and its entry in `LOCKED_FILES`.
 #![expect(unsafe_code, reason = "the standard library cannot register handlers for `fork`")]
 
 use std::cell::Cell;
@@ -18,28 +18,28 @@ use crate::env::{Lock, LockMode};
 
 /// The locked files of this process.
 #[derive(Debug)]
-struct Open {
+struct LockedFiles {
     files: Vec<(u64, fs::File)>,
     /// A child continues these numbers, so an inherited [`FileLock`] never names a lock of the child.
     last_id: u64,
 }
 
-static OPEN: Mutex<Open> = Mutex::new(Open { files: Vec::new(), last_id: 0 });
+static LOCKED_FILES: Mutex<LockedFiles> = Mutex::new(LockedFiles { files: Vec::new(), last_id: 0 });
 /// The number of forks between the first process and this one.
 static FORKS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
-    /// `OPEN`, while this thread forks.
-    static FORKING: Cell<Option<MutexGuard<'static, Open>>> = const { Cell::new(None) };
+    /// `LOCKED_FILES`, while this thread forks.
+    static FORKING: Cell<Option<MutexGuard<'static, LockedFiles>>> = const { Cell::new(None) };
 }
 
-fn open_files() -> MutexGuard<'static, Open> {
-    OPEN.lock().unwrap_or_else(PoisonError::into_inner)
+fn locked_files() -> MutexGuard<'static, LockedFiles> {
+    LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 extern "C" fn before_fork() {
     // A thread that forks while it ends has no local variables. Its child keeps the descriptors.
-    FORKING.try_with(|forking| forking.set(Some(open_files()))).ok();
+    FORKING.try_with(|forking| forking.set(Some(locked_files()))).ok();
 }
 
 extern "C" fn after_fork_in_parent() {
@@ -55,7 +55,7 @@ extern "C" fn after_fork_in_child() {
 }
 
 /// Registers the handlers, once.
-fn watch_forks() -> io::Result<()> {
+fn register_fork_handlers() -> io::Result<()> {
     static CODE: OnceLock<libc::c_int> = OnceLock::new();
     // SAFETY: `pthread_atfork` requires functions that exist at every later fork, and a handler for the child
     // that is async-signal-safe. The C library removes the handlers of a library that is unloaded. The child
@@ -77,7 +77,7 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn current() -> io::Result<Self> {
-        watch_forks().map(|()| Self { forks: FORKS.load(Ordering::Relaxed) })
+        register_fork_handlers().map(|()| Self { forks: FORKS.load(Ordering::Relaxed) })
     }
 
     /// Whether the caller runs in this process, and not in a forked child of it.
@@ -99,8 +99,8 @@ impl FileLock {
         open: impl FnOnce() -> io::Result<OwnedFd>,
         mode: LockMode,
     ) -> io::Result<Option<Self>> {
-        watch_forks()?;
-        let mut all = open_files();
+        register_fork_handlers()?;
+        let mut all = locked_files();
         let file = fs::File::from(open()?);
         let taken = match mode {
             LockMode::Shared => file.try_lock_shared(),
@@ -121,11 +121,11 @@ impl FileLock {
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        let mut all = open_files();
-        let Some(place) = all.files.iter().position(|(id, _)| *id == self.id) else { return };
+        let mut all = locked_files();
+        let Some(index) = all.files.iter().position(|(id, _)| *id == self.id) else { return };
         // `posix_spawn` runs no handlers, so a process that another thread starts has a copy of the descriptor
         // until it executes its program. If the unlock fails, the last close releases the lock.
-        drop(all.files.swap_remove(place).1.unlock());
+        drop(all.files.swap_remove(index).1.unlock());
     }
 }
 

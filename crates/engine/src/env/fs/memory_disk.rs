@@ -63,7 +63,7 @@ fn unnamed_file() -> io::Result<fs::File> {
     unnamed_temporary_file()
 }
 
-#[expect(clippy::disallowed_methods, reason = "this is a seam")]
+#[expect(clippy::disallowed_methods, reason = "env is the interface to the system")]
 fn unnamed_temporary_file() -> io::Result<fs::File> {
     let mut random = [0; 16];
     OsRandom.fill(&mut random)?;
@@ -182,14 +182,14 @@ impl Disk for MemoryDisk {
             return self.outside.lock(path, mode);
         }
         self.find(path)?;
-        Ok(Some(Box::new(Granted)))
+        Ok(Some(Box::new(NoOpLock)))
     }
 }
 
 #[derive(Debug)]
-struct Granted;
+struct NoOpLock;
 
-impl Lock for Granted {}
+impl Lock for NoOpLock {}
 
 #[derive(Debug)]
 struct MemoryFile {

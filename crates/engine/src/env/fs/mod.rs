@@ -6,6 +6,7 @@ pub(super) mod file_lock;
 pub(super) mod memory_disk;
 mod owner;
 pub(super) mod poisoning_disk;
+mod preallocate;
 pub(super) mod real_disk;
 mod real_file;
 pub(super) mod store_file;

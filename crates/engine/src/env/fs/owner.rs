@@ -37,7 +37,7 @@ impl Owner {
     }
 
     /// Gives a file or directory that this process has just created to the owner.
-    pub(super) fn give(&self, new: BorrowedFd<'_>) -> io::Result<()> {
+    pub(super) fn assign(&self, new: BorrowedFd<'_>) -> io::Result<()> {
         let found = rustix::fs::fstat(new)?;
         // Some file systems show all files as those of one user.
         if found.st_uid == self.user.as_raw() {

@@ -1,4 +1,4 @@
-//! A disk that remembers failed syncs of directories.
+//! A disk that poisons the store when the sync of a directory fails.
 //!
 //! Invariant: after a failed sync of a directory, every later sync of it fails too while the store is open,
 //! and the store is poisoned. The operating system may have dropped the names that the failed sync should
@@ -36,7 +36,7 @@ impl RememberingDisk {
 
 /// Whether a sync has begun, so that it may have dropped something. It has not if it was interrupted, or if
 /// no descriptor was left to open the directory.
-fn was_tried(error: &io::Error) -> bool {
+fn has_begun(error: &io::Error) -> bool {
     let never_begun = [Errno::INTR, Errno::MFILE, Errno::NFILE];
     error.kind() != io::ErrorKind::Interrupted
         && Errno::from_io_error(error).is_none_or(|e| !never_begun.contains(&e))
@@ -51,7 +51,7 @@ impl Disk for RememberingDisk {
         }
         let result = self.disk.sync_dir(dir);
         if let Err(error) = &result
-            && was_tried(error)
+            && has_begun(error)
         {
             failed.insert(dir.to_path_buf(), (error.kind(), error.to_string()));
             self.poisoned.get_or_init(|| Error::io("sync the directory", dir, error));
@@ -116,7 +116,7 @@ mod tests {
 
     use rustix::io::Errno;
 
-    use super::{RememberingDisk, was_tried};
+    use super::{RememberingDisk, has_begun};
     use crate::env::Disk;
     use crate::env::lock::OnceLock;
     use crate::env::sim::{Fault, Op, SimDisk};
@@ -136,7 +136,7 @@ mod tests {
         let again = disk.sync_dir(Path::new("/store")).unwrap_err();
         assert!(again.to_string().contains("an earlier sync"), "{again}");
         disk.sync_dir(Path::new("/other")).unwrap();
-        sim.sync_dir(Path::new("/store")).expect("the disk below has forgotten: that is the point");
+        sim.sync_dir(Path::new("/store")).expect("the inner disk has forgotten the failure");
     }
 
     /// The later error once named only the kind of the first one, which is `uncategorized` for an error of
@@ -156,10 +156,10 @@ mod tests {
     #[test]
     fn f25_a_sync_that_could_not_begin_for_want_of_descriptors_has_not_failed() {
         for begun in [Errno::IO, Errno::NOSPC] {
-            assert!(was_tried(&begun.into()), "{begun}");
+            assert!(has_begun(&begun.into()), "{begun}");
         }
         for never_begun in [Errno::MFILE, Errno::NFILE, Errno::INTR] {
-            assert!(!was_tried(&never_begun.into()), "{never_begun}");
+            assert!(!has_begun(&never_begun.into()), "{never_begun}");
         }
     }
 }

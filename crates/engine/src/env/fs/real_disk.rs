@@ -19,7 +19,8 @@ use super::owner::Owner;
 use super::real_file::RealFile;
 use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap, uninterrupted};
 
-/// Uses `pread`, `pwrite`, `fallocate`, `fdatasync` and `mmap` for files, and `flock` for locks.
+/// Uses `pread`, `pwrite`, `fallocate`, `fdatasync` and `mmap` for files, and `flock` for locks. On macOS,
+/// `F_PREALLOCATE` and `F_FULLFSYNC` replace `fallocate` and `fdatasync`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
@@ -97,7 +98,7 @@ struct HeldDirectory {
     /// The path at the time when the directory was opened.
     path: PathBuf,
     descriptor: OwnedFd,
-    /// The user who gets new files, if this process runs as another one.
+    /// The owner of new files, if this process runs as another user.
     owner: Option<Owner>,
 }
 
@@ -182,10 +183,10 @@ impl Disk for HeldDisk {
             return fs::canonicalize(path);
         }
         // After a move the system resolves the path to something else, or to nothing. It then stays as it is.
-        let meant = fs::File::from(at.open(OFlags::RDONLY | OFlags::NONBLOCK)?).metadata()?;
-        let is_meant = |found: fs::Metadata| (found.dev(), found.ino()) == (meant.dev(), meant.ino());
+        let held = fs::File::from(at.open(OFlags::RDONLY | OFlags::NONBLOCK)?).metadata()?;
+        let is_held = |found: fs::Metadata| (found.dev(), found.ino()) == (held.dev(), held.ino());
         match fs::canonicalize(path) {
-            Ok(resolved) if fs::metadata(&resolved).is_ok_and(is_meant) => Ok(resolved),
+            Ok(resolved) if fs::metadata(&resolved).is_ok_and(is_held) => Ok(resolved),
             _ => Ok(path.to_owned()),
         }
     }
@@ -195,7 +196,7 @@ impl Disk for HeldDisk {
         rustix::fs::mkdirat(at.dir, at.path, Mode::RWXU)?;
         let Some(owner) = at.owner else { return Ok(()) };
         let opened = at.open(OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW);
-        opened.and_then(|new| owner.give(new.as_fd())).map_err(|e| at.undo(AtFlags::REMOVEDIR, e))
+        opened.and_then(|new| owner.assign(new.as_fd())).map_err(|e| at.undo(AtFlags::REMOVEDIR, e))
     }
 
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
@@ -206,7 +207,7 @@ impl Disk for HeldDisk {
             Access::CreateNew => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
         })?;
         if let Some(owner) = at.owner.filter(|_| access == Access::CreateNew) {
-            owner.give(file.as_fd()).map_err(|e| at.undo(AtFlags::empty(), e))?;
+            owner.assign(file.as_fd()).map_err(|e| at.undo(AtFlags::empty(), e))?;
         }
         Ok(Box::new(RealFile::new(file.into())))
     }
@@ -234,16 +235,26 @@ impl Disk for HeldDisk {
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
+        // The counts of `statvfs` have 32 bits on macOS, and overflow on large volumes.
+        #[cfg(target_vendor = "apple")]
+        use rustix::fs::{fstatfs as fstatvfs, statfs as statvfs};
+        #[cfg(not(target_vendor = "apple"))]
+        use rustix::fs::{fstatvfs, statvfs};
+
         let at = self.at(dir);
         // A held directory answers without a further descriptor, which the process may lack.
         let found = if at.path == dir {
-            rustix::fs::statvfs(dir)?
+            statvfs(dir)?
         } else if at.path == Path::new(".") {
-            rustix::fs::fstatvfs(at.dir)?
+            fstatvfs(at.dir)?
         } else {
-            rustix::fs::fstatvfs(at.open_directory()?)?
+            fstatvfs(at.open_directory()?)?
         };
-        Ok(Some(found.f_bavail.saturating_mul(found.f_frsize)))
+        #[cfg(target_vendor = "apple")]
+        let block_bytes = u64::from(found.f_bsize);
+        #[cfg(not(target_vendor = "apple"))]
+        let block_bytes = found.f_frsize;
+        Ok(Some(found.f_bavail.saturating_mul(block_bytes)))
     }
 
     fn scratch(&self, dir: &Path, length: u64) -> io::Result<ScratchMap> {
@@ -256,10 +267,10 @@ impl Disk for HeldDisk {
     }
 
     fn lock_dir(&self, dir: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
+        // `NOTSUP` and `OPNOTSUPP` differ on macOS.
+        let unsupported = [Errno::BADF, Errno::INVAL, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS];
         self.lock(dir, mode).map_err(|e| match Errno::from_io_error(&e) {
-            Some(Errno::BADF | Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) => {
-                io::Error::new(io::ErrorKind::Unsupported, e)
-            }
+            Some(errno) if unsupported.contains(&errno) => io::Error::new(io::ErrorKind::Unsupported, e),
             _ => e,
         })
     }

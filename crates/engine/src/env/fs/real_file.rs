@@ -5,9 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use rustix::fs::FallocateFlags;
-use rustix::io::Errno;
-
+use super::preallocate::preallocate;
 use super::store_file;
 use super::writeback::Writeback;
 use crate::env::{File, Map, PrivateMap};
@@ -36,17 +34,7 @@ impl File for RealFile {
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {
-        loop {
-            match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, length) {
-                Ok(()) => return Ok(()),
-                Err(Errno::INTR) => {}
-                Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
-                    let text = "the file system reserves no blocks";
-                    return Err(io::Error::new(io::ErrorKind::Unsupported, text));
-                }
-                Err(e) => return Err(e.into()),
-            }
-        }
+        preallocate(&self.file, length)
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
@@ -58,6 +46,7 @@ impl File for RealFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        // On macOS this is `F_FULLFSYNC`, because `fsync` leaves the data in the cache of the drive there.
         self.writeback.sync(|| self.file.sync_data())
     }
 
@@ -70,7 +59,7 @@ impl File for RealFile {
     }
 
     fn is_unlinked(&self) -> io::Result<bool> {
-        // `fstat` also asks for the times, and Linux then records the next write with a finer and dearer one.
+        // `fstat` also reads the timestamps. Linux then gives the next write a precise one, which is slower.
         #[cfg(target_os = "linux")]
         match rustix::fs::statx(
             &self.file,
@@ -78,7 +67,7 @@ impl File for RealFile {
             rustix::fs::AtFlags::EMPTY_PATH,
             rustix::fs::StatxFlags::NLINK,
         ) {
-            Err(Errno::NOSYS) => {}
+            Err(rustix::io::Errno::NOSYS) => {}
             found => return Ok(found?.stx_nlink == 0),
         }
         Ok(rustix::fs::fstat(&self.file)?.st_nlink == 0)

@@ -1,7 +1,7 @@
 //! Writes a file back while it is still being appended to, so that a later sync has little left to wait for.
 //! A helper thread also syncs it now and then, because a device may keep much in a cache of its own.
 //!
-//! Invariant: no promise of durability rests on this, and it hides no error. The system reports a failed
+//! Invariant: no guarantee of durability depends on this module, and it hides no error. The system reports a failed
 //! writeback only once, so a sync first waits for the helper and returns its error.
 
 use std::ops::Range;

@@ -4,10 +4,6 @@
 //! block is freed, it raises the threshold to the size of the block, up to 32 MiB, and keeps up to twice as
 //! much free memory per arena. Merges, compactions, checkpoints and snapshots free large blocks on many
 //! threads, so a long-running program would keep more and more unused memory.
-#![expect(
-    unsafe_code,
-    reason = "the allocator has no safe interface for its settings; the module is that interface"
-)]
 
 /// Blocks of at least this length are returned to the system as soon as they are freed.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -25,7 +21,8 @@ pub fn give_back_freed_memory() {
             // SAFETY: a call of a C function must obey the function's contract. `mallopt` accepts any number,
             // but must not run concurrently with other calls of the allocator. There is no other thread, and
             // only this one could start one.
-            let _was_taken = unsafe { libc::mallopt(setting, LARGE_BYTES) };
+            #[expect(unsafe_code, reason = "the allocator has no safe interface for its settings")]
+            let _was_accepted = unsafe { libc::mallopt(setting, LARGE_BYTES) };
         }
     }
 }
@@ -33,6 +30,6 @@ pub fn give_back_freed_memory() {
 /// Whether the process has a single thread.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn is_only_thread() -> bool {
-    #[expect(clippy::disallowed_methods, reason = "the system says it there; it is no file of a store")]
+    #[expect(clippy::disallowed_methods, reason = "this directory belongs to the system, not to a store")]
     std::fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() == 1)
 }

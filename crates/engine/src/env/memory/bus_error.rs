@@ -13,12 +13,12 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// The message. It is static, because a signal handler must not format text.
 const MESSAGE: &[u8] =
-    b"pentad: SIGBUS: a file that is mapped into memory could not be read. Somebody else has cut it \
-while it was open, or the device failed. `pentad --store DIR verify` says which file it \
-is; restore that, or copy what is good with `pentad --store DIR repair NEW`.\n";
+    b"pentad: SIGBUS: a file that is mapped into memory could not be read. Another program truncated it \
+while it was open, or the device failed. `pentad --store DIR verify` names the file. \
+Restore it, or copy the intact data with `pentad --store DIR repair NEW`.\n";
 
 /// The previous handler of the signal.
-static BEFORE: OnceLock<libc::sigaction> = OnceLock::new();
+static PREVIOUS: OnceLock<libc::sigaction> = OnceLock::new();
 
 /// Prints an explanation to standard error when a mapped file cannot be read (SIGBUS), before the process
 /// ends.
@@ -38,7 +38,7 @@ static BEFORE: OnceLock<libc::sigaction> = OnceLock::new();
 pub fn report_bus_errors() {
     static INSTALLING: Mutex<()> = Mutex::new(());
     let _installing = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
-    if BEFORE.get().is_some() {
+    if PREVIOUS.get().is_some() {
         return;
     }
     let handler: extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void) = report;
@@ -54,16 +54,17 @@ pub fn report_bus_errors() {
     // SAFETY: `sigaction` requires pointers that are valid or null, and both are. The old handler is read
     // before the new one is installed, because the new one needs it.
     let asked = unsafe { libc::sigaction(libc::SIGBUS, std::ptr::null(), &raw mut before) };
-    assert_eq!(asked, 0, "the system says what is done about SIGBUS");
-    BEFORE.get_or_init(|| before);
+    assert_eq!(asked, 0, "the system reports the handler of SIGBUS");
+    PREVIOUS.get_or_init(|| before);
     // SAFETY: `sigaction` requires pointers that are valid or null, and a handler that is async-signal-safe,
     // which `report` is (see the module).
     let installed = unsafe { libc::sigaction(libc::SIGBUS, &raw const action, std::ptr::null_mut()) };
-    assert_eq!(installed, 0, "the system takes a handler for SIGBUS");
+    assert_eq!(installed, 0, "the system accepts a handler for SIGBUS");
 }
 
 /// The signal handler.
 extern "C" fn report(signal: c_int, info: *mut libc::siginfo_t, _context: *mut c_void) {
+    // On macOS a sent SIGBUS has the code of a fault, and is treated as one.
     // SAFETY: dereferencing requires a valid pointer. The system passes one to every handler with
     // `SA_SIGINFO`.
     let is_sent = unsafe { (*info).si_code } <= 0;
@@ -72,7 +73,7 @@ extern "C" fn report(signal: c_int, info: *mut libc::siginfo_t, _context: *mut c
         // static. The result does not matter.
         unsafe { libc::write(libc::STDERR_FILENO, MESSAGE.as_ptr().cast(), MESSAGE.len()) };
     }
-    if let Some(before) = BEFORE.get() {
+    if let Some(before) = PREVIOUS.get() {
         // SAFETY: `sigaction` requires a valid pointer. This value is static and was filled by `sigaction`
         // itself.
         unsafe { libc::sigaction(signal, before, std::ptr::null_mut()) };

@@ -15,7 +15,7 @@ const ALIGN: usize = 64;
 
 #[derive(Clone, Copy, Pod, Zeroable)]
 #[repr(C, align(64))]
-struct Line([u8; ALIGN]);
+struct CacheLine([u8; ALIGN]);
 
 /// A place for another copy.
 type Link = OnceLock<Box<Copied>>;
@@ -27,7 +27,7 @@ pub(super) struct Copies {
 }
 
 struct Copied {
-    lines: Box<[Line]>,
+    lines: Box<[CacheLine]>,
     /// The position of the bytes in the first line.
     shift: usize,
     length: usize,
@@ -37,7 +37,7 @@ struct Copied {
 
 impl Copied {
     fn new(shift: usize, bytes: &[u8]) -> Self {
-        let mut lines = vec![Line::zeroed(); (shift + bytes.len()).div_ceil(ALIGN)].into_boxed_slice();
+        let mut lines = vec![CacheLine::zeroed(); (shift + bytes.len()).div_ceil(ALIGN)].into_boxed_slice();
         bytemuck::cast_slice_mut::<_, u8>(&mut lines)[shift..][..bytes.len()].copy_from_slice(bytes);
         Self { lines, shift, length: bytes.len(), next: Default::default() }
     }
@@ -52,7 +52,7 @@ impl Copies {
     /// alignment of the original.
     pub(super) fn of(&self, offset: u64, bytes: &[u8]) -> &[u8] {
         let shift = usize::try_from(offset % ALIGN as u64).expect("less than a line");
-        // The beginning and the length tell most copies apart.
+        // The beginning and the length distinguish most copies.
         let mut path = xxh3_64_with_seed(&bytes[..bytes.len().min(128)], bytes.len() as u64);
         let mut link = &self.first;
         loop {
@@ -83,7 +83,7 @@ mod tests {
         let first: Vec<&[u8]> = texts.iter().map(|text| copies.of(8, text.as_bytes())).collect();
         for (text, copy) in texts.iter().zip(first) {
             assert_eq!(copy, text.as_bytes());
-            assert_eq!(copy.as_ptr().addr() % 64, 8, "it is aligned as the original is");
+            assert_eq!(copy.as_ptr().addr() % 64, 8, "a copy has the alignment of the original");
             assert!(std::ptr::eq(copy, copies.of(72, text.as_bytes())), "there is one copy of {text}");
             assert!(!std::ptr::eq(copy, copies.of(9, text.as_bytes())));
         }

@@ -15,14 +15,16 @@ pub(crate) fn memory_limit() -> u64 {
     *LIMIT
 }
 
-/// Whether the administrator allows transparent huge pages. Some calls would ignore that setting. It is read
-/// once.
+/// Whether huge pages have the size of an extent, and the administrator allows them. Some calls would ignore
+/// that setting. It is read once.
 #[cfg(target_os = "linux")]
-pub(super) fn allows_huge_pages() -> bool {
+pub(super) fn uses_huge_pages() -> bool {
+    use super::page_cache::{is_extent_a_huge_page, page_bytes};
+
     static SETTING: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
     static ALLOWS: LazyLock<bool> =
         LazyLock::new(|| std::fs::read_to_string(SETTING).is_ok_and(|text| !text.contains("[never]")));
-    *ALLOWS
+    *ALLOWS && is_extent_a_huge_page(page_bytes())
 }
 
 fn limit(mut bytes: u64, read: impl Fn(&Path) -> Option<String>) -> u64 {

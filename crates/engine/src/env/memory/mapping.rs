@@ -107,7 +107,7 @@ impl Map {
     pub fn prefetch<const LINES: usize>(&self, offset: u64) {
         let Ok(offset) = usize::try_from(offset) else { return };
         let start = self.start.as_ptr().cast_const().wrapping_add(offset);
-        (0..LINES).for_each(|line| prefetch_at(start.wrapping_add(line * LINE_BYTES)));
+        (0..LINES).for_each(|line| prefetch_at(start.wrapping_add(line * CACHE_LINE_BYTES)));
     }
 
     /// Tells the system that reads will be random, so that it loads missing pages one by one. Otherwise it
@@ -121,7 +121,7 @@ impl Map {
 
     /// The former name of [`Self::advise_random`].
     #[deprecated(note = "it is called `Map::advise_random` now")]
-    pub fn read_here_and_there(&self) {
+    pub fn advise_random(&self) {
         self.advise_random();
     }
 
@@ -180,7 +180,9 @@ impl Map {
                 let bytes: Vec<u8> = (0..wanted).map(byte).collect();
                 Some(self.mapped.copies.of(start, &bytes))
             }
-            Source::Region(region) => region.show(start, wanted, |bytes| self.mapped.copies.of(start, bytes)),
+            Source::Region(region) => {
+                region.with_bytes(start, wanted, |bytes| self.mapped.copies.of(start, bytes))
+            }
             Source::Heap(bytes) => bytes.get(usize::try_from(start).ok()?..)?.get(..wanted),
         }
     }
@@ -217,15 +219,15 @@ impl StoreMap {
         self.map.prefetch::<LINES>(offset);
     }
 
-    /// Announces a read at `offset`, in case it needs the disk. Maps that are read by turns need different
-    /// lanes.
+    /// Hints at a read at `offset`, in case it needs the disk. Maps that are read alternately need different
+    /// streams.
     #[inline]
-    pub(crate) fn read_ahead(&self, offset: u64, lane: usize) {
+    pub(crate) fn read_ahead(&self, offset: u64, stream: usize) {
         if let Ok(offset) = usize::try_from(offset)
             && offset < self.map.lent
         {
             let start = self.map.start.addr().get();
-            read_ahead::entry(start..start + self.map.lent, offset, lane);
+            read_ahead::entry(start..start + self.map.lent, offset, stream);
         }
     }
 
@@ -296,7 +298,7 @@ impl StoreMap {
 pub(crate) const BURST: usize = 4;
 
 /// The size of a cache line in bytes.
-const LINE_BYTES: usize = 64;
+const CACHE_LINE_BYTES: usize = 64;
 
 /// Prefetches the cache line at the beginning of an item, if the processor supports it. Does not wait.
 #[inline]
@@ -307,13 +309,13 @@ pub(crate) fn prefetch<T>(item: &T) {
 /// Prefetches a few words.
 #[inline]
 pub(crate) fn prefetch_all<T>(words: &[T]) {
-    words.iter().step_by(LINE_BYTES / size_of::<T>()).for_each(prefetch);
+    words.iter().step_by(CACHE_LINE_BYTES / size_of::<T>()).for_each(prefetch);
 }
 
 /// Prefetches at most `LINES` cache lines at the beginning of `bytes`.
 #[inline]
 pub(crate) fn prefetch_bytes<const LINES: usize>(bytes: &[u8]) {
-    bytes.chunks(LINE_BYTES).take(LINES).for_each(|line| prefetch_at(line.as_ptr()));
+    bytes.chunks(CACHE_LINE_BYTES).take(LINES).for_each(|line| prefetch_at(line.as_ptr()));
 }
 
 #[inline]
@@ -382,10 +384,10 @@ mod tests {
 
     use super::{Map, Region, StoreMap};
 
-    /// Safe code could once change the bytes after a slice that it held, by writing to the mapped region or
+    /// Safe code could once change the bytes of a slice that it held, by writing to the mapped region or
     /// file.
     #[test]
-    fn bytes_behind_a_slice_stay_when_what_was_mapped_changes() {
+    fn a_slice_keeps_its_bytes_when_the_mapped_file_changes() {
         let region = Region::new(4096).unwrap();
         let file = tempfile::tempfile().unwrap();
         file.set_len(4096).unwrap();
@@ -393,7 +395,7 @@ mod tests {
             region.write(bytes, 100);
             file.write_all_at(bytes, 100).unwrap();
         };
-        #[expect(deprecated, reason = "it has to be sound as long as it is there")]
+        #[expect(deprecated, reason = "the deprecated function must stay sound")]
         let of_file = Map::of_file(&file, 4096).unwrap();
         for map in [Map::of_region(region.clone()), of_file] {
             write(b"before");
@@ -403,7 +405,7 @@ mod tests {
             let (held, held_in_store) = (map.slice(100, 6).unwrap(), in_store.slice(100, 6).unwrap());
             write(b"behind");
             assert_eq!((held, held_in_store), (&b"before"[..], &b"before"[..]));
-            assert_eq!(map.slice(100, 6), Some(&b"behind"[..]), "changes show to those who ask again");
+            assert_eq!(map.slice(100, 6), Some(&b"behind"[..]), "a new slice shows the change");
             assert_eq!(in_store.slice(100, 6), Some(&b"behind"[..]));
             assert_eq!((map.slice(4096, 0), map.slice(4095, 2)), (Some(&b""[..]), None));
             assert_eq!((in_store.slice(0, 0), in_store.slice(u64::MAX, 1)), (Some(&b""[..]), None));

@@ -1,13 +1,14 @@
-//! The system calls that steer the page cache. None of them changes the contents of a file or of memory.
+//! The system calls that advise the page cache. None of them changes the contents of a file or of memory.
 #![expect(unsafe_code, reason = "these are C functions; the module is the safe interface")]
 
 use std::ops::Range;
 use std::{fs, io};
 
-/// Linux cuts a longer request to a limit of the device, which is seldom below this.
+/// Linux cuts a longer request to a limit of the device, which is seldom below this. It is a multiple of
+/// every page size.
 const REQUEST_BYTES: usize = 256 << 10;
 
-/// An aligned part of a file that fills a huge page of the common processors.
+/// An aligned part of a file that fills a huge page, if pages have 4 KiB.
 pub(crate) const EXTENT_BYTES: u64 = 2 << 20;
 
 /// The pages in which an extent is mapped.
@@ -24,16 +25,28 @@ pub(crate) fn extents(length: u64) -> impl Iterator<Item = Range<u64>> {
     starts.map(move |start| start..length.min(start + EXTENT_BYTES))
 }
 
-fn page_bytes() -> usize {
+/// The size of a page of this machine: 4 KiB on x86-64, 16 KiB on Apple silicon, up to 64 KiB on other Arm systems.
+pub(super) fn page_bytes() -> usize {
     // SAFETY: a C function must be called within its contract. `sysconf` takes no pointer.
     usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(1)
 }
 
+/// Whether a huge page has the size of an extent on a machine with such pages. A huge page replaces a page table,
+/// which is one page of 8-byte entries. So pages of 16 and 64 KiB make huge pages of 32 and 512 MiB.
+#[cfg(any(test, target_os = "linux"))]
+pub(super) fn is_extent_a_huge_page(page_bytes: usize) -> bool {
+    (page_bytes as u64).pow(2) / 8 == EXTENT_BYTES
+}
+
+/// Splits addresses into requests that begin on a page. Returns the start and the length of each.
+fn requests(addresses: Range<usize>, page_bytes: usize) -> impl Iterator<Item = (usize, usize)> {
+    let starts = (addresses.start / page_bytes * page_bytes..addresses.end).step_by(REQUEST_BYTES);
+    starts.map(move |start| (start, REQUEST_BYTES.min(addresses.end - start)))
+}
+
 /// Starts to read the mapped pages at these addresses. Does not wait.
 pub(super) fn request(addresses: Range<usize>) {
-    let page = page_bytes();
-    for start in (addresses.start / page * page..addresses.end).step_by(REQUEST_BYTES) {
-        let length = REQUEST_BYTES.min(addresses.end - start);
+    for (start, length) in requests(addresses, page_bytes()) {
         // The advice only affects speed, so errors are ignored.
         // SAFETY: `MADV_WILLNEED` changes no contents and no mapping, so it is sound for any addresses.
         unsafe { libc::madvise(std::ptr::without_provenance_mut(start), length, libc::MADV_WILLNEED) };
@@ -61,12 +74,12 @@ mod linux {
     use std::ptr::without_provenance_mut;
 
     use super::{EXTENT_BYTES, Pages, page_bytes, request};
-    use crate::env::memory::limit::allows_huge_pages;
+    use crate::env::memory::limit::uses_huge_pages;
 
     /// `libc` has the name only for the GNU C library.
     const MADV_COLLAPSE: libc::c_int = 25;
     /// An extent is read again as a whole if at most one in this many of its pages is cached.
-    const FEW: usize = 8;
+    const CACHED_FRACTION_MAX: usize = 8;
 
     #[derive(Clone, Copy)]
     #[repr(i32)]
@@ -85,7 +98,7 @@ mod linux {
     }
 
     fn may_be_huge(extent: &Range<usize>) -> bool {
-        extent.len() as u64 == EXTENT_BYTES && allows_huge_pages()
+        extent.len() as u64 == EXTENT_BYTES && uses_huge_pages()
     }
 
     /// How many pages are cached, and how many there are.
@@ -102,15 +115,15 @@ mod linux {
     /// Maps an extent if it is cached. Otherwise reads it, and waits only if it gets a huge page.
     pub(in crate::env) fn load(extent: Range<usize>) {
         let (mut count, all) = cached(&extent);
-        if count <= all / FEW && may_be_huge(&extent) {
-            // Single pages are in the way of a huge one.
+        if count <= all / CACHED_FRACTION_MAX && may_be_huge(&extent) {
+            // Cached small pages prevent a huge page.
             if count > 0 {
                 advise(&extent, Advice::Evict);
             }
             read_into_huge_page(extent.start);
             (count, _) = cached(&extent);
         }
-        // In any case, because `mincore` reports all pages to a user who may not write to the file.
+        // The request is always made: `mincore` reports all pages as cached if the user may not write the file.
         request(extent.clone());
         if count == all {
             advise(&extent, Advice::Map);
@@ -153,7 +166,7 @@ pub(super) fn deactivate(addresses: Range<usize>) {
     let _ = addresses;
 }
 
-/// The memory of the machine; 0 if the system does not tell.
+/// The memory of the machine; 0 if the system does not report it.
 pub(super) fn physical_bytes() -> u64 {
     // SAFETY: a C function must be called within its contract. `sysconf` takes no pointer.
     let setting = |name| u64::try_from(unsafe { libc::sysconf(name) }).unwrap_or(0);
@@ -163,14 +176,14 @@ pub(super) fn physical_bytes() -> u64 {
 /// The blocks of 512 bytes that this thread has read from disks; outside Linux, an estimate for the whole process.
 pub(crate) fn blocks_read() -> u64 {
     #[cfg(target_os = "linux")]
-    const WHO: libc::c_int = libc::RUSAGE_THREAD;
+    const SCOPE: libc::c_int = libc::RUSAGE_THREAD;
     #[cfg(not(target_os = "linux"))]
-    const WHO: libc::c_int = libc::RUSAGE_SELF;
+    const SCOPE: libc::c_int = libc::RUSAGE_SELF;
 
     // SAFETY: `zeroed` requires that zeros are a valid value. `rusage` consists of integers.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     // SAFETY: `getrusage` requires a pointer that is valid for a write. If it fails, the zeros stay.
-    unsafe { libc::getrusage(WHO, &raw mut usage) };
+    unsafe { libc::getrusage(SCOPE, &raw mut usage) };
     // Some file systems count no blocks, but every system counts page faults that had to wait.
     u64::try_from(usage.ru_inblock + 8 * usage.ru_majflt).unwrap_or(0)
 }
@@ -194,4 +207,33 @@ pub(in crate::env) fn start_writeback(file: &fs::File, bytes: Range<u64>) -> io:
 #[cfg(not(target_os = "linux"))]
 pub(in crate::env) fn start_writeback(_file: &fs::File, _bytes: Range<u64>) -> io::Result<()> {
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{EXTENT_BYTES, REQUEST_BYTES, is_extent_a_huge_page, requests};
+
+    const PAGE_SIZES: [usize; 3] = [4 << 10, 16 << 10, 64 << 10];
+
+    #[test]
+    fn requests_begin_on_a_page_and_cover_the_addresses_with_every_page_size() {
+        for page in PAGE_SIZES {
+            assert!(EXTENT_BYTES.is_multiple_of(page as u64));
+            for addresses in [4096..4097, 20_480..90_000, 70_000..70_000 + 3 * REQUEST_BYTES] {
+                let mut next = addresses.start - addresses.start % page;
+                for (start, length) in requests(addresses.clone(), page) {
+                    assert!(start == next && start.is_multiple_of(page), "{start} with pages of {page}");
+                    assert!((1..=REQUEST_BYTES).contains(&length), "{length}");
+                    next += length;
+                }
+                assert_eq!(next, addresses.end);
+            }
+        }
+    }
+
+    /// With larger pages, the advice to read one extent into a huge page would read up to 512 MiB.
+    #[test]
+    fn only_pages_of_4_kib_make_huge_pages_of_one_extent() {
+        assert_eq!(PAGE_SIZES.map(is_extent_a_huge_page), [true, false, false]);
+    }
 }

@@ -20,7 +20,7 @@ use std::sync::{Arc, PoisonError};
 
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
 
-use super::scratch::Share;
+use super::scratch::Charge;
 use crate::env::lock::Mutex;
 
 /// A private, writable map of the beginning of a file that is no longer written. Clones share it.
@@ -130,10 +130,10 @@ impl PrivateMap {
             return None;
         }
         let mut lent = self.memory.lent.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_in_the_way = |(other, access): &(Range<usize>, Access)| {
+        let conflicts = |(other, access): &(Range<usize>, Access)| {
             *access != T::ACCESS && other.start < end && start < other.end
         };
-        if lent.iter().any(is_in_the_way) {
+        if lent.iter().any(conflicts) {
             return None;
         }
         lent.push((start..end, T::ACCESS));
@@ -155,8 +155,10 @@ impl From<MmapMut> for PrivateMap {
 pub(super) fn large_memory(length: usize) -> io::Result<MmapMut> {
     let memory = MmapMut::map_anon(length)?;
     #[cfg(target_os = "linux")]
-    // The advice only affects speed, so errors are ignored.
-    drop(memory.advise(memmap2::Advice::HugePage));
+    if super::page_cache::is_extent_a_huge_page(super::page_cache::page_bytes()) {
+        // The advice only affects speed, so errors are ignored.
+        drop(memory.advise(memmap2::Advice::HugePage));
+    }
     Ok(memory)
 }
 
@@ -181,7 +183,7 @@ impl Zeros {
         use std::sync::atomic::Ordering;
 
         // The memory begins on a page, so the alignment of an offset is the alignment of its address.
-        debug_assert!(align_of::<T>() <= 4096, "more than a page");
+        debug_assert!(align_of::<T>() <= 4096, "the alignment exceeds the smallest page");
         let bytes = count.checked_mul(size_of::<T>())?;
         let place = |taken: usize| taken.checked_next_multiple_of(align_of::<T>());
         let end = |taken| place(taken)?.checked_add(bytes).filter(|end| *end <= self.memory.map.len());
@@ -191,7 +193,7 @@ impl Zeros {
         // SAFETY: `add` requires a result in the same allocation or at its end. The end of the range was
         // checked to be inside the map, and so is its start.
         let start = unsafe { self.memory.map.as_ptr().add(place(taken)?) }.cast();
-        Some(Slab { start, length: count, home: Home::Beside(Arc::clone(&self.memory)), share: None })
+        Some(Slab { start, length: count, backing: Backing::Mapping(Arc::clone(&self.memory)), charge: None })
     }
 }
 
@@ -199,19 +201,19 @@ impl Zeros {
 pub(crate) struct Slab<T> {
     start: *const T,
     length: usize,
-    home: Home,
-    /// Its share in the memory or the files of its store. Boxed, because few slabs have one.
-    share: Option<Box<Share>>,
+    backing: Backing,
+    /// The charge against the memory budget of its store. Boxed, because few slabs have one.
+    charge: Option<Box<Charge>>,
 }
 
 /// The memory of a slab.
-enum Home {
+enum Backing {
     /// On the heap, which gets it back when the slab is dropped.
     Heap,
     /// In the map of a file, or in memory with the contents of a file.
-    File(#[expect(dead_code, reason = "it keeps the map")] Arc<Memory>),
-    /// In memory of its own, outside the heap.
-    Beside(#[expect(dead_code, reason = "it keeps the map")] Arc<Memory>),
+    File(#[expect(dead_code, reason = "the field keeps the memory mapped")] Arc<Memory>),
+    /// In a mapping of its own, outside the heap.
+    Mapping(#[expect(dead_code, reason = "the field keeps the memory mapped")] Arc<Memory>),
 }
 
 // SAFETY: `Send` requires that the items may move to another thread. A slab owns its items like a box, so `T:
@@ -222,38 +224,38 @@ unsafe impl<T: Send> Send for Slab<T> {}
 // its items, so `T: Sync` suffices.
 unsafe impl<T: Sync> Sync for Slab<T> {}
 
-#[expect(private_bounds, reason = "what can lie in a map is decided here")]
+#[expect(private_bounds, reason = "only this module decides which types a map may hold")]
 impl<T: Word> Slab<T> {
     /// The `count` little-endian words at `offset` of a map. Returns `None` if they are not all mapped, are
     /// not aligned, or overlap another slab with a different kind of access.
     pub(crate) fn in_map(map: &PrivateMap, offset: u64, count: usize) -> Option<Self> {
         let start = map.lend(offset, count).filter(|_| cfg!(target_endian = "little"))?;
-        Some(Self { start, length: count, home: Home::File(Arc::clone(&map.memory)), share: None })
+        Some(Self { start, length: count, backing: Backing::File(Arc::clone(&map.memory)), charge: None })
     }
 
     /// The first words of `memory`, which the slab takes over.
-    pub(super) fn beside(memory: MmapMut, count: usize) -> Self {
+    pub(super) fn in_mapping(memory: MmapMut, count: usize) -> Self {
         let map = PrivateMap::from(memory);
         let start = map.lend(0, count).expect("the words were written into this memory");
-        Self { start, length: count, home: Home::Beside(map.memory), share: None }
+        Self { start, length: count, backing: Backing::Mapping(map.memory), charge: None }
     }
 }
 
 impl<T> Slab<T> {
     /// The memory of the slab in bytes; 0 if it is in a file.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let is_file = self.is_copy_on_write() || self.share.as_ref().is_some_and(|share| share.is_file);
+        let is_file = self.is_copy_on_write() || self.charge.as_ref().is_some_and(|charge| charge.is_file);
         if is_file { 0 } else { self.length * size_of::<T>() }
     }
 
     /// Whether it is in a private map, where every changed page takes memory.
     pub(crate) fn is_copy_on_write(&self) -> bool {
-        matches!(self.home, Home::File(_))
+        matches!(self.backing, Backing::File(_))
     }
 
-    /// The same slab, which holds `share` as long as it lives.
-    pub(super) fn counted(mut self, share: Option<Share>) -> Self {
-        self.share = share.map(Box::new);
+    /// The same slab, which holds `charge` as long as it lives.
+    pub(super) fn counted(mut self, charge: Option<Charge>) -> Self {
+        self.charge = charge.map(Box::new);
         self
     }
 }
@@ -262,7 +264,7 @@ impl<T> From<Vec<T>> for Slab<T> {
     fn from(items: Vec<T>) -> Self {
         let boxed = items.into_boxed_slice();
         let length = boxed.len();
-        Self { start: Box::into_raw(boxed).cast_const().cast(), length, home: Home::Heap, share: None }
+        Self { start: Box::into_raw(boxed).cast_const().cast(), length, backing: Backing::Heap, charge: None }
     }
 }
 
@@ -279,7 +281,7 @@ impl<T> Deref for Slab<T> {
     fn deref(&self) -> &[T] {
         // SAFETY: `from_raw_parts` requires valid, aligned items in one allocation that change only by
         // interior mutability while the slice lives. There are three cases. The items come from a boxed slice
-        // of this length that only `drop` frees. Or they are words in a map that `self.home` keeps, for which
+        // of this length that only `drop` frees. Or they are words in a map that `self.backing` keeps, for which
         // every bit pattern is valid and which nobody changes in another way (`PrivateMap::lend`). Or they
         // are zeros of a `Zeroable` type that no other slab has.
         unsafe { std::slice::from_raw_parts(self.start, self.length) }
@@ -288,7 +290,7 @@ impl<T> Deref for Slab<T> {
 
 impl<T> Drop for Slab<T> {
     fn drop(&mut self) {
-        if matches!(self.home, Home::Heap) {
+        if matches!(self.backing, Backing::Heap) {
             // SAFETY: `from_raw` requires a pointer from `into_raw`, and only once. The slab was made from a
             // boxed slice of this length, and is being dropped.
             drop(unsafe { Box::from_raw(ptr::slice_from_raw_parts_mut(self.start.cast_mut(), self.length)) });
@@ -361,6 +363,7 @@ mod tests {
         assert!(zeros.take::<u64>(2).is_none(), "there is one word left");
         assert_eq!(zeros.take::<u64>(1).unwrap().len(), 1);
     }
+
     #[test]
     fn words_outside_a_map_are_none() {
         let map = PrivateMap::read(32, |buffer, _| Ok(buffer.len())).unwrap();

@@ -9,35 +9,35 @@
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
-use super::page_cache::{blocks_read, request};
+use super::page_cache::{blocks_read, page_bytes, request};
 
-/// Without credit, a thread looks at its disk reads again after this many hints.
-const HINTS_PER_LOOK: u32 = 512;
+/// Without credit, a thread checks its disk reads again after this many hints.
+const HINTS_PER_CHECK: u32 = 512;
 /// Requests for each block of 512 bytes that was read. They take a fraction of the time of that read.
 const REQUESTS_PER_BLOCK: u64 = 4;
 const CREDIT_MAX: u64 = 2048;
 
-/// The assumed length of a lone item.
+/// The assumed length of a single item.
 const ITEM_BYTES: usize = 160;
 /// The assumed length of the head and the key of an entry.
 const HEAD_BYTES: usize = 64;
-/// The assumed size of a page. A value of at most `SHORT_BYTES` hardly ever needs a second one.
-const PAGE_BYTES: usize = 4096;
+/// A value of at most this length hardly ever needs a second page.
 const SHORT_BYTES: usize = 256;
-/// A wrong guess of the length of an entry reads at most this many bytes in vain.
+/// A wrong guess of the length of an entry wastes at most this many bytes.
 const GUESS_BYTES_MAX: usize = 16 << 10;
-/// A value earns guesses, so rare long values waste few reads. Ranges announce many entries before their values.
+/// A value earns guesses, so rare long values waste few reads. Scans hint at many entries before
+/// they read the values.
 const GUESSES_PER_VALUE: usize = 2;
 const GUESSES_MAX: usize = 256;
 /// Items at most this far apart belong to one sequence.
 const GAP_BYTES: usize = 32 << 10;
 /// A sequence is requested as far ahead as it has come, within these bounds.
 const AHEAD_BYTES: Range<usize> = 16 << 10..512 << 10;
-/// How many maps can be read by turns.
-const LANES: usize = 32;
+/// How many maps can be read alternately.
+const STREAMS: usize = 32;
 
 thread_local! {
-    /// The hints to ignore before the next look.
+    /// The hints to ignore before the next check.
     static PAUSE: Cell<u32> = const { Cell::new(0) };
     static STATE: RefCell<State> = const { RefCell::new(State::NEW) };
 }
@@ -45,19 +45,25 @@ thread_local! {
 struct State {
     /// The requests that the thread may still make.
     credit: u64,
-    /// The blocks that it had read at the last look.
+    /// The blocks that it had read at the last check.
     blocks: u64,
-    lanes: [Lane; LANES],
+    streams: [Stream; STREAMS],
     /// The length of the last value that was not short, and how many entries may still take it as their guess.
     value_bytes: usize,
     guesses: usize,
-    /// The addresses that were requested for the last lone entry.
+    /// The addresses that were requested for the last single entry.
     guessed: Range<usize>,
 }
 
 impl State {
-    const NEW: Self =
-        Self { credit: 0, blocks: 0, lanes: [Lane::NONE; LANES], value_bytes: 0, guesses: 0, guessed: 0..0 };
+    const NEW: Self = Self {
+        credit: 0,
+        blocks: 0,
+        streams: [Stream::NONE; STREAMS],
+        value_bytes: 0,
+        guesses: 0,
+        guessed: 0..0,
+    };
 
     /// Guesses the length of the next entry.
     fn guess(&mut self) -> usize {
@@ -66,30 +72,34 @@ impl State {
         HEAD_BYTES + self.value_bytes.min(GUESS_BYTES_MAX)
     }
 
-    /// The addresses to request for a lone entry; `place` finds them for a length. None if a page fault reads
+    /// The addresses to request for a single entry; `place` finds them for a length. None if a page fault reads
     /// them all.
-    fn entry(&mut self, place: impl FnOnce(usize) -> Option<Range<usize>>) -> Option<Range<usize>> {
+    fn entry(
+        &mut self,
+        page_bytes: usize,
+        place: impl FnOnce(usize) -> Option<Range<usize>>,
+    ) -> Option<Range<usize>> {
         self.guessed = place(self.guess())?;
-        Some(self.guessed.clone()).filter(|entry| entry.start / PAGE_BYTES != (entry.end - 1) / PAGE_BYTES)
+        Some(self.guessed.clone()).filter(|entry| entry.start / page_bytes != (entry.end - 1) / page_bytes)
     }
 
     /// The addresses to request for a value whose head was read.
-    fn value(&mut self, value: Range<usize>) -> Option<Range<usize>> {
+    fn value(&mut self, page_bytes: usize, value: Range<usize>) -> Option<Range<usize>> {
         (self.value_bytes, self.guesses) = (value.len(), GUESSES_MAX.min(self.guesses + GUESSES_PER_VALUE));
         let guessed = std::mem::take(&mut self.guessed);
         let is_requested = guessed.start <= value.start && value.end <= guessed.end;
-        (value.len() > PAGE_BYTES && !is_requested).then_some(value)
+        (value.len() > page_bytes && !is_requested).then_some(value)
     }
 }
 
 /// The recent reads in one map, as addresses of memory.
-struct Lane {
+struct Stream {
     first: usize,
     last: usize,
     requested: Range<usize>,
 }
 
-impl Lane {
+impl Stream {
     const NONE: Self = Self { first: 0, last: 0, requested: 0..0 };
 
     /// Notes a read of about `item_bytes`. Returns the addresses to request.
@@ -115,34 +125,34 @@ impl Lane {
     }
 }
 
-/// Announces a read at `offset` of the memory `map`. Maps that are read by turns need different lanes.
+/// Hints at a read at `offset` of the memory `map`. Maps that are read alternately need different streams.
 #[inline]
-pub(super) fn entry(map: Range<usize>, offset: usize, lane: usize) {
+pub(super) fn entry(map: Range<usize>, offset: usize, stream: usize) {
     hint(|state| {
         let item_bytes = state.guess();
-        let wanted = state.lanes[lane % LANES].next(map.start + offset, item_bytes)?;
+        let wanted = state.streams[stream % STREAMS].next(map.start + offset, item_bytes)?;
         Some(wanted.start.max(map.start)..wanted.end.min(map.end))
     });
 }
 
-/// Announces a read of exactly these items. A page fault would read up to megabytes around them.
+/// Hints at a read of exactly these items. A page fault would read up to megabytes around them.
 #[inline]
 pub(crate) fn will_read<T>(items: &[T]) {
     hint(|_| Some(items.as_ptr().addr()..items.as_ptr_range().end.addr()));
 }
 
-/// Announces the read of a lone entry with its value, so that one request of the disk brings all its pages.
+/// Hints at the read of a single entry with its value, so that one request of the disk brings all its pages.
 /// Its length is guessed from the previous values. `place` finds its addresses for such a length.
 #[inline]
 pub(crate) fn will_read_entry(place: impl FnOnce(usize) -> Option<Range<usize>>) {
-    hint(|state| state.entry(place));
+    hint(|state| state.entry(page_bytes(), place));
 }
 
-/// Announces the read of a value. Page faults would read its pages one by one.
+/// Hints at the read of a value. Page faults would read its pages one by one.
 #[inline(always)]
 pub(crate) fn will_read_value(value: &[u8]) {
     if value.len() > SHORT_BYTES {
-        hint(|state| state.value(value.as_ptr().addr()..value.as_ptr_range().end.addr()));
+        hint(|state| state.value(page_bytes(), value.as_ptr().addr()..value.as_ptr_range().end.addr()));
     }
 }
 
@@ -156,20 +166,20 @@ pub(crate) fn will_read_now(bytes: &[u8]) {
 #[inline]
 fn hint(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
     match PAUSE.get() {
-        0 => follow(wanted),
+        0 => apply_hint(wanted),
         pause => PAUSE.set(pause - 1),
     }
 }
 
 #[cold]
-fn follow(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
+fn apply_hint(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
     STATE.with_borrow_mut(|state| {
         if state.credit == 0 {
             let before = std::mem::replace(&mut state.blocks, blocks_read());
             state.credit = (state.blocks.saturating_sub(before) * REQUESTS_PER_BLOCK).min(CREDIT_MAX);
         }
         if state.credit == 0 {
-            PAUSE.set(HINTS_PER_LOOK);
+            PAUSE.set(HINTS_PER_CHECK);
         } else if let Some(addresses) = wanted(state).filter(|addresses| !addresses.is_empty()) {
             state.credit -= 1;
             request(addresses);
@@ -179,17 +189,17 @@ fn follow(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{AHEAD_BYTES, HEAD_BYTES, ITEM_BYTES, Lane, State};
+    use super::{AHEAD_BYTES, HEAD_BYTES, ITEM_BYTES, State, Stream};
 
     const MIDDLE: usize = 1 << 30;
 
     #[test]
     fn a_sequence_is_requested_ahead_once_and_in_few_calls_in_both_directions() {
         for step in [136, -136, 4200, -4200] {
-            let (mut lane, mut requests) = (Lane::NONE, 0);
-            let mut covered = lane.next(MIDDLE, ITEM_BYTES).unwrap();
+            let (mut stream, mut requests) = (Stream::NONE, 0);
+            let mut covered = stream.next(MIDDLE, ITEM_BYTES).unwrap();
             for at in (1..50_000).map(|item| MIDDLE.strict_add_signed(item * step)) {
-                if let Some(new) = lane.next(at, ITEM_BYTES) {
+                if let Some(new) = stream.next(at, ITEM_BYTES) {
                     assert!(
                         new.start == covered.end || new.end == covered.start,
                         "{new:?} after {covered:?}"
@@ -208,9 +218,9 @@ mod tests {
     fn a_get_makes_one_request_for_an_entry_like_the_previous_one_and_none_within_a_page() {
         let mut state = State::NEW;
         let mut get = |at: usize, value: usize| {
-            let entry = state.entry(|length| Some(MIDDLE + at..MIDDLE + at + length));
+            let entry = state.entry(4096, |length| Some(MIDDLE + at..MIDDLE + at + length));
             let start = MIDDLE + at + 32;
-            let value = (value > 0).then(|| state.value(start..start + value)).flatten();
+            let value = (value > 0).then(|| state.value(4096, start..start + value)).flatten();
             [entry, value].map(|request| request.map_or(0, |request| request.len()))
         };
         assert_eq!(get(0, 8000), [0, 8000]);
@@ -226,10 +236,26 @@ mod tests {
     }
 
     #[test]
+    fn larger_pages_need_fewer_requests() {
+        for (page, expected) in
+            [(4 << 10, [true; 3]), (16 << 10, [false, true, false]), (64 << 10, [false; 3])]
+        {
+            let mut state = State::NEW;
+            let [first, second] = [4090, 16_380]
+                .map(|at| state.entry(page, |length| Some(MIDDLE + at..MIDDLE + at + length)).is_some());
+            assert_eq!(
+                [first, second, state.value(page, MIDDLE..MIDDLE + 8000).is_some()],
+                expected,
+                "{page}"
+            );
+        }
+    }
+
+    #[test]
     fn scattered_items_are_requested_alone() {
-        let mut lane = Lane::NONE;
+        let mut stream = Stream::NONE;
         for at in (1..1000).map(|item| MIDDLE + item * 7919 % 1000 * 4096) {
-            assert_eq!(lane.next(at, ITEM_BYTES), Some(at..at + ITEM_BYTES));
+            assert_eq!(stream.next(at, ITEM_BYTES), Some(at..at + ITEM_BYTES));
         }
     }
 }

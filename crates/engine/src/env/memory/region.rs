@@ -64,11 +64,16 @@ impl Region {
         buffer.copy_from_slice(&self.memory()[start..][..buffer.len()]);
     }
 
-    /// Calls `look` with `length` bytes from `offset` on, which do not change meanwhile; `None` if they are
+    /// Calls `read` with `length` bytes from `offset` on, which do not change meanwhile; `None` if they are
     /// not all there.
-    pub(super) fn show<R>(&self, offset: u64, length: usize, look: impl FnOnce(&[u8]) -> R) -> Option<R> {
+    pub(super) fn with_bytes<R>(
+        &self,
+        offset: u64,
+        length: usize,
+        read: impl FnOnce(&[u8]) -> R,
+    ) -> Option<R> {
         let start = self.start_of(offset, length)?;
-        Some(look(&self.memory()[start..][..length]))
+        Some(read(&self.memory()[start..][..length]))
     }
 
     /// The start of a range, if the range is inside the region.

@@ -1,7 +1,7 @@
 //! Decides where the long arrays of a store live: in memory up to a limit, and in unnamed files beyond it.
 //!
 //! Invariant: an array gets memory only if it takes at most half of the rest of the limit. So the longest
-//! arrays go to files, and short-lived ones find room. If the disk gives no file, the array gets memory
+//! arrays go to files, and short-lived ones find free memory. If the disk gives no file, the array gets memory
 //! beyond the limit, and [`Scratch::failure`] says why.
 
 use std::io;
@@ -16,102 +16,102 @@ use crate::env::lock::Mutex;
 use crate::env::{Disk, memory_limit, uninterrupted};
 use crate::error::Error;
 
-/// The limit of a store whose options name none: so many bytes, and at most this fraction of the memory.
+/// The default limit: this many bytes, and at most this fraction of the memory.
 const MEMORY_BYTES: u64 = 512 << 20;
-const MEMORY_SHARE: u64 = 16;
+const MEMORY_FRACTION: u64 = 16;
 
-/// The home of a store's long arrays. Clones share it. The default has no limit and no files.
+/// Places the long arrays of a store. Clones share one budget. The default has no limit and no files.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Scratch(Option<Arc<Account>>);
+pub(crate) struct Scratch(Option<Arc<Budget>>);
 
 #[derive(Debug)]
-struct Account {
+struct Budget {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     /// The limit from the options.
     limit: Option<u64>,
     /// Shorter arrays are not counted and stay in memory.
-    least: u64,
+    bytes_min: u64,
     // Relaxed throughout: the counters protect no other memory.
     memory_bytes: AtomicU64,
     file_bytes: AtomicU64,
     failure: Mutex<Option<Error>>,
 }
 
-/// The share of one array in the account. Dropping it gives the share back.
+/// The bytes of one array in the budget. Dropping the charge releases them.
 #[derive(Debug)]
-pub(super) struct Share {
-    account: Arc<Account>,
+pub(super) struct Charge {
+    budget: Arc<Budget>,
     bytes: u64,
     pub(super) is_file: bool,
 }
 
-impl Drop for Share {
+impl Drop for Charge {
     fn drop(&mut self) {
-        self.account.counter(self.is_file).fetch_sub(self.bytes, Ordering::Relaxed);
+        self.budget.counter(self.is_file).fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
 impl Scratch {
-    /// The default.
+    /// No limit and no files.
     pub(crate) fn unbounded() -> &'static Self {
         &Self(None)
     }
 
-    /// Arrays of at least `least` bytes take `limit` bytes of memory together, and files in `dir` beyond it.
-    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, limit: Option<u64>, least: u64) -> Self {
+    /// Arrays of at least `bytes_min` bytes take `limit` bytes of memory together, and files in `dir` beyond it.
+    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, limit: Option<u64>, bytes_min: u64) -> Self {
         let (memory_bytes, file_bytes, failure) = Default::default();
-        Self(Some(Arc::new(Account { disk, dir, limit, least, memory_bytes, file_bytes, failure })))
+        Self(Some(Arc::new(Budget { disk, dir, limit, bytes_min, memory_bytes, file_bytes, failure })))
     }
 
     /// Counts an array of `bytes`. Maps a file for it if the `whole`, of which it is a part, would get no memory.
-    pub(super) fn place(&self, bytes: u64, whole: u64) -> (Option<Share>, Option<MmapMut>) {
-        let Some(account) = self.0.as_ref().filter(|account| bytes >= account.least) else {
+    pub(super) fn place(&self, bytes: u64, whole: u64) -> (Option<Charge>, Option<MmapMut>) {
+        let Some(budget) = self.0.as_ref().filter(|budget| bytes >= budget.bytes_min) else {
             return (None, None);
         };
-        let file = if self.has_memory_for(whole) { None } else { account.file(bytes) };
+        let file = if self.has_memory_for(whole) { None } else { budget.file(bytes) };
         let is_file = file.is_some();
-        account.counter(is_file).fetch_add(bytes, Ordering::Relaxed);
-        (Some(Share { account: Arc::clone(account), bytes, is_file }), file)
+        budget.counter(is_file).fetch_add(bytes, Ordering::Relaxed);
+        (Some(Charge { budget: Arc::clone(budget), bytes, is_file }), file)
     }
 
     /// Whether an array of `bytes` is long enough to count.
     pub(crate) fn counts(&self, bytes: u64) -> bool {
-        self.0.as_ref().is_some_and(|account| bytes >= account.least)
+        self.0.as_ref().is_some_and(|budget| bytes >= budget.bytes_min)
     }
 
     /// Whether an array of `bytes` would get memory now.
     pub(crate) fn has_memory_for(&self, bytes: u64) -> bool {
-        self.0.as_ref().is_none_or(|account| {
-            let taken = account.memory_bytes.load(Ordering::Relaxed);
-            bytes < account.least || bytes <= account.limit().saturating_sub(taken) / 2
+        self.0.as_ref().is_none_or(|budget| {
+            let taken = budget.memory_bytes.load(Ordering::Relaxed);
+            bytes < budget.bytes_min || bytes <= budget.limit().saturating_sub(taken) / 2
         })
     }
 
     /// Whether an array of `bytes` would get memory or a file now.
     pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
-        self.has_memory_for(bytes) || self.0.as_ref().is_some_and(|account| account.file(bytes).is_some())
+        self.has_memory_for(bytes) || self.0.as_ref().is_some_and(|budget| budget.file(bytes).is_some())
     }
 
     /// The length of all files together.
     pub(crate) fn file_bytes(&self) -> u64 {
-        self.0.as_ref().map_or(0, |account| account.file_bytes.load(Ordering::Relaxed))
+        self.0.as_ref().map_or(0, |budget| budget.file_bytes.load(Ordering::Relaxed))
     }
 
     /// Why the arrays take more memory than the limit allows, while they do.
     pub(crate) fn failure(&self) -> Option<Error> {
-        let account = self.0.as_ref()?;
-        let is_over = account.memory_bytes.load(Ordering::Relaxed) > account.limit();
-        account.failure.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|_| is_over)
+        let budget = self.0.as_ref()?;
+        let is_over = budget.memory_bytes.load(Ordering::Relaxed) > budget.limit();
+        budget.failure.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|_| is_over)
     }
 }
 
-/// The limit for a process that may use `memory` bytes; 0 if nobody knows how many.
+/// The limit for a process that may use `memory` bytes; 0 means unknown.
 fn default_limit(memory: u64) -> u64 {
-    if memory == 0 { MEMORY_BYTES } else { MEMORY_BYTES.min(memory / MEMORY_SHARE) }
+    if memory == 0 { MEMORY_BYTES } else { MEMORY_BYTES.min(memory / MEMORY_FRACTION) }
 }
 
-impl Account {
+impl Budget {
     fn limit(&self) -> u64 {
         self.limit.unwrap_or_else(|| default_limit(memory_limit()))
     }

@@ -15,19 +15,19 @@ pub(crate) fn agreeing(words: &[u64; 8], wanted: u16) -> u16 {
     {
         // SAFETY: a function with target features may be called only if the processor supports them. This
         // code is compiled only for targets with SSE2.
-        #[expect(unsafe_code, reason = "vector instructions, where the processor is sure to have them")]
+        #[expect(unsafe_code, reason = "the target has these vector instructions")]
         unsafe {
-            together(words, wanted)
+            match_sse2(words, wanted)
         }
     }
     #[cfg(not(all(target_arch = "x86_64", target_feature = "sse2")))]
-    one_by_one(words, wanted)
+    match_scalar(words, wanted)
 }
 
 #[cfg(all(target_arch = "x86_64", target_feature = "sse2"))]
 #[target_feature(enable = "sse2")]
 #[inline]
-fn together(words: &[u64; 8], wanted: u16) -> u16 {
+fn match_sse2(words: &[u64; 8], wanted: u16) -> u16 {
     use std::arch::x86_64::{
         __m128i, _mm_add_epi16, _mm_and_si128, _mm_castps_si128, _mm_castsi128_ps, _mm_cmpgt_epi16,
         _mm_movemask_epi8, _mm_packs_epi32, _mm_set_epi64x, _mm_set1_epi16, _mm_setzero_si128,
@@ -48,7 +48,7 @@ fn together(words: &[u64; 8], wanted: u16) -> u16 {
 }
 
 #[cfg(any(test, not(all(target_arch = "x86_64", target_feature = "sse2"))))]
-fn one_by_one(words: &[u64; 8], wanted: u16) -> u16 {
+fn match_scalar(words: &[u64; 8], wanted: u16) -> u16 {
     let agrees = |word: &u64| {
         let field = u16::try_from(word >> (u64::BITS - FIELD_BITS)).expect("thirteen bits");
         field ^ wanted < 2 * (field & field.wrapping_neg())
@@ -58,10 +58,10 @@ fn one_by_one(words: &[u64; 8], wanted: u16) -> u16 {
 
 #[cfg(all(test, not(loom)))]
 mod tests {
-    use super::{agreeing, one_by_one};
+    use super::{agreeing, match_scalar};
 
     #[test]
-    fn words_looked_at_together_agree_like_one_by_one() {
+    fn the_vector_and_the_scalar_comparison_agree() {
         let mut random = 1_u64;
         let mut next = || {
             random ^= random << 13;
@@ -82,7 +82,7 @@ mod tests {
                 }
             });
             agreed += agreeing(&words, wanted).count_ones();
-            assert_eq!(agreeing(&words, wanted), one_by_one(&words, wanted), "{wanted:#x} {words:x?}");
+            assert_eq!(agreeing(&words, wanted), match_scalar(&words, wanted), "{wanted:#x} {words:x?}");
         }
         assert!(agreed > 20_000, "hardly anything agreed: {agreed}");
     }

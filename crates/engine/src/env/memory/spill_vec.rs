@@ -10,7 +10,7 @@ use bytemuck::Pod;
 use memmap2::{Advice, MmapMut};
 
 use super::private_map::{Slab, large_memory};
-use super::scratch::{Scratch, Share};
+use super::scratch::{Charge, Scratch};
 use crate::planted::{NewerBug, planted};
 
 /// Arrays of at least this many bytes get a mapping of their own, because the heap would keep their memory.
@@ -19,12 +19,12 @@ const MAPPED_BYTES: usize = 128 << 10;
 /// An array under construction.
 #[derive(Debug)]
 pub(crate) struct Growing<T = u64> {
-    few: Vec<T>,
+    heap: Vec<T>,
     /// The mapping of a long array.
-    place: Option<MmapMut>,
+    mapping: Option<MmapMut>,
     length: usize,
     capacity: usize,
-    share: Option<Share>,
+    charge: Option<Charge>,
     scratch: Scratch,
 }
 
@@ -34,20 +34,20 @@ impl<T: Pod> Growing<T> {
         Self::with_capacity(0, scratch)
     }
 
-    /// Reserves room for this many items.
+    /// Reserves space for this many items.
     pub(crate) fn with_capacity(capacity: usize, scratch: &Scratch) -> Self {
         Self::part_of(capacity, capacity, scratch)
     }
 
-    /// The same for one of several arrays with `whole` items together. Judged alone, they would take all
-    /// memory.
+    /// The same for one of several arrays with `whole` items together. Placed one by one, they would
+    /// take all memory.
     pub(crate) fn part_of(whole: usize, capacity: usize, scratch: &Scratch) -> Self {
         let [whole, bytes] = [whole, capacity].map(|items| items.saturating_mul(size_of::<T>()));
-        let (share, file) = scratch.place(bytes as u64, whole as u64);
+        let (charge, file) = scratch.place(bytes as u64, whole as u64);
         // If the mapping fails, the items go to the heap.
-        let place = file.or_else(|| (bytes >= MAPPED_BYTES).then(|| large_memory(bytes).ok())?);
-        let few = Vec::with_capacity(if place.is_some() { 0 } else { capacity });
-        Self { few, place, length: 0, capacity, share, scratch: scratch.clone() }
+        let mapping = file.or_else(|| (bytes >= MAPPED_BYTES).then(|| large_memory(bytes).ok())?);
+        let heap = Vec::with_capacity(if mapping.is_some() { 0 } else { capacity });
+        Self { heap, mapping, length: 0, capacity, charge, scratch: scratch.clone() }
     }
 
     /// Appends an item.
@@ -62,10 +62,10 @@ impl<T: Pod> Growing<T> {
         if items.len() > self.capacity - self.length {
             self.grow(items.len());
         }
-        match &mut self.place {
-            Some(place) => place[self.length * size_of::<T>()..][..size_of_val(items)]
+        match &mut self.mapping {
+            Some(mapping) => mapping[self.length * size_of::<T>()..][..size_of_val(items)]
                 .copy_from_slice(bytemuck::cast_slice(items)),
-            None => self.few.extend_from_slice(items),
+            None => self.heap.extend_from_slice(items),
         }
         self.length += items.len();
     }
@@ -73,26 +73,28 @@ impl<T: Pod> Growing<T> {
     #[cold]
     fn grow(&mut self, more: usize) {
         let mut longer = Self::with_capacity(2 * (self.length + more), &self.scratch);
-        if !(planted(NewerBug::SpillLosesItems) && longer.share.as_ref().is_some_and(|share| share.is_file)) {
+        if !(planted(NewerBug::SpillLosesItems)
+            && longer.charge.as_ref().is_some_and(|charge| charge.is_file))
+        {
             longer.extend_from_slice(self);
         }
         *self = longer;
     }
 
-    /// Tells the system to load missing pages one by one. The reader asks for the others itself.
+    /// Tells the system to load missing pages one by one. The reader requests further pages itself.
     pub(crate) fn advise_random(&self) {
-        if let Some(place) = &self.place {
+        if let Some(mapping) = &self.mapping {
             // The advice only affects speed, so errors are ignored.
-            drop(place.advise(Advice::Random));
+            drop(mapping.advise(Advice::Random));
         }
     }
 
     /// The memory of the items in bytes; 0 if they are in a file.
     pub(crate) fn memory_bytes(&self) -> usize {
-        if self.share.as_ref().is_some_and(|share| share.is_file) { 0 } else { size_of_val(&**self) }
+        if self.charge.as_ref().is_some_and(|charge| charge.is_file) { 0 } else { size_of_val(&**self) }
     }
 
-    /// Gives back the unused room, if that is more than half of it.
+    /// Frees the unused capacity, if more than half is unused.
     pub(crate) fn shrink(&mut self) {
         if self.length < self.capacity / 2 {
             let mut shorter = Self::with_capacity(self.length, &self.scratch);
@@ -107,18 +109,18 @@ impl<T: Pod> Deref for Growing<T> {
 
     #[inline]
     fn deref(&self) -> &[T] {
-        match &self.place {
-            Some(place) => bytemuck::cast_slice(&place[..self.length * size_of::<T>()]),
-            None => &self.few,
+        match &self.mapping {
+            Some(mapping) => bytemuck::cast_slice(&mapping[..self.length * size_of::<T>()]),
+            None => &self.heap,
         }
     }
 }
 
 impl<T: Pod> DerefMut for Growing<T> {
     fn deref_mut(&mut self) -> &mut [T] {
-        match &mut self.place {
-            Some(place) => bytemuck::cast_slice_mut(&mut place[..self.length * size_of::<T>()]),
-            None => &mut self.few,
+        match &mut self.mapping {
+            Some(mapping) => bytemuck::cast_slice_mut(&mut mapping[..self.length * size_of::<T>()]),
+            None => &mut self.heap,
         }
     }
 }
@@ -126,20 +128,20 @@ impl<T: Pod> DerefMut for Growing<T> {
 impl Growing {
     /// The finished array.
     pub(crate) fn into_words(self) -> Slab<u64> {
-        let slab = match self.place {
-            Some(place) => Slab::beside(place, self.length),
-            None => self.few.into(),
+        let slab = match self.mapping {
+            Some(mapping) => Slab::in_mapping(mapping, self.length),
+            None => self.heap.into(),
         };
-        slab.counted(self.share)
+        slab.counted(self.charge)
     }
 
     /// The finished array as atomic words.
     pub(crate) fn into_cells(self) -> Slab<AtomicU64> {
-        let slab = match self.place {
-            Some(place) => Slab::beside(place, self.length),
-            None => self.few.into_iter().map(AtomicU64::new).collect::<Vec<_>>().into(),
+        let slab = match self.mapping {
+            Some(mapping) => Slab::in_mapping(mapping, self.length),
+            None => self.heap.into_iter().map(AtomicU64::new).collect::<Vec<_>>().into(),
         };
-        slab.counted(self.share)
+        slab.counted(self.charge)
     }
 }
 
@@ -152,7 +154,7 @@ mod tests {
     const MANY: usize = MAPPED_BYTES / 8;
 
     #[test]
-    fn few_and_many_words_come_out_as_they_went_in_and_more_than_were_expected_too() {
+    fn an_array_keeps_its_words_below_and_beyond_its_capacity() {
         let scratch = Scratch::default();
         for (expected, pushed) in [(0, 3), (10, 10), (MANY, MANY - 1), (MANY, MANY), (MANY, MANY + 5)] {
             let (mut words, mut cells) =
@@ -163,7 +165,7 @@ mod tests {
             }
             let (words, cells) = (words.into_words(), cells.into_cells());
             assert_eq!((words.len(), cells.len()), (pushed, pushed));
-            assert_eq!(words.heap_bytes(), pushed * 8, "it is counted wherever it is");
+            assert_eq!(words.heap_bytes(), pushed * 8, "heap and mapping both count");
             assert!(words.iter().copied().eq((0..pushed as u64).map(|word| word * 3)));
             assert!(
                 cells

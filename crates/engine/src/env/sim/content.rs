@@ -52,9 +52,9 @@ impl Content {
                 .entry(start / PAGE)
                 .or_insert_with(|| Arc::new(Page { bytes: [0; PAGE_BYTES], written: 0 }));
             let page = Arc::make_mut(page);
-            let within = size(start % PAGE);
+            let in_page = size(start % PAGE);
             let from = size(start - offset);
-            page.bytes[within..within + size(piece)].copy_from_slice(&bytes[from..from + size(piece)]);
+            page.bytes[in_page..in_page + size(piece)].copy_from_slice(&bytes[from..from + size(piece)]);
             for (sector, _) in pieces(start % PAGE, piece, SECTOR) {
                 page.written |= 1 << (sector / SECTOR);
             }
@@ -96,8 +96,8 @@ impl Content {
             let target = &mut buffer[to..to + size(piece)];
             match self.pages.get(&(start / PAGE)) {
                 Some(page) => {
-                    let within = size(start % PAGE);
-                    target.copy_from_slice(&page.bytes[within..within + size(piece)]);
+                    let in_page = size(start % PAGE);
+                    target.copy_from_slice(&page.bytes[in_page..in_page + size(piece)]);
                 }
                 None => target.fill(0),
             }

@@ -1,6 +1,6 @@
 //! Computes the contents of a disk after a power cut.
 //!
-//! Invariant: everything that was synced exists unchanged. For everything else, the [`Fate`] decides which
+//! Invariant: everything that was synced exists unchanged. For everything else, the [`CrashPolicy`] decides which
 //! sectors, lengths and names survive. A rename survives completely or not at all. Surviving changes of names
 //! keep their order, because other orders lead to no further states.
 
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::content::{pieces, size};
-use super::crash_policy::Fate;
+use super::crash_policy::CrashPolicy;
 use super::directory::{DirNode, NameChange, NodeId};
 use super::file::{Change, FileNode, Pending};
 use super::random::Rng;
@@ -45,7 +45,7 @@ pub enum Part {
 }
 
 /// The state after the power cut. `seed` is for the random choices of the new disk.
-pub(super) fn survive(before: &State, fate: &mut dyn Fate, seed: u64) -> State {
+pub(super) fn survive(before: &State, policy: &mut dyn CrashPolicy, seed: u64) -> State {
     let paths = names_of(before);
     let mut after = State {
         nodes: BTreeMap::new(),
@@ -56,14 +56,14 @@ pub(super) fn survive(before: &State, fate: &mut dyn Fate, seed: u64) -> State {
         recycled: before.recycled.clone(),
         ..State::new(Rng::new(seed).bits())
     };
-    // Directories first, so that the fate is not asked about the contents of files whose names were lost.
+    // Directories first, so that the policy is not asked about the contents of files whose names were lost.
     let mut open = vec![ROOT];
     let mut reached = BTreeSet::from([ROOT]);
     let mut files = Vec::new();
     while let Some(id) = open.pop() {
         match &before.nodes[&id] {
             Node::Dir(dir) => {
-                let kept = directory(dir, &paths[&id], fate);
+                let kept = directory(dir, &paths[&id], policy);
                 open.extend(kept.durable.values().copied().filter(|&child| reached.insert(child)));
                 after.nodes.insert(id, Node::Dir(kept));
             }
@@ -71,7 +71,7 @@ pub(super) fn survive(before: &State, fate: &mut dyn Fate, seed: u64) -> State {
         }
     }
     for (id, node) in files {
-        after.nodes.insert(id, Node::File(file(node, &paths[&id], fate)));
+        after.nodes.insert(id, Node::File(file(node, &paths[&id], policy)));
     }
     after
 }
@@ -99,7 +99,7 @@ fn names_of(state: &State) -> BTreeMap<NodeId, PathBuf> {
     paths
 }
 
-fn directory(dir: &DirNode, path: &Path, fate: &mut dyn Fate) -> DirNode {
+fn directory(dir: &DirNode, path: &Path, policy: &mut dyn CrashPolicy) -> DirNode {
     let mut names = dir.durable.clone();
     for pending in &dir.pending {
         let part = PendingPart {
@@ -107,26 +107,26 @@ fn directory(dir: &DirNode, path: &Path, fate: &mut dyn Fate) -> DirNode {
             path: path.join(pending.change.name()),
             part: Part::Name,
         };
-        if fate.keep(&part) {
+        if policy.keep(&part) {
             pending.change.apply(&mut names);
         }
     }
-    DirNode::settled(names)
+    DirNode::durable(names)
 }
 
-fn file(node: &FileNode, path: &Path, fate: &mut dyn Fate) -> FileNode {
-    let sector = fate.sector_bytes();
+fn file(node: &FileNode, path: &Path, policy: &mut dyn CrashPolicy) -> FileNode {
+    let sector = policy.sector_bytes();
     let mut content = node.durable.clone();
     let mut kept = BTreeSet::new();
     let mut lost = BTreeSet::new();
     let mut order: Vec<&Pending> = node.pending.iter().collect();
-    fate.order(&mut order);
+    policy.order(&mut order);
     for Pending { operation, change } in order {
         let part = |part| PendingPart { operation: *operation, path: path.to_owned(), part };
         match change {
             Change::Write { offset, bytes } => {
                 for (start, length) in pieces(*offset, bytes.len() as u64, sector) {
-                    if fate.keep(&part(Part::Data { offset: start, length })) {
+                    if policy.keep(&part(Part::Data { offset: start, length })) {
                         let from = size(start - offset);
                         content.write(&bytes[from..from + size(length)], start);
                         kept.insert(start / sector);
@@ -136,14 +136,14 @@ fn file(node: &FileNode, path: &Path, fate: &mut dyn Fate) -> FileNode {
                 }
             }
             Change::Grow { to } => {
-                if fate.keep(&part(Part::Length { to: *to })) {
+                if policy.keep(&part(Part::Length { to: *to })) {
                     content.grow(*to);
                 } else if content.length() < *to {
-                    content.grow(fate.part_of(content.length(), *to));
+                    content.grow(policy.part_of(content.length(), *to));
                 }
             }
             Change::SetLength { to } => {
-                if fate.keep(&part(Part::Length { to: *to })) {
+                if policy.keep(&part(Part::Length { to: *to })) {
                     content.set_length(*to);
                 }
             }
@@ -154,10 +154,10 @@ fn file(node: &FileNode, path: &Path, fate: &mut dyn Fate) -> FileNode {
     let stale = new.chain(lost).filter(|at| !kept.contains(at)).collect::<BTreeSet<u64>>();
     for at in stale {
         if at * sector < content.length() && !node.durable.is_written(at * sector, sector) {
-            let Some(garbage) = fate.garbage(at * sector) else { break };
+            let Some(garbage) = policy.garbage(at * sector) else { break };
             content.write(&garbage, at * sector);
         }
     }
     content.cut();
-    FileNode::settled(content)
+    FileNode::durable(content)
 }

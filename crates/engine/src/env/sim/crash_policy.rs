@@ -7,7 +7,7 @@ use super::file::Pending;
 use super::random::Rng;
 
 /// The decisions about one power cut.
-pub(super) trait Fate {
+pub(super) trait CrashPolicy {
     /// The unit in which data survives, in bytes.
     fn sector_bytes(&self) -> u64;
     /// Whether a part survives.
@@ -21,18 +21,18 @@ pub(super) trait Fate {
 }
 
 /// Asks the test.
-pub(super) struct Asked<'a> {
+pub(super) struct ExactPolicy<'a> {
     sector_bytes: u64,
     keep: &'a mut dyn FnMut(&PendingPart) -> bool,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> ExactPolicy<'a> {
     pub(super) fn new(sector_bytes: u64, keep: &'a mut dyn FnMut(&PendingPart) -> bool) -> Self {
         Self { sector_bytes, keep }
     }
 }
 
-impl Fate for Asked<'_> {
+impl CrashPolicy for ExactPolicy<'_> {
     fn sector_bytes(&self) -> u64 {
         self.sector_bytes
     }
@@ -54,7 +54,7 @@ impl Fate for Asked<'_> {
 
 /// The contents of never-written blocks.
 #[derive(Clone, Copy)]
-enum Blank {
+enum UnwrittenBlocks {
     Zeros,
     /// Pages of deleted files, at their former offset if possible.
     Recycled,
@@ -63,10 +63,10 @@ enum Blank {
 
 /// Decides with a seed.
 ///
-/// Each power cut first draws a character, such as "almost nothing lost", "almost everything lost" or "an
+/// Each power cut first draws a profile, such as "almost nothing lost", "almost everything lost" or "an
 /// exact prefix". Independent coins for every sector would hardly ever produce these extremes, which are the
 /// most likely cases in reality.
-pub(super) struct Random<'a> {
+pub(super) struct RandomPolicy<'a> {
     rng: Rng,
     sector_bytes: u64,
     data_per_mille: u64,
@@ -76,12 +76,12 @@ pub(super) struct Random<'a> {
     /// order.
     prefix: Option<u64>,
     shuffled: bool,
-    blank: Blank,
+    unwritten: UnwrittenBlocks,
     garbage_sectors_left: u64,
     recycled: &'a [(u64, Vec<u8>)],
 }
 
-impl<'a> Random<'a> {
+impl<'a> RandomPolicy<'a> {
     /// The choices of `seed` after `operations` operations. `recycled` has the pages of deleted files.
     pub(super) fn new(seed: u64, recycled: &'a [(u64, Vec<u8>)], operations: u64) -> Self {
         const CHANCES: [u64; 7] = [0, 30, 200, 500, 800, 970, 1000];
@@ -95,10 +95,10 @@ impl<'a> Random<'a> {
             // Unsynced operations are the latest ones, so the interesting points are near the end.
             prefix: rng.chance(250).then(|| operations.saturating_sub(rng.below(if near { 8 } else { 64 }))),
             shuffled: rng.chance(250),
-            blank: match rng.below(4) {
-                0 | 1 => Blank::Zeros,
-                2 => Blank::Recycled,
-                _ => Blank::Noise,
+            unwritten: match rng.below(4) {
+                0 | 1 => UnwrittenBlocks::Zeros,
+                2 => UnwrittenBlocks::Recycled,
+                _ => UnwrittenBlocks::Noise,
             },
             garbage_sectors_left: 256,
             recycled,
@@ -107,7 +107,7 @@ impl<'a> Random<'a> {
     }
 }
 
-impl Fate for Random<'_> {
+impl CrashPolicy for RandomPolicy<'_> {
     fn sector_bytes(&self) -> u64 {
         self.sector_bytes
     }
@@ -140,10 +140,10 @@ impl Fate for Random<'_> {
     fn garbage(&mut self, offset: u64) -> Option<Vec<u8>> {
         self.garbage_sectors_left = self.garbage_sectors_left.checked_sub(1)?;
         let mut bytes = vec![0; size(self.sector_bytes)];
-        match self.blank {
-            Blank::Zeros => return None,
-            Blank::Noise => self.rng.fill(&mut bytes),
-            Blank::Recycled => {
+        match self.unwritten {
+            UnwrittenBlocks::Zeros => return None,
+            UnwrittenBlocks::Noise => self.rng.fill(&mut bytes),
+            UnwrittenBlocks::Recycled => {
                 let page = offset / PAGE * PAGE;
                 let aligned: Vec<_> = self.recycled.iter().filter(|(at, _)| *at == page).collect();
                 let (_, old) = if aligned.is_empty() {
@@ -151,8 +151,8 @@ impl Fate for Random<'_> {
                 } else {
                     aligned[self.rng.index(aligned.len())]
                 };
-                let within = size(offset % PAGE);
-                bytes.copy_from_slice(&old[within..within + size(self.sector_bytes)]);
+                let in_page = size(offset % PAGE);
+                bytes.copy_from_slice(&old[in_page..in_page + size(self.sector_bytes)]);
             }
         }
         Some(bytes)

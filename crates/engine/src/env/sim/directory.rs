@@ -67,7 +67,7 @@ pub(super) struct DirNode {
 }
 
 impl DirNode {
-    pub(super) fn settled(names: Names) -> Self {
+    pub(super) fn durable(names: Names) -> Self {
         Self { live: names.clone(), durable: names, pending: Vec::new() }
     }
 

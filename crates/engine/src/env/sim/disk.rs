@@ -11,7 +11,7 @@ use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap};
 
 use super::content::{Content, size};
 use super::crash::{PendingPart, survive};
-use super::crash_policy::{Asked, Random};
+use super::crash_policy::{ExactPolicy, RandomPolicy};
 use super::directory::DirNode;
 use super::fault::{Fault, Op};
 use super::file::FileNode;
@@ -41,7 +41,7 @@ impl SimDisk {
     pub fn from_image(seed: u64, image: &BTreeMap<PathBuf, Vec<u8>>) -> Self {
         let mut state = State::new(seed);
         for (path, bytes) in image {
-            state.settle(path, Content::of(bytes)).expect("an image is a tree of files");
+            state.add_durable_file(path, Content::of(bytes)).expect("an image is a tree of files");
         }
         Self::holding(state)
     }
@@ -71,13 +71,13 @@ impl SimDisk {
     /// contents of deleted files. `seed` determines the choices. This disk continues independently.
     pub fn crash(&self, seed: u64) -> Self {
         let state = self.state();
-        Self::holding(survive(&state, &mut Random::new(seed, &state.recycled, state.operations), seed))
+        Self::holding(survive(&state, &mut RandomPolicy::new(seed, &state.recycled, state.operations), seed))
     }
 
     /// The disk after a power cut. Exactly those pending parts survive for which `keep` returns true. Data is
     /// split at multiples of `sector_bytes`, and blocks that were never written are zero.
     pub fn crash_exact(&self, sector_bytes: u64, keep: &mut dyn FnMut(&PendingPart) -> bool) -> Self {
-        Self::holding(survive(&self.state(), &mut Asked::new(sector_bytes, keep), 0))
+        Self::holding(survive(&self.state(), &mut ExactPolicy::new(sector_bytes, keep), 0))
     }
 
     /// Everything that a power cut could lose now, in the order in which [`SimDisk::crash_exact`] asks.
@@ -137,7 +137,7 @@ impl SimDisk {
         self.state().faults.take()
     }
 
-    /// How many faults have not struck yet or strike for ever.
+    /// How many faults have not occurred yet or repeat.
     pub fn faults_waiting(&self) -> usize {
         self.state().faults.waiting()
     }
@@ -162,7 +162,7 @@ impl SimDisk {
         self.state().used_bytes()
     }
 
-    /// Changes a file on the medium and in every view without the store's knowledge, like rot. Existing
+    /// Changes a file on the medium and in every view without the store's knowledge, like corruption. Existing
     /// slices of maps keep their bytes.
     ///
     /// # Panics

@@ -55,7 +55,7 @@ pub enum Effect {
     Interrupted,
 }
 
-/// How often a fault strikes.
+/// How often a fault occurs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeat {
     /// One time.
@@ -73,7 +73,7 @@ pub struct Fault {
     pub nth: u64,
     /// The effect.
     pub effect: Effect,
-    /// Whether the fault strikes once or for ever.
+    /// Whether the fault occurs once or every time.
     pub repeat: Repeat,
 }
 
@@ -110,7 +110,7 @@ impl Faults {
     }
 
     /// The effect on the operation that is starting. The first due fault wins.
-    pub(super) fn strike(&mut self, op: Op) -> Option<Effect> {
+    pub(super) fn next_effect(&mut self, op: Op) -> Option<Effect> {
         let mut effect = None;
         self.waiting.retain_mut(|fault| {
             if fault.on != op {

@@ -57,7 +57,7 @@ pub(super) struct FileNode {
 
 impl FileNode {
     /// A durable file.
-    pub(super) fn settled(content: Content) -> Self {
+    pub(super) fn durable(content: Content) -> Self {
         let allocated = content.length();
         Self { live: content.clone(), durable: content, allocated, ..Self::default() }
     }
@@ -81,7 +81,7 @@ impl FileNode {
         self.live.write(bytes, offset);
         self.live.grow(end);
         self.pending.push(Pending { operation, change: Change::Write { offset, bytes: bytes.to_vec() } });
-        self.show(bytes, offset);
+        self.write_to_maps(bytes, offset);
     }
 
     pub(super) fn allocate(&mut self, operation: u64, length: u64) {
@@ -144,19 +144,19 @@ impl FileNode {
         }
         let region = Region::new(length)?;
         for (offset, bytes) in self.live.pages() {
-            show(&region, bytes, offset);
+            write_to_region(&region, bytes, offset);
         }
         self.maps.push(region.clone());
         Ok(region)
     }
 
-    /// Replaces the contents on the medium and in every view, like rot or another program.
+    /// Replaces the contents on the medium and in every view, like corruption or another program.
     pub(super) fn replace(&mut self, bytes: &[u8]) {
         self.live = Content::of(bytes);
         self.durable = self.live.clone();
         self.pending.clear();
         self.clear_maps(0);
-        self.show(bytes, 0);
+        self.write_to_maps(bytes, 0);
     }
 
     pub(super) fn take_lock(&mut self, mode: LockMode) -> bool {
@@ -176,9 +176,9 @@ impl FileNode {
         };
     }
 
-    fn show(&self, bytes: &[u8], offset: u64) {
+    fn write_to_maps(&self, bytes: &[u8], offset: u64) {
         for region in &self.maps {
-            show(region, bytes, offset);
+            write_to_region(region, bytes, offset);
         }
     }
 
@@ -193,7 +193,7 @@ impl FileNode {
 }
 
 /// Writes the part of `bytes` that is inside the region.
-fn show(region: &Region, bytes: &[u8], offset: u64) {
+fn write_to_region(region: &Region, bytes: &[u8], offset: u64) {
     let there = region.length().saturating_sub(offset).min(bytes.len() as u64);
     if there > 0 {
         region.write(&bytes[..size(there)], offset);

@@ -77,7 +77,7 @@ impl State {
         if op.is_mutating() {
             self.operations += 1;
         }
-        Ok(match self.faults.strike(op) {
+        Ok(match self.faults.next_effect(op) {
             None => Entered::Whole,
             Some(Effect::Short) => Entered::Short,
             Some(Effect::Interrupted) => return Err(io::ErrorKind::Interrupted.into()),
@@ -272,22 +272,22 @@ impl State {
     }
 
     /// Adds a durable file with all its directories.
-    pub(super) fn settle(&mut self, path: &Path, content: Content) -> io::Result<()> {
+    pub(super) fn add_durable_file(&mut self, path: &Path, content: Content) -> io::Result<()> {
         let mut parts = parts(path)?;
         let name = parts.pop().ok_or_else(|| invalid(path, "is the root directory"))?;
         let mut dir = ROOT;
         for part in parts {
             dir = match self.names(dir, path)?.get(&part) {
                 Some(&node) => node,
-                None => self.settle_node(dir, part, Node::Dir(DirNode::default())),
+                None => self.add_durable_node(dir, part, Node::Dir(DirNode::default())),
             };
         }
         self.names(dir, path)?;
-        self.settle_node(dir, name, Node::File(FileNode::settled(content)));
+        self.add_durable_node(dir, name, Node::File(FileNode::durable(content)));
         Ok(())
     }
 
-    fn settle_node(&mut self, parent: NodeId, name: OsString, new: Node) -> NodeId {
+    fn add_durable_node(&mut self, parent: NodeId, name: OsString, new: Node) -> NodeId {
         let node = self.next;
         self.next += 1;
         self.nodes.insert(node, new);

@@ -8,7 +8,7 @@ use std::thread;
 
 /// More threads would only wait for the memory or the disk.
 const THREADS_MAX: usize = 8;
-/// The items of one thread at least. So many take much longer than its start.
+/// The fewest items per thread. They take much longer than the start of a thread.
 const ITEMS_MIN: usize = 2;
 
 /// Whether other threads may help the caller.
@@ -18,16 +18,16 @@ pub(crate) struct Helpers {
 }
 
 impl Helpers {
-    /// Whether `holds` is true for all items. It is called once for each, about in order, until it is false.
+    /// Whether `check` is true for all items. It is called once for each, about in order, until it is false.
     /// An item should take about as long as reading two MiB of memory.
-    pub(crate) fn all<T: Sync>(self, items: &[T], holds: impl Fn(&T) -> bool + Sync) -> bool {
+    pub(crate) fn all<T: Sync>(self, items: &[T], check: impl Fn(&T) -> bool + Sync) -> bool {
         // Relaxed: the counter alone hands out each item once, and the result is read after the join.
-        let (next, all_hold) = (AtomicUsize::new(0), AtomicBool::new(true));
+        let (next, all_pass) = (AtomicUsize::new(0), AtomicBool::new(true));
         let work = || {
-            while all_hold.load(Ordering::Relaxed)
+            while all_pass.load(Ordering::Relaxed)
                 && let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed))
             {
-                all_hold.fetch_and(holds(item), Ordering::Relaxed);
+                all_pass.fetch_and(check(item), Ordering::Relaxed);
             }
         };
         thread::scope(|scope| {
@@ -36,7 +36,7 @@ impl Helpers {
             }
             work();
         });
-        all_hold.into_inner()
+        all_pass.into_inner()
     }
 
     /// Calls `work` once for each item.
@@ -63,7 +63,7 @@ mod tests {
     use super::Helpers;
 
     #[test]
-    fn every_item_is_judged_once_and_any_of_them_can_fail_the_whole() {
+    fn every_item_is_checked_once_and_any_item_can_fail_the_call() {
         let helpers = Helpers { are_allowed: true };
         let calls: Vec<_> = (0..1000).map(|_| AtomicUsize::new(0)).collect();
         assert!(helpers.all(&calls, |calls| calls.fetch_add(1, Ordering::Relaxed) == 0));

@@ -14,16 +14,16 @@ use std::time::Duration;
 
 /// The ordering between consecutive holders of a lock.
 #[derive(Debug, Default)]
-struct Passing(AtomicU64);
+struct HappensBefore(AtomicU64);
 
-impl Passing {
+impl HappensBefore {
     /// After locking: makes everything visible that happened before the last unlock.
-    fn enter(&self) {
+    fn acquire(&self) {
         self.0.load(Ordering::Acquire);
     }
 
     /// Before unlocking.
-    fn leave(&self) {
+    fn release(&self) {
         self.0.fetch_add(1, Ordering::Release);
     }
 }
@@ -39,7 +39,7 @@ fn map<T, U>(result: LockResult<T>, wrap: impl FnOnce(T) -> U) -> LockResult<U> 
 #[derive(Debug, Default)]
 pub(crate) struct Mutex<T> {
     inner: sync::Mutex<T>,
-    passing: Passing,
+    ordering: HappensBefore,
 }
 
 /// [`std::sync::MutexGuard`].
@@ -47,16 +47,16 @@ pub(crate) struct Mutex<T> {
 pub(crate) struct MutexGuard<'a, T> {
     /// Present until the guard is dropped or passed to a condition variable.
     inner: Option<sync::MutexGuard<'a, T>>,
-    passing: &'a Passing,
+    ordering: &'a HappensBefore,
 }
 
 impl<T> Mutex<T> {
     pub(crate) const fn new(value: T) -> Self {
-        Self { inner: sync::Mutex::new(value), passing: Passing(AtomicU64::new(0)) }
+        Self { inner: sync::Mutex::new(value), ordering: HappensBefore(AtomicU64::new(0)) }
     }
 
     pub(crate) fn lock(&self) -> LockResult<MutexGuard<'_, T>> {
-        map(self.inner.lock(), |inner| MutexGuard::of(inner, &self.passing))
+        map(self.inner.lock(), |inner| MutexGuard::of(inner, &self.ordering))
     }
 
     pub(crate) fn try_lock(&self) -> TryLockResult<MutexGuard<'_, T>> {
@@ -65,19 +65,19 @@ impl<T> Mutex<T> {
             Err(TryLockError::Poisoned(poisoned)) => Err(poisoned),
             Err(TryLockError::WouldBlock) => return Err(TryLockError::WouldBlock),
         };
-        map(inner, |inner| MutexGuard::of(inner, &self.passing)).map_err(TryLockError::Poisoned)
+        map(inner, |inner| MutexGuard::of(inner, &self.ordering)).map_err(TryLockError::Poisoned)
     }
 }
 
 impl<'a, T> MutexGuard<'a, T> {
-    fn of(inner: sync::MutexGuard<'a, T>, passing: &'a Passing) -> Self {
-        passing.enter();
-        Self { inner: Some(inner), passing }
+    fn of(inner: sync::MutexGuard<'a, T>, ordering: &'a HappensBefore) -> Self {
+        ordering.acquire();
+        Self { inner: Some(inner), ordering }
     }
 
     /// The standard guard, for a wait that releases the lock temporarily.
     fn into_inner(mut self) -> sync::MutexGuard<'a, T> {
-        self.passing.leave();
+        self.ordering.release();
         self.inner.take().expect("a guard holds the lock")
     }
 }
@@ -99,7 +99,7 @@ impl<T> DerefMut for MutexGuard<'_, T> {
 impl<T> Drop for MutexGuard<'_, T> {
     fn drop(&mut self) {
         if self.inner.is_some() {
-            self.passing.leave();
+            self.ordering.release();
         }
     }
 }
@@ -116,8 +116,8 @@ impl Condvar {
     }
 
     pub(crate) fn wait<'a, T>(&self, guard: MutexGuard<'a, T>) -> LockResult<MutexGuard<'a, T>> {
-        let passing = guard.passing;
-        map(self.inner.wait(guard.into_inner()), |inner| MutexGuard::of(inner, passing))
+        let ordering = guard.ordering;
+        map(self.inner.wait(guard.into_inner()), |inner| MutexGuard::of(inner, ordering))
     }
 
     pub(crate) fn wait_timeout<'a, T>(
@@ -125,9 +125,9 @@ impl Condvar {
         guard: MutexGuard<'a, T>,
         limit: Duration,
     ) -> LockResult<(MutexGuard<'a, T>, WaitTimeoutResult)> {
-        let passing = guard.passing;
+        let ordering = guard.ordering;
         let waited = self.inner.wait_timeout(guard.into_inner(), limit);
-        map(waited, |(inner, timeout)| (MutexGuard::of(inner, passing), timeout))
+        map(waited, |(inner, timeout)| (MutexGuard::of(inner, ordering), timeout))
     }
 
     pub(crate) fn notify_one(&self) {
@@ -144,45 +144,45 @@ impl Condvar {
 pub(crate) struct RwLock<T> {
     inner: sync::RwLock<T>,
     /// Orders writers before everyone.
-    written: Passing,
+    written: HappensBefore,
     /// Orders readers before writers, but not before each other.
-    read: Passing,
+    read: HappensBefore,
 }
 
 /// [`std::sync::RwLockReadGuard`].
 #[derive(Debug)]
 pub(crate) struct RwLockReadGuard<'a, T> {
     inner: sync::RwLockReadGuard<'a, T>,
-    read: &'a Passing,
+    read: &'a HappensBefore,
 }
 
 /// [`std::sync::RwLockWriteGuard`].
 #[derive(Debug)]
 pub(crate) struct RwLockWriteGuard<'a, T> {
     inner: sync::RwLockWriteGuard<'a, T>,
-    written: &'a Passing,
+    written: &'a HappensBefore,
 }
 
 impl<T> RwLock<T> {
     pub(crate) const fn new(value: T) -> Self {
         Self {
             inner: sync::RwLock::new(value),
-            written: Passing(AtomicU64::new(0)),
-            read: Passing(AtomicU64::new(0)),
+            written: HappensBefore(AtomicU64::new(0)),
+            read: HappensBefore(AtomicU64::new(0)),
         }
     }
 
     pub(crate) fn read(&self) -> LockResult<RwLockReadGuard<'_, T>> {
         map(self.inner.read(), |inner| {
-            self.written.enter();
+            self.written.acquire();
             RwLockReadGuard { inner, read: &self.read }
         })
     }
 
     pub(crate) fn write(&self) -> LockResult<RwLockWriteGuard<'_, T>> {
         map(self.inner.write(), |inner| {
-            self.written.enter();
-            self.read.enter();
+            self.written.acquire();
+            self.read.acquire();
             RwLockWriteGuard { inner, written: &self.written }
         })
     }
@@ -198,7 +198,7 @@ impl<T> Deref for RwLockReadGuard<'_, T> {
 
 impl<T> Drop for RwLockReadGuard<'_, T> {
     fn drop(&mut self) {
-        self.read.leave();
+        self.read.release();
     }
 }
 
@@ -218,7 +218,7 @@ impl<T> DerefMut for RwLockWriteGuard<'_, T> {
 
 impl<T> Drop for RwLockWriteGuard<'_, T> {
     fn drop(&mut self) {
-        self.written.leave();
+        self.written.release();
     }
 }
 

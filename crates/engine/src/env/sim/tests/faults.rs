@@ -32,7 +32,7 @@ fn a_lasting_fault_strikes_until_it_is_cleared() {
 }
 
 #[test]
-fn short_and_interrupted_writes_are_completed_by_the_loop_of_the_seam() {
+fn short_and_interrupted_writes_are_completed_by_write_all_at() {
     let disk = SimDisk::new(1);
     let file = create(&disk, "/a", b"");
     for (nth, effect) in [(1, Effect::Short), (2, Effect::Interrupted), (3, Effect::Short)] {

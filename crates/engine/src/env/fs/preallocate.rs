@@ -1,0 +1,90 @@
+//! Reserves the blocks of a file in advance, so that a later write cannot find the disk full.
+//!
+//! Invariant: after a success, the whole file has blocks, and a growth takes only the blocks that were missing.
+//! If the system cannot ensure that, the error is `Unsupported`, and the caller writes zeros.
+
+use std::{fs, io};
+
+use rustix::io::Errno;
+
+/// The errors of a file system that cannot reserve blocks. The first two are one number on Linux, but not on
+/// macOS.
+const UNSUPPORTED: [Errno; 3] = [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS];
+
+/// Extends `file` to `length` bytes and reserves its blocks.
+pub(super) fn preallocate(file: &fs::File, length: u64) -> io::Result<()> {
+    loop {
+        match reserve(file, length) {
+            Err(Errno::INTR) => {}
+            Err(e) if UNSUPPORTED.contains(&e) => {
+                return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system reserves no blocks"));
+            }
+            result => return Ok(result?),
+        }
+    }
+}
+
+#[cfg(not(target_vendor = "apple"))]
+fn reserve(file: &fs::File, length: u64) -> Result<(), Errno> {
+    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, length)
+}
+
+/// `F_PREALLOCATE` takes the number of bytes to add after the last block. `rustix::fs::fallocate` passes the
+/// whole new length, and so would reserve the existing part of the file again at each growth.
+#[cfg(target_vendor = "apple")]
+#[expect(unsafe_code, reason = "no safe interface reserves only the missing bytes")]
+fn reserve(file: &fs::File, length: u64) -> Result<(), Errno> {
+    use std::os::fd::AsRawFd;
+
+    let stat = rustix::fs::fstat(file)?;
+    let size = stat.st_size.cast_unsigned();
+    let missing = missing_bytes(size, stat.st_blocks.cast_unsigned(), length).ok_or(Errno::NOTSUP)?;
+    if missing > 0 {
+        let mut request = libc::fstore_t {
+            fst_flags: libc::F_ALLOCATEALL,
+            fst_posmode: libc::F_PEOFPOSMODE,
+            fst_offset: 0,
+            fst_length: i64::try_from(missing).map_err(|_| Errno::FBIG)?,
+            fst_bytesalloc: 0,
+        };
+        // SAFETY: `F_PREALLOCATE` requires a pointer to an `fstore_t` that is valid for reads and writes.
+        // `file` keeps the descriptor open.
+        if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_PREALLOCATE, &raw mut request) } == -1 {
+            let error = Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::IO);
+            // Some versions of APFS refuse valid requests with `EINVAL`.
+            return Err(if error == Errno::INVAL { Errno::NOTSUP } else { error });
+        }
+    }
+    if length > size { rustix::fs::ftruncate(file, length) } else { Ok(()) }
+}
+
+/// The bytes to add after the last block, so that a file of `size` bytes with `blocks` of 512 bytes has blocks
+/// for `length` bytes. `None` if the file has holes, which blocks at its end do not fill.
+#[cfg(any(test, target_vendor = "apple"))]
+fn missing_bytes(size: u64, blocks: u64, length: u64) -> Option<u64> {
+    let allocated = blocks.saturating_mul(512);
+    (allocated >= size).then(|| length.saturating_sub(allocated))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::missing_bytes;
+
+    /// On macOS, each growth of a segment once reserved its whole new length again.
+    #[test]
+    fn a_file_that_grows_in_steps_reserves_each_block_once() {
+        let (mut size, mut allocated) = (0, 0);
+        for length in [100, 4096, 4097, 64 << 10, 64 << 10, 1 << 20] {
+            allocated += missing_bytes(size, allocated / 512, length).unwrap().next_multiple_of(4096);
+            size = length;
+            assert_eq!(allocated, length.next_multiple_of(4096));
+        }
+    }
+
+    #[test]
+    fn blocks_after_the_end_count_and_holes_are_refused() {
+        assert_eq!(missing_bytes(4096, 32, 8192), Some(0));
+        assert_eq!(missing_bytes(4096, 32, 20_480), Some(4096));
+        assert_eq!(missing_bytes(8192, 8, 16_384), None);
+    }
+}

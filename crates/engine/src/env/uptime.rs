@@ -1,0 +1,61 @@
+//! The time since the machine has started, with and without the time for which it was suspended.
+//!
+//! Invariant: both clocks run at the same rate, so their difference grows only during a suspend.
+#![expect(
+    unsafe_code,
+    reason = "no safe interface has Apple's clock that counts a suspend without NTP's adjustments"
+)]
+
+use std::time::Duration;
+
+/// The clock that counts a suspend, and the clock of `Instant`, which does not.
+#[cfg(any(target_os = "linux", target_os = "android"))]
+const CLOCKS: [libc::clockid_t; 2] = [libc::CLOCK_BOOTTIME, libc::CLOCK_MONOTONIC];
+/// Apple's `CLOCK_MONOTONIC` counts a suspend too, but NTP adjusts its rate.
+#[cfg(target_vendor = "apple")]
+const CLOCKS: [libc::clockid_t; 2] = [libc::CLOCK_MONOTONIC_RAW, libc::CLOCK_UPTIME_RAW];
+#[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
+const CLOCKS: [libc::clockid_t; 2] = [libc::CLOCK_MONOTONIC; 2];
+
+/// A reading of the machine's monotonic clocks. A program that holds a lease uses it to detect a suspend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Uptime {
+    /// The time with all suspends. On systems other than Linux and macOS, it follows `awake`.
+    pub total: Duration,
+    /// The time without suspends, as [`std::time::Instant`] measures it.
+    pub awake: Duration,
+}
+
+impl Uptime {
+    /// Reads `total`, and then `awake`.
+    pub fn now() -> Self {
+        let [total, awake] = CLOCKS.map(read);
+        Self { total, awake }
+    }
+}
+
+fn read(clock: libc::clockid_t) -> Duration {
+    // SAFETY: `zeroed` requires that zeros are a valid value. `timespec` consists of integers.
+    let mut time: libc::timespec = unsafe { std::mem::zeroed() };
+    // SAFETY: `clock_gettime` requires a pointer that is valid for a write.
+    let result = unsafe { libc::clock_gettime(clock, &raw mut time) };
+    assert_eq!(result, 0, "the system has the clock {clock}");
+    Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{CLOCKS, Uptime};
+
+    /// On macOS, the detection of a suspend once compared a clock with itself.
+    #[test]
+    fn two_different_clocks_advance() {
+        assert_ne!(CLOCKS[0], CLOCKS[1]);
+        let (before, pause) = (Uptime::now(), Duration::from_millis(2));
+        std::thread::sleep(pause);
+        let after = Uptime::now();
+        assert!(after.total >= before.total + pause && after.awake >= before.awake + pause, "{after:?}");
+    }
+}
