@@ -4,6 +4,7 @@ mod basics;
 mod cancellation;
 mod compression;
 mod concurrency;
+mod former_paths;
 mod history;
 mod in_memory;
 mod key_revisions;
