@@ -22,8 +22,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    bench, chaos, ci, crash, doc, examples, fix, fuzz, golden, interop, loom, object, over_time, packages,
-    planted, python, sanitize, sim,
+    bench, chaos, ci, crash, doc, examples, fix, fuzz, golden, interop, loom, macos, object, over_time,
+    packages, planted, python, sanitize, sim,
 };
 use crate::error::Result;
 use crate::passed::Passed;
@@ -60,6 +60,8 @@ enum Task {
     Packages,
     /// Explore the interleavings of the lock-free parts with Loom
     Loom(loom::Arguments),
+    /// Check that the engine, the traits and the local backend compile for macOS; runs nothing
+    Macos(macos::Arguments),
     /// Run the crash tests or a simulated cluster for long, or repeat one seed
     Sim(sim::Arguments),
     /// Use stores as a queue, a cache, a session table and a shipped log for an hour, and check that they
@@ -98,6 +100,7 @@ impl Task {
             Self::Faults { .. } => "faults",
             Self::Doc | Self::Packages => "packages",
             Self::Loom(_) => "loom",
+            Self::Macos(_) => "macos",
             Self::Sim(_) | Self::OverTime(_) | Self::Planted(_) => "test",
             Self::Crash(_) => "crash",
             Self::Chaos(_) => "chaos",
@@ -149,6 +152,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::Doc => commands::print_passed(doc::check(workspace)),
         Task::Packages => commands::print_passed(packages::check(workspace)),
         Task::Loom(arguments) => commands::print_passed(loom::perform(workspace, arguments)),
+        Task::Macos(arguments) => commands::print_passed(macos::perform(workspace, arguments)),
         Task::Sim(arguments) => commands::print_passed(sim::perform(workspace, arguments)),
         Task::OverTime(arguments) => commands::print_passed(over_time::perform(workspace, arguments)),
         Task::Crash(arguments) => commands::print_passed(crash::perform(workspace, arguments)),

@@ -10,7 +10,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 
 use crate::commands::{
-    bench, chaos, clippy, crash, examples, fetch, format, fuzz, interop, loom, object, packages,
+    bench, chaos, clippy, crash, examples, fetch, format, fuzz, interop, loom, macos, object, packages,
     print_passed, python, test,
 };
 use crate::error::{Error, Result};
@@ -28,7 +28,7 @@ const DURATION_OF_ALL: &str = "about 50 minutes from a fresh clone, most of them
 /// The options of `ci`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Also check object storage, Python, fuzz/, bench/ and interop/, and fail if a test is skipped
+    /// Also check macOS, object storage, Python, fuzz/, bench/ and interop/, and fail if a test is skipped
     #[arg(long)]
     all: bool,
     /// Repeat checks that have already passed on exactly these files
@@ -121,6 +121,7 @@ const INSTALL: &str = "see above; .ci/install installs missing programs and libr
 
 /// The last checks of `--all`.
 const FURTHER: &[Step] = &[
+    Step { name: "macos", remedy: "see above; `cargo xtask macos` repeats this check", check: macos::check },
     Step {
         name: "python",
         remedy: "`cargo xtask python -- -k NAME` repeats a test; ruff and mypy are in target/python/environment/bin",

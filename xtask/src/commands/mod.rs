@@ -15,6 +15,7 @@ pub(crate) mod fuzz;
 pub(crate) mod golden;
 pub(crate) mod interop;
 pub(crate) mod loom;
+pub(crate) mod macos;
 pub(crate) mod object;
 pub(crate) mod over_time;
 pub(crate) mod packages;

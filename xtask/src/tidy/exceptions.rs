@@ -57,6 +57,16 @@ pub(crate) const EXCEPTIONS: &[Exception] = &[
     },
     Exception {
         rule: "unsafe",
+        path: "crates/engine/src/env/fs/preallocate.rs",
+        reason: "reserves blocks on macOS; one block",
+    },
+    Exception {
+        rule: "unsafe",
+        path: "crates/engine/src/env/uptime.rs",
+        reason: "reads the clocks that detect a suspend; one function",
+    },
+    Exception {
+        rule: "unsafe",
         path: "crates/engine/tests/fork.rs",
         reason: "forks the test; no part of the store",
     },
