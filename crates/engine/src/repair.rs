@@ -262,7 +262,7 @@ impl<'a> Copy<'a> {
         each_entry(state, self.all_places(), |Entry { space, key, version }| {
             let is_live = || {
                 state.index.is_newest(space, &key, space.hash(&key), version.address)
-                    && state.namespaces.wants(space, &key, view)
+                    && state.namespaces.copy_needs(space, &key, view)
                     && version.visibility((space, &key), view, &hidden) == Visibility::Live
             };
             // The copy reports an entry that has become unreadable since the open.
@@ -311,7 +311,7 @@ impl<'a> Copy<'a> {
         };
         let keyspace = entry.space.keyspace(&entry.key);
         if entry.space != Space::System {
-            if !self.target.state().namespaces.is_there(keyspace) {
+            if !self.target.state().namespaces.exists(keyspace) {
                 self.name_anew(keyspace, entry)?;
             }
             let incarnation = self.target.state().log.identity.incarnation;

@@ -198,7 +198,7 @@ impl Store {
         committer.state.lifecycle.check_writable()?;
         let before = committer.state.batches.oldest_or_next();
         *committer.state.retention.lock().unwrap_or_else(PoisonError::into_inner) = retention;
-        committer.state.retain(committer.state.published.tail());
+        committer.state.apply_retention(committer.state.published.tail());
         let retention_watermark = committer.state.batches.oldest_or_next();
         self.prune(retention_watermark)?;
         Ok(retention_watermark.0.saturating_sub(before.0))

@@ -151,7 +151,7 @@ impl Store {
         let state = self.state();
         state.lifecycle.check_open()?;
         let pinned = self.pinned();
-        state.read_again(|| state.newest_hit(pinned.keyspace, pinned.view), |hit| state.value_of(hit))
+        state.read_with_retry(|| state.newest_hit(pinned.keyspace, pinned.view), |hit| state.value_of(hit))
     }
 
     /// The exact number of live entries, hash-only ones included. Expired entries do not count.

@@ -134,7 +134,7 @@ impl Store {
         let [commits, groups, syncs, compactions] = maintenance.state.counters.read();
         let [compaction_read_bytes, compaction_written_bytes, compaction_reclaimed_bytes] =
             maintenance.state.counters.compacted();
-        let mut upkeep_failures = maintenance.state.upkeep.failures();
+        let mut upkeep_failures = maintenance.state.background_errors.failures();
         upkeep_failures.extend(
             maintenance.state.scratch.failure().map(|error| format!("moving the index into files: {error}")),
         );

@@ -40,7 +40,7 @@ impl Committer {
     }
 
     fn moment_of_writer(&self, note: impl FnOnce()) -> Result<Moment> {
-        self.at_log_end(|writer| {
+        self.with_log_writer(|writer| {
             writer.sync()?;
             note();
             let mut catalog = self.state.log.catalog.current().clone();

@@ -62,7 +62,7 @@ impl Store {
     ///
     /// See [`Store::commit`].
     pub fn seal_segment(&self) -> Result<()> {
-        self.writable()?.at_log_end(|writer| {
+        self.writable()?.with_log_writer(|writer| {
             if writer.active.tail > SEALED_ABOVE_BYTES {
                 writer.roll(0, WritePurpose::Maintenance)
             } else {

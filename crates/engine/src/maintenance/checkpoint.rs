@@ -171,7 +171,7 @@ impl Maintenance {
     pub(crate) fn checkpoint_excluded(&self) -> Result<()> {
         self.state.lifecycle.check_writable()?;
         self.state.index.set_past_apart(self.state.view());
-        let frozen = self.committer.at_log_end(|writer| Ok(self.freeze(writer)))?;
+        let frozen = self.committer.with_log_writer(|writer| Ok(self.freeze(writer)))?;
         let durable = || {
             if !planted(Bug::CheckpointAboveMark) {
                 self.committer.run(Job::Sync)?;

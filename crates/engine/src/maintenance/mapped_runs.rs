@@ -29,7 +29,9 @@ impl Maintenance {
         let _compacting = self.state.exclude_compaction();
         let path = self.checkpoints.unmapped().filter(|_| self.state.lifecycle.check_writable().is_ok());
         let mapped = path.map_or(Ok(()), |path| self.map_runs_of(&path));
-        self.state.upkeep.note("mapping the checkpoint", mapped.map(|()| self.checkpoints.note_mapped()));
+        self.state
+            .background_errors
+            .record("mapping the checkpoint", mapped.map(|()| self.checkpoints.note_mapped()));
     }
 
     fn map_runs_of(&self, path: &Path) -> Result<()> {

@@ -14,22 +14,28 @@ use crate::numbers::SegmentId;
 use crate::planted::{NewerBug, planted};
 use crate::write::batch::Batch;
 use crate::write::job::Job;
-use crate::write::range_tombstones::{Rest, Standing};
+use crate::write::range_tombstones::{CoveredEntries, LiveRangeTombstone};
 
 impl Maintenance {
     /// Removes the entries of deleted ranges from the index that no view in use sees. The caller must exclude
     /// compactions. Takes time in proportion to the ranges, and a merge of the index.
     pub(crate) fn sweep_ranges(&self) {
-        if self.committer.standing_ranges.list().iter().all(|one| matches!(one.rest, Rest::Before(_))) {
+        if self
+            .committer
+            .range_tombstones
+            .list()
+            .iter()
+            .all(|one| matches!(one.covered, CoveredEntries::InSegmentsBefore(_)))
+        {
             return;
         }
         // Collects older garbage first, so that none of it is still queued when its versions are gone.
         let horizon = self.collect_dead();
         let swept = self.state.index.sweep_ranges(horizon, &mut |version| self.state.count_dead(version));
         let newest = self.state.published.sequence();
-        let mut list = self.committer.standing_ranges.list();
+        let mut list = self.committer.range_tombstones.list();
         for standing in list.iter_mut().filter(|one| swept.contains(&one.id)) {
-            standing.rest = Rest::Waiting(newest);
+            standing.covered = CoveredEntries::InGarbageQueue(newest);
         }
         let Some(shared) = &self.committer.shared else { return };
         // Keys in the range may have been overwritten meanwhile, and the replaced versions are in the garbage
@@ -37,8 +43,9 @@ impl Maintenance {
         let horizon = self.collect_dead();
         let next = SegmentId(shared.next_segment.load(Ordering::Relaxed));
         for standing in list.iter_mut() {
-            if matches!(standing.rest, Rest::Waiting(until) if until <= horizon.sequence) {
-                standing.rest = Rest::Before(next);
+            if matches!(standing.covered, CoveredEntries::InGarbageQueue(until) if until <= horizon.sequence)
+            {
+                standing.covered = CoveredEntries::InSegmentsBefore(next);
             }
         }
     }
@@ -63,19 +70,19 @@ impl Maintenance {
         let table = self.state.log.segments.held();
         let framed = table.all().filter(|segment| segment.kind.has_frames());
         let Some(oldest) = framed.map(|segment| segment.id).min() else { return Ok(()) };
-        let is_over = |one: &Standing| {
-            let is_clean = matches!(one.rest, Rest::Before(clean) if clean <= oldest);
+        let is_over = |one: &LiveRangeTombstone| {
+            let is_clean = matches!(one.covered, CoveredEntries::InSegmentsBefore(clean) if clean <= oldest);
             is_clean || planted(NewerBug::RangeRetiredTooEarly)
         };
-        let over: Vec<Standing> =
-            self.committer.standing_ranges.list().iter().filter(|one| is_over(one)).cloned().collect();
+        let over: Vec<LiveRangeTombstone> =
+            self.committer.range_tombstones.list().iter().filter(|one| is_over(one)).cloned().collect();
         if over.is_empty() {
             return Ok(());
         }
         let mut batch = Batch::new();
         over.iter().for_each(|one| batch.contents.delete_system(&one.key));
         self.committer.run(Job::Commit(Box::new(batch)))?;
-        self.committer.standing_ranges.list().retain(|one| over.iter().all(|over| over.id != one.id));
+        self.committer.range_tombstones.list().retain(|one| over.iter().all(|over| over.id != one.id));
         Ok(())
     }
 

@@ -50,14 +50,14 @@ impl Maintenance {
         if self.state.lifecycle.check_writable().is_err() {
             return Ok(());
         }
-        self.committer.at_log_end(|writer| writer.check_not_removed())
+        self.committer.with_log_writer(|writer| writer.check_not_removed())
     }
 
     /// Does all background work that is due, once.
     pub(crate) fn maintain(&self) -> Result<()> {
         self.state.lifecycle.check_writable()?;
         self.check_not_removed()?;
-        self.state.upkeep.note(RECORDING, self.committer.record_settings());
+        self.state.background_errors.record(RECORDING, self.committer.record_settings());
         self.mark_if_due(true)?;
         while self.maintain_index(Duration::MAX) {}
         self.sweep_namespaces();
@@ -97,7 +97,7 @@ impl Maintenance {
         if !expiries && !unmarked {
             return Ok(());
         }
-        let marked = self.committer.at_log_end(|writer| {
+        let marked = self.committer.with_log_writer(|writer| {
             self.committer.append_sync_marker(writer)?;
             if expiries {
                 writer.sync()?;

@@ -86,11 +86,11 @@ impl Threads {
         if !maintenance.preloadable().is_empty() {
             maintenance
                 .state
-                .upkeep
-                .note("preloading", threads.spawn(maintenance, "pentad-preload", preload_until));
+                .background_errors
+                .record("preloading", threads.spawn(maintenance, "pentad-preload", preload_until));
         }
         if maintenance.state.index.has_slots_to_preload(memory_limit()) {
-            maintenance.state.upkeep.note(
+            maintenance.state.background_errors.record(
                 "preloading the slot table",
                 threads.spawn(maintenance, "pentad-slots", preload_slots_until),
             );
@@ -116,12 +116,12 @@ impl Threads {
     pub(crate) fn serve_watches(&self, maintenance: &Arc<Maintenance>) -> Result<()> {
         if maintenance.state.lifecycle.read_only
             || !maintenance.state.environment.background
-            || !maintenance.state.wakeups.claim()
+            || !maintenance.state.wakeups.attach_thread()
         {
             return Ok(());
         }
         self.spawn(maintenance, "pentad-watch", |maintenance, _| maintenance.state.wakeups.serve())
-            .inspect_err(|_| maintenance.state.wakeups.disclaim())
+            .inspect_err(|_| maintenance.state.wakeups.detach_thread())
     }
 
     fn spawn(
@@ -160,13 +160,16 @@ fn mark_until(maintenance: &Maintenance, stop: &Stop) {
     while !stop.wait(1) {
         tick = tick.wrapping_add(1);
         let is_second = tick.is_multiple_of(EXPIRY_TICKS);
-        maintenance.state.upkeep.note("recording marks", maintenance.mark_if_due(is_second));
+        maintenance.state.background_errors.record("recording marks", maintenance.mark_if_due(is_second));
         if is_second {
-            maintenance.state.upkeep.note(RECORDING, maintenance.committer.record_settings());
+            maintenance.state.background_errors.record(RECORDING, maintenance.committer.record_settings());
         }
         // Commits without a sync do not notice that the directory was removed.
         if is_second && std::mem::replace(&mut checked, maintenance.state.published.tail()) != checked {
-            maintenance.state.upkeep.note("looking for the log", maintenance.check_not_removed());
+            maintenance
+                .state
+                .background_errors
+                .record("looking for the log", maintenance.check_not_removed());
         }
     }
 }
@@ -227,8 +230,8 @@ fn compact_until(maintenance: &Maintenance, stop: &Stop) {
             // A failure leaves the store unchanged or poisons it. The work is retried.
             maintenance
                 .state
-                .upkeep
-                .note("compacting", maintenance.compact_garbage(limit, Some(&|time| !stop.wait_for(time))));
+                .background_errors
+                .record("compacting", maintenance.compact_garbage(limit, Some(&|time| !stop.wait_for(time))));
         }
         // Garbage and checkpoints wait for a sort, so it stops resting once a segment has been written.
         let is_late = || {
@@ -239,11 +242,11 @@ fn compact_until(maintenance: &Maintenance, stop: &Stop) {
         if is_calm
             && let Some(sorted) = maintenance.sort_if_due(Some(&|time| is_late() || !stop.wait_for(time)))
         {
-            maintenance.state.upkeep.note("sorting", sorted);
+            maintenance.state.background_errors.record("sorting", sorted);
             calm = 0;
         }
         if maintenance.checkpoint_is_due(limit) {
-            maintenance.state.upkeep.note("writing a checkpoint", maintenance.checkpoint());
+            maintenance.state.background_errors.record("writing a checkpoint", maintenance.checkpoint());
         }
         if is_calm {
             maintenance.map_runs();

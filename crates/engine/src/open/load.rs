@@ -34,7 +34,7 @@ use crate::maintenance::checkpoint::Checkpoints;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::{SegmentId, Sequence};
 use crate::options::{Options, Retention};
-use crate::state::background_errors::Upkeep;
+use crate::state::background_errors::BackgroundErrors;
 use crate::state::batch_log::BatchLog;
 use crate::state::counters::Counters;
 use crate::state::lifecycle::Lifecycle;
@@ -196,7 +196,7 @@ fn load(
     }
     let index = builder.finish(held, (oldest, now), &segments, identity.alignment.bytes());
     index.resume_after(log_state.last_sequence);
-    let standing_ranges = ranges.recall(&dir, &index, &segments, log_state.last_sequence)?;
+    let range_tombstones = ranges.recall(&dir, &index, &segments, log_state.last_sequence)?;
     let counters = Counters::default();
     counters.torn_bytes.store(torn_bytes, std::sync::atomic::Ordering::Relaxed);
     counters.opened(tail);
@@ -228,7 +228,7 @@ fn load(
         expiry_seen: AtomicBool::new(false),
         wakeups: Wakeups::default(),
         counters,
-        upkeep: Upkeep::default(),
+        background_errors: BackgroundErrors::default(),
         compaction_lock: Mutex::default(),
     };
     state.load_namespaces()?;
@@ -238,14 +238,14 @@ fn load(
         queue: Queue::new(options.queue_bytes_max),
         writer: Mutex::new(writer),
         shared,
-        standing_ranges,
+        range_tombstones,
         settings,
     };
     let maintenance = Maintenance::new(Arc::new(committer), checkpoints);
     if read_only {
         // A reader frees nothing, and a short-lived one should not wait until all expired entries have been
         // counted.
-        maintenance.state.retain(tail);
+        maintenance.state.apply_retention(tail);
     } else {
         maintenance.remove_checkpoints(checkpoint.as_ref().map(|file| &file.path))?;
         catch_up(&maintenance.committer)?;
@@ -257,12 +257,12 @@ fn load(
 fn catch_up(committer: &Committer) -> Result<()> {
     let state = &committer.state;
     state.note_expiries();
-    state.retain(state.published.tail());
+    state.apply_retention(state.published.tail());
     state.index.collect(state.horizon(), &mut |version| state.count_dead(version));
     // A full disk must not prevent an open, so the maintenance tries again.
     match committer.record_settings() {
         Err(error) if error.kind() != ErrorKind::DiskFull => return Err(error),
-        recorded => state.upkeep.note(RECORDING, recorded),
+        recorded => state.background_errors.record(RECORDING, recorded),
     }
     Ok(())
 }

@@ -72,7 +72,7 @@ impl OpenStore {
             self.state.lifecycle.unlock();
             return Ok(());
         }
-        self.state.upkeep.note(RECORDING, self.committer.record_settings());
+        self.state.background_errors.record(RECORDING, self.committer.record_settings());
         self.state.lifecycle.closing.store(true, Ordering::Release);
         self.state.index.stop_merger();
         self.committer.queue.close(&*self.committer);

@@ -15,7 +15,9 @@ use crate::log::segment_table::SegmentTable;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::planted::{NewerBug, planted};
 use crate::state::log_entries::LogEntries;
-use crate::write::range_tombstones::{Rest, Standing, StandingRanges, ranges_told};
+use crate::write::range_tombstones::{
+    CoveredEntries, LiveRangeTombstone, LiveRangeTombstones, read_range_tombstones,
+};
 
 /// The known range tombstones during an open.
 #[derive(Debug, Default)]
@@ -54,7 +56,7 @@ impl Ranges {
         if !self.are_possible {
             return Ok(Vec::new());
         }
-        let (told, is_lost) = ranges_told(index);
+        let (told, is_lost) = read_range_tombstones(index);
         if is_lost && !self.skips { Err(lost_range(dir)) } else { Ok(told) }
     }
 
@@ -74,17 +76,21 @@ impl Ranges {
         index: &Index<LogEntries>,
         segments: &SegmentTable,
         newest: Sequence,
-    ) -> Result<StandingRanges> {
+    ) -> Result<LiveRangeTombstones> {
         let told = self.told(dir, index)?;
         for range in told.iter().filter(|range| !self.covered.contains(&range.id)) {
             index.recall_range(self.place(range.clone(), segments)?);
         }
         let hiding: BTreeSet<RangeId> = index.range_ids().into_iter().collect();
         let standing = told.into_iter().map(|range| {
-            let rest = if hiding.contains(&range.id) { Rest::InIndex } else { Rest::Waiting(newest) };
-            Standing { id: range.id, key: range.encode(), rest }
+            let covered = if hiding.contains(&range.id) {
+                CoveredEntries::InIndex
+            } else {
+                CoveredEntries::InGarbageQueue(newest)
+            };
+            LiveRangeTombstone { id: range.id, key: range.encode(), covered }
         });
-        Ok(StandingRanges::new(standing.collect()))
+        Ok(LiveRangeTombstones::new(standing.collect()))
     }
 
     /// Determines the view right before the commit of a tombstone.

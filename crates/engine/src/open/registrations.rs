@@ -40,7 +40,7 @@ impl StoreState {
             );
             Error::new(ErrorKind::Damaged, text)
         });
-        self.namespaces.found(self.index.last_named(), fault);
+        self.namespaces.set_recovered(self.index.last_named(), fault);
         Ok(())
     }
 
@@ -67,7 +67,7 @@ impl StoreState {
             Err(error) if error.kind() == ErrorKind::Damaged => 0,
             Err(error) => return Err(error),
         };
-        self.namespaces.drop_by(keyspace, Sequence(by));
+        self.namespaces.mark_dropped(keyspace, Sequence(by));
         Ok(())
     }
 
@@ -75,7 +75,7 @@ impl StoreState {
     fn nameless(&self) -> Option<Error> {
         let mut next = Keyspace::numbered(1);
         while let Some(keyspace) = next.and_then(|from| self.index.first_named(from)) {
-            if !self.namespaces.knows(keyspace) {
+            if !self.namespaces.was_assigned(keyspace) {
                 let text = format!("namespace {} has entries and no name", keyspace.number());
                 return Some(Error::damaged(&self.dir, 0, text));
             }

@@ -150,7 +150,7 @@ impl<'a> PointReader<'a> {
         target: Target<'_>,
         read: impl Fn(&Hit) -> Result<T>,
     ) -> Result<Option<T>> {
-        self.state.read_again(|| Ok(self.look_up(target)), read)
+        self.state.read_with_retry(|| Ok(self.look_up(target)), read)
     }
 
     fn look_up(self, target: Target<'_>) -> Option<Hit> {
@@ -245,7 +245,7 @@ impl<'a> PointReader<'a> {
             self.decide(entry, hidden, |entry| {
                 // The view that decided may be older than this one. So a namespace that this one shows
                 // existed for both.
-                state.namespaces.shows(keyspace, self.commits()).then(|| take(entry))?
+                state.namespaces.is_visible(keyspace, self.commits()).then(|| take(entry))?
             })
         };
         state

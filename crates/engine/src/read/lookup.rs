@@ -39,7 +39,7 @@ pub(crate) struct Hit {
 impl StoreState {
     /// Looks up a target in a view that is in use.
     pub(crate) fn look_up(&self, keyspace: Keyspace, target: Target<'_>, view: View) -> Option<Hit> {
-        if !self.namespaces.shows(keyspace, view) {
+        if !self.namespaces.is_visible(keyspace, view) {
             return None;
         }
         let keyed = |key: &[u8], hash| {
@@ -78,7 +78,7 @@ impl StoreState {
     }
 
     /// Looks up and reads, and repeats both if compaction has moved the entry in between.
-    pub(crate) fn read_again<T>(
+    pub(crate) fn read_with_retry<T>(
         &self,
         look_up: impl Fn() -> Result<Option<Hit>>,
         read: impl Fn(&Hit) -> Result<T>,
@@ -113,7 +113,7 @@ impl StoreState {
 
     /// The live entry of a keyspace with the highest sequence. If its commit wrote several, the last of them.
     pub(crate) fn newest_hit(&self, keyspace: Keyspace, view: View) -> Result<Option<Hit>> {
-        if !self.namespaces.shows(keyspace, view) {
+        if !self.namespaces.is_visible(keyspace, view) {
             return Ok(None);
         }
         // Searches the commits backwards, because the last one nearly always has a live entry. If compaction,

@@ -86,7 +86,7 @@ impl Snapshot {
         let state = &self.pinned.state;
         let (keyspace, view) = (self.pinned.keyspace, self.pinned.view);
         let mut found = Vec::new();
-        if !state.namespaces.shows(keyspace, view) {
+        if !state.namespaces.is_visible(keyspace, view) {
             return found;
         }
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));

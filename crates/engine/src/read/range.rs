@@ -92,7 +92,7 @@ impl Range {
     pub(crate) fn new(pinned: PinnedView, bounds: Bounds) -> Self {
         let (front, back, keys) = Default::default();
         let (lower, upper) = pinned.keyspace.bounds(bounds);
-        let exhausted = !pinned.state.namespaces.shows(pinned.keyspace, pinned.view);
+        let exhausted = !pinned.state.namespaces.is_visible(pinned.keyspace, pinned.view);
         Self { pinned, lower, upper, front, back, quick: None, keys, page: PAGE_FIRST, exhausted }
     }
 

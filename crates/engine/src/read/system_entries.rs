@@ -67,13 +67,13 @@ impl StoreState {
     }
 
     pub(crate) fn system_value(&self, key: &[u8]) -> Result<Option<Value>> {
-        self.read_again(|| Ok(self.look_up_system(key)), |hit| self.value_of(hit))
+        self.read_with_retry(|| Ok(self.look_up_system(key)), |hit| self.value_of(hit))
     }
 
     /// The same for entries that the store itself relies on: always verified, whatever the options say.
     pub(crate) fn verified_system_value(&self, key: &[u8]) -> Result<Option<Value>> {
         let read = |hit: &Hit| PayloadRef { policy: VerifyReads::Always, ..self.payload_of(hit)? }.value();
-        self.read_again(|| Ok(self.look_up_system(key)), read)
+        self.read_with_retry(|| Ok(self.look_up_system(key)), read)
     }
 
     fn look_up_system(&self, key: &[u8]) -> Option<Hit> {

@@ -10,13 +10,13 @@ use crate::error::{Error, ErrorKind, Result};
 
 /// The errors of the background threads, which nobody waits for. [`Stats`](crate::api::stats::Stats) reports them.
 #[derive(Debug, Default)]
-pub(crate) struct Upkeep {
+pub(crate) struct BackgroundErrors {
     failures: Mutex<BTreeMap<&'static str, Error>>,
 }
 
-impl Upkeep {
+impl BackgroundErrors {
     /// Remembers the error of `work` until it succeeds. The closing of the store does not count as an error.
-    pub(crate) fn note<T>(&self, work: &'static str, result: Result<T>) {
+    pub(crate) fn record<T>(&self, work: &'static str, result: Result<T>) {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         match result {
             Err(error) if error.kind() != ErrorKind::Closed => failures.insert(work, error),
@@ -33,17 +33,17 @@ impl Upkeep {
 
 #[cfg(test)]
 mod tests {
-    use super::Upkeep;
+    use super::BackgroundErrors;
     use crate::error::{Error, ErrorKind};
 
     #[test]
     fn a_failure_stands_until_the_work_succeeds_and_closing_is_none() {
-        let upkeep = Upkeep::default();
+        let background_errors = BackgroundErrors::default();
         let failed = |kind| Err::<(), _>(Error::new(kind, "why"));
-        upkeep.note("compacting", failed(ErrorKind::DiskFull));
-        upkeep.note("recording marks", failed(ErrorKind::Closed));
-        assert_eq!(upkeep.failures(), ["compacting: why"]);
-        upkeep.note("compacting", Ok(()));
-        assert!(upkeep.failures().is_empty());
+        background_errors.record("compacting", failed(ErrorKind::DiskFull));
+        background_errors.record("recording marks", failed(ErrorKind::Closed));
+        assert_eq!(background_errors.failures(), ["compacting: why"]);
+        background_errors.record("compacting", Ok(()));
+        assert!(background_errors.failures().is_empty());
     }
 }

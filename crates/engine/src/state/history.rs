@@ -135,7 +135,7 @@ impl StoreState {
     /// The limit on the size of the history, if the options set one. While there is a watch, it leaves room
     /// for the previous values that watches report.
     fn history_limit(&self) -> Option<u64> {
-        let least = if self.wakeups.are_watched() { WATCHED_BYTES } else { 0 };
+        let least = if self.wakeups.has_watches() { WATCHED_BYTES } else { 0 };
         self.history_bytes.map(|limit| limit.max(least))
     }
 

@@ -112,7 +112,7 @@ impl Namespaces {
     }
 
     /// Records that the commit `by`, which is about to become visible, drops a namespace.
-    pub(crate) fn drop_by(&self, keyspace: Keyspace, by: Sequence) {
+    pub(crate) fn mark_dropped(&self, keyspace: Keyspace, by: Sequence) {
         self.change(|state| {
             if let Some(name) = state.names.remove(&keyspace) {
                 state.by_name.remove(&name);
@@ -124,7 +124,7 @@ impl Namespaces {
 
     /// Whether a view can see a keyspace: it was not dropped by a commit that the view sees.
     #[inline]
-    pub(crate) fn shows(&self, keyspace: Keyspace, view: View) -> bool {
+    pub(crate) fn is_visible(&self, keyspace: Keyspace, view: View) -> bool {
         keyspace.is_own()
             || !self.any_dropped.load(Ordering::Acquire)
             || self
@@ -132,7 +132,7 @@ impl Namespaces {
     }
 
     /// Whether a keyspace exists and accepts writes.
-    pub(crate) fn is_there(&self, keyspace: Keyspace) -> bool {
+    pub(crate) fn exists(&self, keyspace: Keyspace) -> bool {
         keyspace.is_own() || self.read(|state| state.names.contains_key(&keyspace))
     }
 
@@ -142,7 +142,7 @@ impl Namespaces {
     }
 
     /// Records the highest number that the index has an entry of, and why registrations may be missing.
-    pub(crate) fn found(&self, highest: Option<Keyspace>, fault: Option<Error>) {
+    pub(crate) fn set_recovered(&self, highest: Option<Keyspace>, fault: Option<Error>) {
         self.change(|state| (state.highest, state.fault) = (highest, fault));
     }
 
@@ -165,7 +165,7 @@ impl Namespaces {
     }
 
     /// Whether a number has been registered or dropped.
-    pub(crate) fn knows(&self, keyspace: Keyspace) -> bool {
+    pub(crate) fn was_assigned(&self, keyspace: Keyspace) -> bool {
         self.read(|state| state.names.contains_key(&keyspace) || state.dropped.contains_key(&keyspace))
     }
 
@@ -176,13 +176,13 @@ impl Namespaces {
 
     /// Whether a copy of the store at this view needs an entry. It needs neither the entries of dropped
     /// namespaces nor the records of their drops.
-    pub(crate) fn wants(&self, space: Space, key: &[u8], view: View) -> bool {
+    pub(crate) fn copy_needs(&self, space: Space, key: &[u8], view: View) -> bool {
         match space {
             // Nor the records of deleted ranges, which refer to commits of this store.
             Space::System => {
                 !key.starts_with(DROPPED) && !key.starts_with(RANGES) && !key.starts_with(DELETED_KEYS)
             }
-            space => self.shows(space.keyspace(key), view),
+            space => self.is_visible(space.keyspace(key), view),
         }
     }
 
@@ -210,7 +210,7 @@ impl Namespaces {
     }
 
     /// Whether no view from `oldest` on can see the entries of a namespace.
-    pub(crate) fn is_gone(&self, keyspace: Keyspace, oldest: Sequence) -> bool {
+    pub(crate) fn is_unreachable(&self, keyspace: Keyspace, oldest: Sequence) -> bool {
         self.any_dropped.load(Ordering::Acquire)
             && self.read(|state| state.dropped.get(&keyspace).is_some_and(|dropped| dropped.by <= oldest))
     }

@@ -26,15 +26,15 @@ const STEPS: usize = 16;
 impl StoreState {
     /// Moves the floor of the batch log as the retention says, and then the beginning of the history. If a
     /// frame on the way is unreadable, both stay before it, and the statistics report that.
-    pub(crate) fn retain(&self, tail: LogOffset) {
+    pub(crate) fn apply_retention(&self, tail: LogOffset) {
         let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
         let moved = self.retain_within(retention, tail);
-        self.upkeep.note("moving the floor of the batch log", moved);
-        self.upkeep.note("moving the beginning of the history", self.keep_history());
+        self.background_errors.record("moving the floor of the batch log", moved);
+        self.background_errors.record("moving the beginning of the history", self.keep_history());
     }
 
     fn retain_within(&self, retention: Retention, tail: LogOffset) -> Result<()> {
-        let is_watched = self.wakeups.are_watched();
+        let is_watched = self.wakeups.has_watches();
         let watched_bytes = if is_watched { WATCHED_BYTES } else { 0 };
         let watched = if is_watched { self.window_start(tail, watched_bytes) } else { tail };
         match retention {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 
-use super::background_errors::Upkeep;
+use super::background_errors::BackgroundErrors;
 use super::batch_log::BatchLog;
 use super::clock_offset::ClockOffset;
 use super::counters::Counters;
@@ -55,7 +55,7 @@ pub(crate) struct StoreState {
     /// The watches that wait for the next commit.
     pub(crate) wakeups: Wakeups,
     pub(crate) counters: Counters,
-    pub(crate) upkeep: Upkeep,
+    pub(crate) background_errors: BackgroundErrors,
     /// Held by a compaction or a checkpoint, and by work during which no entry may move.
     pub(crate) compaction_lock: Mutex<()>,
 }
@@ -110,7 +110,7 @@ impl StoreState {
     pub(crate) fn note_expiries_at(&self, now: Timestamp) {
         if self.index.reap(now) > 0 {
             self.expiry_seen.store(true, Ordering::Release);
-            self.wakeups.ring();
+            self.wakeups.notify();
         }
     }
 

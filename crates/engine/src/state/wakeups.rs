@@ -63,12 +63,12 @@ impl Default for Wakeups {
 
 impl Wakeups {
     /// Whether there is a watch.
-    pub(crate) fn are_watched(&self) -> bool {
+    pub(crate) fn has_watches(&self) -> bool {
         self.watches.load(Ordering::Acquire) > 0
     }
 
     /// Registers a watch and returns its number. Calls `first` if it is the only watch.
-    pub(crate) fn join(&self, first: impl FnOnce()) -> u64 {
+    pub(crate) fn add_watch(&self, first: impl FnOnce()) -> u64 {
         let mut waiters = lock(&self.waiters);
         waiters.next += 1;
         if self.watches.fetch_add(1, Ordering::AcqRel) == 0 {
@@ -78,7 +78,7 @@ impl Wakeups {
     }
 
     /// Removes a watch. Calls `last` if it was the only one.
-    pub(crate) fn leave(&self, watch: u64, last: impl FnOnce()) {
+    pub(crate) fn remove_watch(&self, watch: u64, last: impl FnOnce()) {
         let mut waiters = lock(&self.waiters);
         if waiters.wakers.remove(&watch).is_some() {
             self.waiting.fetch_sub(1, Ordering::AcqRel);
@@ -120,7 +120,7 @@ impl Wakeups {
     }
 
     /// Reports that something was published. Costs next to nothing if nobody waits.
-    pub(crate) fn ring(&self) {
+    pub(crate) fn notify(&self) {
         // A read-modify-write instead of a load, so that it has a place in the modification order of
         // `waiting`: either it sees the waiter, or the waiter sees the published commit.
         if self.waiting.fetch_add(0, Ordering::AcqRel) == 0 {
@@ -149,12 +149,12 @@ impl Wakeups {
     }
 
     /// Makes the calling thread the one that serves the bell; `false` if another thread is.
-    pub(crate) fn claim(&self) -> bool {
+    pub(crate) fn attach_thread(&self) -> bool {
         !self.has_thread.swap(true, Ordering::AcqRel)
     }
 
-    /// Undoes [`Wakeups::claim`], because the thread could not be started.
-    pub(crate) fn disclaim(&self) {
+    /// Undoes [`Wakeups::attach_thread`], because the thread could not be started.
+    pub(crate) fn detach_thread(&self) {
         self.has_thread.store(false, Ordering::Release);
     }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError};
 use super::batch::Outcome;
 use super::job::{Job, JobResult};
 use super::queue::Queue;
-use super::range_tombstones::StandingRanges;
+use super::range_tombstones::LiveRangeTombstones;
 use super::settings::Settings;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::{Error, Result};
@@ -24,7 +24,7 @@ pub(crate) struct Committer {
     /// Creates segments. `None` in a read-only store.
     pub(crate) shared: Option<LogContext>,
     /// The range tombstones in the log.
-    pub(crate) standing_ranges: StandingRanges,
+    pub(crate) range_tombstones: LiveRangeTombstones,
     /// The settings in the log. Held while a change of them is committed.
     pub(crate) settings: Mutex<Settings>,
 }
@@ -49,7 +49,7 @@ impl Committer {
 
     /// Runs `work` at the end of the log while nobody commits. If it fails fatally or panics, the store is
     /// poisoned.
-    pub(crate) fn at_log_end<T>(
+    pub(crate) fn with_log_writer<T>(
         &self,
         work: impl FnOnce(&mut LogWriter) -> Result<T, WriteFailure>,
     ) -> Result<T> {

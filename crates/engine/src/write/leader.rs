@@ -58,7 +58,7 @@ impl Leader<Job, JobResult> for Committer {
     }
 
     fn told(&self) {
-        self.state.wakeups.ring();
+        self.state.wakeups.notify();
     }
 
     fn waits_for_disk(&self, job: &Job) -> bool {

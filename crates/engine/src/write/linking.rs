@@ -95,9 +95,11 @@ impl Committer {
                     log.refer(linked.id);
                     log.adopt(&linked);
                     self.state.log.segments.change([linked], &[]);
-                    self.state.upkeep.note(LINKING, Ok(()));
+                    self.state.background_errors.record(LINKING, Ok(()));
                 }
-                Err(WriteFailure::Refused(error)) => self.state.upkeep.note::<()>(LINKING, Err(error)),
+                Err(WriteFailure::Refused(error)) => {
+                    self.state.background_errors.record::<()>(LINKING, Err(error))
+                }
                 Err(fatal) => return Err(fatal),
             }
         }

@@ -82,7 +82,7 @@ impl Committer {
         }
         segment.count_live(live.cast_signed());
         let mut dead = DeadBytes::default();
-        if self.state.wakeups.are_watched() {
+        if self.state.wakeups.has_watches() {
             // Reports pending expiries before this group writes their keys again.
             self.state.index.reap(writer.state.time);
         }
@@ -96,7 +96,9 @@ impl Committer {
         }
         for plan in steps.iter().filter_map(Step::plan) {
             if let Some(by) = plan.sequence {
-                plan.dropped.iter().for_each(|(keyspace, _)| self.state.namespaces.drop_by(*keyspace, by));
+                plan.dropped
+                    .iter()
+                    .for_each(|(keyspace, _)| self.state.namespaces.mark_dropped(*keyspace, by));
             }
         }
         // Also on a stopped clock: a visible commit took place no later than now.
@@ -113,7 +115,7 @@ impl Committer {
                 self.state.batches.prune(*retention_watermark);
             }
         }
-        self.state.retain(writer.tail());
+        self.state.apply_retention(writer.tail());
         self.state.counters.group(commits, writer.syncs);
         self.state.note_expiries_at(now);
         let horizon =
@@ -131,7 +133,7 @@ impl Committer {
             let tombstone =
                 RangeTombstone { id: key.id, span: key.span.clone(), before, bytes: 0, is_swept: false };
             self.state.index.delete_range(tombstone, losses.take());
-            self.standing_ranges.push(key);
+            self.range_tombstones.push(key);
         }
     }
 }

@@ -12,46 +12,50 @@ use crate::numbers::{SegmentId, Sequence};
 
 /// A range tombstone in the log.
 #[derive(Clone, Debug)]
-pub(crate) struct Standing {
+pub(crate) struct LiveRangeTombstone {
     pub(crate) id: RangeId,
     /// The key of its system entry.
     pub(crate) key: Vec<u8>,
-    pub(crate) rest: Rest,
+    pub(crate) covered: CoveredEntries,
 }
 
 /// Where hidden entries may remain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rest {
+pub(crate) enum CoveredEntries {
     /// In the index.
     InIndex,
     /// In the garbage queue, until every view in use includes this commit.
-    Waiting(Sequence),
+    InGarbageQueue(Sequence),
     /// Only in segments before this one.
-    Before(SegmentId),
+    InSegmentsBefore(SegmentId),
 }
 
 /// The range tombstones in the log.
 #[derive(Debug, Default)]
-pub(crate) struct StandingRanges(Mutex<Vec<Standing>>);
+pub(crate) struct LiveRangeTombstones(Mutex<Vec<LiveRangeTombstone>>);
 
-impl StandingRanges {
-    pub(crate) fn new(standing: Vec<Standing>) -> Self {
-        Self(Mutex::new(standing))
+impl LiveRangeTombstones {
+    pub(crate) fn new(tombstones: Vec<LiveRangeTombstone>) -> Self {
+        Self(Mutex::new(tombstones))
     }
 
-    pub(crate) fn list(&self) -> MutexGuard<'_, Vec<Standing>> {
+    pub(crate) fn list(&self) -> MutexGuard<'_, Vec<LiveRangeTombstone>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a range tombstone that a commit has written.
     pub(crate) fn push(&self, range: &RangeKey) {
-        self.list().push(Standing { id: range.id, key: range.encode(), rest: Rest::InIndex });
+        self.list().push(LiveRangeTombstone {
+            id: range.id,
+            key: range.encode(),
+            covered: CoveredEntries::InIndex,
+        });
     }
 }
 
 /// The range tombstones in the system entries of an index, oldest first. Also returns whether one may be
 /// missing because an entry is unreadable.
-pub(crate) fn ranges_told<E: Entries>(index: &Index<E>) -> (Vec<RangeKey>, bool) {
+pub(crate) fn read_range_tombstones<E: Entries>(index: &Index<E>) -> (Vec<RangeKey>, bool) {
     let (lower, upper) = prefix_bounds(RANGES);
     let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
     let (mut ranges, mut is_lost) = (Vec::new(), false);

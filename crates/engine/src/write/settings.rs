@@ -85,7 +85,7 @@ impl StoreState {
                 None => Ok(Recorded::Absent),
             };
             *recorded = found.unwrap_or_else(|error| {
-                self.upkeep.note::<()>("reading the settings", Err(error));
+                self.background_errors.record::<()>("reading the settings", Err(error));
                 Recorded::Unreadable
             });
         }

@@ -134,7 +134,7 @@ impl Maintenance {
     /// Lets go of what nobody needs any more for no other reason than that time has passed: commits that have
     /// left the window, entries that have expired, what snapshots alone held that were dropped.
     pub(super) fn let_go(&self) {
-        self.state.retain(self.state.published.tail());
+        self.state.apply_retention(self.state.published.tail());
         self.state.index.collect(self.state.horizon(), &mut |version| self.state.count_dead(version));
     }
 
@@ -265,7 +265,7 @@ impl Maintenance {
     /// Lets the active segment be compacted if nothing in it is retained.
     pub(super) fn roll_if_compactable(&self) -> Result<()> {
         let retention_watermark = self.state.batches.oldest_or_next();
-        self.committer.at_log_end(|writer| {
+        self.committer.with_log_writer(|writer| {
             let compactable = writer.state.last_sequence < retention_watermark
                 && writer.active.tail > segment_header::LENGTH;
             if compactable { writer.roll(0, WritePurpose::Maintenance) } else { Ok(()) }

@@ -355,7 +355,7 @@ fn announce(committer: &Committer, feature: Feature) -> Result<bool> {
             &committer.state.log.catalog,
         )
     };
-    committer.at_log_end(|_| match committer.state.log.reserve.run_with_reserve(say) {
+    committer.with_log_writer(|_| match committer.state.log.reserve.run_with_reserve(say) {
         Ok(()) => Ok(true),
         Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
         Err(failure) => Err(failure),

@@ -109,7 +109,7 @@ impl Maintenance {
         if result.is_ok() {
             left.note(self.garbage(), limit);
             // A remaining range tombstone costs a lookup at open, and a later compaction tries again.
-            self.state.upkeep.note("forgetting deleted ranges", self.retire_ranges());
+            self.state.background_errors.record("forgetting deleted ranges", self.retire_ranges());
         }
         if limit.is_none() {
             self.checkpoint_after_compaction();
@@ -321,7 +321,7 @@ impl Maintenance {
                 versions.for_each(|version| prefetch_birth(version.address, inputs));
                 for (key, versions) in page {
                     self.write_tombstones_before(Some((space, &key)), tombstones, output, pace)?;
-                    if self.state.namespaces.is_gone(space.keyspace(&key), horizon.sequence) {
+                    if self.state.namespaces.is_unreachable(space.keyspace(&key), horizon.sequence) {
                         continue;
                     }
                     let kept = if planted(Bug::CompactionDropsPinned) { 1 } else { versions.len() };
@@ -379,7 +379,7 @@ impl Maintenance {
         let view = self.state.index.horizon();
         tombstones.retain(|(space, key), (hash, _)| match space {
             Space::System => self.state.index.get_system(key, *hash).is_none(),
-            space if self.state.namespaces.is_gone(space.keyspace(key), view.sequence) => false,
+            space if self.state.namespaces.is_unreachable(space.keyspace(key), view.sequence) => false,
             space => self.state.index.find(*space, key, *hash, view).is_none(),
         });
         Ok(tombstones)

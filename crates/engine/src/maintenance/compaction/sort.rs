@@ -69,7 +69,7 @@ impl Maintenance {
         self.state.log.reserve.replenish();
         Some(match sorted {
             Ok(_) => {
-                self.state.upkeep.note("forgetting deleted ranges", self.retire_ranges());
+                self.state.background_errors.record("forgetting deleted ranges", self.retire_ranges());
                 self.checkpoint_after_compaction();
                 Ok(())
             }

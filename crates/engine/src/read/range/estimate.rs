@@ -42,7 +42,7 @@ impl Snapshot {
         let state = &self.pinned.state;
         state.lifecycle.check_open()?;
         let keyspace = self.pinned.keyspace;
-        if !state.namespaces.shows(keyspace, self.pinned.view) {
+        if !state.namespaces.is_visible(keyspace, self.pinned.view) {
             return Ok(Estimate::default());
         }
         let bounds = keyspace.bounds(bounds_of(&bounds));
@@ -100,7 +100,7 @@ impl StoreState {
     /// The number of keys between the bounds that a view sees.
     fn count_between(&self, keyspace: Keyspace, view: View, bounds: Bounds) -> u64 {
         let mut count = 0;
-        if self.namespaces.shows(keyspace, view) {
+        if self.namespaces.is_visible(keyspace, view) {
             let bounds = keyspace.bounds(bounds);
             self.index.scan(keyspace.keys(), borrowed(&bounds), view, Direction::Forward, |_, _| {
                 count += 1;
@@ -114,7 +114,7 @@ impl StoreState {
     /// proportion to them.
     pub(crate) fn count_live(&self, keyspace: Keyspace, view: View) -> u64 {
         let mut count = self.count_between(keyspace, view, (Bound::Unbounded, Bound::Unbounded));
-        if self.namespaces.shows(keyspace, view) {
+        if self.namespaces.is_visible(keyspace, view) {
             self.index.scan_hash_only(keyspace, view, |_| count += 1);
         }
         count

@@ -128,7 +128,7 @@ impl StoreState {
                 }
                 None => {
                     let look_up = || Ok(self.look_up(keyspace, Target::Key(&key), view));
-                    self.read_again(look_up, |hit| self.value_of(hit))?
+                    self.read_with_retry(look_up, |hit| self.value_of(hit))?
                 }
             };
             commit.changes[at].previous = previous;

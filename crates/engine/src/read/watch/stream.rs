@@ -68,7 +68,7 @@ impl Watch {
         (keyspace, filter): (Keyspace, WatchFilter),
         from: Option<Sequence>,
     ) -> Self {
-        let number = state.wakeups.join(|| state.index.tell_expiries(true));
+        let number = state.wakeups.add_watch(|| state.index.tell_expiries(true));
         let expiries = state.index.expiries_told();
         let next = from.unwrap_or_else(|| state.published.sequence().next());
         Self {
@@ -251,7 +251,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.state.wakeups.leave(self.number, || self.state.index.tell_expiries(false));
+        self.state.wakeups.remove_watch(self.number, || self.state.index.tell_expiries(false));
     }
 }
 

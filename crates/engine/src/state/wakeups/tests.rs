@@ -16,7 +16,7 @@ struct World {
 impl World {
     fn publish(&self, sequence: u64) {
         self.published.store(sequence, Ordering::Release);
-        self.wakeups.ring();
+        self.wakeups.notify();
     }
 
     fn wait_for(&self, sequence: u64) {
@@ -46,7 +46,7 @@ fn loom_whoever_waits_for_a_commit_is_woken_by_it() {
 fn loom_the_thread_that_wakes_hears_the_bell_and_ends_when_it_is_stopped() {
     loom::model(|| {
         let world = Arc::new(World::default());
-        assert!(world.wakeups.claim() && !world.wakeups.claim());
+        assert!(world.wakeups.attach_thread() && !world.wakeups.attach_thread());
         let server = {
             let world = Arc::clone(&world);
             thread::spawn(move || world.wakeups.serve())

@@ -28,7 +28,7 @@ impl<'g> Evaluation<'g> {
         self.keyspace = place.map_or(batch.keyspace, |place| place.keyspace);
         self.check_undropped(dropped)?;
         if self.keyspace.is_own()
-            || (self.state.namespaces.is_there(self.keyspace) && !self.dropped.contains(&self.keyspace))
+            || (self.state.namespaces.exists(self.keyspace) && !self.dropped.contains(&self.keyspace))
         {
             return Ok(());
         }
