@@ -10,7 +10,7 @@
 //! | let a program read a replica and not write to it | [`Store::read_only_handle`](crate::Store::read_only_handle) |
 
 pub use crate::backup::{ArrivingBackup, MissingPart};
-pub use crate::record_log::shared_record::SharedRecord;
+pub use crate::record_log::share::SharedRecord;
 pub use crate::record_log::{
     Group, RECORD_BYTES_MAX, RecordLog, RecordLogOptions, RecordLogStats, SMALL_BYTES_MAX, SMALL_COUNT_MAX,
     SMALL_KEY_BYTES_MAX,
