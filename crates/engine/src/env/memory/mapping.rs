@@ -121,7 +121,7 @@ impl Map {
 
     /// The former name of [`Self::advise_random`].
     #[deprecated(note = "it is called `Map::advise_random` now")]
-    pub fn advise_random(&self) {
+    pub fn read_here_and_there(&self) {
         self.advise_random();
     }
 
