@@ -20,7 +20,7 @@ pub(crate) use fs::disk::uninterrupted;
 pub use fs::disk::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental};
 pub(crate) use fs::file_lock::Process;
 pub(crate) use fs::memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
-pub(crate) use fs::poisoning_disk::RememberingDisk;
+pub(crate) use fs::poisoning_disk::PoisoningDisk;
 pub use fs::real_disk::RealDisk;
 pub use memory::allocator::give_back_freed_memory;
 pub use memory::bus_error::report_bus_errors;
@@ -33,14 +33,14 @@ pub(crate) use memory::page_cache::{EXTENT_BYTES, Pages, blocks_read, extents};
 pub use memory::private_map::PrivateMap;
 pub(crate) use memory::private_map::Slab;
 #[cfg(not(loom))]
-pub(crate) use memory::private_map::Zeros;
+pub(crate) use memory::private_map::ZeroedArena;
 pub(crate) use memory::read_ahead::{will_read, will_read_entry, will_read_now, will_read_value};
 pub use memory::region::Region;
 pub(crate) use memory::scratch::Scratch;
 pub use memory::scratch::ScratchMap;
 #[cfg(not(loom))]
-pub(crate) use memory::simd::agreeing;
-pub(crate) use memory::spill_vec::Growing;
+pub(crate) use memory::simd::matching_fields;
+pub(crate) use memory::spill_vec::SpillVec;
 pub use random::{OsRandom, Random};
 pub(crate) use threads::parallel::Helpers;
 pub(crate) use threads::{lock, sync};

@@ -14,7 +14,7 @@ use super::open_store::OpenStore;
 use super::ranges::Ranges;
 use crate::check::inspect::Inspected;
 use crate::env::lock::{Mutex, OnceLock};
-use crate::env::{Lock, LockMode, Process, RememberingDisk, Scratch};
+use crate::env::{Lock, LockMode, PoisoningDisk, Process, Scratch};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::{align_up, names};
@@ -104,7 +104,7 @@ fn load(
     let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
     let mut environment = options.environment.clone();
     let poisoned = Arc::new(OnceLock::new());
-    environment.disk = Arc::new(RememberingDisk::new(environment.disk, Arc::clone(&poisoned)));
+    environment.disk = Arc::new(PoisoningDisk::new(environment.disk, Arc::clone(&poisoned)));
     let secret = u64::from_le_bytes(identity.secret[..8].try_into().expect("eight of sixteen bytes"));
     let mut found = match policy {
         RecoveryPolicy::Refuse => {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::env::{Growing, Scratch};
+use crate::env::{Scratch, SpillVec};
 use crate::format::address::Address;
 use crate::format::entry::{EntryHead, Layout};
 use crate::format::space::Space;
@@ -23,9 +23,9 @@ const CHANGE_BYTES: u64 = 288;
 /// The entries after a checkpoint.
 #[derive(Debug)]
 pub(super) struct Tail {
-    entries: Growing<TailEntry>,
+    entries: SpillVec<TailEntry>,
     /// The concatenated keys.
-    keys: Growing<u8>,
+    keys: SpillVec<u8>,
     scratch: Scratch,
 }
 
@@ -57,7 +57,7 @@ impl TailEntry {
 
 impl Tail {
     pub(super) fn new(scratch: &Scratch) -> Self {
-        Self { entries: Growing::new(scratch), keys: Growing::new(scratch), scratch: scratch.clone() }
+        Self { entries: SpillVec::new(scratch), keys: SpillVec::new(scratch), scratch: scratch.clone() }
     }
 
     /// Adds an entry. Must be called in the order of the log.

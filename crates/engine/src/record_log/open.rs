@@ -15,7 +15,7 @@ use super::share::Sharing;
 use super::state::RecordLogState;
 use super::writer::RecordWriter;
 use crate::env::lock::{Mutex, OnceLock};
-use crate::env::{Environment, LockMode, RememberingDisk};
+use crate::env::{Environment, LockMode, PoisoningDisk};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::limits::Alignment;
@@ -143,7 +143,7 @@ impl RecordLog {
 fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions) -> Result<RecordLogState> {
     let mut environment = options.environment.clone();
     let poisoned = Arc::new(OnceLock::new());
-    environment.disk = Arc::new(RememberingDisk::new(environment.disk, Arc::clone(&poisoned)));
+    environment.disk = Arc::new(PoisoningDisk::new(environment.disk, Arc::clone(&poisoned)));
     let segments = Arc::new(SegmentTable::default());
     let mut replayed = ReplayState::new(Arc::clone(&segments));
     let none = Checkpointed::default();

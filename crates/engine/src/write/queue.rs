@@ -23,7 +23,7 @@ use std::task::{Context, Poll, Waker};
 
 use self::condvar::Bell;
 use self::panics::results_of;
-use crate::env::sync::{Arc, Mutex, MutexGuard, give_way, spin};
+use crate::env::sync::{Arc, Mutex, MutexGuard, spin, yield_now};
 use crate::state::wakeups::wake_all;
 
 /// A group takes waiting jobs up to this many bytes, but at least one job.
@@ -390,7 +390,7 @@ impl<J, R> Queue<J, R> {
         {
             let before = state.waiting.len();
             drop(state);
-            give_way();
+            yield_now();
             state = lock(&self.state);
             in_vain = if state.waiting.len() > before { 0 } else { in_vain + 1 };
         }

@@ -19,7 +19,7 @@ use crate::error::Error;
 
 /// Wraps another disk and remembers failed syncs of directories.
 #[derive(Debug)]
-pub(crate) struct RememberingDisk {
+pub(crate) struct PoisoningDisk {
     disk: Arc<dyn Disk>,
     /// The kind and the message of each failure.
     failed: Mutex<BTreeMap<PathBuf, (io::ErrorKind, String)>>,
@@ -27,7 +27,7 @@ pub(crate) struct RememberingDisk {
     poisoned: Arc<OnceLock<Error>>,
 }
 
-impl RememberingDisk {
+impl PoisoningDisk {
     /// The first failure sets `poisoned`, unless it is set already.
     pub(crate) fn new(disk: Arc<dyn Disk>, poisoned: Arc<OnceLock<Error>>) -> Self {
         Self { disk, failed: Mutex::default(), poisoned }
@@ -42,7 +42,7 @@ fn has_begun(error: &io::Error) -> bool {
         && Errno::from_io_error(error).is_none_or(|e| !never_begun.contains(&e))
 }
 
-impl Disk for RememberingDisk {
+impl Disk for PoisoningDisk {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((kind, cause)) = failed.get(dir) {
@@ -116,7 +116,7 @@ mod tests {
 
     use rustix::io::Errno;
 
-    use super::{RememberingDisk, has_begun};
+    use super::{PoisoningDisk, has_begun};
     use crate::env::Disk;
     use crate::env::lock::OnceLock;
     use crate::env::sim::{Fault, Op, SimDisk};
@@ -127,7 +127,7 @@ mod tests {
         sim.create_dir(Path::new("/store")).unwrap();
         sim.create_dir(Path::new("/other")).unwrap();
         let poisoned = Arc::new(OnceLock::new());
-        let disk = RememberingDisk::new(Arc::new(sim.clone()), Arc::clone(&poisoned));
+        let disk = PoisoningDisk::new(Arc::new(sim.clone()), Arc::clone(&poisoned));
         disk.sync_dir(Path::new("/store")).unwrap();
         assert!(poisoned.get().is_none());
         sim.inject(Fault::error(Op::SyncDir, 1, io::ErrorKind::Other));
@@ -145,7 +145,7 @@ mod tests {
     fn f07_a_later_refusal_says_what_the_first_failure_was() {
         let sim = SimDisk::new(1);
         sim.create_dir(Path::new("/store")).unwrap();
-        let disk = RememberingDisk::new(Arc::new(sim.clone()), Arc::new(OnceLock::new()));
+        let disk = PoisoningDisk::new(Arc::new(sim.clone()), Arc::new(OnceLock::new()));
         sim.inject(Fault::error(Op::SyncDir, 1, io::ErrorKind::StorageFull));
         let first = disk.sync_dir(Path::new("/store")).unwrap_err().to_string();
         let again = disk.sync_dir(Path::new("/store")).unwrap_err().to_string();

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a slice never moves while its [`Slab`] lives. Memory outside the heap is accessed only through
 //! slabs. Two overlapping slabs either both only read, or both consist of atomics: [`Memory`] tracks what it
-//! has lent, and [`Zeros`] lends each part only once.
+//! has lent, and [`ZeroedArena`] lends each part only once.
 #![expect(
     unsafe_code,
     reason = "mapping memory cannot be expressed in safe Rust; the module is the safe interface"
@@ -165,14 +165,14 @@ pub(super) fn large_memory(length: usize) -> io::Result<MmapMut> {
 /// Zeroed memory outside the heap that is given away part by part, each part once; see [`large_memory`].
 #[cfg(not(loom))]
 #[derive(Debug)]
-pub(crate) struct Zeros {
+pub(crate) struct ZeroedArena {
     memory: Arc<Memory>,
     /// How many bytes were given away, from the beginning.
     taken: std::sync::atomic::AtomicUsize,
 }
 
 #[cfg(not(loom))]
-impl Zeros {
+impl ZeroedArena {
     pub(crate) fn new(length: usize) -> io::Result<Self> {
         let PrivateMap { memory } = large_memory(length)?.into();
         Ok(Self { memory, taken: std::sync::atomic::AtomicUsize::new(0) })
@@ -354,7 +354,7 @@ mod tests {
     #[cfg(not(loom))]
     #[test]
     fn zeros_are_given_away_once_and_aligned() {
-        let zeros = super::Zeros::new(4096).unwrap();
+        let zeros = super::ZeroedArena::new(4096).unwrap();
         let bytes = zeros.take::<u8>(3).unwrap();
         let words = zeros.take::<u64>(510).unwrap();
         assert_eq!((bytes.len(), words.len()), (3, 510));

@@ -89,7 +89,7 @@ impl Scratch {
     }
 
     /// Whether an array of `bytes` would get memory or a file now.
-    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
+    pub(crate) fn has_space_for(&self, bytes: u64) -> bool {
         self.has_memory_for(bytes) || self.0.as_ref().is_some_and(|budget| budget.file(bytes).is_some())
     }
 

@@ -10,7 +10,7 @@ const FIELD_BITS: u32 = 13;
 /// Compares `wanted` with the field of each word, in all bits above the field's lowest one bit. The result
 /// has two equal bits per word. A field of 0 never matches. `wanted` has at most 13 bits.
 #[inline]
-pub(crate) fn agreeing(words: &[u64; 8], wanted: u16) -> u16 {
+pub(crate) fn matching_fields(words: &[u64; 8], wanted: u16) -> u16 {
     #[cfg(all(target_arch = "x86_64", target_feature = "sse2"))]
     {
         // SAFETY: a function with target features may be called only if the processor supports them. This
@@ -58,7 +58,7 @@ fn match_scalar(words: &[u64; 8], wanted: u16) -> u16 {
 
 #[cfg(all(test, not(loom)))]
 mod tests {
-    use super::{agreeing, match_scalar};
+    use super::{match_scalar, matching_fields};
 
     #[test]
     fn the_vector_and_the_scalar_comparison_agree() {
@@ -81,8 +81,12 @@ mod tests {
                     ((u64::from(wanted) >> dropped | 1) << dropped) << 51 | next() >> 13
                 }
             });
-            agreed += agreeing(&words, wanted).count_ones();
-            assert_eq!(agreeing(&words, wanted), match_scalar(&words, wanted), "{wanted:#x} {words:x?}");
+            agreed += matching_fields(&words, wanted).count_ones();
+            assert_eq!(
+                matching_fields(&words, wanted),
+                match_scalar(&words, wanted),
+                "{wanted:#x} {words:x?}"
+            );
         }
         assert!(agreed > 20_000, "hardly anything agreed: {agreed}");
     }

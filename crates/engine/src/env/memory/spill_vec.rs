@@ -18,7 +18,7 @@ const MAPPED_BYTES: usize = 128 << 10;
 
 /// An array under construction.
 #[derive(Debug)]
-pub(crate) struct Growing<T = u64> {
+pub(crate) struct SpillVec<T = u64> {
     heap: Vec<T>,
     /// The mapping of a long array.
     mapping: Option<MmapMut>,
@@ -28,7 +28,7 @@ pub(crate) struct Growing<T = u64> {
     scratch: Scratch,
 }
 
-impl<T: Pod> Growing<T> {
+impl<T: Pod> SpillVec<T> {
     /// An empty array.
     pub(crate) fn new(scratch: &Scratch) -> Self {
         Self::with_capacity(0, scratch)
@@ -104,7 +104,7 @@ impl<T: Pod> Growing<T> {
     }
 }
 
-impl<T: Pod> Deref for Growing<T> {
+impl<T: Pod> Deref for SpillVec<T> {
     type Target = [T];
 
     #[inline]
@@ -116,7 +116,7 @@ impl<T: Pod> Deref for Growing<T> {
     }
 }
 
-impl<T: Pod> DerefMut for Growing<T> {
+impl<T: Pod> DerefMut for SpillVec<T> {
     fn deref_mut(&mut self) -> &mut [T] {
         match &mut self.mapping {
             Some(mapping) => bytemuck::cast_slice_mut(&mut mapping[..self.length * size_of::<T>()]),
@@ -125,7 +125,7 @@ impl<T: Pod> DerefMut for Growing<T> {
     }
 }
 
-impl Growing {
+impl SpillVec {
     /// The finished array.
     pub(crate) fn into_words(self) -> Slab<u64> {
         let slab = match self.mapping {
@@ -149,7 +149,7 @@ impl Growing {
 mod tests {
     use std::sync::atomic::Ordering;
 
-    use super::{Growing, MAPPED_BYTES, Scratch};
+    use super::{MAPPED_BYTES, Scratch, SpillVec};
 
     const MANY: usize = MAPPED_BYTES / 8;
 
@@ -158,7 +158,7 @@ mod tests {
         let scratch = Scratch::default();
         for (expected, pushed) in [(0, 3), (10, 10), (MANY, MANY - 1), (MANY, MANY), (MANY, MANY + 5)] {
             let (mut words, mut cells) =
-                (Growing::with_capacity(expected, &scratch), Growing::with_capacity(expected, &scratch));
+                (SpillVec::with_capacity(expected, &scratch), SpillVec::with_capacity(expected, &scratch));
             for word in 0..pushed as u64 {
                 words.push(word * 3);
                 cells.push(word * 5);

@@ -18,7 +18,7 @@ pub(crate) fn spin() {
 }
 
 /// Lets other threads run.
-pub(crate) fn give_way() {
+pub(crate) fn yield_now() {
     #[cfg(not(loom))]
     std::thread::yield_now();
     #[cfg(loom)]

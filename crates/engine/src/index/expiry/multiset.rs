@@ -10,7 +10,7 @@ use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
-use crate::env::{Growing, Scratch, Slab, will_read_now};
+use crate::env::{Scratch, Slab, SpillVec, will_read_now};
 use crate::index::memory::{bytes_of, tree_bytes};
 
 /// The tree holds this many different items. Tests choose a small one, so that a few items make several runs.
@@ -188,7 +188,7 @@ impl<const N: usize> Snapshot<N> {
 
     /// Writes the items into one run.
     pub(crate) fn merge(self, scratch: &Scratch) -> Merge<N> {
-        let mut words = Growing::with_capacity(self.len() * N, scratch);
+        let mut words = SpillVec::with_capacity(self.len() * N, scratch);
         self.iter().for_each(|item| words.extend_from_slice(&item));
         words.advise_random();
         Merge { inputs: self, output: Run::new(words.into_words()) }

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use crate::env::{Growing, Scratch};
+use crate::env::{Scratch, SpillVec};
 use crate::index::memory::bytes_of;
 
 /// Tests choose a small number, so that a few items make several chunks.
@@ -17,7 +17,7 @@ const CHUNK_ITEMS: usize = if cfg!(test) { 8 } else { 1 << 16 };
 #[derive(Debug, Default)]
 pub(crate) struct Line<const N: usize> {
     /// All are full.
-    chunks: VecDeque<Growing>,
+    chunks: VecDeque<SpillVec>,
     /// The items of the first chunk that have left.
     skipped: usize,
     newest: VecDeque<[u64; N]>,
@@ -50,7 +50,7 @@ impl<const N: usize> Line<N> {
 
     #[cold]
     fn end_chunk(&mut self) {
-        let mut chunk = Growing::part_of(self.len() * N, CHUNK_ITEMS * N, &self.scratch);
+        let mut chunk = SpillVec::part_of(self.len() * N, CHUNK_ITEMS * N, &self.scratch);
         let (first, second) = self.newest.as_slices();
         chunk.extend_from_slice(first.as_flattened());
         chunk.extend_from_slice(second.as_flattened());
@@ -98,7 +98,7 @@ impl<const N: usize> Line<N> {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        let chunks = self.chunks.iter().map(Growing::memory_bytes).sum();
+        let chunks = self.chunks.iter().map(SpillVec::memory_bytes).sum();
         bytes_of(chunks, 1) + bytes_of(self.newest.capacity(), size_of::<[u64; N]>())
     }
 }

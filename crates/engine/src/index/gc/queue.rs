@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
 
 use super::chunked_queue::Line;
-use crate::env::{Growing, Scratch};
+use crate::env::{Scratch, SpillVec};
 use crate::format::address::Address;
 use crate::index::expiry::Deadline;
 use crate::index::memory::{bytes_of, shrink_heap, table_bytes};
@@ -69,7 +69,7 @@ pub(crate) struct Directory {
     /// For each line, the place up to which it was entered.
     ends: [u64; 2],
     /// Pairs of an address and a spot that were entered at the beginning, ascending.
-    sorted: Option<Growing<[u64; 2]>>,
+    sorted: Option<SpillVec<[u64; 2]>>,
     later: HashMap<Address, Spot>,
     /// [`Garbage::moves`] at the beginning.
     moves: u64,
@@ -176,7 +176,7 @@ impl Garbage {
     /// An empty directory for the segments in these slots, unless the present one has them all.
     pub(crate) fn new_directory(&self, slots: BTreeSet<usize>, scratch: &Scratch) -> Option<Directory> {
         let is_new = !slots.is_subset(&self.directory.slots);
-        let sorted = Some(Growing::new(scratch));
+        let sorted = Some(SpillVec::new(scratch));
         is_new.then(|| Directory { slots, sorted, moves: self.moves, ..Directory::default() })
     }
 
@@ -281,7 +281,7 @@ impl Garbage {
             + self.tombstones.memory_bytes()
             + bytes_of(self.expired_at.capacity() + self.expired_in.capacity(), size_of::<Lapse>())
             + table_bytes(self.directory.later.capacity(), size_of::<(Address, Spot)>())
-            + bytes_of(self.directory.sorted.as_ref().map_or(0, Growing::memory_bytes), 1)
+            + bytes_of(self.directory.sorted.as_ref().map_or(0, SpillVec::memory_bytes), 1)
     }
 }
 

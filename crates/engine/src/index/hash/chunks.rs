@@ -33,7 +33,7 @@ fn on_heap() -> (Slab<Block>, usize) {
 mod beside_the_heap {
     use super::{Block, on_heap};
     use crate::env::lock::OnceLock;
-    use crate::env::{Slab, Zeros};
+    use crate::env::{Slab, ZeroedArena};
     use crate::index::hash::directory::{BLOCK_PAGES, LEAF_BLOCKS};
 
     /// 2 MiB, a huge page of the common processors.
@@ -45,7 +45,9 @@ mod beside_the_heap {
 
     /// The chunks of a leaf of the directory. One that the system did not give is `None`: its blocks are on the heap.
     #[derive(Debug)]
-    pub(in crate::index::hash) struct Chunks([OnceLock<Option<Zeros>>; LEAF_BLOCKS.div_ceil(CHUNK_BLOCKS)]);
+    pub(in crate::index::hash) struct Chunks(
+        [OnceLock<Option<ZeroedArena>>; LEAF_BLOCKS.div_ceil(CHUNK_BLOCKS)],
+    );
 
     impl Default for Chunks {
         fn default() -> Self {
@@ -64,7 +66,7 @@ mod beside_the_heap {
             let from_end = LEAF_BLOCKS - 1 - block % LEAF_BLOCKS;
             let memory = self.0[from_end / CHUNK_BLOCKS].get_or_init(|| {
                 taken = CHUNK_BYTES;
-                Zeros::new(CHUNK_BYTES).ok()
+                ZeroedArena::new(CHUNK_BYTES).ok()
             });
             let next = memory.as_ref().and_then(|memory| memory.take(1));
             next.map_or_else(on_heap, |block| (block, taken))

@@ -14,7 +14,7 @@ use super::page::{LINE_SLOTS, Page, Spot};
 use super::slot::Slot;
 use crate::env::sync::Mutex;
 use crate::env::sync::atomic::{AtomicBool, Ordering};
-use crate::env::{Growing, Scratch, will_read};
+use crate::env::{Scratch, SpillVec, will_read};
 
 /// A page is copied when this many of its slots are noted, which take a quarter of its size.
 const SLOTS_MAX: usize = 64;
@@ -34,7 +34,7 @@ struct Frozen {
     next: u64,
     /// The pages that were changed since.
     kept: BTreeMap<u64, Kept>,
-    copies: Growing<Words>,
+    copies: SpillVec<Words>,
 }
 
 /// The notes about one page.
@@ -54,7 +54,7 @@ impl Freeze {
     /// From now on the table is kept as it is.
     pub(super) fn begin(&self, image: SlotImage, pages: u64, scratch: &Scratch) {
         *self.frozen() =
-            Some(Frozen { image, pages, next: 0, kept: BTreeMap::new(), copies: Growing::new(scratch) });
+            Some(Frozen { image, pages, next: 0, kept: BTreeMap::new(), copies: SpillVec::new(scratch) });
         self.is_on.store(true, Ordering::Relaxed);
     }
 
@@ -123,7 +123,7 @@ impl Freeze {
         }
         if frozen.next == frozen.pages {
             // The rest of the checkpoint takes long, and needs no copy.
-            frozen.copies = Growing::new(Scratch::unbounded());
+            frozen.copies = SpillVec::new(Scratch::unbounded());
         }
     }
 

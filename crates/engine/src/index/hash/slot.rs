@@ -13,7 +13,7 @@
 use super::page::LINE_SLOTS;
 use super::secret::Mixed;
 #[cfg(not(loom))]
-use crate::env::agreeing;
+use crate::env::matching_fields;
 use crate::format::address::Address;
 
 const FIELD_SHIFT: u32 = 51;
@@ -70,7 +70,7 @@ impl Field {
         {
             let wanted = u16::try_from(self.0).expect("a field has 13 bits");
             // Of the two bits for each slot one will do.
-            Numbers(u32::from(agreeing(&slots.map(|slot| slot.0), wanted)) & 0x5555)
+            Numbers(u32::from(matching_fields(&slots.map(|slot| slot.0), wanted)) & 0x5555)
         }
         #[cfg(loom)]
         {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::compression::Compression;
-use crate::env::Growing;
+use crate::env::SpillVec;
 use crate::error::{Error, ErrorKind, Result, is_full};
 use crate::format::address::Address;
 use crate::format::catalog::{Sealed, SegmentRecord};
@@ -93,7 +93,7 @@ pub(crate) struct Output<'a> {
     /// The finished segments.
     pub(crate) segments: Vec<(SegmentRecord, Arc<Segment>)>,
     /// The copied entries and their new addresses.
-    pub(crate) moved: Growing<MovedEntry>,
+    pub(crate) moved: SpillVec<MovedEntry>,
     /// How many of them are not settings.
     pub(super) reported_entries: u64,
     /// Stream segments that copied entries refer to.
@@ -139,7 +139,7 @@ impl<'a> Output<'a> {
             compression: if compresses { committer.state.options.compression } else { Compression::None },
             relief: bytes <= shared.reserve.maintenance_budget_bytes(),
             segments: Vec::new(),
-            moved: Growing::new(&committer.state.scratch),
+            moved: SpillVec::new(&committer.state.scratch),
             reported_entries: 0,
             streams: BTreeSet::new(),
             current: None,
@@ -152,7 +152,7 @@ impl<'a> Output<'a> {
     /// Makes room in the list of an empty output, so that the list is not copied as it grows.
     pub(super) fn expect_entries(&mut self, count: usize) {
         debug_assert!(self.moved.is_empty(), "entries were written already");
-        self.moved = Growing::with_capacity(count, &self.committer.state.scratch);
+        self.moved = SpillVec::with_capacity(count, &self.committer.state.scratch);
     }
 
     /// Adds a copy of an entry.

@@ -58,7 +58,7 @@ pub(crate) fn merge(
         }
     };
     match in_place(records >= tuning.slice_records) {
-        Err(Halt::Cold) if keys.scratch().has_room_for(length_u64(records) * ROOM_BYTES) => {
+        Err(Halt::Cold) if keys.scratch().has_space_for(length_u64(records) * ROOM_BYTES) => {
             match by_copies(runs, keys, keep, scope) {
                 // The other methods may not need the damaged key.
                 Err(Halt::Rotten(_)) => in_place(false),

@@ -7,7 +7,7 @@ use super::partial_key::STEM_MAX;
 use super::partial_key::Window;
 use super::pointer::Cell;
 use super::sorted_run::{BLOCK, Block, Run};
-use crate::env::{Growing, Scratch};
+use crate::env::{Scratch, SpillVec};
 
 /// Offsets in the arena are 32 bits wide. Blocks past 4 GiB do without fences of their own, and are told apart by
 /// reading the log.
@@ -27,8 +27,8 @@ pub(crate) enum Separator {
 #[derive(Debug)]
 pub(crate) struct Assembly {
     prefix: Box<[u8]>,
-    pieces: Growing,
-    cells: Growing,
+    pieces: SpillVec,
+    cells: SpillVec,
     blocks: Vec<Block>,
     fences: Vec<u64>,
     arena: Vec<u8>,
@@ -42,8 +42,8 @@ impl Assembly {
         let blocks = records.div_ceil(BLOCK);
         Self {
             prefix,
-            pieces: Growing::with_capacity(records, scratch),
-            cells: Growing::with_capacity(records, scratch),
+            pieces: SpillVec::with_capacity(records, scratch),
+            cells: SpillVec::with_capacity(records, scratch),
             blocks: Vec::with_capacity(blocks),
             fences: Vec::with_capacity(blocks),
             arena: Vec::new(),

@@ -13,7 +13,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
 
 use super::by_key::{KeyPiece, sort};
-use crate::env::{Growing, Scratch, will_read_now};
+use crate::env::{Scratch, SpillVec, will_read_now};
 use crate::format::address::Address;
 use crate::format::bytes::{length_u64, put_varint, take_varint};
 use crate::index::ordered::run::{Keys, Missing, shared};
@@ -56,7 +56,7 @@ struct Unsorted<T> {
 /// Items in sorted batches.
 #[derive(Debug)]
 pub(crate) struct Sorted<T> {
-    records: Growing<u8>,
+    records: SpillVec<u8>,
     batches: Vec<Range<usize>>,
     count: usize,
     prefix: Vec<u8>,
@@ -67,7 +67,7 @@ impl<T: Item> Sorter<T> {
     /// Reserves room for about `bytes` of records.
     pub(crate) fn new(bytes: usize, scratch: &Scratch) -> Self {
         let (records, (batches, count, prefix, item)) =
-            (Growing::with_capacity(bytes, scratch), Default::default());
+            (SpillVec::with_capacity(bytes, scratch), Default::default());
         Self {
             unsorted: Unsorted { items: Vec::new(), keys: Vec::new() },
             batch_bytes: FIRST_BATCH_BYTES,
@@ -123,7 +123,7 @@ impl<T: Item> Unsorted<T> {
         (item, &self.keys[key.clone()])
     }
 
-    fn write_sorted(&self, records: &mut Growing<u8>) {
+    fn write_sorted(&self, records: &mut SpillVec<u8>) {
         let positions = (1..=length_u64(self.items.len())).map(Address::new);
         let mut order: Vec<_> = positions.map(|at| (at, KeyPiece::of(self.at(at).1))).collect();
         sort(&mut order, self, |entry| entry.0, |entry| &mut entry.1);
