@@ -1,7 +1,7 @@
-//! Commits come into the index: new versions take their places in the ordered index, the slot table and the accounts.
+//! Applies commits: adds their versions to the ordered index, the slot table and the count of live keys.
 //!
-//! Invariants: a version enters the ordered index before the slot table. Replacing a version queues it as
-//! garbage. No change is visible before the caller publishes it.
+//! Invariants: a version enters the ordered index before the slot table. A replaced version enters the
+//! garbage queue. No change is visible before the caller publishes it.
 
 use super::entries::Entries;
 use super::hash::{Crowd, Set};
@@ -13,22 +13,22 @@ use crate::format::space::Space;
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
 
-/// Changes whose slots are fetched together, where there are more than fit into the cache since they were resolved.
+/// In a large group, the slots of this many changes are prefetched together.
 const TOGETHER: usize = 64;
-/// So many are still there.
+/// Up to this many changes, the slots are still in the cache from [`Index::resolve`].
 const WARM: usize = 256;
 
 impl<E: Entries> Index<E> {
-    /// Adds the versions of a commit, or of several, in the order of the log. The caller publishes them afterwards; until then
-    /// no view includes them.
+    /// Adds the versions of one or more commits, in log order. No view includes them until the caller
+    /// publishes them.
     ///
-    /// Of two changes of one key the later one counts. `horizon` is the oldest view in use. `dropped` is called for each
-    /// version that no view can see any more, now or in a later [`Index::collect`]. For a tombstone this says only that the
-    /// index needs it no more; the entry in the log must stay as long as a segment may hold an older version of its key.
+    /// If two changes have the same key, the later one wins. `dropped` is called for each version that no
+    /// view can see any more, now or in a later [`Index::collect`]. For a tombstone this only means that the
+    /// index no longer needs it. Its entry must stay in the log while a segment may hold an older version of
+    /// its key.
     pub(crate) fn apply(&self, changes: &[Change<'_>], horizon: View, dropped: &mut dyn FnMut(&Extent)) {
         self.raise_horizon(horizon);
-        // Account for the range deletes first: a write of these commits into a deleted range replaces no
-        // version.
+        // Count the range deletes first: a write of these commits into a deleted range replaces no version.
         let mut ledgers = self.take_losses();
         let ranges = self.hidden();
         let InOrder { orders, hidden } = InOrder::of(changes);
@@ -54,7 +54,7 @@ impl<E: Entries> Index<E> {
             }
             let before = self.place(change);
             if !change.space.is_versioned() {
-                // Nobody reads older versions, so nothing waits for a view to go.
+                // No view reads older versions in this space, so they are dropped at once.
                 if let Some(before) = before {
                     dropped(&before.extent());
                 }
@@ -74,22 +74,21 @@ impl<E: Entries> Index<E> {
                 }
                 garbage.push_tombstone(change.rank.0, change.hash, change.version.extent());
             }
-            // An expired key stays in the accounts until it is reaped, so it still counts. A key in a deleted
-            // range has already left the accounts.
+            // An expired key counts until it is reaped. A key in a deleted range has already left the count.
             let counted = before.filter(|before| !ranges.hides_from_any(change.space, change.key, before));
             ledgers.replace(change.space, change.hash, counted, Some(change.version));
         }
-        // Settle under the lock, so that any holder of the lock finds as many versions as the accounts
-        // record.
+        // Update the count under the lock, so that it agrees with the versions for every holder of the lock.
         self.settle(last, ledgers);
     }
 
-    /// Makes a change's version the newest of its key; returns the one before, unless that is a tombstone.
+    /// Makes the version of `change` the newest of its key. Returns the previous version, unless it is a
+    /// tombstone.
     #[inline]
     fn place(&self, change: &Change<'_>) -> Option<Version> {
         let Change { space, key, hash, version, before, .. } = *change;
-        // If the slot table still holds the resolved address, that slot belongs to this key, and the hash is
-        // not crowded.
+        // If the slot table still holds the resolved address, that slot belongs to this key, and the hash has
+        // no collision bucket.
         let known = before.filter(|before| self.slots.replace(hash, before.address, version.address));
         let before = match known {
             Some(known) => Some(*known),
@@ -98,8 +97,8 @@ impl<E: Entries> Index<E> {
         before.filter(|before| !before.is_tombstone())
     }
 
-    /// The same for a key that is new, or whose version is not where it was found any more: one commit of the group came
-    /// before, compaction has moved it, or a collection has taken it out.
+    /// Like [`Self::place`], but looks the key up. The key is new, or its resolved version is stale: an
+    /// earlier commit of the group replaced it, compaction moved it, or garbage collection removed it.
     fn place_anew(&self, change: &Change<'_>, space: Space, key: &[u8], hash: u64) -> Option<Version> {
         let (address, rank) = (change.version.address, change.rank);
         let crowded = self.crowds.change(hash, |crowd| crowd.set(space, key, address, rank));
@@ -128,7 +127,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Moves every key of a hash that has become crowded, and the one that made it so, out of the slot table.
+    /// Moves all keys with the hash of `change` from the slot table into a new collision bucket, and adds the
+    /// key of `change`.
     pub(super) fn crowd(&self, change: &Change<'_>) {
         let Change { space, key, hash, version, rank, .. } = *change;
         let mut held = Vec::new();
@@ -149,10 +149,12 @@ impl<E: Entries> Index<E> {
     }
 }
 
-/// The places of changes of each space in key order, each with eight bytes of its key; versions of one key newest first.
+/// The positions of the changes of each space in key order, each with eight bytes of its key. The versions of
+/// a key come newest first.
 struct InOrder {
     orders: [Vec<(u64, usize)>; Space::ALL.len()],
-    /// The places, ascending, of those that a later change of the same key in the same commit replaces: nobody ever sees them.
+    /// The positions, ascending, of the changes that a later change of the same commit replaces. No view sees
+    /// them.
     hidden: Vec<usize>,
 }
 
@@ -185,7 +187,7 @@ fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -
     let shared = shared.unwrap_or(0);
     let mut order = Vec::with_capacity(changes.len());
     order.extend(of_space().map(|(at, change)| (piece(&change.key[shared..]), at)));
-    // Numbers alone, which is fast; where they tie, mostly nowhere, the whole keys decide.
+    // Sorting numbers is fast. The whole keys are compared only where the numbers tie, which is rare.
     distribution::sort(&mut order);
     for ties in order.chunk_by_mut(|(piece, _), (next, _)| piece == next).filter(|ties| ties.len() > 1) {
         ties.sort_unstable_by(|(_, at), (_, other)| {
@@ -204,7 +206,7 @@ fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -
     order
 }
 
-/// The first eight bytes, zeros behind the end.
+/// The first eight bytes, padded with zeros.
 fn piece(rest: &[u8]) -> u64 {
     if let Some(bytes) = rest.first_chunk() {
         return u64::from_be_bytes(*bytes);

@@ -1,8 +1,8 @@
-//! The index as a checkpoint holds it: taken at one moment while it is written on, and made into an index again at open.
+//! Freezes the index for a checkpoint while writes continue, and restores it from a checkpoint at open.
 //!
-//! Invariant: an image holds no half-applied commit; the caller of [`Index::freeze`] ensures this. No view
-//! exists at open. So versions that only older views saw are omitted, or lead to no entry, when the image is
-//! loaded.
+//! Invariant: a frozen index holds no half-applied commit; the caller of [`Index::freeze`] ensures this. No
+//! view exists at open. So the versions that only older views saw are omitted, or lead to no entry after
+//! loading.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -20,36 +20,36 @@ use crate::format::range::RangeId;
 use crate::format::space::Space;
 use crate::numbers::Sequence;
 
-/// Lookups read a smaller slot table within some milliseconds themselves.
+/// A smaller slot table needs no preload thread: lookups load it within milliseconds.
 const PRELOADED_BYTES_MIN: u64 = 4 << 20;
 
-/// The state of an index at one moment, without the pages of its slot table. Those pages are kept until
-/// [`Index::thaw`].
+/// The state of an index at one moment, without the pages of its slot table. The table preserves those pages
+/// until [`Index::thaw`].
 #[derive(Debug)]
 pub(crate) struct IndexImage {
     slots: SlotImage,
-    /// The runs of each space that views of now read, newest first.
+    /// The current runs of each space, newest first.
     pub(crate) keys: List,
     pub(crate) hashes: List,
     pub(crate) system: List,
     pub(crate) named: List,
     pub(crate) named_hashes: List,
-    /// The live keys and the deadlines of the store's own keyspace, and of all namespaces.
+    /// The live keys and deadlines of the default keyspace, and of all namespaces.
     pub(crate) accounts: AccountsImage,
     pub(crate) named_accounts: AccountsImage,
-    /// The keys of crowded hashes.
+    /// The keys in collision buckets.
     pub(crate) crowds: Vec<Crowded>,
-    /// Hashes and addresses of tombstones that only views of that moment needed.
+    /// The hashes and addresses of the tombstones that only the views of that moment needed.
     pub(crate) tombstones: Vec<(u64, Address)>,
-    /// The range tombstones that hide something.
+    /// The range tombstones that still hide a version.
     pub(crate) ranges: Vec<RangeId>,
-    /// Of the bytes that count as live in each slot of the segment table, how many only views of that moment needed.
+    /// By segment slot, the bytes that count as live but that only the views of that moment needed.
     pub(crate) waiting_bytes: HashMap<usize, u64>,
 }
 
 /// The pages of a slot table in a checkpoint.
 pub(crate) trait SlotGroups: Debug + Send + Sync {
-    /// The bytes of a group of pages, which were verified; none when there is no such group.
+    /// The verified bytes of a group of pages. Empty if there is no such group.
     fn group(&self, number: u64) -> &[u8];
 }
 
@@ -77,7 +77,7 @@ pub(crate) struct IndexParts {
     pub(crate) live: u64,
     /// Pairs of a deadline and a hash, ascending.
     pub(crate) deadlines: Slab<u64>,
-    /// The same of namespaces, and how many live keys they have.
+    /// The number of live keys in all namespaces, and their deadlines.
     pub(crate) named_live: u64,
     pub(crate) named_deadlines: Slab<u64>,
     pub(crate) crowds: Vec<Crowded>,
@@ -85,7 +85,7 @@ pub(crate) struct IndexParts {
 }
 
 impl IndexImage {
-    /// How many versions its runs have.
+    /// The number of records in its runs.
     pub(crate) fn records(&self) -> u64 {
         let spaces = [&self.keys, &self.hashes, &self.system, &self.named, &self.named_hashes];
         spaces.into_iter().flatten().map(|run| run.shape().records).sum()
@@ -102,20 +102,20 @@ impl IndexImage {
     }
 }
 
-/// How many groups of pages a slot table in this state has; `None` when there can be none.
+/// The number of groups of pages of a slot table in this state, or `None` if the state is invalid.
 pub(crate) fn groups_of(slots: (u64, u64)) -> Option<u64> {
     SlotImage { state: slots.0, len: slots.1 }.groups()
 }
 
 impl<E: Entries> Index<E> {
-    /// Takes what a checkpoint holds, and keeps the slot table as it is until [`Index::thaw`]. To be called while no commit
-    /// is being applied and nothing is relocated; one at a time. Takes time in proportion to the garbage queue.
+    /// Captures the index for a checkpoint, and freezes the slot table until [`Index::thaw`]. No commit,
+    /// relocation or other freeze may be in progress. The cost is proportional to the length of the garbage
+    /// queue.
     pub(crate) fn freeze(&self) -> IndexImage {
         let garbage = self.writer();
         let (waiting_bytes, tombstones) = garbage.image();
         let accounts = self.accounts().image(garbage.expired());
-        // The call above counts the queued expired keys of every keyspace; they later leave the same
-        // accounts.
+        // The call above counts the queued expired keys of every keyspace; they later leave the same count.
         let named_accounts = self.named_accounts().image(std::iter::empty());
         IndexImage {
             slots: self.slots.freeze(self.entries.scratch()),
@@ -133,13 +133,13 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Writes the next group of pages of the kept slot table behind what is in `out`: each once, in order.
+    /// Appends the next group of pages of the frozen slot table to `out`. Take each group once, in order.
     pub(crate) fn take_group(&self, group: u64, out: &mut Vec<u8>) {
         let _writer = self.writer();
         self.slots.take_group(group, out);
     }
 
-    /// Keeps nothing any more.
+    /// Ends the freeze.
     pub(crate) fn thaw(&self) {
         let _writer = self.writer();
         self.slots.thaw();
@@ -150,19 +150,19 @@ impl<E: Entries> Index<E> {
         self.slots.expect_changes(count);
     }
 
-    /// Whether the slot table of the checkpoint is worth a thread, and fits into this much memory with room to
-    /// spare.
+    /// Whether the slot table of the checkpoint is worth a preload thread, and takes at most four fifths of
+    /// `memory_bytes`.
     pub(crate) fn has_slots_to_preload(&self, memory_bytes: u64) -> bool {
         (PRELOADED_BYTES_MIN..=memory_bytes / 5 * 4).contains(&self.slots.origin_bytes())
     }
 
-    /// Reads the rest of the slot table once lookups have needed a part of it. They unpark the calling thread.
-    /// Returns early when `park` or `goes_on` returns `false`.
+    /// Reads the rest of the slot table once lookups have needed a part of it. They unpark the calling
+    /// thread. Returns early when `park` or `goes_on` returns `false`.
     pub(crate) fn preload_slots(&self, park: &dyn Fn() -> bool, goes_on: &dyn Fn() -> bool) {
         self.slots.preload(park, goes_on);
     }
 
-    /// Whether a space has runs that are better read in a checkpoint.
+    /// Whether a space has runs that should be replaced by maps of a checkpoint.
     pub(crate) fn has_runs_to_map(&self, space: Space) -> bool {
         self.ordered(space).present().iter().any(|run| run.is_worth_mapping(self.entries.scratch()))
     }
@@ -179,7 +179,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The index that a checkpoint holds; `None` when it cannot be one. Costs nothing for keys, but for those of crowded hashes.
+    /// Restores the index from the parts of a checkpoint. Returns `None` if they are inconsistent. Reads only
+    /// the keys in collision buckets from the log.
     pub(crate) fn of_parts(secret: u64, entries: E, parts: IndexParts, helpers: Helpers) -> Option<Self> {
         let IndexParts { slots, groups, live, deadlines, named_live, named_deadlines, crowds, .. } = parts;
         let image = SlotImage { state: slots.0, len: slots.1 };
@@ -193,7 +194,8 @@ impl<E: Entries> Index<E> {
         let named_accounts = Accounts::new(named_live, named_deadlines, entries.scratch());
         let mut index = Self::with_accounts(secret, entries, accounts, named_accounts);
         index.slots = SlotTable::of_image(secret, image, Arc::new(Held(groups)), helpers)?;
-        // Records of older programs do not say whether their versions end. Where none does, nobody has to look.
+        // Records from older releases lack the flag for values without a deadline. If no key has a deadline,
+        // merges need not read the log to find out.
         let own = |runs: Vec<Run>| if ending == 0 { without_deadlines(runs) } else { runs };
         index.keys = Ordered::of_runs(own(parts.keys));
         index.hashes = Ordered::of_runs(own(parts.hashes));

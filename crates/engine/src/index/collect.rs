@@ -1,4 +1,7 @@
-//! Garbage collection: drops the versions that no view can see.
+//! Garbage collection: drops the versions that no view can see, and reports how much space old views hold.
+//!
+//! Invariant: the oldest snapshot is raised before a version is dropped, so a reader with an unregistered view
+//! can detect that it must retry.
 
 use super::entries::Entries;
 use super::gc::Waste;
@@ -8,13 +11,13 @@ use crate::format::address::Address;
 use crate::numbers::Sequence;
 
 impl<E: Entries> Index<E> {
-    /// Drops the versions that no view at or above `horizon` can see, and calls `dropped` for each. The cost
+    /// Drops the versions that no view at or after `horizon` can see, and calls `dropped` for each. The cost
     /// depends on their number, not on the number of keys.
     pub(crate) fn collect(&self, horizon: View, dropped: &mut dyn FnMut(&Extent)) {
         let horizon = self.raise_horizon(horizon);
         self.reap(horizon.time);
         loop {
-            // Taken first, so that a checkpoint finds each expired key in the accounts or in the queue.
+            // Lock first, so that a checkpoint finds each expired key among the live keys or in the queue.
             let mut garbage = self.writer();
             let mut expired = self.accounts().take_expired(horizon.time, SLICE);
             expired.extend(self.named_accounts().take_expired(horizon.time, SLICE));
@@ -36,8 +39,8 @@ impl<E: Entries> Index<E> {
                         dropped(extent);
                     }
                     Waste::Expired(deadline) => {
-                        // If it is not the newest any more, whatever came above it has queued it. Of several keys with one
-                        // hash and deadline each has been queued for itself.
+                        // If the version was replaced meanwhile, its successor has queued it. Keys with the
+                        // same hash and deadline are queued separately.
                         let due = self.newest_until(*deadline).into_iter();
                         for version in due.filter(|version| horizon.includes(version.born)) {
                             self.forget(deadline.hash, version.address);
@@ -57,20 +60,20 @@ impl<E: Entries> Index<E> {
         crowded.unwrap_or_else(|| self.slots.remove(hash, address))
     }
 
-    /// The sizes of all versions that are held for older views alone: replaced, deleted or expired.
+    /// The total size of the replaced, deleted and expired versions that are kept only for older views.
     pub(crate) fn held_bytes(&self) -> u64 {
         let replaced = self.writer().bytes();
         let expired = self.accounts().expired_bytes() + self.named_accounts().expired_bytes();
         replaced + expired + self.hidden_bytes()
     }
 
-    /// The sizes of the replaced and deleted ones that a horizon at this commit would free.
+    /// The total size of the replaced and deleted versions that an oldest snapshot at this commit would free.
     pub(crate) fn held_bytes_until(&self, horizon: Sequence) -> u64 {
         self.writer().bytes_until(horizon)
     }
 
-    /// The oldest commit that the horizon has to include before so many bytes of replaced versions are free; `None` when they
-    /// are not that many.
+    /// The first commit that the oldest snapshot must include to free `bytes` of replaced versions. Returns
+    /// `None` if there are not that many bytes.
     pub(crate) fn due_for(&self, bytes: u64) -> Option<Sequence> {
         let garbage = self.writer();
         let mut hidden = 0;

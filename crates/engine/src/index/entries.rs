@@ -1,5 +1,5 @@
-//! The index's access to the log. The index holds addresses, and reads all other facts about an entry from
-//! the log.
+//! The interface through which the index reads the log. The index holds addresses, and reads all other facts
+//! about an entry from the log.
 //!
 //! Invariant: the entry at an address never changes while its segment exists. Compaction removes a segment
 //! only after it has moved every needed entry and updated the index. So an address without an entry is stale,
@@ -15,21 +15,21 @@ use crate::format::space::Space;
 use crate::log::payload::MappedValue;
 use crate::numbers::{Sequence, Timestamp};
 
-/// An entry of the log, as far as the index is concerned.
+/// The parts of a log entry that the index needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry<'a> {
     pub(crate) space: Space,
-    /// The key; of a hash-only entry the hash in 8 big-endian bytes.
+    /// The key. For a hash-only entry, the hash as 8 big-endian bytes.
     pub(crate) key: &'a [u8],
     pub(crate) kind: VersionKind,
     /// The size on disk of the whole entry.
     pub(crate) bytes: u64,
     pub(crate) born: Born,
-    /// The lineage that the entry records.
+    /// The key revision, if the entry records it.
     pub(crate) revision: Option<KeyRevision>,
-    /// The value, where it lies in one piece beside the key; the index only passes it on.
+    /// The value, if it is stored contiguously after the key. The index only passes it on.
     pub(crate) value: Option<MappedValue<'a>>,
-    /// The entry cannot be read any more; the rest means nothing.
+    /// The entry is unreadable, and the other fields are meaningless.
     pub(crate) is_damaged: bool,
 }
 
@@ -46,22 +46,22 @@ impl Entry<'_> {
         self.kind.is_live_at(time)
     }
 
-    /// The hash by which it is found.
+    /// The hash under which the slot table stores it.
     pub(crate) fn hash(&self) -> u64 {
         self.space.hash(self.key)
     }
 }
 
-/// When an entry was written: its commit, and its number in there, from 0. It orders the versions of all
-/// keys. A system entry has the number of its frame in place of that of a commit: it may have none.
+/// The write order of an entry: its commit, and its position in that commit, from 0. A system entry may
+/// belong to no commit, so it uses the number of its frame.
 pub(crate) type Rank = (Sequence, u32);
 
 /// The log as the index reads it.
 pub(crate) trait Entries: Debug + Send + Sync {
-    /// Calls `read` with the entry at `address`; `None` when its segment has gone.
+    /// Calls `read` with the entry at `address`. Returns `None` if its segment was removed.
     fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R>;
 
-    /// The home of long arrays.
+    /// The allocator of large arrays.
     fn scratch(&self) -> &Scratch {
         Scratch::unbounded()
     }
@@ -69,42 +69,42 @@ pub(crate) trait Entries: Debug + Send + Sync {
     /// The bytes that this thread has read from the disk so far.
     fn disk_bytes(&self) -> u64;
 
-    /// A look at the log for many reads that follow each other; every read costs least.
+    /// A reader for many reads in a row. Each read is as cheap as possible.
     fn look(&self) -> impl Look;
 
-    /// A look at the log for one read; it costs least to take.
+    /// A reader for a single read. Creating it is as cheap as possible.
     fn glance(&self) -> impl Look {
         self.look()
     }
 
-    /// The rank of the entry at `address`; `None` when its segment has gone or the frame cannot be read any
-    /// more. Costs a walk over a few kilobytes of the log.
+    /// The rank of the entry at `address`. Returns `None` if its segment was removed or its frame is
+    /// unreadable. Scans a few kilobytes of the log.
     fn rank(&self, address: Address) -> Option<Rank>;
 }
 
-/// The log as one reader holds it who goes on reading: nearly every entry is shown at the least cost.
+/// A reader of the log that holds on to the segments, so that most reads are cheap.
 ///
-/// Its entries stay readable while the caller holds it, even if their segment is removed. It may miss entries
-/// that were written or moved after its creation.
+/// Its entries stay readable while it exists, even if their segment is removed. It may miss entries that were
+/// written or moved after its creation.
 pub(crate) trait Look: Debug {
-    /// The entry at an address, if it is the value of a key of the user's, lies in one piece and has no
-    /// deadline. `None` says nothing: ask [`Entries::show`].
+    /// The entry at an address, if it is a contiguous value of a user key without a deadline. After `None`,
+    /// the caller must use [`Entries::show`].
     fn plain(&self, address: Address) -> Option<Entry<'_>>;
 
-    /// Called with the address of an entry that is going to be read at once: fetches what else that takes,
-    /// beside its first line, so that the waiting for both overlaps.
+    /// Prefetches the memory that an immediate read of this entry needs besides its first cache line, so that
+    /// the cache misses overlap.
     fn reach(&self, address: Address);
 
-    /// The lineage of the entry at an address, which says nothing of it itself; `None` when its segment does
-    /// not show. Costs at most a walk over a few kilobytes of the log.
+    /// The key revision of an entry that does not record one. Returns `None` if this reader lacks its
+    /// segment. Scans at most a few kilobytes of the log.
     fn revision(&self, address: Address) -> Option<KeyRevision>;
 
-    /// Called with the addresses of entries that are about to be read; may fetch them into the cache.
+    /// May prefetch an entry that will be read soon.
     fn fetch(&mut self, address: Address);
 
-    /// Whether nothing that was moved or written since may be missing.
+    /// Whether it is certain to see all entries that were written or moved since its creation.
     fn is_current(&self) -> bool;
 
-    /// Takes the log as it is now.
+    /// Updates the reader to the current segments.
     fn renew(&mut self);
 }

@@ -1,7 +1,7 @@
-//! Keys as the index names them, and the change that brings one a new version.
+//! Keys as the index encodes them, and the change that gives a key a new version.
 //!
-//! Invariant: which hash belongs to a key is the caller's business, but it must always be the same one. The
-//! index keeps copies only of keys whose hash very many keys share.
+//! Invariant: the caller computes the hash of a key, and must always compute the same one. The index copies
+//! only the keys in collision buckets.
 
 use super::entries::Rank;
 use super::version::Version;
@@ -9,26 +9,26 @@ use crate::format::entry::Subject;
 use crate::format::space::Space;
 use crate::log::frame_writer::OwnedSubject;
 
-/// A key as it is looked up.
+/// A key with its space and its hash.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Name<'a> {
     pub(crate) space: Space,
     pub(crate) key: &'a [u8],
-    /// The hash by which it is found: see [`Space::hash`].
+    /// See [`Space::hash`].
     pub(crate) hash: u64,
 }
 
-/// Room for the spelling of a hash.
+/// A buffer for the encoded key of a hash-only entry.
 pub(crate) type Spelled = [u8; 12];
 
 impl<'a> Name<'a> {
-    /// The name of an entry in the index. `spelled` is the buffer for an encoded hash.
+    /// The index key of an entry. A hash is encoded into `spelled`.
     pub(crate) fn of(subject: Subject<'a>, spelled: &'a mut Spelled) -> Self {
         let (space, key) = Self::spell(subject, spelled);
         Self { space, key, hash: space.hash(key) }
     }
 
-    /// The same without the hash.
+    /// Like [`Self::of`], without computing the hash.
     pub(crate) fn spell(subject: Subject<'a>, spelled: &'a mut Spelled) -> (Space, &'a [u8]) {
         match subject {
             Subject::Key(key) => (Space::Keys, key),
@@ -52,19 +52,18 @@ impl<'a> Name<'a> {
 pub(crate) struct Change<'a> {
     pub(crate) space: Space,
     pub(crate) key: &'a [u8],
-    /// The hash by which it is found: see [`Space::hash`].
+    /// See [`Space::hash`].
     pub(crate) hash: u64,
     pub(crate) version: Version,
-    /// When it is written: its commit, and its number in there; in [`Space::System`] its frame instead of the
-    /// commit.
+    /// The write order of the version.
     pub(crate) rank: Rank,
-    /// The version before, as [`Index::resolve`](super::Index::resolve) found it. One that is missing, or out
-    /// of date, costs another lookup and changes nothing.
+    /// The previous version, as [`Index::resolve`](super::Index::resolve) found it. If it is missing or
+    /// stale, the index only pays for another lookup.
     pub(crate) before: Option<&'a Version>,
 }
 
 impl Space {
-    /// The same, owned.
+    /// The subject of an index key, as an owned value.
     pub(crate) fn owned_subject(self, key: &[u8]) -> OwnedSubject {
         OwnedSubject::from(self.subject(key))
     }

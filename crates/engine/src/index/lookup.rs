@@ -1,9 +1,9 @@
-//! Reads of the index.
+//! Point lookups and paged reads of the index.
 //!
-//! Invariant: a read at or above the horizon returns no version above its view, and misses none that its view
-//! includes. This holds during concurrent commits, collections and moves. An expired version is absent and
-//! hides older versions. If an address has no entry, compaction has moved the entry, and the read starts
-//! again.
+//! Invariant: a read at or after the oldest snapshot returns no version newer than its view, and misses none
+//! that its view includes. This holds during concurrent commits, collections and relocations. An expired
+//! version is absent and hides older versions. If an address has no entry, compaction has moved the entry,
+//! and the read starts again.
 
 use std::borrow::Cow;
 use std::ops::{Bound, ControlFlow};
@@ -26,9 +26,8 @@ use crate::planted::{Bug, planted};
 pub(crate) type Versions = (Arc<[u8]>, Vec<Version>);
 
 impl<E: Entries> Index<E> {
-    /// The newest live entry of a keyspace with this key hash, keyed or not: the highest sequence and, within
-    /// one commit, the last. When very many keys share the hash, the cost follows those of them that were
-    /// written after the view, not all.
+    /// The most recently written live entry of a keyspace with this key hash, with or without a key. In a
+    /// collision bucket, the cost depends only on the keys that were written after the view.
     pub(crate) fn newest_with_hash_in(
         &self,
         keyspace: Keyspace,
@@ -56,7 +55,7 @@ impl<E: Entries> Index<E> {
         let in_slots =
             || self.all_in_slots((keyspace, hash), view, &hidden, |address| unreadable.set(Some(address)));
         let mut found = self.among(hash, of_crowd, in_slots);
-        // One that cannot be read may be the newest: better an error than another one.
+        // An unreadable entry may be the newest. An error is better than a wrong entry.
         if let Some(version) = unreadable.get().and_then(|address| self.version_at(address)) {
             return Some((keyspace.hashes(), Arc::from(keyspace.hash_key(key_hash)), version));
         }
@@ -66,7 +65,7 @@ impl<E: Entries> Index<E> {
         found.pop()
     }
 
-    /// Every live entry of a keyspace with this key hash, keyed or not, in no particular order.
+    /// All live entries of a keyspace with this key hash, with or without a key, in no particular order.
     pub(crate) fn all_with_hash_in(
         &self,
         keyspace: Keyspace,
@@ -86,9 +85,10 @@ impl<E: Entries> Index<E> {
         found.into_iter().map(|(space, key, _)| (space, key)).collect()
     }
 
-    /// Shows about `limit` live rows between the bounds in key order, fewer only at the end. To read a long
-    /// range, call again with the last key as an excluded bound. An unreadable row has the key `""`, and ends
-    /// a page only at the end of the range. The cost follows the rows shown and the dead keys between them.
+    /// Calls `show` with about `limit` live rows between the bounds in key order, fewer only at the end. To
+    /// read a long range, call again with the last key as an excluded bound. An unreadable row has the key
+    /// `""`, and ends a page only at the end of the range. The cost is proportional to the rows and the dead
+    /// keys between them.
     pub(crate) fn page_in(
         &self,
         space: Space,
@@ -105,14 +105,14 @@ impl<E: Entries> Index<E> {
         self.scan(space, bounds, view, direction, |address, entry| {
             show(address, entry);
             rows += 1;
-            // Behind one that cannot be read nobody could go on.
+            // The caller could not resume after an unreadable key.
             let is_end = rows >= limit && !entry.is_damaged;
             if is_end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
     }
 
     /// Returns the versions that compaction must keep, for at most `limit` keys after `after`, in key order.
-    /// Each key has every version that a view at or above `horizon` can distinguish from absence, newest
+    /// Each key has every version that a view at or after `horizon` can distinguish from absence, newest
     /// first, including unpublished versions. A wholly unreadable key appears as `""`, only at the end of the
     /// last page.
     pub(crate) fn versions_page(
@@ -133,7 +133,7 @@ impl<E: Entries> Index<E> {
                     if gone.hides_version(space, key, &version, horizon) {
                         break;
                     }
-                    // One that cannot be read may be of another key, and then it hides nothing of this one.
+                    // An unreadable version may belong to another key, so it hides nothing.
                     let is_seen = !space.is_versioned() || horizon.includes(version.born);
                     let decides = version.is_readable() && is_seen;
                     if !decides || version.is_live_at(horizon.time) {
@@ -158,8 +158,7 @@ impl<E: Entries> Index<E> {
         page
     }
 
-    /// The live entry of a keyspace with the highest sequence and, within one commit, the last. Looks at
-    /// every key.
+    /// The most recently written live entry of a keyspace. Scans all keys.
     pub(crate) fn newest_live_in(
         &self,
         keyspace: Keyspace,
@@ -183,7 +182,7 @@ impl<E: Entries> Index<E> {
         best.map(|(_, space, key, version)| (space, key, version))
     }
 
-    /// Whether nothing was written to a key above `view`, which is in use.
+    /// Whether a key was not written after `view`, which must be in use.
     pub(crate) fn is_unchanged(&self, space: Space, key: &[u8], hash: u64, view: View) -> bool {
         let hidden = self.hidden();
         let is_missed = |newest: &Version| newest.is_tombstone() && planted(Bug::DeleteMissed);
@@ -191,7 +190,7 @@ impl<E: Entries> Index<E> {
         newest.is_none_or(|newest| view.includes(newest.born) && !hidden.since(space, key, newest.born, view))
     }
 
-    /// The rank of a version; the lowest when its frame cannot be read any more.
+    /// The rank of a version, or the lowest rank if its frame is unreadable.
     pub(crate) fn rank(&self, version: &Version) -> Rank {
         self.entries.rank(version.address).unwrap_or_default()
     }
@@ -226,15 +225,15 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The live version of a key at `view`; `hash` is that by which it is found.
+    /// The live version of a key at `view`.
     pub(crate) fn find(&self, space: Space, key: &[u8], hash: u64, view: View) -> Option<Version> {
         let hidden = self.hidden();
         let newest = self.newest(space, key, hash)?;
         match newest.visibility((space, key), view, &hidden) {
             Visibility::Live => Some(newest),
             Visibility::Dead => None,
-            // The horizon may have passed an unregistered view. Its version may then be gone while an older
-            // one remains.
+            // The oldest snapshot may have passed an unregistered view. Its version may then be gone while an
+            // older one remains.
             Visibility::TooNew => {
                 self.find_older(space, key, view).filter(|_| self.is_at_or_above_horizon(view))
             }
@@ -245,18 +244,17 @@ impl<E: Entries> Index<E> {
         view.is_at_or_above(&self.horizon())
     }
 
-    /// Searches the crowd of a hash if it has one, and otherwise the slot table.
+    /// Searches the collision bucket of a hash if it has one, and otherwise the slot table.
     fn among<R>(&self, hash: u64, of_crowd: impl Fn(&Crowd) -> R, in_slots: impl Fn() -> R) -> R {
         if let Some(found) = self.crowds.read(hash, &of_crowd) {
             return found;
         }
         let found = in_slots();
-        // If it has become crowded meanwhile, its keys may have left the slot table before they were looked
-        // for.
+        // The keys may have moved into a new bucket before the search of the slot table.
         self.crowds.read(hash, &of_crowd).unwrap_or(found)
     }
 
-    /// Goes on when an address was read that compaction may have replaced since.
+    /// One attempt of a lookup. Returns `Continue` if it read an address that compaction may have replaced.
     fn try_newest<R>(
         &self,
         space: Space,
@@ -292,14 +290,14 @@ impl<E: Entries> Index<E> {
             is_other |= shown == Some(false);
             shown.unwrap_or(false)
         });
-        // It is also not there if its hash has become crowded since that was asked.
+        // The key may also have moved into a new collision bucket.
         if found.is_none() && (is_stale || self.crowds.has(hash)) {
             return ControlFlow::Continue(());
         }
         if found.is_none() && is_other {
-            // An entry that cannot be read, or whose key has changed under our hands, may be the one. Better
-            // an error than "absent"; and whatever stands there now, nobody may take it for the value of this
-            // key.
+            // An unreadable entry, or one whose key was corrupted, may be the wanted one. An error is better
+            // than "absent". The entry is flagged as damaged, so that no caller takes its contents for the
+            // value of this key.
             let hash_of = |address| self.entries.show(address, |entry| entry.hash());
             let suspect = unreadable.or_else(|| self.slots.misplaced(hash, hash_of));
             newest = suspect.and_then(|address| {
@@ -341,7 +339,7 @@ impl<E: Entries> Index<E> {
 
     /// Calls `judge` with the versions of a key that were just found at these addresses. If the segment of a
     /// version is gone, `judge` receives no older version. The missing version hid them, and only views below
-    /// the horizon could see them.
+    /// the oldest snapshot could see them.
     pub(super) fn settled<R>(
         &self,
         space: Space,
@@ -363,7 +361,7 @@ impl<E: Entries> Index<E> {
             }
             let again = self.ordered(space).versions(key, &self.keys_of(space));
             if *held == *again {
-                // It was not moved when its segment went: nobody wants it.
+                // Compaction removed the segment without moving the entry, so no view needs it.
                 return judged;
             }
             held = Cow::Owned(again);
@@ -385,8 +383,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The live entries of a hash that is not crowded; `unreadable` is shown those that may be and cannot be
-    /// read.
+    /// The live entries of a hash without a collision bucket. Calls `unreadable` with the damaged candidates.
     fn all_in_slots(
         &self,
         (keyspace, hash): (Keyspace, u64),
@@ -421,15 +418,15 @@ impl<E: Entries> Index<E> {
     }
 }
 
-/// Addresses that led to nothing. Compaction tells the index where an entry went before its old segment goes,
-/// so what leads to nothing a second time belongs to an entry that nobody wants.
+/// The addresses that led to no entry during one lookup. Compaction updates the index before it removes a
+/// segment. So an address that is still dangling on retry is garbage.
 #[derive(Debug, Default)]
 pub(super) struct Dead {
     known: Vec<Address>,
 }
 
 impl Dead {
-    /// Whether it is worth looking again.
+    /// Records a dangling address. Returns whether it is new, so that a retry is worthwhile.
     pub(super) fn is_news(&mut self, address: Address) -> bool {
         let is_news = !self.known.contains(&address);
         if is_news {

@@ -1,27 +1,37 @@
-//! The in-memory index: where the versions of every key stand in the log.
+//! The index: maps keys to the addresses of their versions in the log.
 //!
-//! [`Index`] is the face that the store uses. Behind it are two parts. The [slot table](slots) answers "where is the
-//! newest version of this key" and "which keys have this hash", in one or two cache misses and without a lock. The
-//! [ordered index](ordered) holds every version that some view can still see, in key order. Neither holds keys: they
-//! hold [addresses](crate::format::address), and read keys in the log through [`Entries`]. A version is found again by its place among
-//! the versions of its key, never by a link between entries, because compaction moves entries.
+//! The store uses [`Index`]. The files of this folder implement its operations, and the subfolders hold
+//! its data structures. No subfolder uses [`Index`].
+//!
+//! | folder | contents |
+//! | --- | --- |
+//! | [`hash`] | the slot table: finds the newest version of a key in one or two cache misses, without a lock |
+//! | [`ordered`] | the ordered index: every version that a view can still see, in key order |
+//! | [`expiry`] | the count of live keys, their deadlines, and the log of recent expiries |
+//! | [`gc`] | the garbage queue and the list of range tombstones |
+//!
+//! The two indexes hold [addresses](crate::format::address) instead of whole keys, and read keys from the log
+//! through [`Entries`]. Entries have no links to their older versions, because compaction moves entries. A
+//! *slot* is always a slot of the hash table here. The part of an address that names a segment is a
+//! *segment slot*.
 //!
 //! **Views.** A reader reads at a [`View`]: the published end of the log and a store time. The store applies
-//! every entry before it publishes it. So if a reader finds an entry before the end of its view, that entry
-//! is the answer. If it finds a later entry, it searches the ordered index for older ones. The writer can
-//! therefore update the two parts in turn, the ordered index first. A reader in between finds the older entry
-//! in the slot table, which is correct for its view.
+//! every entry before it publishes it. So if the slot table has an entry that the view includes, that entry
+//! is the answer. If it has a later entry, the reader searches the ordered index for older ones. The writer
+//! can therefore update the two indexes in turn, the ordered index first. A reader in between finds the older
+//! entry in the slot table, which is correct for its view.
 //!
-//! **Horizon.** What no view in use can see is dropped. The horizon is the oldest view in use, and a view is in use
-//! from before its sequence is read until the last answer at it was taken. A reader that would rather not register
-//! its view may read first and compare with [`Index::horizon`] afterwards: if the horizon has passed its view, the
-//! answer is void and it starts again with a new view.
+//! **The oldest snapshot** is the oldest view in use. The index drops the versions that no view at or after
+//! it can see. A view is in use from before its sequence is read until its last read ends. A reader need not
+//! register its view: it may read first and compare with [`Index::horizon`] afterwards. If the oldest snapshot
+//! has passed its view, it must discard the result and retry with a new view.
 //!
-//! **Checkpoints** ([`image`]) hold the index of one moment, so that an open reads only the log written
-//! since.
+//! **Checkpoints** ([`checkpoint`]) hold the index of one moment, so that an open reads only the log written
+//! since. Without a checkpoint, an open [rebuilds](rebuild) the index.
 //!
-//! **Locks**, in the order in which they are taken: `writer` (one mutation at a time), then the lock of a crowd or the one
-//! inside the ordered index; `accounts` is taken alone or within `writer`. Readers take the lock of a crowd, where there is one, and no other.
+//! **Locks**, in order: `writer` (one mutation at a time), then the lock of a collision bucket or of the
+//! ordered index. A lock of the live keys is taken alone or inside `writer`. Lookups take only the lock of a
+//! collision bucket, and scans that of the gaps, if any exist.
 
 mod apply;
 mod checkpoint;

@@ -1,7 +1,7 @@
-//! The quick look: the newest entry of a key where that is found without detours, which is nearly always.
+//! The fast path of lookups: finds the newest entry of a key in the common case.
 //!
 //! Invariant: every answer of the fast path is correct. It leaves uncertain cases to [`Index::see_newest`]:
-//! damage, entries with flags, a split in progress, and crowded hashes.
+//! damage, entries with flags, a split in progress, and collision buckets.
 
 use super::entries::{Entries, Entry, Look};
 use super::hash::{First, Started};
@@ -9,18 +9,18 @@ use super::state::Index;
 use crate::format::address::Address;
 use crate::format::keyspace::key_hash;
 
-/// The newest entry of a key, as far as a quick look tells.
+/// The result of the fast path.
 #[derive(Debug)]
 pub(crate) enum Newest<'l> {
-    /// This one, of the common kind.
+    /// The newest entry, a plain value.
     Plain(Address, Entry<'l>),
-    /// The key has none.
+    /// The key has no entry.
     Absent,
-    /// [`Index::see_newest`] knows.
+    /// The caller must use [`Index::see_newest`].
     Unsure,
 }
 
-/// A lookup that has begun.
+/// A lookup in progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Begun<'i> {
     pub(crate) hash: u64,
@@ -29,31 +29,31 @@ pub(crate) struct Begun<'i> {
 }
 
 impl Default for Begun<'_> {
-    /// One of no key.
+    /// A placeholder that belongs to no key.
     fn default() -> Self {
         Self { hash: 0, started: None, first: First::Unsure }
     }
 }
 
 impl<E: Entries> Index<E> {
-    /// A look at the log for many reads that follow each other.
+    /// A log reader for many reads in a row.
     pub(crate) fn look(&self) -> impl Look {
         self.entries.look()
     }
 
-    /// A look at the log for one.
+    /// A log reader for a single read.
     #[inline]
     pub(crate) fn glance(&self) -> impl Look {
         self.entries.glance()
     }
 
-    /// The newest entry of a key of the user's, where that is found without detours.
+    /// Looks up the newest entry of a user key on the fast path.
     #[inline(always)]
     pub(crate) fn newest_plain<'l>(&self, key: &[u8], hash: u64, look: &'l impl Look) -> Newest<'l> {
         self.newest_announced(key, hash, look, |_| ())
     }
 
-    /// The same, and tells `announce` of the entry before it is read.
+    /// Like [`Self::newest_plain`], but calls `announce` with the address before it reads the entry.
     #[inline(always)]
     pub(crate) fn newest_announced<'l>(
         &self,
@@ -70,14 +70,14 @@ impl<E: Entries> Index<E> {
         self.plain_at(first, key, hash, look)
     }
 
-    /// The first of three steps of [`Self::newest_plain`], each of which is made for many keys before the next one, so that
-    /// their cache misses overlap.
+    /// The first of three steps of [`Self::newest_plain`]: prefetches the slot. A batch runs each step for
+    /// many keys before the next step, so that their cache misses overlap.
     #[inline]
     pub(crate) fn begin(&self, hash: u64) -> Begun<'_> {
         Begun { hash, started: Some(self.slots.start_ahead(hash)), first: First::Unsure }
     }
 
-    /// The second: fetches the entry.
+    /// The second step: prefetches the entry.
     #[inline]
     pub(crate) fn go_on(&self, begun: &mut Begun<'_>, look: &mut impl Look) {
         begun.first = begun.started.map_or(First::Unsure, |started| self.slots.first_from(&started));
@@ -86,7 +86,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The third.
+    /// The third step: compares the key.
     #[inline(always)]
     pub(crate) fn finish<'l>(&self, begun: &Begun<'_>, key: &[u8], look: &'l impl Look) -> Newest<'l> {
         self.plain_at(begun.first, key, begun.hash, look)
@@ -101,13 +101,13 @@ impl<E: Entries> Index<E> {
                 Some(_) => self.plain_behind_others(key, hash, look),
                 None => Newest::Unsure,
             },
-            // Otherwise its hash may be a crowded one.
+            // Otherwise the key may be in a collision bucket.
             First::Nowhere if !self.crowds.are_there() => Newest::Absent,
             First::Nowhere | First::Unsure => Newest::Unsure,
         }
     }
 
-    /// The same where entries of other keys with some of these hash bits come first, as one lookup in seventy finds.
+    /// Continues a lookup whose first candidate belongs to another key, about one lookup in seventy.
     #[inline(never)]
     fn plain_behind_others<'l>(&self, key: &[u8], hash: u64, look: &'l impl Look) -> Newest<'l> {
         let hash_of_another = |address| {

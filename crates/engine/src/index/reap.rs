@@ -1,6 +1,7 @@
-//! Counts the live keys, and takes expired ones out of that count.
+//! Reaps expired keys: removes them from the count of live keys, and reports them to watches.
 //!
-//! Invariant: expiries are handled in slices, so their memory does not depend on how many keys expire at once.
+//! Invariant: expiries are handled in slices, so their memory does not depend on how many keys expire at
+//! once.
 
 use std::sync::atomic::Ordering;
 
@@ -17,31 +18,33 @@ use crate::format::space::Space;
 use crate::numbers::Timestamp;
 
 impl<E: Entries> Index<E> {
-    /// How many keys of the store's own keyspace are live at `now`, hash-only ones included. Exact: every commit applied so far counts as a
-    /// whole, and what has expired does not count, whether or not anyone touched it. Costs what has expired since
-    /// the last call. Waits while the deadlines of a commit are entered.
+    /// The number of live keys of the default keyspace at `now`, including hash-only keys.
+    ///
+    /// The count is exact: it includes only whole commits, and no expired key. The cost is proportional to
+    /// the keys that expired since the last call. Waits while a commit adds its deadlines.
     pub(crate) fn len(&self, now: Timestamp) -> u64 {
         loop {
             self.reap(now);
             let accounts = self.accounts();
-            // A commit may have come since.
+            // A commit may have added expired keys in between.
             if !accounts.is_due(now) {
                 return accounts.live();
             }
         }
     }
 
-    /// How many keys all namespaces have together, some of which may have expired.
+    /// The number of keys in all namespaces. It may include expired keys.
     pub(crate) fn named_len(&self) -> u64 {
         self.named_accounts().live()
     }
 
-    /// Takes what has expired at `now` out of the count, and says how many keys that were. Costs what has expired.
+    /// Removes the keys that have expired at `now` from the count, and returns their number. The cost is
+    /// proportional to that number.
     pub(crate) fn reap(&self, now: Timestamp) -> u64 {
         if !self.accounts().is_due(now) && !self.named_accounts().is_due(now) {
             return 0;
         }
-        // Held so that expiries are told in order, and before anything is put again under their keys.
+        // The lock keeps the expiries in order, and before any later write to their keys.
         let _writer = self.writer();
         let mut count = 0;
         for accounts in [&self.accounts, &self.named_accounts] {
@@ -52,7 +55,7 @@ impl<E: Entries> Index<E> {
         count
     }
 
-    /// Reaps some keys of these accounts. Returns their number.
+    /// Reaps one slice of keys. Returns their number.
     fn reap_slice(&self, accounts: &Mutex<Accounts>, now: Timestamp) -> usize {
         let reaped = accounts.lock().expect(WHOLE).reap(now, SLICE);
         self.fetch_expired(&reaped);
@@ -79,7 +82,7 @@ impl<E: Entries> Index<E> {
         reaped.len()
     }
 
-    /// Merges long runs of deadlines, once. Returns whether there were any.
+    /// Runs one round of merges of long runs of deadlines. Returns whether it merged any.
     pub(super) fn merge_deadlines(&self) -> bool {
         let mut is_merged = false;
         for accounts in [&self.accounts, &self.named_accounts] {
@@ -89,7 +92,7 @@ impl<E: Entries> Index<E> {
         is_merged
     }
 
-    /// Merges long runs in one set of the accounts, without a lock. Returns whether there were any.
+    /// Merges long runs of one multiset, without holding the lock. Returns whether it merged any.
     fn merge_set<const N: usize>(
         &self,
         accounts: &Mutex<Accounts>,
@@ -104,19 +107,19 @@ impl<E: Entries> Index<E> {
         true
     }
 
-    /// The first deadline after `now` in any keyspace. Costs what has expired.
+    /// The first deadline after `now` in any keyspace. Reaps the expired keys first.
     pub(crate) fn next_deadline(&self, now: Timestamp) -> Option<Timestamp> {
         self.reap(now);
         let own = self.accounts().next_deadline();
         own.into_iter().chain(self.named_accounts().next_deadline()).min()
     }
 
-    /// Whether to remember from now on which keys expire.
+    /// Turns the expiry log on or off.
     pub(crate) fn tell_expiries(&self, on: bool) {
         self.accounts().expiry_log.turn(on);
     }
 
-    /// How many expiries were ever told.
+    /// The number of expiries that were ever logged.
     pub(crate) fn expiries_told(&self) -> u64 {
         self.told.load(Ordering::Acquire)
     }
@@ -126,7 +129,7 @@ impl<E: Entries> Index<E> {
         self.accounts().expiry_log.get(number)
     }
 
-    /// Asks for the slots and entries of these keys, so that the waits for memory and disk overlap.
+    /// Prefetches the slots and entries of these keys, so that the waits for memory and disk overlap.
     pub(super) fn fetch_expired(&self, deadlines: &[Deadline]) {
         if deadlines.len() > 1 {
             deadlines.iter().for_each(|deadline| self.slots.fetch(deadline.hash));
@@ -134,14 +137,14 @@ impl<E: Entries> Index<E> {
             for deadline in deadlines {
                 self.slots.candidates(deadline.hash, |address| addresses.push(address));
             }
-            // Keys that expire together were mostly written together. In this order the log is read ahead.
+            // Keys that expire together were usually written together. In address order, readahead works.
             addresses.sort_unstable();
             let mut look = self.entries.look();
             addresses.into_iter().for_each(|address| look.fetch(address));
         }
     }
 
-    /// The newest versions of the keys with a hash that have this deadline, mostly one or none.
+    /// The newest versions that have this hash and this deadline. Usually there is at most one.
     pub(super) fn newest_until(&self, deadline: Deadline) -> Vec<Version> {
         let Deadline { at, hash } = deadline;
         let mut held = Vec::new();

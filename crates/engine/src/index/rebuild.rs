@@ -1,12 +1,12 @@
-//! Building the index at open, from entries of the log in any order.
+//! Rebuilds the index at open from the entries of the log, in any order.
 //!
-//! Invariant: the rebuild keeps exactly the versions that a view at or above the given commit can see. For
+//! The entries are sorted together with copies of their keys ([`Sorter`]). Reading the log in key order would
+//! cost one disk read for each entry of a store that is larger than memory.
+//!
+//! Invariant: the rebuild keeps exactly the versions that a view at or after the given commit can see. For
 //! each key, these are all newer versions, including tombstones, and the newest of the rest. It queues
 //! versions that are invisible at the newest commit as if they had just been replaced. No reader runs during
 //! a rebuild.
-//!
-//! The entries bring their keys along ([`Sorter`]). Reading the log in key order would
-//! cost a read of the disk for each entry of a store that is larger than memory.
 
 use std::cmp::Reverse;
 use std::convert::Infallible;
@@ -28,11 +28,11 @@ use crate::numbers::{Sequence, Timestamp};
 const TOGETHER: usize = 32;
 const STAYS: &str = "segments do not go while a store is opened";
 
-/// An entry that was met in the log.
+/// An entry that the scan of the log found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Met {
     pub(crate) address: Address,
-    /// Its commit, or of a system entry its frame: see [`Rank`].
+    /// Its commit, or its frame for a system entry: see [`Rank`].
     pub(crate) sequence: Sequence,
     pub(crate) ordinal: u32,
     /// Its size on disk.
@@ -73,7 +73,7 @@ impl Item for Met {
     }
 }
 
-/// The entries that were met, by space.
+/// The scanned entries, by space.
 #[derive(Debug)]
 pub(crate) struct MetEntries([Sorter<Met>; Space::ALL.len()]);
 
@@ -157,7 +157,7 @@ impl<E: Entries> Index<E> {
         index
     }
 
-    /// Queues what waits for views to go, as [`Index::apply`] would have.
+    /// Fills the garbage queue as [`Index::apply`] would have.
     fn queue(&self, mut waste: Vec<Waiting>) {
         waste.sort_by_key(|waiting| waiting.due);
         let mut garbage = self.writer();
@@ -169,7 +169,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Takes the newest versions of some keys, and enters them everywhere but in the ordered index.
+    /// Drains the newest versions of some keys into the slot table and the count of live keys.
     fn enter_newest(&self, space: Space, newest: &mut Vec<Newest>) {
         newest.iter().for_each(|newest| self.slots.fetch(newest.hash));
         let (mut ledgers, mut last) = (Ledgers::default(), Sequence(0));
@@ -193,7 +193,7 @@ impl<E: Entries> Index<E> {
     }
 }
 
-/// The key whose versions are passing, newest first.
+/// The key whose versions the rebuild is processing, newest first.
 #[derive(Debug, Default)]
 struct CurrentKey {
     key: Vec<u8>,
@@ -204,20 +204,20 @@ struct CurrentKey {
 }
 
 impl CurrentKey {
-    /// Notes the next version. Unless it is hidden from all views, returns the commit of the newer version of
-    /// its key, if there is one.
+    /// Advances to the next version. Returns `None` if no view sees it. Otherwise returns the commit of the
+    /// next newer version of its key, if there is one.
     fn meet(&mut self, key: &[u8], sequence: Sequence) -> Option<Option<Sequence>> {
         let newer = self.newer.replace(sequence).filter(|_| self.key == key);
         if newer.is_none() {
             key.clone_into(&mut self.key);
             self.is_decided = false;
         }
-        // The same commit: an earlier operation, or the same entry once more.
+        // An equal commit means an earlier operation of that commit, or a duplicate of the entry.
         (!self.is_decided && newer != Some(sequence)).then_some(newer)
     }
 }
 
-/// The newest version of a key.
+/// The newest version of a key before a write.
 #[derive(Debug)]
 struct Newest {
     hash: u64,
@@ -225,7 +225,7 @@ struct Newest {
     version: Version,
 }
 
-/// A version that a newer one has replaced, or, with the hash of its key, a tombstone; it waits for a commit.
+/// A replaced version, or a tombstone with the hash of its key, and the commit that it waits for.
 #[derive(Debug)]
 struct Waiting {
     due: Sequence,

@@ -1,4 +1,4 @@
-//! Queries for compaction: the entries of a segment that are still needed, and the order of their keys.
+//! The interface for compaction: which entries are still needed, and the relocation of the copied ones.
 //!
 //! Invariant: an entry reported as unneeded stays unneeded, because a replaced and dropped version never
 //! returns.
@@ -11,7 +11,8 @@ use crate::format::address::Address;
 use crate::format::space::Space;
 
 impl<E: Entries> Index<E> {
-    /// Whether the entry at `address` is the newest version of its key. A "no" counts only while nobody changes the index.
+    /// Whether the entry at `address` is the newest version of its key. `false` is reliable only while no
+    /// thread changes the index.
     pub(crate) fn is_newest(&self, space: Space, key: &[u8], hash: u64, address: Address) -> bool {
         match self.crowds.read(hash, |crowd| crowd.find(space, key)) {
             Some(newest) => newest == Some(address),
@@ -19,14 +20,15 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Tells for each of these entries, given with the hashes of their keys, whether it is the newest of its key after all or
-    /// some view may still see it.
+    /// Calls `tell` for each pair of a hash and an address. The argument says whether the entry is the newest
+    /// version of its key, or may still be visible to a view.
     pub(crate) fn tell_wanted(&self, entries: &[(u64, Address)], mut tell: impl FnMut(bool)) {
-        /// Entries that are asked for under one hold of the lock.
+        /// The number of entries that are checked under one hold of the lock.
         const SLICE: usize = 64;
         for slice in entries.chunks(SLICE) {
             slice.iter().for_each(|(hash, _)| self.slots.fetch(*hash));
-            // Nothing is split or crowded meanwhile, so that no entry is missed on its way from one place to another.
+            // The lock prevents page splits and new collision buckets, during which a lookup could miss an
+            // entry.
             let mut garbage = self.writer();
             for &(hash, address) in slice {
                 let is_newest = if self.crowds.has(hash) {
@@ -40,10 +42,10 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Lists the garbage that waits in the segments in these slots, holding the lock only for moments. The first
-    /// question about such a segment would do it under the lock, and commits would wait for the whole history.
+    /// Indexes the queued garbage of these segments by address, holding the lock only briefly. Otherwise the
+    /// first query would do it under the lock, and commits would wait for a pass over the whole history.
     pub(crate) fn expect_moves(&self, slots: impl Iterator<Item = u32>) {
-        /// Versions that are looked at under one hold of the lock.
+        /// The number of versions that are listed under one hold of the lock.
         const SLICE: usize = 4096;
         let slots = slots.map(|slot| usize::try_from(slot).expect("20 bits")).collect();
         let Some(mut directory) = self.writer().new_directory(slots, self.entries.scratch()) else { return };
@@ -52,14 +54,14 @@ impl<E: Entries> Index<E> {
         self.writer().adopt(directory);
     }
 
-    /// Keeps the coming relocations within the limit of memory. Costs a merge, once after an open.
+    /// Keeps the coming relocations within the memory limit. Costs one merge after an open.
     pub(crate) fn prepare_moves(&self) {
         for space in Space::ALL {
             self.ordered(space).prepare_moves(&self.keys_of(space), &self.drops_of(space));
         }
     }
 
-    /// Fetches these copies and their slots, so that the cache misses of their relocations overlap.
+    /// Prefetches these copies and their slots, so that the cache misses of their relocations overlap.
     pub(crate) fn fetch_copies(&self, copies: impl Iterator<Item = Address>) {
         let mut look = self.entries.look();
         let hash = |address| {
@@ -70,8 +72,8 @@ impl<E: Entries> Index<E> {
         hashes.into_iter().for_each(|hash| self.slots.fetch(hash));
     }
 
-    /// Notes that compaction copied the entry at `from` to `to`; returns the bytes that it takes there, or `None` if nobody
-    /// wants it any more. See [`Index::relocate`].
+    /// Records that compaction copied the entry at `from` to `to`. Returns the size of the copy, or `None` if
+    /// no view needs the entry any more. See [`Index::relocate`].
     pub(crate) fn relocate_entry(&self, from: Address, to: Address) -> Option<u64> {
         self.entries
             .show(to, |entry| {
@@ -81,8 +83,8 @@ impl<E: Entries> Index<E> {
             .flatten()
     }
 
-    /// Notes that compaction copied the tombstone at `from`, which nobody wants for itself, to `to`. The runs may still hold an
-    /// older version of its key, which would show again if they lost sight of what hides it.
+    /// Records that compaction copied an already dropped tombstone from `from` to `to`. The runs may still
+    /// hold an older version of its key, which would reappear without the tombstone.
     pub(crate) fn relocate_hiding(&self, from: Address, to: Address) {
         self.entries.show(to, |entry| {
             let _writer = self.writer();
@@ -90,8 +92,8 @@ impl<E: Entries> Index<E> {
         });
     }
 
-    /// Shows the addresses in about `count` evenly spread ranges of `length` keys. Returns the number of
-    /// versions that each range stands for. Reads nothing in the log.
+    /// Calls `show` with the addresses in about `count` evenly spread ranges of `length` keys. Returns the
+    /// number of versions that each range represents. Does not read the log.
     pub(crate) fn sample_ranges(
         &self,
         count: usize,
@@ -104,18 +106,18 @@ impl<E: Entries> Index<E> {
         step
     }
 
-    /// Shows the addresses of all versions of a space. Reads nothing in the log.
+    /// Calls `show` with the address of every version of a space. Does not read the log.
     pub(crate) fn each_address(&self, space: Space, show: impl FnMut(Address)) {
         self.ordered(space).all().iter().flat_map(|run| run.addresses()).for_each(show);
     }
 
-    /// Shows the entry at `address`; `None` when its segment has gone.
+    /// Calls `read` with the entry at `address`. Returns `None` if its segment was removed.
     pub(crate) fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
         self.entries.show(address, read)
     }
 
-    /// Sorts entries of one space by key; the pieces are those of [`KeyPiece::of`]. Afterwards [`KeyPiece::is_same_key`] tells
-    /// which stand side by side because they have the same key.
+    /// Sorts entries of one space by key. Each entry must start with [`KeyPiece::of`] its key. Afterwards
+    /// [`KeyPiece::is_same_key`] identifies adjacent entries with equal keys.
     pub(crate) fn sort_by_key<T: Copy>(
         &self,
         space: Space,
@@ -126,8 +128,10 @@ impl<E: Entries> Index<E> {
         sort(entries, &self.keys_of(space), address, piece);
     }
 
-    /// Notes that compaction copied the entry at `from` to `to`, where it takes `bytes`. `false`, and nothing changed, if
-    /// that version was dropped meanwhile, or never stood there: then nobody will say that the copy is not needed any more.
+    /// Records that compaction copied the entry at `from` to `to`, where it takes `bytes`.
+    ///
+    /// Returns `false` and changes nothing if the index has no version at `from`. The index will then never
+    /// report the copy as dropped.
     pub(crate) fn relocate(
         &self,
         space: Space,
@@ -149,7 +153,7 @@ impl<E: Entries> Index<E> {
         } else if is_tombstone().unwrap_or(false) {
             garbage.relocate(from, Extent { address: to, bytes });
         }
-        // A merge may have left it out before it was dropped; then there is nothing to move.
+        // A merge may have removed the record already. Then there is nothing to update.
         self.ordered(space).relocate(key, from, to);
         if is_newest {
             let crowded = self.crowds.change(hash, |crowd| crowd.replace(space, key, to));
@@ -158,7 +162,7 @@ impl<E: Entries> Index<E> {
         true
     }
 
-    /// Says that a compaction has relocated all that it will.
+    /// Ends the relocations of a compaction, and frees the memory that they needed.
     pub(crate) fn moves_are_done(&self) {
         self.writer().moves_are_done();
     }

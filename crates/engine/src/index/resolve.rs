@@ -1,11 +1,10 @@
-//! Where the newest versions of the keys of a group stand, found before the group is written.
+//! Looks up the previous versions of the keys of a commit group, before the group is written.
 //!
-//! A group looks up all its keys together, so the cache misses of each pass (slots, then the entries to
-//! compare) overlap. Sequential lookups would wait for each miss. The results are ready when the leader
-//! builds the frames, so an entry can record facts about its previous version. [`Index::apply`] reuses the
-//! results instead of repeating the lookups.
+//! A group looks up all its keys together, so the cache misses of each pass (slots, then entries) overlap.
+//! The results are ready when the group leader builds the frames, so an entry can record facts about its
+//! previous version. [`Index::apply`] reuses the results instead of repeating the lookups.
 //!
-//! Invariant: only the commit leader resolves keys and adds versions. So each result is the newest version as
+//! Invariant: only the group leader resolves keys and adds versions. So each result is the newest version as
 //! of the last applied commit. Compaction may move that version, or a collection may remove it, before its
 //! use; `apply` handles both. If several commits of a group write one key, each gets the version from before
 //! the group.
@@ -20,11 +19,11 @@ use crate::format::address::Address;
 use crate::format::entry::KeyRevision;
 use crate::format::space::Space;
 
-/// The newest version of a key.
+/// The newest version of a key before a write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Before {
     pub(crate) version: Version,
-    /// The lineage that its entry records.
+    /// The key revision, if its entry records it.
     pub(crate) revision: Option<KeyRevision>,
 }
 
@@ -35,8 +34,8 @@ impl Before {
     }
 }
 
-/// Keys looked up together: as many as the processor has misses under way at once, several times over, and
-/// few enough for the fetched lines to stay in the cache.
+/// The number of keys that are looked up together. It is several times the cache misses that a processor can
+/// overlap, and small enough for the prefetched lines to stay in the cache.
 const TOGETHER: usize = 64;
 
 impl<E: Entries> Index<E> {
@@ -70,7 +69,7 @@ impl<E: Entries> Index<E> {
         found
     }
 
-    /// The lineage of the previous version; unknown if that version is no longer readable. If compaction has
+    /// The key revision of the previous version; unknown if that version is unreadable. If compaction has
     /// moved the version, this repeats the lookup: the writes of a replica must not depend on compaction.
     #[inline]
     pub(crate) fn revision(&self, name: &Name<'_>, before: &Before, look: &impl Look) -> KeyRevision {
@@ -97,7 +96,7 @@ impl<E: Entries> Index<E> {
         KeyRevision::UNKNOWN
     }
 
-    /// Which version of its key the entry at an address is; unknown if it cannot be read any more.
+    /// The key revision of the entry at an address; unknown if the entry is unreadable.
     pub(crate) fn revision_at(&self, address: Address) -> KeyRevision {
         let before = |entry: &Entry<'_>| Before::of(address, entry);
         let shown = self.entries.show(address, before).filter(|before| before.version.is_readable());

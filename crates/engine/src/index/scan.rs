@@ -1,7 +1,8 @@
-//! Reading the ordered index: whole keys with their versions, or the live entries of a view.
+//! Scans of the ordered index: the live entries of a view, all versions of each key, and the check of a
+//! transaction that a range is unchanged.
 //!
-//! Invariant: a key is shown once, and after the one before it in the direction that was asked for, also when compaction
-//! and merges go on meanwhile.
+//! Invariants: a scan returns each key once and in order, even during compactions and merges. The check of a
+//! range misses no version that is newer than the view.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -20,7 +21,7 @@ use crate::format::space::Space;
 pub(super) type VisitKey<'a> = dyn FnMut(&[u8], &[Address]) -> ControlFlow<()> + 'a;
 
 impl<E: Entries> Index<E> {
-    /// Shows the live entries of a space that a view sees between the bounds, in key order, until `visit` breaks.
+    /// Calls `visit` with the live entries of a view between the bounds, in key order, until it breaks.
     pub(crate) fn scan(
         &self,
         space: Space,
@@ -29,7 +30,8 @@ impl<E: Entries> Index<E> {
         direction: Direction,
         visit: impl FnMut(Address, &Entry<'_>) -> ControlFlow<()>,
     ) {
-        // Before the runs are looked at, from which what is hidden may vanish together with the tombstone.
+        // Take the range tombstones before the runs: a sweep removes the hidden versions first, and then the
+        // tombstone.
         let hidden = self.hidden().seen_by(space, view);
         let (entries, look) = (&self.entries, self.entries.look());
         let (is_decided, last, reached) = (false, None, None);
@@ -38,13 +40,13 @@ impl<E: Entries> Index<E> {
         self.merge_if_asked(space);
     }
 
-    /// Shows the live entries of a keyspace that a view sees and that were stored under a hash alone.
+    /// Calls `visit` with the live hash-only entries of a keyspace.
     pub(crate) fn scan_hash_only(&self, keyspace: Keyspace, view: View, mut visit: impl FnMut(&Version)) {
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
         let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
         let space = keyspace.hashes();
         self.each(space, Some(&view), bounds, Direction::Forward, &mut |key, addresses| {
-            // Deletes of ranges leave these alone.
+            // Range deletes do not affect hash-only entries.
             if let Some(version) = self.row((space, key), addresses, view, &Hidden::default()) {
                 visit(&version);
             }
@@ -52,8 +54,8 @@ impl<E: Entries> Index<E> {
         });
     }
 
-    /// Shows the keys of a space between the bounds with the addresses of their versions, newest first, until `visit` breaks: of
-    /// those that a view may see, or without a view of all.
+    /// Calls `visit` with each key between the bounds and the addresses of its versions, newest first, until
+    /// it breaks. With a view, it skips the runs that the view does not need.
     pub(super) fn each(
         &self,
         space: Space,
@@ -76,14 +78,14 @@ impl<E: Entries> Index<E> {
         let _ = group.show();
     }
 
-    /// About how many keys there are between the bounds: older versions and what was deleted lately count as well. Costs a few
-    /// searches, whatever lies between.
+    /// Estimates the number of keys between the bounds. Older versions and recently deleted keys count too.
+    /// Costs a few seeks, whatever the size of the range.
     pub(crate) fn count_about(&self, space: Space, (lower, upper): (Bound<&[u8]>, Bound<&[u8]>)) -> u64 {
         let count = self.ordered(space).count_between(lower, upper, &self.keys_of(space));
         u64::try_from(count).expect("lengths are at most 64 bits")
     }
 
-    /// At most `parts - 1` keys that cut what lies between the bounds into about equal parts, ascending.
+    /// At most `parts - 1` ascending keys that divide the range into about equal parts.
     pub(crate) fn dividers(
         &self,
         space: Space,
@@ -93,8 +95,8 @@ impl<E: Entries> Index<E> {
         self.ordered(space).dividers(lower, upper, parts, &self.keys_of(space))
     }
 
-    /// Whether nothing was written to any key between the bounds above `view`, which is in use. Looks at every key there, but for
-    /// stretches of which is known that they are dead.
+    /// Whether no key between the bounds was written after `view`, which must be in use. Visits every key in
+    /// the range, except in known gaps.
     pub(crate) fn is_unchanged_between(
         &self,
         space: Space,
@@ -109,23 +111,23 @@ impl<E: Entries> Index<E> {
     }
 }
 
-/// Shows what a view sees.
+/// The visitor that passes on the live entries of a view.
 struct Live<'a, E, L, V> {
     entries: &'a E,
     look: L,
     view: View,
     hidden: Hidden,
     visit: V,
-    /// Whether the version that the view sees of the current key was found.
+    /// Whether the visible version of the current key was found.
     is_decided: bool,
-    /// The last version of which that is so, if the look shows it, so that its key need not be copied,
+    /// The address of the last decided version, if the log reader has it. Its key then need not be copied.
     last: Option<Address>,
-    /// and otherwise that key.
+    /// Otherwise, the key of that version.
     reached: Option<Vec<u8>>,
 }
 
 impl<E: Entries, L: Look, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Live<'_, E, L, V> {
-    /// [`Visitor::version`] for what is no plain entry, or not in the look.
+    /// The slow path of [`Visitor::version`], for entries that are not plain or that the log reader lacks.
     #[cold]
     fn version_at_length(&mut self, address: Address, mark: Mark) -> Seen {
         if !self.look.is_current() {
@@ -149,7 +151,7 @@ impl<E: Entries, L: Look, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Live
             if visibility == Visibility::Live && !was_tombstone {
                 visit(address, entry)
             } else {
-                // Which key a damaged one deletes is not known.
+                // The key of a damaged tombstone is unknown.
                 seen = if entry.is_damaged { Seen::Yes } else { Seen::Dead };
                 ControlFlow::Continue(())
             }
@@ -161,7 +163,7 @@ impl<E: Entries, L: Look, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Live
         }
     }
 
-    /// Copies the key that was reached, before the look is renewed or because it is asked for.
+    /// Copies the last decided key, before the log reader is renewed or the key is returned.
     fn keep_reached(&mut self) {
         if let Some(entry) = self.last.take().and_then(|last| self.look.plain(last)) {
             keep(&mut self.reached, entry.key);
@@ -215,21 +217,21 @@ impl<E: Entries, L: Look, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Visi
     }
 }
 
-/// Collects the versions of each key.
+/// The visitor that collects the versions of each key.
 struct Group<'a, E, L, V: ?Sized> {
     entries: &'a E,
     look: L,
     visit: &'a mut V,
     addresses: Vec<Address>,
-    /// The key, once a version of it could be read.
+    /// The key, once one of its versions was readable.
     key: Vec<u8>,
     has_key: bool,
-    /// The last key that was shown.
+    /// The last key that was passed to `visit`.
     shown: Option<Vec<u8>>,
 }
 
 impl<E, L, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + ?Sized> Group<'_, E, L, V> {
-    /// Shows what was collected, if anything.
+    /// Passes the collected versions to `visit`, if there are any.
     fn show(&mut self) -> ControlFlow<()> {
         if self.addresses.is_empty() {
             return ControlFlow::Continue(());
@@ -292,7 +294,7 @@ struct Untouched<'a, E> {
     /// Whether the newest version of the current key was seen.
     is_decided: bool,
     is_unchanged: bool,
-    /// The last key of which that is so.
+    /// The last key whose newest version was seen.
     key: Option<Vec<u8>>,
 }
 
@@ -305,7 +307,7 @@ impl<E: Entries> Visitor for Untouched<'_, E> {
         *is_decided = false;
         let seen = entries.show(address, |entry| {
             if entry.is_damaged {
-                // It may be of another key, and then a newer version of this one may follow.
+                // It may belong to another key, so the newest version of this key may follow.
                 return Seen::Yes;
             }
             *is_decided = true;

@@ -1,7 +1,8 @@
-//! The addresses of the newest versions in a range, for the fast path of scans. It reads the log only where
-//! the windows of two runs tie.
+//! The fast path of scans: yields the address of the newest version of each key in a range. It reads the log
+//! only where the partial keys of two runs tie.
 //!
-//! Invariant: it skips no key. If it cannot tell the next one, it stops, and [`Index::scan`] has to continue.
+//! Invariant: it skips no key. If it cannot determine the next key, it stops, and [`Index::scan`] must
+//! continue.
 
 use std::ops::Bound;
 
@@ -13,13 +14,13 @@ use crate::env::BURST;
 use crate::format::address::Address;
 use crate::format::space::Space;
 
-/// Addresses that are taken from the runs at a time. Most ranges are short, so it begins with few.
+/// The number of addresses taken from the runs at a time. Most ranges are short, so it starts small.
 const FILL_FIRST: usize = 8;
 const FILL_MAX: usize = 32;
 /// How many keys ahead the log is prefetched: about the time of a cache miss.
 const AHEAD: usize = 8;
 
-/// See the module.
+/// An iterator over the addresses of the newest versions in a range.
 #[derive(Debug)]
 pub(crate) struct NewestVersions {
     space: Space,
@@ -29,14 +30,15 @@ pub(crate) struct NewestVersions {
     /// How many of `addresses` were returned, and how many were prefetched.
     given: usize,
     fetched: usize,
-    /// The value of `given` at which more are due.
+    /// The value of `given` at which the next prefetch is due.
     due: usize,
     /// The keys that were returned before those in `addresses`.
     before: usize,
 }
 
 impl<E: Entries> Index<E> {
-    /// Begins at one end of a range. `None` if the view has to skip deleted ranges, or a known gap at the start.
+    /// Starts at one end of a range. Returns `None` if the view includes a range tombstone, or the range
+    /// starts in a known gap.
     pub(crate) fn newest_versions(
         &self,
         space: Space,

@@ -1,8 +1,7 @@
-//! The store's interface to the index: its state, and its upkeep. Commits are in `apply.rs`, expiries in
-//! `expiry.rs`, and reads in `lookup.rs`.
+//! The [`Index`] type: its parts, its locks, and the background merges of its ordered indexes.
 //!
-//! Invariants: a mutation holds `writer` and updates the ordered index before the slot table; the horizon never moves
-//! back. See the module for the order of the locks.
+//! Invariants: a mutation holds `writer`, and updates the ordered index before the slot table. The oldest
+//! snapshot never moves back. The parent module gives the order of the locks.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::Thread;
@@ -21,49 +20,49 @@ use crate::format::bytes::length_u64;
 use crate::format::space::Space;
 use crate::numbers::Sequence;
 
-/// Waste that is worked off under one hold of the lock.
+/// Garbage and expiries are processed in slices of this many items, to bound the time under the lock.
 pub(super) const SLICE: usize = 1024;
 
-/// The spaces whose live keys are counted together: those of the store's own keyspace, and of all namespaces.
+/// The spaces whose live keys are counted together: the default keyspace, and all namespaces.
 const GROUPS: [[Space; 2]; 2] = [[Space::Keys, Space::Hashes], [Space::Named, Space::NamedHashes]];
 
-/// Only a defect of the index itself can leave a lock of it poisoned. It is then not known which keys are found, and
-/// answering would be guessing.
+/// Only a bug in the index can poison its locks. The index may then miss keys, so it must not answer.
 pub(super) const WHOLE: &str = "the index is whole: no thread panicked while changing it";
 
-/// Where every version that a view can still see stands in the log.
+/// Maps keys to the addresses of all versions that a view can still see.
 ///
-/// Mutations (`apply`, `collect`, `relocate`, `reap`) may be called while others read; `apply` has one caller at a
-/// time, the others any number.
+/// Mutations (`apply`, `collect`, `relocate`, `reap`) may run concurrently with reads. Only one thread at a
+/// time may call `apply`; any number may call the others.
 #[derive(Debug)]
 pub(crate) struct Index<E> {
     pub(crate) entries: E,
     /// The newest version of each key, by hash.
     pub(super) slots: SlotTable,
     pub(super) crowds: Crowds,
-    /// Every version that is held, by key, for each of the spaces.
+    /// The ordered index of each space.
     pub(super) keys: Ordered,
     pub(super) hashes: Ordered,
     pub(super) system: Ordered,
     pub(super) named: Ordered,
     pub(super) named_hashes: Ordered,
-    /// Deletes of whole ranges that hide something of the above.
+    /// The range tombstones that still hide a version.
     pub(super) ranges: RangeTombstones,
     /// A thread holds this lock while it changes the parts, so that they all change in the same order.
     writer: Mutex<Garbage>,
-    /// Of the store's own keyspace, and of all namespaces together. One is taken at a time.
+    /// The live keys of the default keyspace, and of all namespaces. A thread holds only one of the two
+    /// locks.
     pub(super) accounts: Mutex<Accounts>,
     pub(super) named_accounts: Mutex<Accounts>,
-    /// How many expiries the accounts have told of.
+    /// The end of the expiry log, readable without a lock.
     pub(super) told: AtomicU64,
-    /// The highest horizon given.
+    /// The highest oldest snapshot that a caller has passed.
     horizon: Watermark,
-    /// The highest view of now given.
+    /// The highest current view that a caller has passed.
     present: Watermark,
-    /// For each group, the dead versions that the last merge could not set apart. They do not make another
-    /// merge due.
+    /// For each group, the dead versions that the last merge could not remove from the current runs. They do
+    /// not trigger another merge.
     stuck: [AtomicUsize; GROUPS.len()],
-    /// The commit at which an idle store last tried these again.
+    /// The commit at which an idle store last reset `stuck`.
     retried_at: AtomicU64,
     /// The thread that merges runs.
     merger: OnceLock<Thread>,
@@ -79,7 +78,7 @@ impl<E: Entries> Index<E> {
         Self::with_accounts(secret, entries, own, named)
     }
 
-    /// An index that is empty but for its accounts.
+    /// An index that is empty except for its live keys.
     pub(super) fn with_accounts(
         secret: u64,
         entries: E,
@@ -109,8 +108,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Gives up all parts that may lie in a file, for a closed store. Lookups then miss keys; only the counts of
-    /// live keys stay.
+    /// Releases all parts that may be backed by a file, when the store is closed. Lookups then miss keys;
+    /// only the counts of live keys stay.
     pub(crate) fn release(&self) {
         let scratch = self.entries.scratch();
         self.slots.release();
@@ -122,9 +121,12 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Merges runs of the ordered index and of the deadlines, once; `true` if there may be more to do. Costs time in proportion to the runs, and
-    /// holds nobody up. `idle` is for how long nothing was written; the longer, the more is worth merging. `present` is a view of
-    /// now: versions that it has no use for, nor any later one, are set apart.
+    /// Runs one round of merges in the ordered indexes and the deadlines. Returns whether more work may
+    /// remain.
+    ///
+    /// The cost is proportional to the merged runs, and no reader or writer waits for it. `idle` is the time
+    /// since the last write; a longer time justifies larger merges. `present` is a view of the newest commit.
+    /// Versions that only older views can see move to history runs.
     pub(crate) fn maintain(&self, present: View, idle: Duration) -> bool {
         self.present.raise(present);
         // Versions also stay if their commit was not yet published when the merge took its view.
@@ -153,7 +155,7 @@ impl<E: Entries> Index<E> {
         is_more
     }
 
-    /// Merges what the present has where much of it is dead, so that a checkpoint does not hold it.
+    /// Merges the current runs if many of their records are dead, so that a checkpoint does not store those.
     pub(crate) fn set_past_apart(&self, present: View) {
         self.reap(present.time);
         if self.tolls().iter().any(Toll::is_high) {
@@ -161,22 +163,23 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// How many versions the runs have that views of now read.
+    /// The number of records in the current runs.
     pub(crate) fn present_records(&self) -> u64 {
         length_u64(Space::ALL.iter().map(|space| self.ordered(*space).present_records()).sum::<usize>())
     }
 
-    /// Says that the calling thread is the one that calls [`Index::maintain`]: it is unparked when a range asks for a merge.
+    /// Registers the calling thread as the caller of [`Index::maintain`]. A scan that requests a merge
+    /// unparks it.
     pub(crate) fn expect_merger(&self) {
         self.merger.get_or_init(std::thread::current);
     }
 
-    /// Makes that thread give up its merges, so that closing the store need not wait for them.
+    /// Aborts the merges of that thread, so that closing the store need not wait for them.
     pub(crate) fn stop_merger(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
     }
 
-    /// Wakes that thread if a range has met so many unmerged versions that it is worth it.
+    /// Wakes that thread if a scan has requested a merge.
     #[inline]
     pub(super) fn merge_if_asked(&self, space: Space) {
         if self.ordered(space).is_asked()
@@ -188,7 +191,7 @@ impl<E: Entries> Index<E> {
 
     /// The dead records that current views must skip, for each group.
     fn tolls(&self) -> [Toll; GROUPS.len()] {
-        // No commit is half applied meanwhile.
+        // The lock ensures that no commit is half applied.
         let _writer = self.writer();
         let (own, named) = (self.accounts().live(), self.named_accounts().live());
         let mut live = [own, named].map(|live| usize::try_from(live).unwrap_or(usize::MAX)).into_iter();
@@ -198,8 +201,9 @@ impl<E: Entries> Index<E> {
         })
     }
 
-    /// Takes everything out of the ordered index that no view can see. A compaction that removes what hides an older version,
-    /// and not that version, calls it before it does so. Costs time in proportion to the index.
+    /// Removes all versions that no view can see from the ordered indexes. Compaction must call this before
+    /// it removes an entry that hides an older version, unless it also removes that version. The cost is
+    /// proportional to the size of the index.
     pub(crate) fn leave_out_hidden(&self) {
         for space in Space::ALL {
             self.ordered(space).rewrite(&self.keys_of(space), &self.drops_of(space));
@@ -214,33 +218,33 @@ impl<E: Entries> Index<E> {
         self.slots.memory_bytes() + self.crowds.memory_bytes() + ordered + garbage + accounts
     }
 
-    /// The highest horizon that was given, sequence, tail and time each on its own. An answer at a view that is not at or
-    /// above it, in each of them, may miss what has been dropped.
+    /// The highest oldest snapshot that a caller has passed, separately for sequence, tail and time. A read
+    /// at a view that is below it in any of the three may miss dropped versions.
     pub(crate) fn horizon(&self) -> View {
         self.horizon.get()
     }
 
-    /// The horizon to work with. One that was true once stays true, because views only get newer, so the caller may
-    /// have lost a race with another one. It is raised before anything is dropped: see [`Self::horizon`].
+    /// Raises the oldest snapshot and returns it. Another caller may have passed a higher one; that stays
+    /// valid, because views only get newer. Call this before dropping anything: see [`Self::horizon`].
     pub(super) fn raise_horizon(&self, horizon: View) -> View {
         self.horizon.raise(horizon);
         self.horizon()
     }
 
-    /// The keys of a space, as they stand in the log.
+    /// A source of the keys of one space.
     pub(super) fn keys_of(&self, space: Space) -> SpaceKeys<'_, E> {
         SpaceKeys { entries: &self.entries, space }
     }
 
-    /// The rules by which a merge of small runs drops versions.
+    /// The filter for merges of small runs. It ignores range tombstones.
     pub(super) fn drops(&self) -> Drops<'_, E> {
         let horizon = self.horizon();
         let present = self.present.get().max(horizon);
         Drops { entries: &self.entries, horizon, present, hidden: Hidden::default(), stop: None }
     }
 
-    /// The rules by which a merge in one space drops versions, including deleted ranges. Only swept ranges
-    /// count, because the sweep of the slot table finds its keys in the runs.
+    /// The filter for merges in one space, including its range tombstones. Only swept ranges count, because
+    /// the sweep of the slot table finds its keys in the runs.
     pub(super) fn drops_of(&self, space: Space) -> Drops<'_, E> {
         let drops = self.drops();
         let hidden = self.hidden().swept().seen_by(space, drops.horizon);
@@ -267,7 +271,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The hash by which the entry at `address` is found: any number when its segment has gone, none when it is damaged.
+    /// The hash of the entry at `address`. It is arbitrary if the segment was removed, and `None` if the
+    /// entry is damaged.
     pub(super) fn hash_at(&self, address: Address) -> Option<u64> {
         let shown = self.entries.show(address, |entry| (!entry.is_damaged).then(|| entry.hash()));
         shown.unwrap_or(Some(0))
@@ -283,8 +288,8 @@ impl<E: Entries> Index<E> {
     }
 
     pub(super) fn settle(&self, commit: Sequence, ledgers: Ledgers) {
-        // Settle the named accounts first, because no reader looks at them in between. Expiries are reported
-        // after the commits that are settled here.
+        // Update the namespaces first, because no reader looks at them in between. Expiries are logged after
+        // the commits that are counted here.
         self.named_accounts().settle(commit, ledgers.named);
         self.accounts().settle(commit, ledgers.own);
     }

@@ -1,8 +1,10 @@
-//! Letting go of a whole namespace.
+//! Sweeps: remove the keys of a dropped namespace, and the keys that a range tombstone hides.
 //!
-//! Invariant: every view in use includes the commit that dropped the namespace, so no caller reads or writes
-//! its keys. The garbage queue frees the versions that it holds. The sweep removes the newest version of each
-//! key.
+//! Invariants:
+//! - A namespace is swept only when every view includes the commit that dropped it, so no caller uses its
+//!   keys. The sweep removes the newest version of each key, and the garbage queue frees the others.
+//! - A range tombstone enters the list before its commit is published. When every view includes that commit,
+//!   the hidden versions leave the slot table, and then the runs. Finally the tombstone leaves the list.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -19,8 +21,8 @@ use crate::numbers::Sequence;
 use crate::planted::{NewerBug, planted};
 
 impl<E: Entries> Index<E> {
-    /// Forgets every key of a namespace; `dropped` is called for each version that this lets go of. Its records stay in the
-    /// runs until the segments that they lead to are removed. Costs time in proportion to the keys.
+    /// Removes every key of a namespace, and calls `dropped` for each freed version. The records stay in the
+    /// runs until their segments are removed. The cost is proportional to the keys.
     pub(crate) fn sweep(&self, keyspace: Keyspace, horizon: View, dropped: &mut dyn FnMut(&Extent)) {
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
         let upper = upper.as_ref().map(Vec::as_slice);
@@ -46,7 +48,7 @@ impl<E: Entries> Index<E> {
                         && self.forget(hash, newest.address)
                     {
                         dropped(&newest.extent());
-                        // A key in a deleted range has already left the accounts.
+                        // A key in a deleted range has already left the count.
                         let counted =
                             Some(newest).filter(|newest| !ranges.hides_from_any(space, key, newest));
                         ledgers.replace(space, hash, counted, None);
@@ -70,15 +72,15 @@ impl<E: Entries> Index<E> {
         self.ranges.now()
     }
 
-    /// Takes a range tombstone of a commit that is about to be applied, with what it takes from the present. The next call of
-    /// [`Index::apply`], which has to follow, settles that together with the rest of the commit.
+    /// Adds the range tombstone of a commit, with the totals that it deletes. The caller must call
+    /// [`Index::apply`] next, which counts them together with the rest of the commit.
     pub(crate) fn delete_range(&self, tombstone: RangeTombstone, losses: Losses) {
         let _writer = self.writer();
         self.ranges.change(|list| list.push(RangeTombstone { bytes: losses.bytes, ..tombstone }));
         self.ranges.losses().add(losses.ledgers);
     }
 
-    /// Takes a range tombstone of whose keys the accounts know nothing yet: while a store is opened. Costs what is in the range.
+    /// Adds a range tombstone during an open, and subtracts its keys from the live keys. Scans the range.
     pub(crate) fn recall_range(&self, tombstone: RangeTombstone) {
         let others = self.hidden();
         let mut losses = Losses::default();
@@ -101,14 +103,14 @@ impl<E: Entries> Index<E> {
         self.settle(Sequence(0), ledgers);
     }
 
-    /// Takes the range tombstones that hid something when a checkpoint was taken, whose accounts know of them.
+    /// Adds the range tombstones of a checkpoint. Its count of live keys already reflects them.
     pub(crate) fn restore_ranges(&self, tombstones: Vec<RangeTombstone>) {
         self.ranges.change(|list| list.extend(tombstones));
     }
 
-    /// Lets go of what range tombstones hide from every view in use; `dropped` is called for each version that this frees. Costs time
-    /// in proportion to what is in the ranges, and to the runs. To be called while nothing is relocated. Returns the tombstones that
-    /// hide nothing any more.
+    /// Drops the versions that range tombstones hide from every view, and calls `dropped` for each. Returns
+    /// the tombstones that no longer hide anything. No relocation may be in progress. The cost is
+    /// proportional to the ranges and to the runs.
     pub(crate) fn sweep_ranges(&self, horizon: View, dropped: &mut dyn FnMut(&Extent)) -> Vec<RangeId> {
         let horizon = self.raise_horizon(horizon);
         let is_due =
@@ -131,7 +133,7 @@ impl<E: Entries> Index<E> {
                 continue;
             }
             let is_whole = self.ordered(space).rewrite(&self.keys_of(space), &self.drops_of(space));
-            // A run in which something has rotted is never written anew, and goes on holding what is hidden.
+            // A damaged run is never rewritten, so it keeps its hidden versions.
             if is_whole {
                 let _writer = self.writer();
                 self.ranges.change(|list| list.retain(|one| !of_space.contains(&one.id)));
@@ -141,7 +143,7 @@ impl<E: Entries> Index<E> {
         over
     }
 
-    /// Takes what a range tombstone hides out of the slot table.
+    /// Removes the versions that a range tombstone hides from the slot table.
     fn sweep_range(&self, tombstone: &RangeTombstone, dropped: &mut dyn FnMut(&Extent)) {
         let span = &tombstone.span;
         let (lower, upper) = span.bounds();
@@ -151,14 +153,14 @@ impl<E: Entries> Index<E> {
             let (mut keys, mut is_end) = (Vec::new(), true);
             self.each(span.space, None, (lower, upper), Direction::Forward, &mut |key, _| {
                 keys.push(key.to_vec());
-                // Behind what cannot be read, which has the key "", nobody could go on.
+                // An unreadable key appears as "", and the scan could not resume after it.
                 is_end = keys.len() < SLICE || key.is_empty();
                 if is_end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             });
             let _writer = self.writer();
             for key in &keys {
                 let hash = span.space.hash(key);
-                // Tombstones of single keys wait in the queue of garbage.
+                // Tombstones of single keys wait in the garbage queue.
                 let newest = self.newest(span.space, key, hash).filter(|newest| {
                     newest.is_readable()
                         && !newest.is_tombstone()
@@ -182,16 +184,16 @@ impl<E: Entries> Index<E> {
         self.hidden().iter().map(|one| one.bytes).sum()
     }
 
-    /// The range tombstones that hide something.
+    /// The range tombstones that still hide a version.
     pub(crate) fn range_ids(&self) -> Vec<RangeId> {
         self.hidden().iter().map(|one| one.id).collect()
     }
 
-    /// Takes the amounts that the range tombstones of the commits being applied subtract from the accounts.
+    /// Takes the deltas of the range tombstones in the commits that are being applied.
     pub(super) fn take_losses(&self) -> Ledgers {
         std::mem::take(&mut *self.ranges.losses())
     }
 }
 
-/// Keys that are let go of under one hold of the lock.
+/// The number of keys that are swept under one hold of the lock.
 const SLICE: usize = 256;

@@ -1,7 +1,7 @@
-//! System entries in the index.
+//! Reads system entries, and finds the namespaces that have entries.
 //!
-//! Invariant: of each only the newest version is ever looked at, whatever views there are; it may be one that is not published
-//! yet, and is in the log.
+//! Invariant: reads see only the newest version of a system entry, regardless of views. That version is in
+//! the log, but may not be published yet.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -19,8 +19,8 @@ impl<E: Entries> Index<E> {
         self.newest(Space::System, key, hash).filter(|newest| !newest.is_tombstone())
     }
 
-    /// Calls `visit` with the keys of the system entries between the bounds, in order, and with the addresses of entries that may
-    /// be among them, and of which nobody can tell because they cannot be read any more.
+    /// Calls `visit` with the keys of the system entries between the bounds, in order. It passes the address
+    /// of each unreadable entry that may lie in the range as an error.
     pub(crate) fn each_system(
         &self,
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
@@ -48,7 +48,7 @@ impl<E: Entries> Index<E> {
         });
     }
 
-    /// The lowest number of a namespace, from this one on, of which there is an entry.
+    /// The lowest namespace at or above `from` that has an entry.
     pub(crate) fn first_named(&self, from: Keyspace) -> Option<Keyspace> {
         let (lower, _) = from.bounds((Bound::Unbounded, Bound::Unbounded));
         let first = |space| self.end_of_named(space, lower.as_ref().map(Vec::as_slice), Direction::Forward);
@@ -61,7 +61,7 @@ impl<E: Entries> Index<E> {
         [Space::Named, Space::NamedHashes].into_iter().filter_map(last).max()
     }
 
-    /// The namespace of the first key of a space that can be read.
+    /// The namespace of the first readable key of a space.
     fn end_of_named(&self, space: Space, lower: Bound<&[u8]>, from: Direction) -> Option<Keyspace> {
         let mut found = None;
         self.each(space, None, (lower, Bound::Unbounded), from, &mut |key, _| {

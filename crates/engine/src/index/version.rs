@@ -1,4 +1,4 @@
-//! A version: one entry of the log as a reader gets it from the index, and the view that decides whether he sees it.
+//! Versions of keys, and the views that decide which version a reader sees.
 //!
 //! Invariant: the index holds only addresses. A lookup builds each version from its entry in the log.
 
@@ -9,15 +9,15 @@ use crate::format::address::Address;
 use crate::format::entry::EntryHead;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 
-/// When an entry came into being, as far as views are concerned.
+/// The position of an entry in the order of commits.
 ///
-/// The log is written in the order of commits, so an entry that stands where it was written is told by its place alone;
-/// one that compaction moved carries the sequence of its commit.
+/// The log is written in commit order, so the offset of an entry is enough until compaction moves it. A moved
+/// entry carries the sequence of its commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Born {
-    /// It stands in the log, at this offset of it.
+    /// The entry is still at this offset of the log.
     At(LogOffset),
-    /// It was moved; this commit wrote it.
+    /// Compaction moved the entry. This commit wrote it.
     In(Sequence),
 }
 
@@ -31,13 +31,13 @@ pub(crate) struct View {
 }
 
 impl View {
-    /// Whether this view includes all that the other one does, and has seen as much expire.
+    /// Whether this view has all commits of `other`, and the same or a later time.
     #[inline]
     pub(crate) fn is_at_or_above(&self, other: &Self) -> bool {
         self.sequence >= other.sequence && self.tail >= other.tail && self.time >= other.time
     }
 
-    /// The greater of both in each of its parts.
+    /// The maximum of both views in each field.
     pub(crate) fn max(self, other: Self) -> Self {
         Self {
             sequence: self.sequence.max(other.sequence),
@@ -59,9 +59,9 @@ impl View {
 /// The effect of an entry on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum VersionKind {
-    /// Gives it a value, until the deadline if there is one.
+    /// Sets a value, until the deadline if there is one.
     Value { deadline: Option<Timestamp> },
-    /// Deletes it.
+    /// Deletes the key.
     Tombstone,
 }
 
@@ -87,7 +87,7 @@ impl VersionKind {
     }
 }
 
-/// The highest view that was given. Sequence, tail and time never move back, each on its own.
+/// An atomic view. Its sequence, tail and time each never move back.
 #[derive(Debug, Default)]
 pub(super) struct Watermark {
     sequence: AtomicU64,
@@ -112,7 +112,7 @@ impl Watermark {
     }
 }
 
-/// Where an entry stands, and its size on disk.
+/// The address of an entry, and its size on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
     pub(crate) address: Address,
@@ -130,13 +130,13 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    /// The version that an entry is.
+    /// The version of an entry.
     #[inline]
     pub(crate) fn of(address: Address, entry: &Entry<'_>) -> Self {
         Self { address, bytes: entry.bytes, kind: entry.kind, born: entry.born }
     }
 
-    /// Whether the entry could be read when it was looked at; if not, it says nothing but where it stands.
+    /// Whether the entry was readable. If not, only the address is valid.
     pub(crate) fn is_readable(&self) -> bool {
         self.bytes > 0
     }

@@ -22,8 +22,8 @@ pub(crate) enum Visibility {
 }
 
 impl View {
-    /// Applies the rule to one version. `now` gives the time of the view. It is called only for a version with a
-    /// deadline, because a reading of the clock costs as much as a cache miss.
+    /// Applies the rule to one version. `now` gives the time of the view. It is called only for a version
+    /// with a deadline, because a reading of the clock costs as much as a cache miss.
     #[inline(always)]
     pub(crate) fn visibility(
         &self,
@@ -65,7 +65,8 @@ impl Entry<'_> {
 }
 
 impl Version {
-    /// The meaning of this version of `key` for a view. The caller must take `hidden` before it looks up the version.
+    /// The meaning of this version of `key` for a view. The caller must take `hidden` before it looks up the
+    /// version.
     #[inline(always)]
     pub(crate) fn visibility(&self, (space, key): (Space, &[u8]), view: View, hidden: &Hidden) -> Visibility {
         view.visibility(self.born, self.kind, || view.time, || hidden.hides_version(space, key, self, view))

@@ -1,12 +1,12 @@
-//! How many keys are live, and when they end.
+//! Counts the live keys, and keeps the deadlines of the keys that expire.
 //!
-//! A key that ends is known here by its deadline and its hash. Two keys with one hash and one deadline are counted, not told
-//! apart: they end in the same moment.
+//! An expiring key is stored as its deadline and its hash, 16 bytes. Two keys with the same hash and deadline
+//! are counted twice but not distinguished, because they expire together. *Reaping* a key removes it from the
+//! count after its deadline.
 //!
-//! Invariant: `live` is the number of keys whose newest settled version is a value, less those that were reaped; a
-//! key with a deadline that has not been reaped is in `deadlines` exactly once. A commit is settled as a whole, so
-//! nobody counts half of one. Time only moves forward here: a question about an earlier time is answered for the
-//! latest that was asked about.
+//! Invariant: `live` is the number of keys whose newest version is a value, minus the reaped keys. Every key
+//! with a deadline is in `deadlines` exactly once until it is reaped. A commit is counted as a whole. Time
+//! only moves forward: a query for an earlier time gets the answer for the latest time queried.
 
 use bytes::Bytes;
 
@@ -18,7 +18,7 @@ use crate::index::memory::bytes_of;
 use crate::index::version::{Version, VersionKind};
 use crate::numbers::{Sequence, Timestamp};
 
-/// When a key ends, and its hash.
+/// The deadline of a key, and the hash of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Deadline {
     pub(crate) at: Timestamp,
@@ -31,22 +31,22 @@ impl Deadline {
     }
 }
 
-/// See the module.
+/// The live keys of the default keyspace, or of all namespaces together.
 #[derive(Debug)]
 pub(crate) struct Accounts {
     live: u64,
     /// Pairs of a deadline and a hash.
     pub(crate) deadlines: Multiset<2>,
-    /// The same of reaped keys whose expired version may still stand in the index, with the size of that.
+    /// The deadline, hash and size of each reaped version that may still be in the index.
     pub(crate) expired: Multiset<3>,
-    /// The sizes of these versions.
+    /// The total size of the versions in `expired`.
     expired_bytes: u64,
-    /// The last commit that was settled, and what expired behind which.
+    /// The last commit that was counted.
     settled: Sequence,
     pub(crate) expiry_log: ExpiryLog,
 }
 
-/// The accounts as a checkpoint holds them. Reaped keys that may still be in the index count as live.
+/// A copy of the live keys for a checkpoint. Reaped keys that may still be in the index count as live.
 #[derive(Debug)]
 pub(crate) struct AccountsImage {
     pub(crate) live: u64,
@@ -67,16 +67,16 @@ impl AccountsImage {
     }
 }
 
-/// The changes to the accounts that a commit makes, collected while it is applied.
+/// The changes of a commit to the live keys, collected while the commit is applied.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// Keys without a deadline that came, less those that went.
+    /// The number of added keys without a deadline, minus the removed ones.
     plain: i64,
-    /// The others, in the order in which it happened.
+    /// The added and removed keys with a deadline, in order.
     expiring: Vec<(Deadline, Move)>,
 }
 
-/// The changes that a commit makes to both accounts.
+/// The deltas of a commit for the default keyspace and for the namespaces.
 #[derive(Debug, Default)]
 pub(crate) struct Ledgers {
     pub(crate) own: Ledger,
@@ -84,7 +84,7 @@ pub(crate) struct Ledgers {
 }
 
 impl Ledgers {
-    /// Notes that the newest version of a key with this hash changed. System entries are in no account.
+    /// Records that the newest version of a key changed. System entries are not counted.
     #[inline]
     pub(crate) fn replace(
         &mut self,
@@ -108,7 +108,7 @@ enum Move {
 }
 
 impl Ledgers {
-    /// Adds what others hold.
+    /// Appends the changes of `others`.
     pub(crate) fn add(&mut self, others: Self) {
         for (ledger, other) in [(&mut self.own, others.own), (&mut self.named, others.named)] {
             ledger.plain += other.plain;
@@ -118,7 +118,7 @@ impl Ledgers {
 }
 
 impl Ledger {
-    /// Notes that the newest version of a key with this hash changed.
+    /// Records that the newest version of a key changed.
     #[inline]
     pub(crate) fn replace(&mut self, hash: u64, before: Option<Version>, after: Option<Version>) {
         let mut note = |version: Option<Version>, step, direction| {
@@ -137,7 +137,7 @@ impl Ledger {
 }
 
 impl Accounts {
-    /// Accounts with this many live keys. `deadlines` has pairs of a deadline and a hash, ascending.
+    /// Starts with `live` keys. `deadlines` has pairs of a deadline and a hash, ascending.
     pub(crate) fn new(live: u64, deadlines: Slab<u64>, scratch: &Scratch) -> Self {
         Self {
             live,
@@ -149,7 +149,7 @@ impl Accounts {
         }
     }
 
-    /// Takes a commit's changes over. Logarithmic for each deadline that comes or goes.
+    /// Applies the changes of a commit. Each added or removed deadline takes logarithmic time.
     pub(crate) fn settle(&mut self, commit: Sequence, ledger: Ledger) {
         self.settled = self.settled.max(commit);
         self.add(ledger.plain);
@@ -159,7 +159,7 @@ impl Accounts {
                     self.deadlines.insert(deadline.words());
                     self.add(1);
                 }
-                // If it is not there, it was reaped and is not counted any more.
+                // A missing deadline was reaped, so its key has already left the count.
                 Move::Goes => {
                     if self.deadlines.remove(deadline.words()) {
                         self.add(-1);
@@ -174,13 +174,13 @@ impl Accounts {
         self.deadlines.first().map(|[at, _]| Timestamp(at))
     }
 
-    /// Whether something has expired at `now` that is counted still.
+    /// Whether a counted key has expired at `now`.
     pub(crate) fn is_due(&self, now: Timestamp) -> bool {
         self.next_deadline().is_some_and(|first| first <= now)
     }
 
-    /// Takes about `limit` keys that have expired at `now` out of the count, and returns them. Equal ones come
-    /// in one call. Each is to be handed to [`Accounts::lapse`].
+    /// Removes about `limit` keys that have expired at `now` from the count, and returns them. One call
+    /// returns all equal deadlines. The caller must pass each to [`Accounts::lapse`].
     pub(crate) fn reap(&mut self, now: Timestamp, limit: usize) -> Vec<Deadline> {
         let mut reaped: Vec<Deadline> = Vec::new();
         while (reaped.len() < limit || self.deadlines.first() == reaped.last().map(|last| last.words()))
@@ -192,18 +192,18 @@ impl Accounts {
         reaped
     }
 
-    /// Notes a reaped key whose version, of so many bytes, may still stand in the index.
+    /// Records a reaped key whose version, of size `bytes`, may still be in the index.
     pub(crate) fn lapse(&mut self, deadline: Deadline, bytes: u64) {
         self.expired_bytes += bytes;
         self.expired.insert([deadline.at.0, deadline.hash, bytes]);
     }
 
-    /// Tells that a key has expired, behind the last commit that was settled.
+    /// Appends an expiry to the expiry log, after the last counted commit.
     pub(crate) fn tell(&mut self, key: (Space, Bytes), deadline: Deadline) {
         self.expiry_log.tell(key, deadline.at, self.settled);
     }
 
-    /// Deadlines of reaped keys, `limit` at most, which are at or before `time`; each is handed out once.
+    /// Removes and returns at most `limit` reaped keys whose deadlines are at or before `time`.
     pub(crate) fn take_expired(&mut self, time: Timestamp, limit: usize) -> Vec<Deadline> {
         let mut due = Vec::new();
         while due.len() < limit
@@ -215,7 +215,7 @@ impl Accounts {
         due
     }
 
-    /// The sizes of the versions that have expired and were not handed out yet.
+    /// The total size of the expired versions that [`Self::take_expired`] has not returned yet.
     pub(crate) fn expired_bytes(&self) -> u64 {
         self.expired_bytes
     }
@@ -224,7 +224,7 @@ impl Accounts {
         self.live
     }
 
-    /// The accounts for a checkpoint. `waiting` supplies the reaped keys in the garbage queue.
+    /// Copies the state for a checkpoint. `waiting` supplies the reaped keys in the garbage queue.
     pub(crate) fn image(&self, waiting: impl Iterator<Item = Deadline>) -> AccountsImage {
         let mut waiting: Vec<_> = waiting.map(Deadline::words).collect();
         waiting.sort_unstable();
@@ -246,7 +246,7 @@ impl Accounts {
 mod tests {
     use super::{Accounts, Scratch, Timestamp};
 
-    /// Otherwise a watch would hear twice of each key that shares its hash and its deadline.
+    /// Otherwise a watch would report keys with the same hash and deadline twice.
     #[test]
     fn a_slice_does_not_end_between_equal_deadlines() {
         let pairs = [[1, 7], [2, 7], [2, 7], [2, 7], [2, 8], [3, 7]];

@@ -1,7 +1,8 @@
-//! The keys that have expired lately, for those who watch.
+//! The expiry log: the keys that expired recently, for watches. Expiries are not in the log on disk.
 //!
-//! Invariant: an expiry is told behind the last commit that was applied when it was noticed, and before the next one: that may
-//! write the key again. Bounded: the oldest go first, and who has not seen them is told that there were some.
+//! Invariant: an expiry is ordered after the last commit that was applied when the key was reaped. The next
+//! commit may write the key again. The log is bounded and drops its oldest items; a reader that missed one
+//! gets [`Forgotten`].
 
 use std::collections::VecDeque;
 
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use crate::format::space::Space;
 use crate::numbers::{Sequence, Timestamp};
 
-/// Most expiries that are remembered, and most bytes of their keys.
+/// The limits of the log: the number of expiries, and the total size of their keys.
 const COUNT_MAX: usize = 16_384;
 const BYTES_MAX: usize = 4 << 20;
 
@@ -18,23 +19,23 @@ const BYTES_MAX: usize = 4 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Expiry {
     pub(crate) space: Space,
-    /// As the index names it.
+    /// The key as the index encodes it.
     pub(crate) key: Bytes,
     pub(crate) deadline: Timestamp,
     /// The last commit before it.
     pub(crate) after: Sequence,
 }
 
-/// An expiry was forgotten before it was asked for.
+/// The log has already dropped the requested expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Forgotten;
 
-/// See the module.
+/// The most recent expiries, numbered from 0.
 #[derive(Debug, Default)]
 pub(crate) struct ExpiryLog {
     is_on: bool,
     kept: VecDeque<Expiry>,
-    /// The number of the first one that is kept, counted from the first that there ever was.
+    /// The number of the first item in `kept`.
     first: u64,
     bytes: usize,
 }
@@ -44,7 +45,7 @@ impl ExpiryLog {
         self.is_on
     }
 
-    /// Begins to remember, or stops and forgets.
+    /// Turns logging on, or turns it off and clears the log.
     pub(crate) fn turn(&mut self, on: bool) {
         self.is_on = on;
         if !on {
@@ -54,7 +55,7 @@ impl ExpiryLog {
         }
     }
 
-    /// Remembers that a key has expired, behind the commit `after`.
+    /// Logs that a key expired after the commit `after`.
     pub(crate) fn tell(&mut self, (space, key): (Space, Bytes), deadline: Timestamp, after: Sequence) {
         if !self.is_on {
             return;
@@ -69,12 +70,12 @@ impl ExpiryLog {
         }
     }
 
-    /// The number of the next one.
+    /// The number of the next expiry.
     pub(crate) fn end(&self) -> u64 {
         self.first + self.kept.len() as u64
     }
 
-    /// An expiry by its number; `None` if it is yet to come.
+    /// The expiry with this number, or `None` if it has not happened yet.
     pub(crate) fn get(&self, number: u64) -> Result<Option<Expiry>, Forgotten> {
         let at = number.checked_sub(self.first).ok_or(Forgotten)?;
         Ok(usize::try_from(at).ok().and_then(|at| self.kept.get(at)).cloned())

@@ -1,4 +1,9 @@
-//! Expiry: the count of live keys, their deadlines, and the log of recent expiries.
+//! The data structures of expiry.
+//!
+//! Keys expire without a commit: a read compares the deadline of an entry with store time. These structures
+//! keep the count of live keys exact, and tell the index which keys to drop. [`live_keys`] has the count and
+//! the deadlines, in a [`multiset`]. [`log`] keeps recent expiries for watches. The operations on the index
+//! are in [`reap`](super::reap).
 
 mod live_keys;
 mod log;

@@ -1,9 +1,10 @@
 //! A sorted multiset that may be larger than memory. The index keeps its deadlines in such sets.
 //!
-//! New items stand in a small tree. A full tree becomes a run: a sorted array that [`Scratch`] may put into a
-//! file. The array of a run never changes; a bit marks each removed item until a merge leaves it out.
+//! New items go into a small B-tree. A full tree becomes a run: a sorted array that [`Scratch`] may put into
+//! a file. The array of a run never changes; a bit marks each removed item until a merge drops it. So a
+//! checkpoint shares the arrays and copies only the bits.
 //!
-//! Invariant: of equal items in a run, the removed ones come first. So a binary search finds the next one.
+//! Invariant: among equal items of a run, the removed ones come first. So a binary search finds the next one.
 
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
@@ -17,7 +18,7 @@ use crate::index::memory::{bytes_of, tree_bytes};
 const TREE_ITEMS: usize = if cfg!(test) { 4 } else { 1 << 14 };
 /// [`Multiset::insert`] merges runs up to this length. Longer ones wait for [`Multiset::plan_merge`].
 const SHORT_ITEMS: usize = 2 * TREE_ITEMS;
-/// So many runs of like lengths are worth a merge.
+/// A merge needs at least this many runs of similar length.
 const RUNS_PER_MERGE: usize = 4;
 /// A reader of a whole run asks the disk for this many items at a time.
 const STEP_ITEMS: usize = 1 << 13;
@@ -29,7 +30,7 @@ pub(crate) struct Multiset<const N: usize> {
     tree: BTreeMap<[u64; N], usize>,
     /// Longest first. None is empty.
     runs: Vec<Run<N>>,
-    /// Whether a merge of long runs is under way.
+    /// Whether a merge of long runs is in progress.
     is_merging: bool,
     scratch: Scratch,
 }
@@ -76,7 +77,7 @@ impl<const N: usize> Multiset<N> {
         }
     }
 
-    /// Takes one such item out; `false` if there is none.
+    /// Removes one occurrence of an item. Returns `false` if there is none.
     pub(crate) fn remove(&mut self, item: [u64; N]) -> bool {
         if self.remove_from_tree(item) {
             return true;
@@ -91,7 +92,7 @@ impl<const N: usize> Multiset<N> {
         self.runs.iter().filter_map(Run::first).chain(self.tree.keys().next().copied()).min()
     }
 
-    /// Takes the least item out, if its first word is at most `bound`.
+    /// Removes and returns the least item, if its first word is at most `bound`.
     pub(super) fn pop_until(&mut self, bound: u64) -> Option<[u64; N]> {
         let first = self.first().filter(|first| first[0] <= bound)?;
         if let Some(run) = self.runs.iter_mut().find(|run| run.first() == Some(first)) {
@@ -151,8 +152,8 @@ impl<const N: usize> Multiset<N> {
         }
     }
 
-    /// Chooses runs of which none outweighs the lighter ones together, or one that is mostly removed. So a
-    /// merge at least doubles the run of an item, or halves the room that it takes.
+    /// Chooses runs of which none is larger than the smaller ones together, or one run that is mostly
+    /// removed. So a merge at least doubles the run of an item, or halves the space of a run.
     fn choose(&self, is_allowed: impl Fn(&Run<N>) -> bool) -> Option<Snapshot<N>> {
         let mut runs: Vec<&Run<N>> = self.runs.iter().filter(|run| is_allowed(run)).collect();
         runs.sort_by_key(|run| run.left);
@@ -196,7 +197,7 @@ impl<const N: usize> Snapshot<N> {
 }
 
 impl<const N: usize> Merge<N> {
-    /// Repeats in the output the removals that the inputs have seen until a later snapshot of their set.
+    /// Applies to the output the removals that happened in the inputs up to a later snapshot of their set.
     pub(crate) fn follow(&mut self, later: &Snapshot<N>) {
         self.follow_runs(&later.0);
     }
@@ -300,7 +301,7 @@ pub(super) fn ascending<T: Ord, I: Iterator<Item = T>>(mut sequences: Vec<I>) ->
 mod tests {
     use super::{Multiset, Scratch, Slab};
 
-    /// With few different items, so that all of them come several times. Merges last for several steps.
+    /// Few distinct items, so that each occurs several times. A merge lasts for several steps.
     #[test]
     fn the_set_follows_a_sorted_list_while_it_is_merged() {
         let mut dice = 7_u64;

@@ -1,9 +1,9 @@
-//! A queue of items that may be longer than the memory. The garbage waits in such lines.
+//! A FIFO queue that may be larger than memory. The garbage queue is made of two of them.
 //!
-//! The newest items are on the heap. Each [`CHUNK_ITEMS`] of them move into an array that [`Scratch`] may put
-//! into a file.
+//! The newest items are on the heap. Every [`CHUNK_ITEMS`] of them move into an array that [`Scratch`] may
+//! put into a file.
 //!
-//! Invariant: an item keeps its place, which counts from the first item that ever stood in the line.
+//! Invariant: an item keeps its position, which counts from the first item ever pushed.
 
 use std::collections::VecDeque;
 
@@ -16,12 +16,12 @@ const CHUNK_ITEMS: usize = if cfg!(test) { 8 } else { 1 << 16 };
 /// Items of `N` words.
 #[derive(Debug, Default)]
 pub(crate) struct Line<const N: usize> {
-    /// All are full.
-    chunks: VecDeque<SpillVec>,
-    /// The items of the first chunk that have left.
+    /// Every chunk is full.
+    chunks: VecDeque<Growing>,
+    /// The number of discarded items in the first chunk.
     skipped: usize,
     newest: VecDeque<[u64; N]>,
-    /// The place of the first item.
+    /// The position of the first item.
     start: u64,
     scratch: Scratch,
 }
@@ -35,7 +35,7 @@ impl<const N: usize> Line<N> {
         self.chunks.len() * CHUNK_ITEMS - self.skipped + self.newest.len()
     }
 
-    /// The place of the next item.
+    /// The position of the next item.
     pub(crate) fn end(&self) -> u64 {
         self.start + self.len() as u64
     }
@@ -75,7 +75,7 @@ impl<const N: usize> Line<N> {
         }
     }
 
-    /// The item at a place, unless it has left.
+    /// The item at a position, unless it was discarded.
     pub(crate) fn at(&mut self, place: u64) -> Option<&mut [u64; N]> {
         let at = self.skipped + usize::try_from(place.checked_sub(self.start)?).ok()?;
         match at.checked_sub(self.chunks.len() * CHUNK_ITEMS) {
@@ -84,7 +84,7 @@ impl<const N: usize> Line<N> {
         }
     }
 
-    /// The items from a place on, each with its place.
+    /// The items from a position on, each with its position.
     pub(crate) fn since(&self, place: u64) -> impl Iterator<Item = (u64, &[u64; N])> {
         let place = place.clamp(self.start, self.end());
         let at = self.skipped + usize::try_from(place - self.start).expect("it is below the length");

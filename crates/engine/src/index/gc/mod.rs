@@ -1,4 +1,9 @@
-//! Garbage collection: the versions and the range tombstones that wait for old views to end.
+//! The data structures of garbage collection.
+//!
+//! A replaced or deleted version stays until the oldest snapshot includes the commit that ended it. Single
+//! versions wait in the garbage [`queue`], and deleted ranges in [`range_tombstones`]. The index then reports
+//! them as dropped, and compaction reclaims their space. Their records stay in the ordered index until a
+//! merge. The operations on the index are in [`collect`](super::collect) and [`sweep`](super::sweep).
 
 mod chunked_queue;
 mod queue;

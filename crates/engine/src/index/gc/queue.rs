@@ -1,11 +1,11 @@
-//! The queue of versions that no view will see any more once the horizon has passed the commit that replaced
-//! them.
+//! The garbage queue: versions that become invisible when the oldest snapshot passes a certain commit.
 //!
-//! Invariant: a version is queued once: when a newer version replaces it or, for a tombstone, when it
-//! arrives. So the horizon alone determines which versions are free. The queue follows versions that
-//! compaction moves. A collection takes every version that its horizon frees; no version blocks another.
-//! Older sequences stay readable, so many versions may wait here for long. Each takes 24 bytes, a tombstone
-//! 32, in arrays that [`Scratch`] may put into files.
+//! The history keeps older commits readable, so many versions may wait here for long. Each takes 24 bytes, a
+//! tombstone 32, in arrays that [`Scratch`] may put into files.
+//!
+//! Invariants: a version is queued once, when a newer version replaces it. A tombstone is queued when it is
+//! applied. So the oldest snapshot alone determines which versions are free. A collection takes all of them;
+//! no version blocks another. When compaction moves a queued version, the queue updates its address.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
@@ -18,60 +18,60 @@ use crate::index::memory::{bytes_of, shrink_heap, table_bytes};
 use crate::index::version::{Born, Extent, View};
 use crate::numbers::{LogOffset, Sequence};
 
-/// The words of a waiting version: the commit that it waits for, its address, its size, and for a tombstone
+/// The words of a queued version: the commit that it waits for, its address, its size, and for a tombstone
 /// the hash of its key.
 const DUE: usize = 0;
 const ADDRESS: usize = 1;
 const BYTES: usize = 2;
 const HASH: usize = 3;
 
-/// An item of garbage that the horizon has passed.
+/// An item that no view needs any more.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Waste {
-    /// A version below a newer one: nothing points to it but the ordered index.
+    /// A replaced version. Only the ordered index refers to it.
     Older(Extent),
-    /// A version that was the newest of a key with this hash when it came, a tombstone.
+    /// A tombstone that entered the slot table under this hash.
     Tombstone { hash: u64, extent: Extent },
-    /// The newest versions of keys with this hash that have this deadline, which has passed.
+    /// The expired newest versions with this hash and this deadline.
     Expired(Deadline),
 }
 
-/// Versions by the commit that they wait for, ascending.
+/// Versions in the order of the commits that they wait for.
 #[derive(Debug, Default)]
 pub(crate) struct Garbage {
     older: Line<3>,
     tombstones: Line<4>,
-    /// Expired keys, which come in the order of their deadlines: by their version's place in the log, or by
-    /// its commit where compaction has moved it.
+    /// Expired keys arrive in deadline order, so they wait in heaps: by the log offset of their version, or
+    /// by its sequence if compaction has moved it.
     expired_at: BinaryHeap<Reverse<Lapse>>,
     expired_in: BinaryHeap<Reverse<Lapse>>,
-    /// Compaction brings it up to date when it asks, so that commits do not pay for it, and drops it when it
-    /// is done.
+    /// Compaction builds and updates this on demand, so that commits do not pay for it, and drops it when
+    /// done.
     directory: Directory,
     /// The number of relocations so far.
     moves: u64,
-    /// The sizes of all that waits in the two lines.
+    /// The total size of the versions in `older` and `tombstones`.
     bytes: u64,
 }
 
 /// A log offset or sequence, and the deadline of a key.
 type Lapse = (u64, Deadline);
 
-/// Twice the place of a version in its line, plus 1 if it is a tombstone.
+/// Twice the position of a version in its queue, plus 1 if it is a tombstone.
 type Spot = u64;
 
-/// Finds the waiting versions of some segments by their addresses. It may also lead to versions that have
-/// left or moved.
+/// Finds the queued versions of some segments by address. It may have stale items for versions that were
+/// collected or moved.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
-    /// The slots of these segments.
+    /// The segment slots that it covers.
     slots: BTreeSet<usize>,
-    /// For each line, the place up to which it was entered.
+    /// For each of the two queues, the position up to which it is indexed.
     ends: [u64; 2],
-    /// Pairs of an address and a spot that were entered at the beginning, ascending.
-    sorted: Option<SpillVec<[u64; 2]>>,
+    /// The pairs of an address and a locator from the initial listing, ascending.
+    sorted: Option<Growing<[u64; 2]>>,
     later: HashMap<Address, Spot>,
-    /// [`Garbage::moves`] at the beginning.
+    /// The value of [`Garbage::moves`] when the listing began.
     moves: u64,
 }
 
@@ -88,7 +88,7 @@ impl Directory {
         })
     }
 
-    /// Passes over the next `limit` versions of a line, and returns those of its segments.
+    /// Advances over the next `limit` versions of a queue, and returns those in the covered segments.
     fn next<'a, const N: usize>(
         (slots, end): (&'a BTreeSet<usize>, &'a mut u64),
         (line, number): (&'a Line<N>, u64),
@@ -99,7 +99,7 @@ impl Directory {
         spots.filter(|(address, _)| slots.contains(&address.segment_slot()))
     }
 
-    /// Shows the versions that are not entered yet, looking at `limit` of each line at most.
+    /// Calls `show` with the versions that are not indexed yet. Reads at most `limit` versions of each queue.
     fn pass(
         (slots, [older_end, tombstones_end]): (&BTreeSet<usize>, &mut [u64; 2]),
         (older, tombstones): (&Line<3>, &Line<4>),
@@ -123,7 +123,7 @@ fn push<const N: usize>(line: &mut Line<N>, words: [u64; N]) {
     line.push(words);
 }
 
-/// The first versions of a line whose commit the horizon includes.
+/// The versions at the front of a queue whose commits the oldest snapshot includes.
 fn due<const N: usize>(line: &Line<N>, horizon: Sequence) -> impl Iterator<Item = &[u64; N]> {
     line.iter().take_while(move |words| words[DUE] <= horizon.0)
 }
@@ -133,8 +133,7 @@ impl Garbage {
         Self { older: Line::new(scratch), tombstones: Line::new(scratch), ..Self::default() }
     }
 
-    /// Queues a version until every view in use includes the commit that replaced it; called in the order of
-    /// commits.
+    /// Queues a replaced version until every view includes the commit `due`. Calls must come in commit order.
     pub(crate) fn push_older(&mut self, due: Sequence, extent: Extent) {
         push(&mut self.older, [due.0, extent.address.get(), extent.bytes]);
         self.bytes += extent.bytes;
@@ -146,8 +145,7 @@ impl Garbage {
         self.bytes += extent.bytes;
     }
 
-    /// Queues a key whose newest version, born then, has expired, until every view in use includes that
-    /// version.
+    /// Queues an expired key until every view includes its newest version.
     pub(crate) fn push_expired(&mut self, born: Born, deadline: Deadline) {
         match born {
             Born::At(offset) => self.expired_at.push(Reverse((offset.0, deadline))),
@@ -155,9 +153,9 @@ impl Garbage {
         }
     }
 
-    /// Summarizes the queue for a checkpoint, in time linear in its length. Returns, for each slot of the
-    /// segment table, the bytes that die when no view is left. Also returns the tombstones that stay in the
-    /// slot table until then, with their hashes.
+    /// Summarizes the queue for a checkpoint, in linear time. Returns the queued bytes of each segment, by
+    /// segment slot. Also returns the hashes and addresses of the tombstones that are still in the slot
+    /// table.
     pub(crate) fn image(&self) -> (HashMap<usize, u64>, Vec<(u64, Address)>) {
         let mut bytes = HashMap::new();
         let older = self.older.iter().map(|words| extent(words));
@@ -168,19 +166,19 @@ impl Garbage {
         (bytes, tombstones.collect())
     }
 
-    /// The deadlines of expired keys that wait.
+    /// The deadlines of the queued expired keys.
     pub(crate) fn expired(&self) -> impl Iterator<Item = Deadline> {
         self.expired_at.iter().chain(&self.expired_in).map(|Reverse((_, deadline))| *deadline)
     }
 
-    /// An empty directory for the segments in these slots, unless the present one has them all.
+    /// An empty address index for these segments, or `None` if the existing one covers them all.
     pub(crate) fn new_directory(&self, slots: BTreeSet<usize>, scratch: &Scratch) -> Option<Directory> {
         let is_new = !slots.is_subset(&self.directory.slots);
         let sorted = Some(SpillVec::new(scratch));
         is_new.then(|| Directory { slots, sorted, moves: self.moves, ..Directory::default() })
     }
 
-    /// Looks at the next `limit` versions of each line for a new directory. Returns whether there are more.
+    /// Adds the next `limit` versions of each queue to a new address index. Returns whether more remain.
     pub(crate) fn list(&self, directory: &mut Directory, limit: usize) -> bool {
         let Directory { slots, ends, sorted: Some(sorted), .. } = directory else { return false };
         let enter = |(address, spot): (Address, Spot)| sorted.push([address.get(), spot]);
@@ -188,19 +186,19 @@ impl Garbage {
         self.older.since(ends[0]).next().is_some() || self.tombstones.since(ends[1]).next().is_some()
     }
 
-    /// Takes a sorted directory, unless a relocation has come since its beginning.
+    /// Installs a sorted address index, unless a relocation happened since its listing began.
     pub(crate) fn adopt(&mut self, directory: Directory) {
         if directory.moves == self.moves {
             self.directory = directory;
         }
     }
 
-    /// Whether a version is queued that stands here.
+    /// Whether the version at this address is queued.
     pub(crate) fn holds(&mut self, address: Address) -> bool {
         self.find(address).is_some()
     }
 
-    /// Notes that a version which is queued stands elsewhere now.
+    /// Updates the address and the size of a queued version.
     pub(crate) fn relocate(&mut self, from: Address, to: Extent) {
         let Some((spot, words)) = self.find(from) else { return };
         words[ADDRESS] = to.address.get();
@@ -212,7 +210,8 @@ impl Garbage {
         }
     }
 
-    /// The version that waits with this address. Reads the whole queue if the directory lacks its segment.
+    /// The queued version at this address. Reads the whole queue if the address index does not cover its
+    /// segment.
     fn find(&mut self, address: Address) -> Option<(Spot, &mut [u64])> {
         let Self { directory, older, tombstones, .. } = self;
         let is_stale = directory.later.len() > 2 * (older.len() + tombstones.len());
@@ -229,13 +228,12 @@ impl Garbage {
         (words[ADDRESS] == address.get()).then_some((spot, words))
     }
 
-    /// Gives the memory of the directory back.
+    /// Frees the address index.
     pub(crate) fn moves_are_done(&mut self) {
         self.directory = Directory::default();
     }
 
-    /// The next versions, `limit` of each sort at most, that wait for what every view at or above `horizon`
-    /// includes.
+    /// Removes and returns the items that no view at or after `horizon` needs, at most `limit` of each kind.
     pub(crate) fn take(&mut self, horizon: View, limit: usize) -> Vec<Waste> {
         let older = due(&self.older, horizon.sequence).take(limit);
         let mut taken: Vec<Waste> = older.map(|words| Waste::Older(extent(words))).collect();
@@ -254,19 +252,19 @@ impl Garbage {
         taken
     }
 
-    /// The sizes of all versions that wait for a commit to be seen by all.
+    /// The total size of the queued replaced versions and tombstones.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The sizes of those that a horizon of this sequence would free.
+    /// The part of [`Self::bytes`] that an oldest snapshot at this sequence would free.
     pub(crate) fn bytes_until(&self, horizon: Sequence) -> u64 {
         let older = due(&self.older, horizon).map(|words| words[BYTES]);
         older.chain(due(&self.tombstones, horizon).map(|words| words[BYTES])).sum()
     }
 
-    /// The oldest commit that every view has to include before so many bytes of replaced versions are free;
-    /// `None` when they are not that many.
+    /// The first commit that every view must include to free `bytes` of replaced versions. Returns `None` if
+    /// there are not that many bytes.
     pub(crate) fn due_for(&self, bytes: u64) -> Option<Sequence> {
         let mut free = 0;
         let enough = self.older.iter().find(|words| {
@@ -286,7 +284,7 @@ impl Garbage {
 }
 
 impl Waste {
-    /// Where the version stands, if it waited in a line.
+    /// The address and size of a replaced version or a tombstone.
     fn extent(&self) -> Option<&Extent> {
         match self {
             Self::Older(extent) | Self::Tombstone { extent, .. } => Some(extent),
@@ -295,7 +293,7 @@ impl Waste {
     }
 }
 
-/// Takes the keys whose versions are included.
+/// Takes at most `limit` expired keys whose versions the oldest snapshot includes.
 fn take_lapsed(
     lapsed: &mut BinaryHeap<Reverse<Lapse>>,
     limit: usize,

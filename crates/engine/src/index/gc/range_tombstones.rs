@@ -1,9 +1,9 @@
-//! Range tombstones: commits that deleted every key of a range with one entry.
+//! The list of range tombstones: commits that deleted all keys of a range with one entry.
 //!
 //! Invariants: a tombstone hides the earlier versions in its range from every view that includes its commit.
 //! It hides no write of that commit or a later one. It stays in the list until the index holds no version
-//! that it hides. So a reader takes the list first, and looks up versions afterwards. The accounts count no
-//! key whose newest version is hidden.
+//! that it hides. So a reader takes the list first, and looks up versions afterwards. A key whose newest
+//! version is hidden does not count as live.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,16 +16,16 @@ use crate::format::space::Space;
 use crate::index::expiry::Ledgers;
 use crate::index::version::{Born, Version, View};
 
-/// See the module.
+/// A delete of a range of keys.
 #[derive(Clone, Debug)]
 pub(crate) struct RangeTombstone {
     pub(crate) id: RangeId,
     pub(crate) span: KeySpan,
     /// The view just before its commit.
     pub(crate) before: View,
-    /// The sizes of the versions that it took from the present.
+    /// The total size of the live versions that it deleted.
     pub(crate) bytes: u64,
-    /// Whether the slot table holds nothing any more that it hides; then the runs alone do.
+    /// Whether the versions that it hides have left the slot table. The runs may still hold them.
     pub(crate) is_swept: bool,
 }
 
@@ -43,7 +43,7 @@ impl RangeTombstone {
     }
 }
 
-/// The tombstones that hide something, as they were at one moment.
+/// A snapshot of the list of range tombstones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hidden(Option<Arc<Vec<RangeTombstone>>>);
 
@@ -53,43 +53,43 @@ impl Hidden {
         self.0.as_ref().map_or(&[], |list| list)
     }
 
-    /// Whether nothing is hidden from anybody.
+    /// Whether there are no range tombstones.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Whether a view does not see a version of this key, because a range was deleted.
+    /// Whether a range tombstone hides a version of this key from a view.
     #[inline]
     pub(crate) fn hides(&self, space: Space, key: &[u8], born: Born, view: View) -> bool {
         self.list().iter().any(|one| one.is_in(view) && one.deletes(space, key, born))
     }
 
-    /// The same for a version that was found; one that cannot be read is not hidden, because nobody knows whose it is.
+    /// Like [`Self::hides`]. An unreadable version is never hidden, because its key is unknown.
     #[inline]
     pub(crate) fn hides_version(&self, space: Space, key: &[u8], version: &Version, view: View) -> bool {
         !self.is_empty() && version.is_readable() && self.hides(space, key, version.born, view)
     }
 
-    /// Whether some view does not see a version of this key, published or not.
+    /// Whether any range tombstone, published or not, deletes a version of this key.
     pub(crate) fn hides_from_any(&self, space: Space, key: &[u8], version: &Version) -> bool {
         version.is_readable() && self.list().iter().any(|one| one.deletes(space, key, version.born))
     }
 
-    /// Whether a version was deleted with a range by a commit that a view does not include.
+    /// Whether a range tombstone that `view` does not include deletes a version of this key.
     pub(crate) fn since(&self, space: Space, key: &[u8], born: Born, view: View) -> bool {
         let is_later = |one: &&RangeTombstone| !one.is_in(view);
         self.list().iter().filter(is_later).any(|one| one.deletes(space, key, born))
     }
 
-    /// Those of a space whose commits a view includes.
+    /// The tombstones of a space whose commits a view includes.
     pub(crate) fn seen_by(&self, space: Space, view: View) -> Self {
         let is_seen = |one: &&RangeTombstone| one.span.space == space && one.is_in(view);
         let seen: Vec<RangeTombstone> = self.list().iter().filter(is_seen).cloned().collect();
         Self((!seen.is_empty()).then(|| Arc::new(seen)))
     }
 
-    /// Those of which only the runs hold something.
+    /// The tombstones that were swept from the slot table.
     pub(crate) fn swept(&self) -> Self {
         let swept: Vec<RangeTombstone> = self.list().iter().filter(|one| one.is_swept).cloned().collect();
         Self((!swept.is_empty()).then(|| Arc::new(swept)))
@@ -100,13 +100,13 @@ impl Hidden {
     }
 }
 
-/// The list of an index.
+/// The range tombstones of an index.
 #[derive(Debug, Default)]
 pub(crate) struct RangeTombstones {
-    /// Whether there are any, so that hardly anybody has to look.
+    /// Whether the list has an item. It spares most reads the load of the list.
     are_there: AtomicBool,
     list: ArcSwap<Vec<RangeTombstone>>,
-    /// The amounts that the tombstones of the commits being applied subtract from the accounts.
+    /// The deltas of the range tombstones in the commits that are being applied.
     losses: Mutex<Ledgers>,
 }
 
@@ -146,10 +146,10 @@ pub(crate) struct Losses {
 }
 
 impl Losses {
-    /// Notes the newest version of a key, which is live.
+    /// Adds the live newest version of a deleted key.
     #[inline]
     pub(crate) fn note(&mut self, space: Space, key: &[u8], version: Version) {
-        // Without a deadline a key is counted, and not told from others.
+        // A key without a deadline is only counted, so its hash is not needed.
         let hash = if version.deadline().is_some() { space.hash(key) } else { 0 };
         self.ledgers.replace(space, hash, Some(version), None);
         self.bytes += version.bytes;

@@ -1,4 +1,4 @@
-//! The queue of what waits to be dropped.
+//! Tests of the garbage queue.
 
 use super::queue::{Garbage, Waste};
 use crate::env::Scratch;

@@ -1,11 +1,12 @@
-//! The keys of hashes that very many keys share.
+//! Collision buckets: the keys of a hash that very many keys share.
 //!
-//! Someone can make keys that collide on all 64 bits of their hash. Beyond [`CROWD`](crate::index::hash::table::CROWD) of them the slot table would compare
-//! them one by one, so all keys of such a hash live here instead, in trees: a lookup stays logarithmic, and the highest
-//! rank is found without a look at the rest.
+//! An attacker can craft keys that collide on all 64 bits of their hash. The slot table would compare them
+//! one by one. So when a hash has more than [`CROWD`](super::table::CROWD) keys, all of them move into a
+//! bucket of two B-trees. A lookup stays logarithmic, and so does the search for the key that was written
+//! last.
 //!
-//! Invariant: a key of a crowded hash is here and not in the slot table from the moment that the hash is listed; before
-//! that it is in the slot table alone. A hash stays crowded while the store is open.
+//! Invariant: once a hash has a bucket, the bucket has all its keys. Before that, the slot table has them. A
+//! bucket exists until the store is closed.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -21,10 +22,10 @@ use crate::index::memory::{bytes_of, shared_key_bytes, tree_bytes};
 
 type Name = (Space, Arc<[u8]>);
 
-/// See the module.
+/// All collision buckets, by hash.
 #[derive(Debug, Default)]
 pub(crate) struct Crowds {
-    /// Whether any crowd exists. Every lookup checks this first.
+    /// Whether any bucket exists. Every lookup checks this first.
     any: AtomicBool,
     by_hash: DashMap<u64, Crowd>,
 }
@@ -37,13 +38,13 @@ pub(crate) struct Crowd {
 }
 
 impl Crowds {
-    /// Whether there is any crowd.
+    /// Whether any bucket exists.
     #[inline]
     pub(crate) fn are_there(&self) -> bool {
         self.any.load(Ordering::Acquire)
     }
 
-    /// Calls `read` with the crowd of a hash, if it is a crowded one.
+    /// Calls `read` with the bucket of a hash, if it has one.
     pub(crate) fn read<R>(&self, hash: u64, read: impl FnOnce(&Crowd) -> R) -> Option<R> {
         if !self.are_there() {
             return None;
@@ -51,12 +52,12 @@ impl Crowds {
         self.by_hash.get(&hash).map(|crowd| read(&crowd))
     }
 
-    /// Whether a hash is a crowded one.
+    /// Whether a hash has a bucket.
     pub(crate) fn has(&self, hash: u64) -> bool {
         self.read(hash, |_| ()).is_some()
     }
 
-    /// Calls `change` with the crowd of a hash, if it is a crowded one.
+    /// Calls `change` with the bucket of a hash, if it has one.
     #[inline]
     pub(crate) fn change<R>(&self, hash: u64, change: impl FnOnce(&mut Crowd) -> R) -> Option<R> {
         if !self.are_there() {
@@ -65,7 +66,7 @@ impl Crowds {
         self.by_hash.get_mut(&hash).map(|mut crowd| change(&mut crowd))
     }
 
-    /// Lists a hash with its keys.
+    /// Adds the bucket of a hash.
     pub(crate) fn list(&self, hash: u64, crowd: Crowd) {
         self.by_hash.insert(hash, crowd);
         self.any.store(true, Ordering::Release);
@@ -96,7 +97,7 @@ impl Crowds {
 }
 
 impl Crowd {
-    /// Makes `address` the newest version of a key; returns the one before.
+    /// Makes `address` the newest version of a key. Returns the previous address.
     pub(crate) fn set(&mut self, space: Space, key: &[u8], address: Address, rank: Rank) -> Option<Address> {
         let name = (space, Arc::from(key));
         let before = self.remove_name(&name);
@@ -105,23 +106,24 @@ impl Crowd {
         before
     }
 
-    /// The newest version of a key.
+    /// The newest version of a key before a write.
     pub(crate) fn find(&self, space: Space, key: &[u8]) -> Option<Address> {
         self.by_name.get(&(space, Arc::from(key))).map(|(address, _)| *address)
     }
 
-    /// Takes out a key if its newest version stands at `address`.
+    /// Removes a key if its newest version is at `address`.
     pub(crate) fn remove(&mut self, space: Space, key: &[u8], address: Address) -> bool {
         self.find(space, key) == Some(address) && self.remove_name(&(space, Arc::from(key))).is_some()
     }
 
-    /// Takes out the key whose newest version stands at `address`, where nobody can say which one that is. Looks at every key.
+    /// Removes the key whose newest version is at `address`, if the key cannot be read. Scans the whole
+    /// bucket.
     pub(crate) fn search_and_remove(&mut self, address: Address) -> bool {
         let name = self.by_name.iter().find(|(_, (at, _))| *at == address).map(|(name, _)| name.clone());
         name.is_some_and(|name| self.remove_name(&name).is_some())
     }
 
-    /// Notes that the newest version of a key stands elsewhere now.
+    /// Changes the address of the newest version of a key.
     pub(crate) fn replace(&mut self, space: Space, key: &[u8], to: Address) -> bool {
         let name = (space, Arc::from(key));
         let Some((address, rank)) = self.by_name.get_mut(&name) else { return false };
@@ -130,7 +132,7 @@ impl Crowd {
         true
     }
 
-    /// Every key's newest version, those of highest rank first.
+    /// The newest version of every key, the highest rank first.
     pub(crate) fn by_rank(&self) -> impl Iterator<Item = (&Name, Address)> {
         self.by_rank.iter().rev().map(|((_, name), address)| (name, *address))
     }
@@ -149,7 +151,7 @@ impl Crowd {
     }
 }
 
-/// The newest entry of a key whose hash is crowded.
+/// The newest entry of a key in a collision bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Crowded {
     pub(crate) hash: u64,

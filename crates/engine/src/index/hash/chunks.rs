@@ -1,15 +1,17 @@
-//! Where the blocks of pages lie: the first of a table on the heap, because most tables are small; the others in chunks of memory
-//! that the system may give as one huge page each, because a lookup goes to any page, and the processor remembers the places of
-//! fewer small ones than a large table has.
+//! Allocates the blocks of pages.
 //!
-//! Invariant: no two blocks overlap: a chunk gives every part of it away once.
+//! The first blocks of a table are on the heap, because most tables are small. The others are in chunks that
+//! the system may back with huge pages. A lookup goes to a random page, so a large table would otherwise miss
+//! the TLB.
+//!
+//! Invariant: blocks never overlap, because a chunk hands out each part once.
 
 use super::directory::BLOCK_PAGES;
 use super::filter::Filter;
 use super::page::Page;
 use crate::env::Slab;
 
-/// Pages with their filters. Of zeros it is empty.
+/// Pages with their filters. All zeros is an empty block.
 #[derive(Debug)]
 #[cfg_attr(not(loom), derive(bytemuck::Zeroable))]
 pub(super) struct Block {
@@ -36,14 +38,15 @@ mod beside_the_heap {
     use crate::env::{Slab, ZeroedArena};
     use crate::index::hash::directory::{BLOCK_PAGES, LEAF_BLOCKS};
 
-    /// 2 MiB, a huge page of the common processors.
+    /// 2 MiB, the usual size of a huge page.
     const CHUNK_BYTES: usize = 2 << 20;
     const CHUNK_BLOCKS: usize = CHUNK_BYTES / size_of::<Block>();
-    /// So many blocks are on the heap, 5 MiB, so that the unused rest of a chunk is a small part of the table.
-    /// Whole chunks fill the remainder of the first leaf.
+    /// So many blocks are on the heap, 5 MiB, so that the unused rest of a chunk is a small part of the
+    /// table. Whole chunks fill the remainder of the first leaf.
     const HEAP_BLOCKS: usize = LEAF_BLOCKS % CHUNK_BLOCKS + 2 * CHUNK_BLOCKS;
 
-    /// The chunks of a leaf of the directory. One that the system did not give is `None`: its blocks are on the heap.
+    /// The chunks of a leaf of the directory. If the system refused a chunk, it is `None`, and its blocks are
+    /// on the heap.
     #[derive(Debug)]
     pub(in crate::index::hash) struct Chunks(
         [OnceLock<Option<ZeroedArena>>; LEAF_BLOCKS.div_ceil(CHUNK_BLOCKS)],
@@ -56,7 +59,8 @@ mod beside_the_heap {
     }
 
     impl Chunks {
-        /// An empty block, for the page with this number and those beside it; and how many bytes of memory were taken for it.
+        /// Allocates the empty block for the page with this number. Also returns the bytes of newly allocated
+        /// memory.
         pub(in crate::index::hash) fn block(&self, number: u64) -> (Slab<Block>, usize) {
             let block = usize::try_from(number).expect("a page number fits the address space") / BLOCK_PAGES;
             if block < HEAP_BLOCKS {
@@ -76,7 +80,7 @@ mod beside_the_heap {
 #[cfg(not(loom))]
 pub(super) use beside_the_heap::Chunks;
 
-/// The tables of a model are small.
+/// Tables under loom are small, and need no chunks.
 #[cfg(loom)]
 #[derive(Debug, Default)]
 pub(super) struct Chunks;

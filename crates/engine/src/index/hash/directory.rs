@@ -1,8 +1,9 @@
-//! Where the pages are: in blocks that are made when first needed and never move.
+//! The directory of pages. It allocates blocks of pages on demand, and loads them lazily from a checkpoint.
 //!
-//! Invariant: a page that was made stays where it is as long as the table lives, so the directory grows without being
-//! copied and is read without a lock. A block has a few pages because the directory is read by every lookup: at ten
-//! million keys it takes 30 KB and is in the processor's cache.
+//! Every lookup reads the directory. A block has several pages to keep it small: at ten million keys it takes
+//! 30 KB, and stays in the cache.
+//!
+//! Invariant: a page never moves. So the directory grows without a copy, and readers need no lock.
 
 use std::thread::Thread;
 
@@ -31,36 +32,37 @@ mod size {
 use size::LEAVES;
 pub(super) use size::{BLOCK_PAGES, LEAF_BLOCKS};
 
-/// How many pages there can be: at the default size more than 8 * 10^9 slots, 64 GiB.
+/// The largest number of pages: at the default size more than 8 * 10^9 slots, 64 GiB.
 pub(super) const PAGES_MAX: u64 = (BLOCK_PAGES * LEAF_BLOCKS * LEAVES) as u64;
 
-/// A checkpoint is in demand when lookups have needed one in this many of its groups.
+/// The preload starts when lookups have needed one in this many groups of the checkpoint. So a short-lived
+/// process does not load the whole table.
 const DEMAND_SHARE: u64 = 16;
 /// The preload asks the disk for this many groups ahead.
 const GROUPS_AHEAD: u64 = 16;
 
-/// The blocks of so many pages in a row.
+/// The second level of the directory: the blocks of consecutive pages.
 #[derive(Debug)]
 struct Leaf {
     blocks: [OnceLock<Slab<Block>>; LEAF_BLOCKS],
     chunks: Chunks,
 }
 
-/// See the module.
+/// Maps page numbers to pages.
 #[derive(Debug)]
 pub(super) struct Directory {
     leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]>,
     memory_bytes: AtomicU64,
-    /// Where pages come from that a checkpoint held and nobody has looked at yet.
+    /// The source of the pages that are not loaded yet.
     origin: Option<Origin>,
-    /// How many groups were read there. Relaxed, because the number only decides when the preload begins.
+    /// The number of loaded groups. Relaxed, because it only decides when the preload begins.
     read_groups: AtomicU64,
     /// The thread that waits in [`Directory::preload`].
     preloader: OnceLock<Thread>,
 }
 
 impl Directory {
-    /// With no pages.
+    /// An empty directory.
     pub(super) fn new() -> Self {
         let leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]> = boxed(OnceLock::new);
         let memory_bytes = AtomicU64::new(length_u64(size_of_val(&*leaves)));
@@ -73,21 +75,22 @@ impl Directory {
         }
     }
 
-    /// With the pages of a checkpoint.
+    /// A directory with the pages of a checkpoint.
     pub(super) fn of(origin: Origin) -> Self {
         Self { origin: Some(origin), ..Self::new() }
     }
 
-    /// A page that was made.
+    /// The page with this number.
     ///
     /// # Panics
-    /// If it was not.
+    ///
+    /// If the page does not exist.
     #[inline]
     pub(super) fn page(&self, number: u64) -> &Page {
         self.filtered(number).0
     }
 
-    /// The same with its filter.
+    /// Like [`Self::page`], with the filter of the page.
     #[inline(always)]
     pub(super) fn filtered(&self, number: u64) -> (&Page, &Filter) {
         let (leaf, block, page) = split_number(number);
@@ -98,7 +101,7 @@ impl Directory {
         }
     }
 
-    /// A page that nobody has looked at since the store was opened.
+    /// Loads a page from the checkpoint on its first use.
     #[cold]
     fn fetch(&self, number: u64) -> (&Page, &Filter) {
         let is_held = self.origin.as_ref().is_some_and(|origin| number < origin.pages());
@@ -106,7 +109,7 @@ impl Directory {
         self.make(number)
     }
 
-    /// A page, empty if it is made by this.
+    /// Returns a page, and allocates its block if necessary.
     pub(super) fn make(&self, number: u64) -> (&Page, &Filter) {
         let (leaf, block, page) = split_number(number);
         let leaf = self.leaves[leaf].get_or_init(|| {
@@ -129,13 +132,13 @@ impl Directory {
         }
     }
 
-    /// The memory that all pages of the checkpoint take when they are read.
+    /// The memory that all pages of the checkpoint take once they are loaded.
     pub(super) fn origin_bytes(&self) -> u64 {
         self.origin.as_ref().map_or(0, |origin| origin.groups() * length_u64(size_of::<Block>()))
     }
 
-    /// Waits until the checkpoint is in demand, and reads the rest of its pages. Returns early when `park` or
-    /// `goes_on` returns `false`.
+    /// Waits until lookups have needed enough of the checkpoint, and loads the rest. Returns early when
+    /// `park` or `goes_on` returns `false`.
     pub(super) fn preload(&self, park: &dyn Fn() -> bool, goes_on: &dyn Fn() -> bool) {
         let Some(origin) = &self.origin else { return };
         self.preloader.get_or_init(std::thread::current);
@@ -152,7 +155,7 @@ impl Directory {
         }
     }
 
-    /// The block of a page as a checkpoint held it, or empty.
+    /// Allocates the block of a page, and fills it from the checkpoint if there is one.
     fn block_of(&self, number: u64, chunks: &Chunks) -> Slab<Block> {
         let (block, taken) = chunks.block(number);
         self.account(taken);
@@ -169,8 +172,8 @@ impl Directory {
         block
     }
 
-    /// Calls `read` with the bytes of a group in the checkpoint, if no lookup has loaded the group and it has as
-    /// many pages there as in a table of `pages` pages.
+    /// Calls `read` with the bytes of a group in the checkpoint, if no lookup has loaded the group and it has
+    /// as many pages there as in a table of `pages` pages.
     pub(super) fn with_unread_group<T>(
         &self,
         group: u64,
@@ -184,12 +187,12 @@ impl Directory {
         if is_read || !is_same { None } else { origin.with_group(group, read) }
     }
 
-    /// Gives up the checkpoint, and with it the pages that no lookup has loaded.
+    /// Releases the checkpoint. The pages that are not loaded yet are lost.
     pub(super) fn release(&self) {
         self.origin.iter().for_each(Origin::release);
     }
 
-    /// The bytes of all pages that were made, used or not, and of what is needed to find them.
+    /// The memory of all allocated pages and of the directory itself.
     pub(super) fn memory_bytes(&self) -> u64 {
         self.memory_bytes.load(Ordering::Relaxed)
     }

@@ -1,8 +1,8 @@
-//! The table as a checkpoint holds it: its state, and its pages in groups, each page with the empty slots left out.
+//! Encodes the pages of the table for a checkpoint, without their empty slots, and decodes them.
 //!
-//! A page is a byte for each line, with a bit for each slot that holds an entry; a bit for each line whose last slot is marked
-//! as deleted; and the entries in their order, 8 bytes each (`docs/format.md` §13). A group is the pages that the directory
-//! makes at once.
+//! An encoded page has three parts (`docs/format.md` §13): a byte for each line, with a bit for each slot
+//! that holds an entry; a bit for each line whose last slot is marked as deleted; and the entries, 8 bytes
+//! each. A group is the pages of one block of the directory.
 //!
 //! Invariant: a loaded page equals the written page, slot by slot. The bytes are verified before a table is
 //! built from them. Forged bytes can produce entries that lead nowhere, but no extra pages.
@@ -17,7 +17,7 @@ use super::state::State;
 use crate::env::lock::Mutex;
 use crate::env::{Helpers, will_read_now};
 
-/// A helper takes this many groups at a time, about 2 MiB.
+/// A helper thread takes this many groups at a time, about 2 MiB.
 const GROUPS_AT_ONCE: usize = 32;
 
 /// The slots of a page.
@@ -34,11 +34,11 @@ pub(crate) struct SlotImage {
 
 /// The groups of pages that a checkpoint holds.
 pub(crate) trait Groups: Debug + Send + Sync {
-    /// The bytes of a group, which were verified.
+    /// The verified bytes of a group.
     fn group(&self, number: u64) -> &[u8];
 }
 
-/// Where the pages of a table come from.
+/// The encoded pages from which a table is loaded.
 #[derive(Debug)]
 pub(super) struct Origin {
     pages: u64,
@@ -48,19 +48,19 @@ pub(super) struct Origin {
 }
 
 impl SlotImage {
-    /// How many pages there are; `None` when the state is none that a table can be in.
+    /// The number of pages, or `None` if the state is invalid.
     pub(crate) fn pages(self) -> Option<u64> {
         State(self.state).checked_pages()
     }
 
-    /// How many groups these make.
+    /// The number of groups of pages.
     pub(crate) fn groups(self) -> Option<u64> {
         Some(self.pages()?.div_ceil(BLOCK_PAGES as u64))
     }
 }
 
 impl Origin {
-    /// `None` unless every group has as many pages as it should.
+    /// Returns `None` unless every group has the expected number of pages.
     pub(super) fn new(pages: u64, groups: Arc<dyn Groups>, helpers: Helpers) -> Option<Self> {
         let origin = Self { pages, groups: Mutex::new(Some(Arc::clone(&groups))), helpers };
         origin.all_groups(|group| is_whole(groups.group(group), pages_of(group, pages))).then_some(origin)
@@ -89,12 +89,12 @@ impl Origin {
         Some(read(if pages_of(group, self.pages) > 0 { groups.group(group) } else { &[] }))
     }
 
-    /// Gives up the checkpoint. Pages that were not read are empty from now on.
+    /// Releases the checkpoint. Pages that were not loaded are empty from now on.
     pub(super) fn release(&self) {
         *self.groups.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Shows the pages of a group by their places in it.
+    /// Calls `show` with each page of a group and its index in the group.
     pub(super) fn read(&self, group: u64, mut show: impl FnMut(usize, &Words)) {
         self.with_group(group, |mut bytes| {
             will_read_now(bytes);
@@ -107,18 +107,18 @@ impl Origin {
     }
 }
 
-/// How many of so many pages are in a group.
+/// The number of pages in a group of a table with `pages` pages.
 pub(super) fn pages_of(group: u64, pages: u64) -> usize {
     let first = group.saturating_mul(BLOCK_PAGES as u64);
     usize::try_from(pages.saturating_sub(first)).map_or(BLOCK_PAGES, |rest| rest.min(BLOCK_PAGES))
 }
 
-/// Bytes for the lines of a page.
+/// The size of the bitmap of occupied slots.
 const HELD_BYTES: usize = LINES;
-/// Bytes for the last slots that are marked as deleted.
+/// The size of the bitmap of deleted last slots.
 const DELETED_BYTES: usize = LINES.div_ceil(8);
 
-/// Writes a page behind what is in `out`.
+/// Appends an encoded page to `out`.
 pub(super) fn encode(words: &Words, out: &mut Vec<u8>) {
     let mut held = [0_u8; HELD_BYTES];
     let mut deleted = [0_u8; DELETED_BYTES];
@@ -134,7 +134,7 @@ pub(super) fn encode(words: &Words, out: &mut Vec<u8>) {
     entries.for_each(|word| out.extend_from_slice(&word.0.to_le_bytes()));
 }
 
-/// Whether the bytes are so many pages.
+/// Whether the bytes are exactly this number of pages.
 fn is_whole(mut bytes: &[u8], pages: usize) -> bool {
     for _ in 0..pages {
         let Some(held) = bytes.get(..HELD_BYTES) else { return false };
@@ -148,7 +148,7 @@ fn is_whole(mut bytes: &[u8], pages: usize) -> bool {
     bytes.is_empty()
 }
 
-/// Reads a page, and says what stands behind it; `None` when the bytes end within it.
+/// Decodes a page, and returns it with the remaining bytes. Returns `None` if the page is truncated.
 fn decode(bytes: &[u8]) -> Option<(Words, &[u8])> {
     let (held, rest) = bytes.split_at_checked(HELD_BYTES)?;
     let (deleted, mut rest) = rest.split_at_checked(DELETED_BYTES)?;

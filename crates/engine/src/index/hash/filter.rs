@@ -1,18 +1,18 @@
-//! A filter for each page, an eighth of its size. It answers nine of ten lookups of absent keys, and stays in the
-//! processor's cache when the pages do not.
+//! A filter for each page, an eighth of its size. It answers nine of ten lookups of absent keys, and stays in
+//! the cache when the pages do not.
 //!
-//! Each line has a word. An entry sets the bit that its first six known hash bits choose, in the word of its home
-//! line. The filter follows from the slots alone, so checkpoints do not store it.
+//! Each line has a word. An entry sets the bit that the first six bits of its fingerprint choose, in the word
+//! of its home line. The filter is derived from the slots, so checkpoints do not store it.
 //!
-//! Invariant: the bit of an entry is set before its slot is stored, and every later value of the word has it. A
-//! split rewrites the filter together with its page, and the same states protect the readers.
+//! Invariant: the bit of an entry is set before its slot is stored, and every later value of the word has it.
+//! A split rewrites the filter together with its page, and the same states protect the readers.
 
 use super::page::{LINES, Page, Words, before};
 use super::slot::{FAR, Field};
 use crate::env::prefetch;
 use crate::env::sync::atomic::{AtomicU64, Ordering};
 
-/// See the module.
+/// The filter of one page.
 #[derive(Debug)]
 #[cfg_attr(not(loom), derive(bytemuck::Zeroable))]
 pub(super) struct Filter([AtomicU64; LINES]);
@@ -28,13 +28,13 @@ impl Filter {
         prefetch(&self.0[home]);
     }
 
-    /// Whether the page may have an entry with this home and field.
+    /// Whether the page may have an entry with this home and fingerprint.
     #[inline]
     pub(super) fn may_have(&self, home: usize, field: Field) -> bool {
         self.0[home].load(Ordering::Acquire) & field.filter_bit() != 0
     }
 
-    /// For the writer alone, like all changes.
+    /// Adds an entry. Only the writer may call this, like all changes.
     #[inline]
     pub(super) fn insert(&self, home: usize, field: Field) {
         self.0[home].store(self.0[home].load(Ordering::Relaxed) | field.filter_bit(), Ordering::Release);

@@ -1,11 +1,11 @@
-//! The table as it was at one moment, read page by page while it is written on: for a checkpoint.
+//! Preserves the table as of one moment, so that a checkpoint can read it page by page while writes continue.
 //!
-//! Invariant: every page that the table had at that moment, and that was not taken yet, can be restored from
-//! the notes here. So the writer calls [`Freeze::before_store`] or [`Freeze::before_change`] before it changes
-//! a page. Both sides hold the index's writer lock; readers do not come here.
+//! A bulk load changes every page within moments. Copies of all pages would double the memory of the table,
+//! so the undo records hold single slots while they are few.
 //!
-//! A load changes every page within moments. Copies of all pages would double the memory of the table, so the
-//! notes hold single slots as long as they are few.
+//! Invariant: the undo records can restore every frozen page that the checkpoint has not taken yet. So the
+//! writer calls [`Freeze::before_store`] or [`Freeze::before_change`] before it changes a page. Both sides
+//! hold the writer lock of the index; readers are not involved.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +16,10 @@ use crate::env::sync::Mutex;
 use crate::env::sync::atomic::{AtomicBool, Ordering};
 use crate::env::{Scratch, SpillVec, will_read};
 
-/// A page is copied when this many of its slots are noted, which take a quarter of its size.
+/// A page is copied when this many of its slots are saved, which take a quarter of its size.
 const SLOTS_MAX: usize = 64;
 
-/// See the module.
+/// The undo records of a frozen table.
 #[derive(Debug)]
 pub(super) struct Freeze {
     is_on: AtomicBool,
@@ -32,17 +32,17 @@ struct Frozen {
     pages: u64,
     /// The first page that was not taken yet.
     next: u64,
-    /// The pages that were changed since.
+    /// The pages that changed since the freeze.
     kept: BTreeMap<u64, Kept>,
     copies: SpillVec<Words>,
 }
 
-/// The notes about one page.
+/// The undo records of one page.
 #[derive(Debug, Default)]
 struct Kept {
     /// The slots that were overwritten, oldest first, each with its number in the page.
     slots: Vec<(usize, Slot)>,
-    /// The place in `Frozen::copies` of the page as it was after these stores.
+    /// The index in `Frozen::copies` of the page as it was after these stores.
     copy: Option<usize>,
 }
 
@@ -51,20 +51,20 @@ impl Freeze {
         Self { is_on: AtomicBool::new(false), frozen: Mutex::new(None) }
     }
 
-    /// From now on the table is kept as it is.
+    /// Freezes the table in its current state.
     pub(super) fn begin(&self, image: SlotImage, pages: u64, scratch: &Scratch) {
         *self.frozen() =
             Some(Frozen { image, pages, next: 0, kept: BTreeMap::new(), copies: SpillVec::new(scratch) });
         self.is_on.store(true, Ordering::Relaxed);
     }
 
-    /// Nobody wants it any more.
+    /// Ends the freeze, and frees the undo records.
     pub(super) fn end(&self) {
         self.is_on.store(false, Ordering::Relaxed);
         *self.frozen() = None;
     }
 
-    /// To be called before one slot of a page is changed.
+    /// Call this before changing one slot of a page.
     #[inline]
     pub(super) fn before_store(&self, number: u64, page: &Page, spot: Spot) {
         if self.is_on.load(Ordering::Relaxed) {
@@ -72,7 +72,7 @@ impl Freeze {
         }
     }
 
-    /// To be called before any other change of a page.
+    /// Call this before any other change of a page.
     #[inline]
     pub(super) fn before_change(&self, number: u64, page: &Page) {
         if self.is_on.load(Ordering::Relaxed) {
@@ -105,7 +105,8 @@ impl Freeze {
         self.frozen().as_ref().map(|frozen| frozen.image)
     }
 
-    /// Shows the next pages up to `end` as they were. `now` returns a page as it is.
+    /// Calls `show` with the frozen contents of the next pages up to `end`. `now` returns the current
+    /// contents of a page.
     pub(super) fn take(&self, end: u64, now: impl Fn(u64) -> Words, mut show: impl FnMut(&Words)) {
         let mut guard = self.frozen();
         let Some(frozen) = &mut *guard else { return };
@@ -127,7 +128,7 @@ impl Freeze {
         }
     }
 
-    /// Passes over the next pages up to `end`, of which none has changed.
+    /// Skips the next pages up to `end`, none of which has changed.
     pub(super) fn skip(&self, end: u64) {
         if let Some(frozen) = &mut *self.frozen() {
             frozen.next = end;
@@ -140,7 +141,7 @@ impl Freeze {
         self.frozen().as_ref().map_or(0, |frozen| frozen.copies.len())
     }
 
-    /// Whether one of these pages was changed since.
+    /// Whether one of these pages changed since the freeze.
     pub(super) fn has_kept(&self, pages: std::ops::Range<u64>) -> bool {
         self.frozen().as_ref().is_some_and(|frozen| frozen.kept.range(pages).next().is_some())
     }

@@ -1,13 +1,16 @@
-//! A page: lines of slots, probed one after the other from the home of a hash.
+//! A page of the table: cache lines of slots, probed linearly from the home line of a hash.
 //!
-//! A line is *closed* if its last slot is not empty, which is all that a lookup looks at to know whether to go on. The
-//! last slot is the last to be filled.
+//! A line is *closed* if its last slot is not empty. A lookup continues past closed lines only. The last slot
+//! is filled last.
 //!
-//! Invariants. An entry stands in its home line, or in a later one (around the end) with every line from home up to it
-//! closed. Only a last slot is ever deleted, and only while an entry has passed its line on the way from home, as far as
-//! the distances in the slots can say. Entries move only from the last slot of a line to another of it, where they are
-//! stored before they go, and slots are loaded from the last one down, so nobody misses them. Only the writer
-//! stores, with `Release`; every load is `Acquire`.
+//! Invariants:
+//! - An entry is in its home line or a later one, wrapping around. All lines from its home up to its own are
+//!   closed.
+//! - Only a last slot is marked as deleted, and only while the stored distances say that an entry may have
+//!   passed its line.
+//! - An entry moves only from the last slot of a line to another slot of that line, and is stored there
+//!   first. Readers load the last slot first, so they cannot miss it.
+//! - Only the writer stores, with `Release`. Every load is `Acquire`.
 
 use super::secret::Mixed;
 use super::slot::{FAR, Field, Numbers, Slot};
@@ -17,11 +20,11 @@ use crate::format::address::Address;
 
 #[cfg(not(loom))]
 mod size {
-    /// As many slots as fit a line of the processor's cache.
+    /// The number of slots in a cache line.
     pub(in crate::index::hash) const LINE_SLOTS: usize = 8;
     pub(in crate::index::hash) const LINE_BITS: u32 = 6;
 }
-/// Small enough for a model checker to go through all that can happen.
+/// Small enough for a model checker to explore all interleavings.
 #[cfg(loom)]
 mod size {
     pub(in crate::index::hash) const LINE_SLOTS: usize = 2;
@@ -40,18 +43,18 @@ pub(super) const LAST: usize = LINE_SLOTS - 1;
 /// The slots of a line as they were loaded.
 pub(super) type Words = [Slot; LINE_SLOTS];
 
-/// One line of the processor's cache.
+/// One cache line.
 #[derive(Debug)]
 #[cfg_attr(not(loom), derive(bytemuck::Zeroable))]
 #[repr(align(64))]
 struct Line([AtomicU64; LINE_SLOTS]);
 
-/// See the module. 4 KiB. Of zeros it is empty.
+/// 4 KiB of slots. All zeros is an empty page.
 #[derive(Debug)]
 #[cfg_attr(not(loom), derive(bytemuck::Zeroable))]
 pub(super) struct Page([Line; LINES]);
 
-/// Which slot of a page.
+/// The position of a slot in a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Spot {
     pub(super) line: usize,
@@ -64,24 +67,24 @@ pub(super) fn home(mixed: Mixed) -> usize {
     usize::try_from(mixed.0 % (1 << LINE_BITS)).expect("a line number is small")
 }
 
-/// The line so many lines behind another, around the end.
+/// The line `distance` lines after another, wrapping around.
 #[inline]
 pub(super) fn behind(line: usize, distance: usize) -> usize {
     (line + distance) % LINES
 }
 
-/// The line so many lines before another, around the beginning.
+/// The line `distance` lines before another, wrapping around.
 pub(super) fn before(line: usize, distance: usize) -> usize {
     (line + LINES - distance % LINES) % LINES
 }
 
-/// Whether a lookup goes on past a line.
+/// Whether a lookup continues past a line.
 #[inline]
 pub(super) fn is_closed(words: &Words) -> bool {
     words[LAST] != Slot::EMPTY
 }
 
-/// The first slot without an entry. Found without a branch for each slot, which would be mispredicted.
+/// The first slot without an entry. The search avoids a branch for each slot, which would be mispredicted.
 #[inline]
 pub(super) fn first_free(words: &Words) -> Option<usize> {
     let taken = words.iter().rev().fold(0_u32, |bits, slot| bits << 1 | u32::from(slot.is_entry()));
@@ -103,7 +106,7 @@ impl Page {
         words
     }
 
-    /// All slots. For the writer, or before anyone else looks.
+    /// All slots. Only for the writer, or before the page is shared.
     pub(super) fn words(&self) -> [Words; LINES] {
         std::array::from_fn(|line| self.line(line))
     }
@@ -123,8 +126,8 @@ impl Page {
         prefetch(&self.0[line]);
     }
 
-    /// The lines that a lookup looks at, each with its distance from home, up to and including the first that is not
-    /// closed.
+    /// The lines that a lookup reads, each with its distance from home, up to and including the first open
+    /// line.
     pub(super) fn probe(&self, home: usize) -> impl Iterator<Item = (usize, Words)> + use<'_> {
         let mut goes_on = true;
         (0..LINES).map_while(move |distance| {
@@ -137,7 +140,7 @@ impl Page {
         })
     }
 
-    /// The first slot without an entry, from a home on, and its distance.
+    /// The first slot without an entry from a home line on, and its distance.
     #[inline]
     pub(super) fn free_spot(&self, home: usize) -> Option<(Spot, usize)> {
         (0..LINES).find_map(|distance| {
@@ -146,7 +149,7 @@ impl Page {
         })
     }
 
-    /// The address of the first entry, from a home on, whose known bits are those of a field.
+    /// The address of the first entry from a home line on that matches a fingerprint.
     #[inline(always)]
     pub(super) fn first(&self, home: usize, field: Field) -> Option<Address> {
         for distance in 0..LINES {
@@ -161,7 +164,8 @@ impl Page {
         None
     }
 
-    /// The address of the first entry, from a home on, that is accepted. `matching` says which slots of a line to ask for.
+    /// The address of the first entry from a home line on that `is_it` accepts. `matching` selects the
+    /// candidates in a line.
     #[inline]
     pub(super) fn find(
         &self,
@@ -189,7 +193,7 @@ impl Page {
         self.0[spot.line].0[spot.slot].store(slot.0, Ordering::Release);
     }
 
-    /// Takes an entry out, and opens all lines that were closed only for its sake.
+    /// Removes an entry, and opens all lines that were closed only because of it.
     pub(super) fn erase(&self, spot: Spot) {
         let words = self.line(spot.line);
         let was_at_home = words[spot.slot].distance() == 0;
@@ -215,7 +219,7 @@ impl Page {
         }
     }
 
-    /// Takes what is in the last slot of a line out. Whether that opens the line.
+    /// Clears the last slot of a line. Returns whether that opens the line.
     fn vacate(&self, line: usize) -> bool {
         let is_passed = self.is_passed(line);
         self.store(Spot { line, slot: LAST }, if is_passed { Slot::DELETED } else { Slot::EMPTY });

@@ -1,11 +1,11 @@
-//! The secret of the store, worked into every hash.
+//! Mixes the secret of the store into every hash.
 //!
 //! Invariant: mixing is a permutation, so different hashes stay different. Key hashes are not keyed, but an
 //! attacker without the secret cannot craft keys that fall into one page.
 
 use std::fmt;
 
-/// A hash as the table cuts it up.
+/// A hash after mixing. Its bits choose the page, the fingerprint and the home line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mixed(pub(super) u64);
 
@@ -23,7 +23,7 @@ impl Mixed {
     }
 }
 
-/// See the module.
+/// A random number that is private to the store.
 pub(super) struct Secret(u64);
 
 impl Secret {
@@ -31,8 +31,8 @@ impl Secret {
         Self(secret)
     }
 
-    /// MurmurHash3's 64-bit finalizer (Austin Appleby), each step of which can be undone, with the secret worked in
-    /// twice.
+    /// The 64-bit finalizer of MurmurHash3 (Austin Appleby), with the secret mixed in twice. Each step is
+    /// invertible.
     #[inline]
     pub(super) fn mix(&self, hash: u64) -> Mixed {
         let mut mixed = hash ^ self.0;

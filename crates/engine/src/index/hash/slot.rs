@@ -1,14 +1,16 @@
 //! The 64 bits of a slot.
 //!
-//! | bits | what |
+//! | bits | contents |
 //! | --- | --- |
-//! | 51 to 63 | the field: the hash bits known, the next one that the page will consume on top, a one behind the last of them, zeros below |
-//! | 48 to 50 | how many lines from home the entry stands, 7 for "that many or more" |
+//! | 51 to 63 | the fingerprint: the next bits of the hash, then a one, then zeros |
+//! | 48 to 50 | the distance of the entry from its home line; 7 means 7 or more |
 //! | 0 to 47 | the address |
 //!
-//! Invariant: the field of an entry is never 0, so an entry differs from the words 0 (empty) and 1 (deleted).
-//! The field itself encodes how many hash bits it holds. A split removes the first bit with one shift. The
-//! count falls from 12, and the table refills the field before the last bit is gone.
+//! The position of the final one encodes how many hash bits the fingerprint has. A split consumes the first
+//! bit with one shift. The count falls from 12, and the table refills the fingerprint before the last bit is
+//! gone.
+//!
+//! Invariant: a fingerprint is never 0, so an entry differs from the words 0 (empty) and 1 (deleted).
 
 use super::page::LINE_SLOTS;
 use super::secret::Mixed;
@@ -25,13 +27,13 @@ const ADDRESS_MASK: u64 = (1 << Address::BITS) - 1;
 /// How many hash bits choose a bit in a word of the filter.
 const FILTER_BITS: u32 = 6;
 
-/// How many hash bits a new entry knows.
+/// The number of hash bits in the fingerprint of a new entry.
 pub(super) const KNOWN_MAX: u32 = FIELD_BITS - 1;
-/// An entry that knows fewer than this gets its field anew at the next split. Entries that go through so many splits
-/// are one in two to the power of `KNOWN_MAX` or so, and the rest costs a lookup little: half as many entries are a split
-/// older, and each is a candidate twice as often.
+/// The next split refills a fingerprint with fewer bits than this from the log. Only about one entry in
+/// 2^`KNOWN_MAX` goes through that many splits. Short fingerprints cost lookups little: with each split, an
+/// entry is a candidate twice as often, but half as many entries are that old.
 pub(super) const KNOWN_MIN: u32 = 2;
-/// The distance that stands for itself and all above.
+/// The largest stored distance. It also stands for all greater distances.
 pub(super) const FAR: usize = 7;
 
 /// The contents of a slot.
@@ -39,12 +41,12 @@ pub(super) const FAR: usize = 7;
 #[repr(transparent)]
 pub(super) struct Slot(pub(super) u64);
 
-/// The field that a new entry of some hash would have, which is what the fields of older ones are compared with.
+/// The full fingerprint of a hash. Lookups compare it with the stored fingerprints, which may be shorter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Field(u64);
 
 impl Field {
-    /// The field of a hash in a page that consumes so many bits.
+    /// The fingerprint of a hash in a page that consumes `consumed` bits.
     #[inline]
     pub(super) fn new(mixed: Mixed, consumed: u32) -> Self {
         Self(((mixed.0 << consumed) >> FIELD_SHIFT) | 1)
@@ -56,21 +58,21 @@ impl Field {
         1 << (self.0 >> (FIELD_BITS - FILTER_BITS))
     }
 
-    /// Whether a slot holds an entry whose known bits are those of this field.
+    /// Whether a slot holds an entry that matches this fingerprint.
     #[inline]
     pub(super) fn matches(self, slot: Slot) -> bool {
         let field = slot.0 >> FIELD_SHIFT;
         (field ^ self.0) < 2 * (field & field.wrapping_neg())
     }
 
-    /// Which slots of a line hold an entry whose known bits are those of this field.
+    /// The slots of a line that match this fingerprint.
     #[inline]
     pub(super) fn among(self, slots: &[Slot; LINE_SLOTS]) -> Numbers {
         #[cfg(not(loom))]
         {
             let wanted = u16::try_from(self.0).expect("a field has 13 bits");
-            // Of the two bits for each slot one will do.
-            Numbers(u32::from(matching_fields(&slots.map(|slot| slot.0), wanted)) & 0x5555)
+            // The mask has two bits for each slot, and one is enough.
+            Numbers(u32::from(agreeing(&slots.map(|slot| slot.0), wanted)) & 0x5555)
         }
         #[cfg(loom)]
         {
@@ -80,7 +82,7 @@ impl Field {
     }
 }
 
-/// Some of the slots of a line: every other bit stands for one.
+/// A set of slots of a line. Every second bit stands for a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Numbers(u32);
 
@@ -106,10 +108,10 @@ impl Iterator for Numbers {
 
 impl Slot {
     pub(super) const EMPTY: Self = Self(0);
-    /// Holds nothing, and tells a lookup to go on.
+    /// Holds no entry, but keeps its line closed.
     pub(super) const DELETED: Self = Self(1);
 
-    /// The entry that a word is; `None` when it is none.
+    /// Decodes an entry. Returns `None` if the word is not one.
     pub(super) fn of_entry(word: u64) -> Option<Self> {
         let is_entry = word & FIELD_MASK != 0 && word & ADDRESS_MASK != 0;
         is_entry.then_some(Self(word))
@@ -136,38 +138,38 @@ impl Slot {
         Address::new(self.0 & ADDRESS_MASK)
     }
 
-    /// How many lines from home an entry stands, [`FAR`] for that many or more.
+    /// The distance of an entry from its home line. [`FAR`] means that or more.
     pub(super) fn distance(self) -> usize {
         usize::try_from((self.0 & DISTANCE_MASK) >> Address::BITS).expect("a distance is small")
     }
 
-    /// How many hash bits an entry knows.
+    /// The number of hash bits in the fingerprint.
     pub(super) fn known(self) -> u32 {
         KNOWN_MAX - (self.0 >> FIELD_SHIFT).trailing_zeros()
     }
 
-    /// The bits in a word of the filter of all fields that match it; none if it is no entry.
+    /// The filter bits of all fingerprints that match this slot; 0 if it holds no entry.
     #[inline]
     pub(super) fn filter_bits(self) -> u64 {
         let field = self.0 >> FIELD_SHIFT;
-        // An entry that knows fewer bits than the filter uses stands for several neighbouring bits.
+        // An entry with fewer hash bits than the filter uses sets several neighbouring bits.
         let first = (field & field.wrapping_sub(1)) >> (FIELD_BITS - FILTER_BITS);
         let count = (2 * (field & field.wrapping_neg())).div_ceil(1 << (FIELD_BITS - FILTER_BITS));
         u32::try_from(count).map_or(u64::MAX, |count| !u64::MAX.unbounded_shl(count)) << first
     }
 
-    /// The first known bit of an entry: whether the next split of its page moves it.
+    /// The first bit of the fingerprint: whether the next split of the page moves the entry.
     pub(super) fn moves(self) -> bool {
         self.0 >> 63 == 1
     }
 
-    /// The entry after the split of its page: without the first known bit.
+    /// The entry after the split of its page: without the first bit of its fingerprint.
     pub(super) fn shifted(self) -> Self {
         debug_assert!(self.known() > 1, "an entry keeps a bit to be compared by");
         Self(((self.0 & FIELD_MASK) << 1) | (self.0 & !FIELD_MASK))
     }
 
-    /// The same entry with other known bits.
+    /// The same entry with another fingerprint.
     pub(super) fn with_field(self, field: Field) -> Self {
         Self((field.0 << FIELD_SHIFT) | (self.0 & !FIELD_MASK))
     }
@@ -211,7 +213,7 @@ mod tests {
                     Address::new(1 + dice.roll(1 << 40)),
                 ),
                 _ => {
-                    // An entry that knows fewer bits, all of which are those of the field.
+                    // An entry with a shorter fingerprint that matches.
                     let dropped = u32::try_from(dice.roll(u64::from(KNOWN_MAX))).unwrap();
                     let field = Field((wanted.0 >> 1 >> dropped << 1 | 1) << dropped);
                     Slot::new(field, 0, Address::new(1 + dice.roll(1 << 47)))

@@ -1,9 +1,9 @@
-//! The split of a page in two: planned first, then stored.
+//! Splits a page in two: plans both pages first, and then stores them.
 //!
-//! Invariants. The plan is complete before anything is stored, so that a caller's function that panics leaves the table
-//! as it was. An entry that stays keeps its slot; the slots that become free stay closed where an entry that stays has
-//! passed them. The new page is filled as if its entries had been set one after the other, so it has no deleted slot.
-//! The order of the stores between pages and state is the table's affair.
+//! Invariants: the plan is complete before anything is stored, so a panic in a callback leaves the table
+//! unchanged. An entry that stays keeps its line. A line stays closed if such an entry has passed it. The new
+//! page is filled as if by insertions, so it has no deleted slot. The table orders the stores of the pages
+//! and the state.
 
 use std::hint::select_unpredictable;
 
@@ -22,9 +22,9 @@ pub(super) struct Split {
 }
 
 impl Split {
-    /// Plans the split of a page that consumes so many bits. `hash_of` reads a hash in the log; it is asked for entries
-    /// that know too few bits, and for those of which it takes a look at the hash to say where to put them. `None` when that
-    /// cannot be told: an entry that was put where its key is not looked for would be lost.
+    /// Plans the split of a page that consumes `consumed` bits. `hash_of` reads a hash from the log. It is
+    /// called for entries with too short a fingerprint, and for moving entries whose home is unknown. Returns
+    /// `None` if a hash is unavailable, because an entry in the wrong page would be lost.
     pub(super) fn plan(
         page: &Page,
         consumed: u32,
@@ -58,7 +58,7 @@ impl Split {
         }
         for (words, is_passed) in split.stays.iter_mut().zip(passed) {
             if let Some(free) = first_free(words) {
-                // Nothing changes if it is the last that is free.
+                // The swap does nothing if the free slot is the last one.
                 words.swap(free, LAST);
                 if is_passed {
                     words[LAST] = Slot::DELETED;
@@ -74,14 +74,15 @@ impl Split {
         filter.fill(&self.moves);
     }
 
-    /// Stores what is left in the old page.
+    /// Stores the entries that stay in the old page.
     pub(super) fn rewrite(&self, (page, filter): (&Page, &Filter)) {
         page.fill(&self.stays);
         filter.fill(&self.stays);
     }
 }
 
-/// Marks the lines that an entry passed on its way to the line it stands in, all that it may have if it is far.
+/// Marks the lines that an entry passed on its way from home. For a far entry, marks all that it may have
+/// passed.
 fn mark_passed(passed: &mut [bool; LINES], page: &Page, line: usize, distance: usize) {
     for step in 1..LINES {
         let earlier = before(line, step);
@@ -92,7 +93,8 @@ fn mark_passed(passed: &mut [bool; LINES], page: &Page, line: usize, distance: u
     }
 }
 
-/// Puts an entry into the first free slot from its home on. A page that is made from one always has room.
+/// Puts an entry into the first free slot from its home on. The entries come from one page, so they always
+/// fit.
 fn put(page: &mut Plan, filled: &mut [usize; LINES], entry: Slot, home: usize) {
     let distance = (0..LINES).find(|distance| filled[behind(home, *distance)] < LINE_SLOTS);
     let distance = distance.expect("no more entries move than a page has slots");

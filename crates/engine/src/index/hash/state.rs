@@ -1,32 +1,33 @@
-//! How many pages there are, and whether one of them is being split: one word, so that a reader knows all of it at once.
-//!
-//! Invariant: the word never returns to an earlier value. So if two loads send a reader to the same place,
-//! that place was correct all the time between them.
+//! The state of linear hashing: the number of pages, and whether a split is in progress. It is one word, so a
+//! reader loads it atomically.
 //!
 //! A page holds all hashes with the same leading bits. At level L after s splits, hashes that begin with one
 //! of the first s numbers of L bits have pages of L + 1 bits; the others have pages of L bits. In a split, a
 //! hash whose next bit is zero stays, and a hash whose next bit is one moves to the new page. Pages are
 //! numbered in order of creation. So the last one bit of a page's bits identifies the split that created the
 //! page, and thus its number.
+//!
+//! Invariant: the word never returns to an earlier value. So if two loads send a reader to the same place,
+//! that place was correct all the time between them.
 
 use super::directory::PAGES_MAX;
 use super::page::PAGE_SLOTS;
 use super::secret::Mixed;
 
-/// Pages that have not been split are filled to 0.72 when a round of splits begins,
+/// A round of splits begins at a load factor of 0.72.
 #[cfg(not(loom))]
 const ROUND_BEGINS_AT: u64 = PAGE_SLOTS * 72 / 100;
-/// (or full, where a model says when it splits them)
+/// Under loom the model chooses when to split, so pages may fill up.
 #[cfg(loom)]
 const ROUND_BEGINS_AT: u64 = PAGE_SLOTS;
-/// and by 0.12 more when it ends, at an even pace.
+/// During a round, the load factor of the unsplit pages grows evenly by 0.12.
 const ROUND_TAKES: u64 = PAGE_SLOTS * 12 / 100;
 
 const LEVEL_MASK: u64 = 0xff;
 const UNDER_WAY: u64 = 1 << 8;
 const SPLIT_SHIFT: u32 = 16;
 
-/// See the module. From the lowest bits: the level, whether a page is being split, how many have been on this level.
+/// From the lowest bits: the level, whether a split is in progress, and the number of splits on this level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct State(pub(super) u64);
 
@@ -37,7 +38,7 @@ pub(super) struct Place {
     pub(super) page: u64,
     /// How many bits of a hash it consumes.
     pub(super) consumed: u32,
-    /// Whether it is being rewritten, so that some of its entries may already be as in a page that consumes one more.
+    /// Whether a split is rewriting the page. Some fingerprints may then have lost their first bit already.
     pub(super) is_rewritten: bool,
 }
 
@@ -82,14 +83,14 @@ impl State {
         (1 << self.level()) + self.split()
     }
 
-    /// The same for a word that may be no state of a table at rest.
+    /// Like [`Self::pages`], but returns `None` if the word is invalid or a split is in progress.
     pub(super) fn checked_pages(self) -> Option<u64> {
         let level = self.0 & LEVEL_MASK;
         let is_at_rest = self.0 % (1 << SPLIT_SHIFT) == level && level < 40 && self.split() < 1 << level;
         is_at_rest.then(|| self.pages()).filter(|pages| *pages <= PAGES_MAX)
     }
 
-    /// The page to be split next, how many bits it consumes, and the page that the split makes.
+    /// The next page to split, the number of bits that it consumes, and the new page.
     pub(super) fn next_split(self) -> (u64, u32, u64) {
         (page_of(self.split() + (1 << self.level())), self.level(), self.pages())
     }
@@ -100,20 +101,20 @@ impl State {
         (ROUND_BEGINS_AT << self.level()) + ROUND_TAKES * self.split()
     }
 
-    /// The next page is being split.
+    /// The state during the next split.
     pub(super) fn splitting(self) -> Self {
         Self(self.0 | UNDER_WAY)
     }
 
-    /// The next page is split.
+    /// The state after the next split.
     pub(super) fn after_split(self) -> Self {
         let (level, split) = (u64::from(self.level()), self.split() + 1);
         if split == 1 << level { Self(level + 1) } else { Self(split << SPLIT_SHIFT | level) }
     }
 }
 
-/// The number of the page for a prefix of hashes, given with a leading one bit. Cutting the prefix before its last
-/// one bit gives the prefix of the page whose split made this one.
+/// The number of the page for a prefix of hashes, given with a leading one bit. Cutting the prefix before its
+/// last one bit gives the prefix of the page whose split made this one.
 #[inline]
 fn page_of(begins: u64) -> u64 {
     begins >> begins.trailing_zeros() >> 1

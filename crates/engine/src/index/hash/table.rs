@@ -16,29 +16,30 @@ use super::state::{Place, State};
 use crate::env::sync::atomic::{AtomicU64, Ordering};
 use crate::format::address::Address;
 
-/// The table holds no more keys of one hash.
+/// The table holds at most this many keys of one hash. That bounds the entries that a lookup reads.
 pub(crate) const CROWD: usize = 16;
 
-/// So many pages are split at most for one key whose page is full: within half a millisecond.
+/// One insertion into a full page causes at most this many splits, which take about half a millisecond.
 const FORCED_SPLITS_MAX: u32 = 256;
-/// A table of more than so many pages is not split for a full page
+/// A table of up to this many pages may always split for a full page.
 const FORCED_PAGES_MAX: u64 = 64;
-/// if it is filled to less than one in so many slots, so that keys made to fall into one page cannot make it large.
+/// A larger table does so only if one in this many slots is used. So keys crafted for one page cannot inflate
+/// it.
 const FORCED_SPARSENESS_MAX: u64 = 8;
 
 /// The result of setting a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Set {
-    /// It was there, at this address.
+    /// The key was at this address.
     Replaced(Address),
-    /// It was not there.
+    /// The key is new.
     Inserted,
-    /// It was not there and is not now: too many keys have its hash, or too many fall into its page
-    /// and the table is too large to grow for that. The caller keeps the keys of this hash elsewhere and removes those that are here.
+    /// The key was not inserted: too many keys have its hash, or its page is full and the table may not grow.
+    /// The caller must move all keys of this hash to a collision bucket.
     Crowded,
 }
 
-/// See the module above.
+/// Maps the hash of a key to the address of its newest entry. The parent module describes the design.
 #[derive(Debug)]
 pub(crate) struct SlotTable {
     secret: Secret,
@@ -49,18 +50,18 @@ pub(crate) struct SlotTable {
     freeze: Freeze,
 }
 
-/// Where a quick look came to.
+/// The result of a probe on the fast path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum First {
-    /// This may be the entry, or not.
+    /// The first candidate. It may belong to another key.
     At(Address),
-    /// There is no entry of the hash.
+    /// The table has no entry with this hash.
     Nowhere,
-    /// [`SlotTable::find`] knows.
+    /// The caller must use [`SlotTable::find`].
     Unsure,
 }
 
-/// A quick look that has begun.
+/// A probe whose page is known but not read yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Started<'t> {
     mixed: Mixed,
@@ -70,7 +71,7 @@ pub(crate) struct Started<'t> {
     filter: &'t Filter,
 }
 
-/// How many entries there are, apart from what readers load.
+/// The number of entries, on a cache line that readers do not load.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Len(AtomicU64);
@@ -89,8 +90,8 @@ impl SlotTable {
         }
     }
 
-    /// The address of the entry of a hash that `is_it` accepts. It is asked for every entry whose known hash bits are
-    /// those of the hash, mostly none or the right one, and may be asked twice for one address. The first yes wins.
+    /// The address of the first entry that `is_it` accepts. `is_it` is called for the entries whose
+    /// fingerprints match the hash, usually none or the right one. It may be called twice for one address.
     #[inline]
     pub(crate) fn find(&self, hash: u64, mut is_it: impl FnMut(Address) -> bool) -> Option<Address> {
         let mixed = self.secret.mix(hash);
@@ -109,7 +110,8 @@ impl SlotTable {
         }
     }
 
-    /// Gives `each` every address that may be that of an entry of a hash, under a split some of them twice.
+    /// Calls `each` with every address whose fingerprint matches the hash. During a split, some may come
+    /// twice.
     pub(crate) fn candidates(&self, hash: u64, mut each: impl FnMut(Address)) {
         let all = self.find(hash, |address| {
             each(address);
@@ -118,8 +120,8 @@ impl SlotTable {
         debug_assert!(all.is_none(), "none is accepted");
     }
 
-    /// The entry of a key, known by its hash and by `is_it`, is at this address now. `hash_of` reads in the log
-    /// the hash of an entry at some address, if it can be read; `is_it` may be asked twice for one.
+    /// Sets the address of the key that the hash and `is_it` identify. `is_it` may be called twice for one
+    /// address. `hash_of` reads the hash of an entry from the log, if it is readable.
     pub(crate) fn set<H: Into<Option<u64>>>(
         &self,
         hash: u64,
@@ -169,7 +171,7 @@ impl SlotTable {
         }
     }
 
-    /// The entry of a hash at one address was moved to another. Whether it was there. Does not look at the log.
+    /// Changes the address of an entry. Returns whether it was found. Does not read the log.
     pub(crate) fn replace(&self, hash: u64, from: Address, to: Address) -> bool {
         let mixed = self.secret.mix(hash);
         let (number, page, field) = self.page_to_write(mixed);
@@ -179,7 +181,7 @@ impl SlotTable {
         true
     }
 
-    /// Takes the entry of a hash at an address out. Whether it was there. Does not look at the log.
+    /// Removes the entry at an address. Returns whether it was found. Does not read the log.
     pub(crate) fn remove(&self, hash: u64, address: Address) -> bool {
         let mixed = self.secret.mix(hash);
         let (number, page, field) = self.page_to_write(mixed);
@@ -192,8 +194,8 @@ impl SlotTable {
         true
     }
 
-    /// An entry that a lookup of this hash looks at, and that cannot have been put there with the hash that `hash_of`
-    /// reads in the log: its key has changed under our hands. Asked when a lookup found nothing but entries of other keys.
+    /// Finds a candidate for this hash whose key was corrupted: the hash that `hash_of` reads from the log
+    /// does not fit its slot. A lookup calls this if it found only entries of other keys.
     pub(crate) fn misplaced(
         &self,
         hash: u64,
@@ -207,19 +209,19 @@ impl SlotTable {
         let wrong = slots.filter(|slot| field.matches(*slot)).find(|slot| {
             hash_of(slot.address()).is_some_and(|other| !self.may_share(mixed, place, *slot, other))
         })?;
-        // While the page is rewritten it is not known which bits a slot speaks of.
+        // While a split rewrites the page, the bits of a fingerprint are ambiguous.
         let is_settled = !place.is_rewritten && self.state().place(mixed) == place;
         is_settled.then(|| wrong.address())
     }
 
-    /// Whether an entry of the hash `other` may stand in a slot that a lookup of `mixed` looks at and finds matching.
+    /// Whether an entry with the hash `other` can be in a slot that matches a lookup of `mixed`.
     fn may_share(&self, mixed: Mixed, place: Place, slot: Slot, other: u64) -> bool {
         let bits = place.consumed + slot.known();
         (mixed.0 ^ self.secret.mix(other).0) >> (u64::BITS - bits) == 0
     }
 
-    /// As [`Self::first`], past entries of other keys: `hash_of_another` gives the hash of an entry's key if that can be read
-    /// and is not the one that is looked for.
+    /// Like [`Self::first`], but skips the entries of other keys. `hash_of_another` returns the hash of an
+    /// entry if its key is readable and is not the sought key.
     pub(crate) fn first_behind_others(
         &self,
         hash: u64,
@@ -235,7 +237,7 @@ impl SlotTable {
                 match hash_of_another(slot.address()) {
                     None => return First::At(slot.address()),
                     Some(other) if self.may_share(mixed, place, slot, other) => {}
-                    // It cannot have been put there with the key that it has now.
+                    // The key does not fit its slot, so it was corrupted.
                     Some(_) => return First::Unsure,
                 }
             }
@@ -243,20 +245,20 @@ impl SlotTable {
         if self.state() == state { First::Nowhere } else { First::Unsure }
     }
 
-    /// The first address that may be that of the entry of a hash, where that is found without detours.
+    /// The fast path: the first address whose fingerprint matches the hash.
     #[inline(always)]
     pub(crate) fn first(&self, hash: u64) -> First {
         self.first_from(&self.start(hash))
     }
 
-    /// Fetches the home line of a hash, and the next one, into which a full line overflows.
+    /// Prefetches the home line of a hash, and the next line, into which a full line overflows.
     #[inline]
     pub(crate) fn fetch(&self, hash: u64) {
         let started = self.start_ahead(hash);
         started.page.prefetch(behind(home(started.mixed), 1));
     }
 
-    /// Starts [`Self::first`], and fetches what it looks at.
+    /// Starts [`Self::first`], and prefetches the memory that it will read.
     #[inline(always)]
     pub(crate) fn start_ahead(&self, hash: u64) -> Started<'_> {
         let started = self.start(hash);
@@ -274,7 +276,7 @@ impl SlotTable {
         Started { mixed, state, place, page, filter }
     }
 
-    /// [`Self::first`] of what was started.
+    /// Finishes a started [`Self::first`].
     #[inline(always)]
     pub(crate) fn first_from(&self, started: &Started<'_>) -> First {
         let Started { mixed, state, place, page, filter } = *started;
@@ -284,7 +286,7 @@ impl SlotTable {
         let (home, field) = (home(mixed), Field::new(mixed, place.consumed));
         match if filter.may_have(home, field) { page.first(home, field) } else { None } {
             Some(address) => First::At(address),
-            // Only then was the hash looked for where it had to be all the time.
+            // A miss counts only if no split happened meanwhile.
             None if self.state() == state => First::Nowhere,
             None => First::Unsure,
         }
@@ -295,7 +297,7 @@ impl SlotTable {
         self.len.0.load(Ordering::Relaxed)
     }
 
-    /// The bytes held in memory: 9 to 23 for an entry from some ten thousand entries on.
+    /// The size in memory: 9 to 23 bytes for each entry, from some ten thousand entries on.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.directory.memory_bytes()
     }
@@ -320,7 +322,7 @@ impl SlotTable {
         }
     }
 
-    /// Apart from the other case, which then is all that there is in the code of a lookup.
+    /// A separate function, to keep the code of a normal lookup small.
     #[cold]
     fn look_under_split(
         page: &Page,
@@ -332,7 +334,7 @@ impl SlotTable {
         page.find(home(mixed), |words| field.among(words).or(next.among(words)), is_it)
     }
 
-    /// For the writer, who sees no split under way.
+    /// Only for the writer, which never sees a split in progress.
     #[inline]
     fn page_to_write(&self, mixed: Mixed) -> (u64, &Page, Field) {
         let place = self.state().place(mixed);
@@ -346,14 +348,14 @@ impl SlotTable {
         page.store(spot, slot);
     }
 
-    /// Whether the table may grow for the sake of one page.
+    /// Whether the table may grow because one page is full.
     fn may_be_forced(&self, state: State) -> bool {
         let slots = state.pages() * PAGE_SLOTS;
         state.pages() <= FORCED_PAGES_MAX || self.len() * FORCED_SPARSENESS_MAX >= slots
     }
 
-    /// Splits the next page. Without an answer there can be no more pages, or an entry that cannot be read has to be told
-    /// by its hash.
+    /// Splits the next page. Returns `None` if the table has its largest size, or if the split needs the hash
+    /// of an unreadable entry.
     pub(super) fn split<H: Into<Option<u64>>>(
         &self,
         state: State,
@@ -374,8 +376,8 @@ impl SlotTable {
         Some(state.after_split())
     }
 
-    /// Whether as many keys have a hash as the table holds of one. Entries that only look like it, because they know
-    /// few bits, get a new field, so that they do not look like it again.
+    /// Whether the table has the largest allowed number of keys with this hash. Entries that match only
+    /// because their fingerprints are short get full ones, so that they do not match again.
     fn is_crowded<H: Into<Option<u64>>>(
         &self,
         page: &Page,
@@ -410,7 +412,7 @@ impl SlotTable {
         self.freeze.copies()
     }
 
-    /// All pages, for the tests to look at.
+    /// All pages, for tests.
     pub(super) fn pages(&self) -> impl Iterator<Item = (u64, &Page)> {
         (0..self.state().pages()).map(|number| (number, self.directory.page(number)))
     }
@@ -434,7 +436,7 @@ enum Search {
         address: Address,
     },
     IsNot {
-        /// How many entries looked like it and were not.
+        /// The number of candidates that belonged to other keys.
         refused: usize,
         /// The first free slot, and how far it is from home.
         free: Option<(Spot, usize)>,

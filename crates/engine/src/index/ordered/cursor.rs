@@ -1,10 +1,11 @@
-//! Reading runs in order: the versions of every key between two bounds, merged over all runs, in either direction.
+//! The cursor: yields the versions of all keys between two bounds, merged over all runs, in either direction.
 //!
-//! Invariant: a cursor shows the list that it began with: each key once, its versions adjacent and newest
-//! first. The caller decides which version a view sees, and reads the key from the log. The cursor does not
-//! see later pushes. It sees relocations while its runs are in the list. After a merge it keeps its old
-//! addresses, and reports that it is stale if one leads to no entry. A version with an unreadable key appears
-//! under every key that it may have, at its rank there.
+//! The caller reads each entry from the log, and decides which version its view sees.
+//!
+//! Invariant: a cursor reads the list of runs as of its creation. It yields each key once, with its versions
+//! adjacent and newest first. It does not see later pushes. It sees relocations while its runs are in the
+//! list. After a merge it keeps its old addresses, and reports that it is stale if one leads to no entry. A
+//! version with an unreadable key appears under every key that it could have.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -18,10 +19,11 @@ use crate::env::prefetch_all;
 use crate::format::address::Address;
 use crate::index::version::View;
 
-/// The cells that are prefetched for the next call of [`Cursor::fill`].
+/// The number of entry pointers that are prefetched for the next call of [`Cursor::fill`].
 const CELLS_AHEAD: usize = 40;
 
-/// The list has changed and what is needed has moved: open a new cursor behind the last key that was read.
+/// The runs of the cursor were merged, and a needed entry has moved. Open a new cursor after the last key
+/// read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stale;
 
@@ -30,9 +32,9 @@ pub(crate) struct Stale;
 pub(crate) struct Row {
     pub(crate) address: Address,
     pub(crate) mark: Mark,
-    /// Whether the row before it had the same key; then that one is the newer version.
+    /// Whether the previous row is a newer version of the same key.
     pub(crate) same_key_as_before: bool,
-    /// Its key cannot be read, so that it may be a version of this key; then the mark says nothing.
+    /// The key of the row is unreadable, and may or may not be this key. The record kind is then meaningless.
     pub(crate) is_guess: bool,
     run: u32,
     record: usize,
@@ -41,11 +43,11 @@ pub(crate) struct Row {
 /// The state of a row whose address led to no entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Again {
-    /// It has moved; the row says where it stands now.
+    /// Compaction moved the entry, and the row now has its new address.
     Moved,
-    /// It is nowhere: nobody may see it any more. Leave it out.
+    /// The entry was removed because no view needs it. Skip the row.
     Dead,
-    /// This cursor cannot know; open another one at this row's key or behind the last key that was read.
+    /// The cursor is stale. Open another one at the key of this row, or after the last key read.
     Stale,
 }
 
@@ -58,19 +60,19 @@ pub(crate) enum Filled {
     Unsure,
 }
 
-/// See the module.
+/// A position in a range of a list of runs.
 #[derive(Debug)]
 pub(crate) struct Cursor {
     list: Guard<Arc<List>>,
     direction: Direction,
     streak: Streak,
-    /// The records behind the streak, if the range lies in several runs.
+    /// Yields the records after the streak, if the range lies in several runs.
     contest: Option<Contest>,
-    /// The length of the largest run in the contest.
+    /// The length of the largest run in the merging iterator.
     largest: usize,
-    /// Versions of the current key that were not given yet.
+    /// The versions of the current key that were not returned yet.
     versions: Vec<Taken>,
-    /// How many of the ranges in `versions` were given in full.
+    /// The number of items of `versions` that were returned completely.
     given: usize,
     is_new_key: bool,
 }
@@ -80,7 +82,7 @@ pub(crate) struct Cursor {
 struct Streak {
     run: usize,
     left: Range<usize>,
-    /// Backwards: the versions of the current key that were not given yet.
+    /// Backwards: the versions of the current key that were not returned yet.
     key: Range<usize>,
     is_first: bool,
 }
@@ -98,8 +100,8 @@ impl Runs {
         self.cursor_at(None, keys, (lower, upper), direction)
     }
 
-    /// Opens a cursor over the runs that a view sees something of, or without a view over all. Reads the log where bounds tie
-    /// with the windows of records.
+    /// Opens a cursor over the runs that a view needs, or over all runs without a view. Reads the log where a
+    /// bound ties with the partial key of a record.
     pub(crate) fn cursor_at<K: Keys>(
         &self,
         view: Option<&View>,
@@ -110,7 +112,7 @@ impl Runs {
         loop {
             let list = self.list();
             let reading = Reading::new(keys);
-            // Most lists have one run in the range: no list of ranges is made for that.
+            // Most ranges lie in one run, and then this allocates nothing.
             let (mut first, mut ranges) = (None, Vec::new());
             for (number, run) in list.iter().enumerate().filter(|(_, run)| run.is_seen_at(view)) {
                 let range = run.range(lower, upper, &reading);
@@ -145,7 +147,7 @@ impl Runs {
         }
     }
 
-    /// All versions of a key, newest first, and those that may be, as they cannot be read.
+    /// All versions of a key, newest first, including unreadable versions that may belong to it.
     pub(crate) fn find<K: Keys>(&self, key: &[u8], keys: &K) -> Vec<(Address, Mark)> {
         loop {
             let list = self.list();
@@ -203,12 +205,12 @@ impl Streak {
 }
 
 impl Cursor {
-    /// The next version, `None` behind the last.
+    /// The next version, or `None` at the end.
     ///
     /// # Errors
     ///
-    /// [`Stale`], and again from then on, when the next key cannot be told because the runs that the cursor reads
-    /// were merged and their records moved since.
+    /// [`Stale`], now and on all later calls, if the next key is unknown because the runs were merged and
+    /// their entries have moved since.
     #[inline(always)]
     pub(crate) fn next<K: Keys>(&mut self, runs: &Runs, keys: &K) -> Result<Option<Row>, Stale> {
         match self.streak.next(&self.list, self.direction) {
@@ -275,7 +277,7 @@ impl Cursor {
         Ok(Some(row))
     }
 
-    /// The addresses of about the next `count` versions, for reading ahead; nothing is consumed.
+    /// The addresses of about the next `count` versions, for prefetching. Does not advance the cursor.
     pub(crate) fn ahead(&self, count: usize) -> impl Iterator<Item = Address> {
         let only = Some((self.streak.run, self.streak.left.clone())).filter(|(_, left)| !left.is_empty());
         only.into_iter().chain(self.contest.iter().flat_map(Contest::rests)).flat_map(move |(run, left)| {
@@ -290,7 +292,7 @@ impl Cursor {
         })
     }
 
-    /// How far to read ahead in a run, if it is `count` in the largest. A small run supplies few keys.
+    /// The prefetch distance for a run, if it is `count` for the largest run. A small run supplies few keys.
     #[inline]
     fn share(&self, run: usize, count: usize) -> usize {
         match self.list[run].len() {
@@ -300,8 +302,8 @@ impl Cursor {
         }
     }
 
-    /// The address that the run that leads comes to in `distance` versions, the next one being at 0. A caller that
-    /// touches this one per row has touched every row by the time it reads it.
+    /// The address `distance` versions ahead in the leading run; 0 is the next version. A caller that
+    /// prefetches it once for each row has prefetched every row before it reads it.
     #[inline]
     pub(crate) fn at_distance(&self, distance: usize) -> Option<Address> {
         let (run, left) = self.leading();
@@ -321,7 +323,8 @@ impl Cursor {
         self.contest.iter().flat_map(Contest::rests).count()
     }
 
-    /// Whether nothing has come between two keys, the second excluded, since the cursor was opened, that a view could see.
+    /// Whether no new run that `view` needs has a record in `start..end`. A run is new if the cursor does not
+    /// have it.
     pub(crate) fn is_all_between<K: Keys>(
         &self,
         runs: &Runs,
@@ -390,7 +393,7 @@ fn row(list: &List, run: usize, record: usize, same_key_as_before: bool, is_gues
     let cell = list[run].cell(record);
     Row {
         address: cell.address(),
-        // A guess must not delete what may be another key.
+        // A tombstone with an uncertain key must not delete this key.
         mark: if is_guess { Mark::Value } else { cell.mark() },
         same_key_as_before,
         is_guess,
@@ -399,7 +402,8 @@ fn row(list: &List, run: usize, record: usize, same_key_as_before: bool, is_gues
     }
 }
 
-/// Passes over a record that cannot be compared, if it is known to be dead, or sets it aside if it is damaged.
+/// Handles a record that cannot be compared: skips it if it is known to be dead, and defers it if it is
+/// damaged.
 fn pass(contest: &mut Contest, lost: Lost, list: &List, runs: &Runs) -> Result<(), Stale> {
     match lost.missing {
         Missing::Damaged => contest.set_aside(list, lost),

@@ -1,8 +1,8 @@
-//! Estimates the size of a range, and divides the range into parts. Both use the positions of the bounds in
-//! the runs, and read no records between them.
+//! Estimates the size of a range, divides a range into parts, and samples records. The first two use the
+//! positions of the bounds in the runs, and read no records between them.
 //!
-//! Both answers describe the runs of the present. Older versions, tombstones and records that a merge has yet
-//! to drop count as live rows.
+//! Invariant: all answers describe the current runs. Older versions, tombstones and records that a merge has
+//! yet to drop count as live rows.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::run::{Keys, Reading, Run};
 use crate::format::address::Address;
 
 impl Runs {
-    /// Shows the addresses of `length` neighbouring records out of every `step` in the runs of the present.
+    /// Calls `show` with the addresses of `length` adjacent records out of every `step` in the current runs.
     pub(crate) fn sample(&self, step: usize, length: usize, show: &mut dyn FnMut(&[Address])) {
         let mut addresses = Vec::with_capacity(length);
         for run in self.all().iter().filter(|run| !run.is_past()) {
@@ -24,14 +24,14 @@ impl Runs {
         }
     }
 
-    /// Records between the bounds, versions of one key counted one by one. Costs a search in every run.
+    /// The number of records between the bounds. Each version counts. Costs a seek in every run.
     pub(crate) fn count_between<K: Keys>(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>, keys: &K) -> usize {
         let list = self.list();
         ranges(&list, lower, upper, keys).map(|(_, range)| range.len()).sum()
     }
 
-    /// At most `parts - 1` keys that cut what lies between the bounds into about equal parts, ascending, each between
-    /// the bounds and none twice. They are keys of the largest run there.
+    /// At most `parts - 1` distinct ascending keys that divide the range into about equal parts. They come
+    /// from the run that has the most records in the range.
     pub(crate) fn dividers<K: Keys>(
         &self,
         lower: Bound<&[u8]>,
@@ -45,7 +45,7 @@ impl Runs {
         let mut dividers: Vec<Vec<u8>> = Vec::new();
         for part in 1..parts {
             let record = range.start + range.len() / parts * part + range.len() % parts * part / parts;
-            // The first key would cut nothing off, and of one that cannot be read nobody knows where it stands.
+            // The first key would make an empty part. Unreadable keys are skipped.
             if record == range.start || record >= range.end {
                 continue;
             }
@@ -56,7 +56,7 @@ impl Runs {
     }
 }
 
-/// The runs of the present, each with its records between the bounds.
+/// The current runs, each with its records between the bounds.
 fn ranges<'l, K: Keys>(
     list: &'l List,
     lower: Bound<&[u8]>,

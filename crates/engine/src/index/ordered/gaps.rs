@@ -1,15 +1,17 @@
-//! Stretches of keys in which nothing is alive, so that ranges of now jump over them instead of walking.
+//! Gaps: cached key ranges without a live key. Scans jump over them.
 //!
-//! Merges set dead records apart, but not after every delete. A consumer that repeatedly takes and deletes
-//! the first job of a queue would walk over all jobs deleted since the last merge. So a reader records such a
-//! stretch here after walking it once.
+//! Merges remove dead records from the current runs, but not after every delete. A consumer that repeatedly
+//! takes and deletes the first job of a queue would walk over all jobs deleted since the last merge. So a
+//! scan records such a range here after walking it once. A bit for each dead record would cost a seek with
+//! every delete, and would not cover expired keys.
 //!
 //! Invariants:
-//! - at the view of a gap, and at every later one, no key in it is live, and nothing was written to it after that view;
-//! - whatever is written into a gap cuts it in two before it is published;
-//! - a gap is noted under the lock, and only if nothing came into the runs there since they were read.
+//! - no key in a gap is live at the view of the gap or a later view, and no key in it was written after that
+//!   view;
+//! - a write into a gap splits the gap before the write is published;
+//! - a gap is recorded under the lock, and only if no record entered its range since the scan read the runs.
 //!
-//! Nothing depends on a gap being known: they are forgotten whenever that is convenient.
+//! Gaps are only a cache, so they may be forgotten at any time.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -19,37 +21,37 @@ use crate::env::sync::{Mutex, MutexGuard};
 use crate::index::version::View;
 use crate::planted::{NewerBug, planted};
 
-/// Gaps that are known at a time, at most: where there are more, the short ones are forgotten.
+/// The largest number of gaps. Beyond it, the gaps with few dead keys are forgotten.
 const GAPS_MAX: usize = 1024;
 
-/// See the module.
+/// The known gaps of one ordered index.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     held: Mutex<Held>,
-    /// Saves readers the lock.
+    /// Lets readers skip the lock if there are no gaps.
     are_known: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct Held {
-    /// By the first key that lies in them.
+    /// The gaps, by their first key.
     gaps: BTreeMap<Vec<u8>, Gap>,
-    /// How many dead keys a new one must have.
+    /// The smallest number of dead keys for a new gap.
     dead_min: usize,
 }
 
 #[derive(Clone, Debug)]
 struct Gap {
-    /// The first key behind it.
+    /// The exclusive upper bound.
     end: Vec<u8>,
-    /// About how many dead keys ranges have met in it.
+    /// About how many dead keys scans have met in it.
     dead: usize,
     /// The view at which its keys were found dead.
     since: View,
 }
 
 impl Gaps {
-    /// The gap that a key lies in, if a view may make use of it: its first key, and the first behind it.
+    /// The start and the exclusive end of the gap that contains `key`, if that gap is valid for `view`.
     pub(super) fn around(&self, key: &[u8], view: &View) -> Option<(Vec<u8>, Vec<u8>)> {
         // A stale "none" is harmless: the reader only walks over the gap.
         if !self.are_known.load(Ordering::Relaxed) {
@@ -61,8 +63,8 @@ impl Gaps {
         (*gap.end > *key && is_known).then(|| (start.clone(), gap.end.clone()))
     }
 
-    /// Notes that nothing from `start` on and below `end` is alive at a view, which has met so many `dead` keys there.
-    /// `is_sound` is asked under the lock whether nothing has come there since that was read.
+    /// Records that no key in `start..end` is live at the view `since`. The scan met `dead` keys there.
+    /// `is_sound` is called under the lock, and must confirm that no record entered the range since the scan.
     pub(crate) fn note(
         &self,
         (start, end): (&[u8], &[u8]),
@@ -78,7 +80,7 @@ impl Gaps {
             return;
         }
         let (mut start, mut gap) = (start.to_vec(), Gap { end: end.to_vec(), dead, since });
-        // With those that it overlaps or touches it is one.
+        // Join it with the gaps that it overlaps or touches.
         while let Some((first, other)) = held.last_until(&gap.end)
             && other.end >= start
         {
@@ -99,7 +101,8 @@ impl Gaps {
         self.are_known.store(!held.gaps.is_empty(), Ordering::Relaxed);
     }
 
-    /// Cuts the gaps at keys that were written. To be called when the runs have them, and before they are published.
+    /// Splits the gaps at written keys. Call this after the runs have the keys, and before they are
+    /// published.
     pub(crate) fn cut<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         let mut held = self.held();
         if held.gaps.is_empty() || planted(NewerBug::GapOutlivesPut) {
@@ -124,7 +127,7 @@ impl Gaps {
         self.are_known.store(!held.gaps.is_empty(), Ordering::Relaxed);
     }
 
-    /// Forgets all.
+    /// Forgets all gaps.
     pub(crate) fn clear(&self) {
         *self.held() = Held::default();
         self.are_known.store(false, Ordering::Relaxed);
@@ -136,7 +139,7 @@ impl Gaps {
 }
 
 impl Held {
-    /// The last gap that begins at a key or before it.
+    /// The last gap that begins at or before `key`.
     fn last_until(&self, key: &[u8]) -> Option<(&Vec<u8>, &Gap)> {
         self.gaps.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()
     }
@@ -162,7 +165,7 @@ mod tests {
         View { sequence: Sequence(number), tail: LogOffset(number), time: Timestamp(number) }
     }
 
-    /// Against a set of the keys that are known to be dead, of one byte each, and the views that know it.
+    /// The model is a set of the one-byte keys that are known to be dead.
     #[test]
     fn gaps_grow_together_and_are_cut_like_a_set_of_keys() {
         let mut dice = 11_u64;

@@ -1,16 +1,18 @@
-//! The runs of one space: a list that readers take whole, and the three that change it.
+//! The list of the runs of one space. Readers take a snapshot of the list; push, merge and relocate change
+//! it.
 //!
 //! Invariants:
-//! - the list is newest first, and every record of a run is newer than those of the runs behind it with the same key;
-//! - the runs of the past come last. Readers whose view sees nothing of one pass over it, and it goes when no older view is left;
-//! - readers take the list as it is, and never wait; a run in the current list has every relocation in its cells;
-//! - no relocation is lost to a merge. One that hits a run that is being merged is noted as well, and made again in
-//!   the new run before that is published. When too many are noted, relocating waits for the merge;
-//! - a run in which a damaged entry stood in the way of a merge is merged no more. The list is longer for each of these, and
-//!   what lies on both sides of them is merged for itself.
+//! - The list is newest first. A record is newer than all records of its key in later runs.
+//! - History runs come last. A reader skips those that its view does not need. A history run is dropped when
+//!   no view before its cutoff is left.
+//! - Readers never wait. A run in the current list has all relocations in its entry pointers.
+//! - A merge loses no relocation. A relocation in one of its inputs is logged, and replayed in the output
+//!   before the output is published. If the log is full, relocations wait for the merge.
+//! - A run whose damaged entry stopped a merge is never merged again. The runs on each side of it are merged
+//!   separately.
 //!
-//! **Locks**, in the order in which they are taken: `merger` for the whole of a background merge, then `writer` for a
-//! push with its small merges, for a relocation, and for the start and the end of a background merge.
+//! **Locks**, in order: `merger` for a whole background merge; then `writer` for a push with its small
+//! merges, for a relocation, and for the start and the end of a background merge.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -27,47 +29,49 @@ use crate::index::version::View;
 
 const WHOLE: &str = "the list is whole: no thread panicked while changing it";
 
-/// Records that a push merges by itself, at most, unless the list grows too long.
+/// A push merges at most this many records itself, unless the list grows too long. This bounds the delay of a
+/// commit.
 const INLINE_MAX: usize = 2048;
 
-/// Runs in the list, but for some that come while a merge of all of these is under way.
+/// The largest number of runs. A few more may arrive while all of them are being merged.
 const RUNS_MAX: usize = 48;
 
-/// Noted relocations that are made with the writer shut out.
+/// At most this many logged relocations are replayed under the `writer` lock.
 const NOTED_AT_END_MAX: usize = 64;
 
 /// The runs of a list, newest first.
 pub(crate) type List = Vec<Arc<Run>>;
 
-/// How far [`Runs::maintain`] goes.
+/// How much [`Runs::maintain`] merges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effort {
-    /// Merges what is due by size.
+    /// Merges the runs that are due by size.
     Due,
-    /// Also merges young runs with at most this many records together, because ranges pay for each run.
+    /// Also merges new runs with at most this many records in total, because scans pay for each run.
     Within(usize),
-    /// Also merges until one run of the present is left.
+    /// Also merges until one current run is left.
     Settle,
-    /// Merges all of the present, were it a single run, so that what only older views see parts from it.
+    /// Merges all current runs, even a single one, to move the versions that only older views see to a
+    /// history run.
     Part,
-    /// Rewrites everything, those of the past included, for the sake of what may be left out. One call, one rewrite.
+    /// Rewrites all runs once, including the history runs, to drop the versions that no view sees.
     Rewrite,
 }
 
-/// See the module.
+/// The runs of one space, and the state of their merges.
 #[derive(Debug, Default)]
 pub(crate) struct Runs {
     list: ArcSwap<List>,
     writer: Mutex<Writer>,
     merger: Mutex<()>,
-    /// Versions that have left the present in merges for the sake of that.
+    /// The number of records that left the current runs in merges of [`Effort::Part`].
     left_out: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
 struct Writer {
     merging: Option<Merging>,
-    /// Runs that could not be merged: only the log tells the order, and there it is damaged.
+    /// The runs that cannot be merged, because their order depends on a damaged entry.
     rotten: List,
 }
 
@@ -76,12 +80,12 @@ struct Writer {
 struct Merging {
     runs: List,
     moved: VecDeque<Moved>,
-    /// How many were ever noted; they are not without end, or the merge would never catch up.
+    /// The number of relocations logged so far. It is limited, or the merge might never catch up.
     noted: usize,
     noted_max: usize,
 }
 
-/// A relocation that the new run has yet to learn of.
+/// A relocation that must be replayed in the output of a merge.
 #[derive(Debug)]
 struct Moved {
     key: Box<[u8]>,
@@ -90,7 +94,7 @@ struct Moved {
 }
 
 impl Runs {
-    /// The runs that a rebuild or a checkpoint gives, newest first.
+    /// A list of the runs from a rebuild or a checkpoint, newest first.
     pub(crate) fn of(runs: impl IntoIterator<Item = Run>) -> Self {
         let list: List = runs.into_iter().filter(|run| run.len() > 0).map(Arc::new).collect();
         Self { list: ArcSwap::from_pointee(list), ..Self::default() }
@@ -104,13 +108,13 @@ impl Runs {
         self.list.store(Arc::default());
     }
 
-    /// All runs as they are now, newest first.
+    /// A snapshot of all runs, newest first.
     pub(crate) fn all(&self) -> Arc<List> {
         self.list.load_full()
     }
 
-    /// Adds the records of a commit, or of several: sorted by key, versions of one key newest first, all newer than
-    /// what was pushed before. Merges small runs, which asks `keys` and `keep`.
+    /// Adds the records of one or more commits as a new run, and merges small runs. The records must be
+    /// sorted by key, with the versions of a key newest first. They must be newer than all earlier records.
     pub(crate) fn push<K: AsRef<[u8]>>(
         &self,
         records: &[(K, Address, Mark)],
@@ -139,11 +143,11 @@ impl Runs {
         self.list.store(Arc::new(list));
     }
 
-    /// Moves the version of `key` at `from` to `to`, where it can be read already. False when no record says `from`.
-    /// Reads nothing in the log.
+    /// Changes the address of a version of `key` from `from` to `to`, where it must already be readable.
+    /// Returns `false` if no record has the address `from`. Does not read the log.
     pub(crate) fn relocate(&self, key: &[u8], from: Address, to: Address) -> bool {
         let mut writer = self.writer();
-        // Held to the end: no merge can begin, and the notes cannot fill up again.
+        // This guard is held to the end, so that no new merge can begin and fill its log.
         let mut _pause = None;
         if writer.merging.as_ref().is_some_and(|merging| merging.noted >= merging.noted_max) {
             drop(writer);
@@ -164,8 +168,8 @@ impl Runs {
         true
     }
 
-    /// Merges in the calling thread, while pushes, relocations and reads go on. True if it did, or learned what it cannot
-    /// merge, so that another call may find more to do.
+    /// Runs one merge in the calling thread, concurrently with pushes, relocations and reads. Returns `true`
+    /// if it merged runs or found a damaged one, so that another call may find more work.
     pub(crate) fn maintain(&self, keys: &impl Keys, keep: &impl Keep, effort: Effort) -> bool {
         let _merger = self.merger();
         let (runs, scope) = {
@@ -218,7 +222,7 @@ impl Runs {
         }
     }
 
-    /// Puts a copy in the place of a run of the present, unless a merge has taken the run or it is rotten.
+    /// Replaces a current run by a copy, unless the run is damaged, is being merged, or has left the list.
     pub(crate) fn exchange(&self, run: &Arc<Run>, copy: Run) {
         let writer = self.writer();
         let mut list = List::clone(&self.list.load());
@@ -228,28 +232,28 @@ impl Runs {
         }
     }
 
-    /// How many versions have left the present in merges of [`Effort::Part`] since the last call.
+    /// The number of records that left the current runs in merges of [`Effort::Part`] since the last call.
     pub(crate) fn take_left_out(&self) -> usize {
         self.left_out.swap(0, Ordering::Relaxed)
     }
 
-    /// Whether there are runs that are merged no more.
+    /// Whether a damaged entry prevents the merge of some run.
     pub(crate) fn are_rotten(&self) -> bool {
         !self.writer().rotten.is_empty()
     }
 
-    /// The list as it is.
+    /// A snapshot of the list.
     pub(super) fn list(&self) -> Guard<Arc<List>> {
         self.list.load()
     }
 
-    /// Whether these runs are all in the list still.
+    /// Whether all these runs are still in the list.
     pub(super) fn are_current(&self, runs: &List) -> bool {
         let list = self.list.load();
         runs.iter().all(|run| contains(&list, run))
     }
 
-    /// Whether this run is in the list still, so that its cells are up to date.
+    /// Whether this run is still in the list, so that its addresses are up to date.
     pub(super) fn is_current(&self, run: &Arc<Run>) -> bool {
         contains(&self.list.load(), run)
     }
@@ -260,7 +264,7 @@ impl Runs {
         list.iter().filter(|run| run.cells.is_copy_on_write()).map(|run| 8 * run.shape().records).sum()
     }
 
-    /// The size of the runs that current views read.
+    /// The size of the current runs.
     pub(crate) fn present(&self) -> Present {
         let list = self.list.load();
         let runs = || list.iter().filter(|run| !run.is_past()).map(|run| run.len());
@@ -289,20 +293,20 @@ impl Runs {
 /// The size of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Size {
-    /// Versions, those of one key counted one by one.
+    /// The number of records. Each version counts.
     pub(crate) records: usize,
     pub(crate) runs: usize,
     /// Bytes of memory.
     pub(crate) bytes: usize,
 }
 
-/// The runs of the present.
+/// The size of the current runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Present {
-    /// Versions, those of one key counted one by one.
+    /// The number of records. Each version counts.
     pub(crate) records: usize,
     pub(crate) runs: usize,
-    /// Versions in the largest run.
+    /// The number of records in the largest run.
     pub(crate) largest: usize,
 }
 
@@ -311,12 +315,12 @@ impl Writer {
         self.merging.as_ref().is_some_and(|merging| contains(&merging.runs, run))
     }
 
-    /// Whether a run is to stay as it is.
+    /// Whether a run is unavailable for a new merge.
     fn is_fixed(&self, run: &Arc<Run>) -> bool {
         self.is_merging(run) || contains(&self.rotten, run)
     }
 
-    /// Takes the runs of the past out that no view in use sees anything of; `true` if there was one.
+    /// Drops the history runs that no view needs. Returns whether there were any.
     fn let_go(&self, list: &mut List, keep: &impl Keep) -> bool {
         let before = list.len();
         while let Some(oldest) = list.last()
@@ -376,7 +380,7 @@ impl Writer {
         }
     }
 
-    /// The stretches of a part of the list that fixed runs leave between them.
+    /// The parts of a range of the list between the fixed runs.
     fn free(&self, list: &List, part: Range<usize>) -> impl Iterator<Item = Range<usize>> {
         let mut start = part.start;
         list[part].split(|run| self.is_fixed(run)).map(move |runs| {
@@ -387,7 +391,7 @@ impl Writer {
     }
 }
 
-/// How many runs of the present there are; they come first.
+/// The number of current runs. They come first in the list.
 fn count_of_present(list: &List) -> usize {
     list.iter().take_while(|run| !run.is_past()).count()
 }
@@ -398,10 +402,10 @@ fn scope(list: &List, range: &Range<usize>) -> Scope {
     Scope { parts: range.start < present && range.end >= present, has_oldest: range.end == list.len() }
 }
 
-/// Puts what came of a merge in the place of the runs that it took in.
+/// Replaces the inputs of a merge by its outputs.
 fn replace(list: &mut List, range: Range<usize>, merged: Merged, keep: &impl Keep) {
     let Merged { present, mut past } = merged;
-    // While this merge waited for its turn, another one may have parted versions at a later view.
+    // While this merge waited for its turn, another merge may have used a later cutoff view.
     let parting = (!list[range.start].is_past()).then(|| keep.parting());
     past.hidden_from =
         list[range.start..].iter().filter_map(|run| run.hidden_from).chain(parting).reduce(View::max);
@@ -413,7 +417,8 @@ pub(super) fn contains(list: &List, run: &Arc<Run>) -> bool {
     list.iter().any(|other| Arc::ptr_eq(other, run))
 }
 
-/// Makes relocations in runs that are not in the list yet. One may find its record left out, or moved already.
+/// Replays relocations in the outputs of a merge. A record may have been dropped, or have its new address
+/// already.
 fn make_again(merged: &Merged, moved: VecDeque<Moved>) {
     for Moved { key, from, to } in moved {
         let _ = merged.present.relocate(&key, from, to) || merged.past.relocate(&key, from, to);

@@ -1,12 +1,11 @@
-//! The ordered index of one space: every version that a view can still see, in key order.
+//! The ordered index of one space: its list of runs, its gaps, and the policy that starts background merges.
 //!
 //! Invariant: every call after a push finds the pushed records, on any thread. A reader takes no lock and
 //! sees the list of runs as of its start. If it meets an entry that compaction has since moved, it continues
 //! in the current list.
 //!
-//! **The present and the past.** Replaced, deleted and expired versions stay for snapshots and the history.
-//! Merges set them apart in runs that only older views read. So a current range walks over the live records
-//! and a bounded share of dead ones: a merge is due when a quarter of the records are dead.
+//! A scan of the newest commit walks over the live records and a bounded share of dead ones, because a merge
+//! is due when a quarter of the records in the current runs are dead.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -24,63 +23,64 @@ use crate::index::entries::Entries;
 use crate::index::version::{VersionKind, View};
 use crate::planted::{Bug, planted};
 
-/// A range that has read so many versions from several runs asks for a merge.
+/// A scan that has read this many versions from several runs requests a merge.
 pub(super) const SCATTERED: usize = 4096;
 /// A seek in one more run costs about as much as merging this many records.
 pub(super) const SEEK_RECORDS: usize = 4;
-/// A store is idle when nothing was written for so long; less is a pause of a writer that was held up.
+/// A store is idle after this time without a write. A shorter time may be a writer that was descheduled.
 const IDLE_MIN: Duration = Duration::from_millis(100);
 /// An idle store merges at once if the smaller runs hold at least one record for this many in the largest
 /// run, or if one in this many records is dead.
 const SETTLED: usize = 16;
-/// Even during writes, all runs of the present are merged when one in this many records is dead.
+/// Even during writes, all current runs are merged when one in this many records is dead.
 const DEAD: usize = 4;
 /// Below the `SETTLED` threshold, a merge waits until the store has been idle for this many nanoseconds per
 /// record. That is about twenty times the duration of the merge.
 const IDLE_NS: u128 = 400;
 
-/// See the module.
+/// All versions of one space that a view can still see, in key order.
 #[derive(Debug, Default)]
 pub(crate) struct Ordered {
     pub(super) runs: Runs,
     pub(super) gaps: Gaps,
-    /// A range would be read faster if the runs were merged.
+    /// Set when a long scan would be faster after a merge.
     pub(super) is_asked: AtomicBool,
-    /// The work that ranges have spent on reading several runs, in records that a merge could have written.
+    /// The work that scans have spent on reading several runs, in records that a merge could have written
+    /// instead.
     wasted: AtomicUsize,
-    /// The same at the last call of [`Ordered::maintain`].
+    /// The value of `wasted` at the last call of [`Ordered::maintain`].
     wasted_before: AtomicUsize,
 }
 
-/// Between which keys.
+/// The lower and the upper bound of a range.
 pub(super) type Bounds<'b> = (Bound<&'b [u8]>, Bound<&'b [u8]>);
 
 /// The share of dead records that current views must skip.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Toll {
-    /// Versions in the runs of the present that are not the live one of their key,
+    /// The records in the current runs that are not the live version of their key.
     pub(crate) dead: usize,
-    /// of so many in all.
+    /// All records in the current runs.
     pub(crate) records: usize,
 }
 
 impl Toll {
-    /// Whether the toll justifies a merge even during writes.
+    /// Whether the share justifies a merge even during writes.
     pub(crate) fn is_high(&self) -> bool {
         self.dead > 0 && self.dead * DEAD >= self.records
     }
 }
 
-/// The result of a call to merge.
+/// The result of [`Ordered::maintain`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Done {
     /// There may be more to do.
     pub(crate) is_more: bool,
-    /// How many versions have left the present, if that is what was merged for.
+    /// The number of records that left the current runs, if that was the purpose of the merge.
     pub(crate) left_out: Option<usize>,
 }
 
-/// The mark of a version in the runs.
+/// The record kind of a version.
 pub(crate) fn mark(kind: VersionKind) -> Mark {
     match kind {
         VersionKind::Value { deadline: None } => Mark::Value,
@@ -105,7 +105,7 @@ impl Ordered {
         self.runs.all()
     }
 
-    /// The runs that views of now read, newest first.
+    /// The current runs, newest first.
     pub(crate) fn present(&self) -> List {
         self.runs.all().iter().filter(|run| !run.is_past()).cloned().collect()
     }
@@ -115,12 +115,13 @@ impl Ordered {
         self.runs.exchange(run, copy);
     }
 
-    /// How many versions views of now come upon.
+    /// The number of records in the current runs.
     pub(crate) fn present_records(&self) -> usize {
         self.runs.present().records
     }
 
-    /// Adds the versions of a commit, or of several, by key, those of one key newest first.
+    /// Adds the versions of one or more commits. They must be sorted by key, and the versions of a key newest
+    /// first.
     pub(crate) fn push<E: Entries>(
         &self,
         records: &[(&[u8], Address, Mark)],
@@ -131,13 +132,13 @@ impl Ordered {
         self.gaps.cut(records.iter().map(|(key, ..)| *key));
     }
 
-    /// Notes that the version of `key` at `from` stands at `to` now; `false` if it is not held.
+    /// Changes the address of a version of `key`. Returns `false` if no record has the address `from`.
     pub(crate) fn relocate(&self, key: &[u8], from: Address, to: Address) -> bool {
         planted(Bug::RelocationLost) || self.runs.relocate(key, from, to)
     }
 
-    /// Merges runs; `true` if there may be more to do. When nothing was written for a while, all of the present, so that a range
-    /// is read from one; and whenever the toll on views of now is high.
+    /// Runs at most one merge. It merges all current runs if many records are dead, or if the store is idle,
+    /// so that scans read a single run.
     pub(crate) fn maintain(&self, keys: &impl Keys, keep: &impl Keep, idle: Duration, toll: Toll) -> Done {
         let Present { records, runs, largest } = self.runs.present();
         let is_asked = self.is_asked.swap(false, Ordering::Relaxed);
@@ -149,7 +150,7 @@ impl Ordered {
             if keep.is_stopped() {
                 return Done { is_more: false, left_out: None };
             }
-            // The records in the gaps have left the runs of the present.
+            // The records in the gaps have left the current runs.
             self.gaps.clear();
             return Done { is_more, left_out: Some(self.runs.take_left_out()) };
         }
@@ -162,20 +163,22 @@ impl Ordered {
         self.wasted.fetch_add(records, Ordering::Relaxed);
     }
 
-    /// How many records a merge may write for the sake of ranges: the highest bit of `wasted` that has changed.
-    /// So a budget of `n` comes once for every `n` that ranges waste.
+    /// The number of records that a merge may write to speed up scans: the highest bit of `wasted` that has
+    /// changed. So a budget of `n` comes once for every `n` units of overhead, and merges cost about as much
+    /// as they save.
     fn budget(&self) -> Option<usize> {
         let wasted = self.wasted.load(Ordering::Relaxed);
         (self.wasted_before.swap(wasted, Ordering::Relaxed) ^ wasted).checked_ilog2().map(|bit| 1 << bit)
     }
 
-    /// Whether a range has asked for a merge since the last one.
+    /// Whether a scan has requested a merge since the last one.
     #[inline]
     pub(crate) fn is_asked(&self) -> bool {
         self.is_asked.load(Ordering::Relaxed)
     }
 
-    /// Leaves out what nobody can see; `false` if some runs could not be written anew.
+    /// Rewrites the runs without the versions that no view can see. Returns `false` if damaged runs were
+    /// skipped.
     pub(crate) fn rewrite(&self, keys: &impl Keys, keep: &impl Keep) -> bool {
         self.runs.maintain(keys, keep, Effort::Rewrite);
         !self.runs.are_rotten()
@@ -198,12 +201,12 @@ impl Ordered {
         self.runs.find(key, keys).into_iter().map(|(address, _)| address).collect()
     }
 
-    /// How many versions lie between the bounds; see [`Runs::count_between`].
+    /// The number of versions between the bounds; see [`Runs::count_between`].
     pub(crate) fn count_between(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>, keys: &impl Keys) -> usize {
         self.runs.count_between(lower, upper, keys)
     }
 
-    /// Keys that cut what lies between the bounds into parts; see [`Runs::dividers`].
+    /// Keys that divide a range into parts; see [`Runs::dividers`].
     pub(crate) fn dividers(
         &self,
         lower: Bound<&[u8]>,

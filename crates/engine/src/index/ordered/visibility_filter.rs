@@ -1,7 +1,8 @@
-//! Decides which versions a merge of the ordered index drops, and which it sets apart for older views.
+//! The merge filter of the index: decides which versions a merge drops, and which it moves to a history run.
 //!
-//! Invariant: a version is left out only if no view at or above the horizon can tell the difference, so the horizon must have
-//! been raised before the merge begins; it is set apart only if none at or above the parting view can.
+//! Invariants: a merge drops a version only if that changes no result at or after the oldest snapshot. So the
+//! oldest snapshot must be raised before the merge begins. A version moves to a history run only if that
+//! changes no result at or after the cutoff view.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,15 +14,15 @@ use crate::index::gc::Hidden;
 use crate::index::version::{Born, VersionKind, View};
 use crate::planted::{Bug, planted};
 
-/// See the module.
+/// A merge filter that reads the commit positions and deadlines of versions from the log.
 #[derive(Debug)]
 pub(crate) struct Drops<'a, E> {
     pub(crate) entries: &'a E,
     /// The oldest view in use.
     pub(crate) horizon: View,
-    /// A view of now, at or above the horizon.
+    /// A view of the newest commit, at or after the oldest snapshot. It is the cutoff view.
     pub(crate) present: View,
-    /// The range tombstones that every view in use includes, if these are to be asked.
+    /// The range tombstones that every view in use includes. Empty if the merge ignores range deletes.
     pub(crate) hidden: Hidden,
     /// Ends the merge when it is set. Relaxed, because it protects no other memory.
     pub(crate) stop: Option<&'a AtomicBool>,
@@ -44,7 +45,7 @@ impl<E> Drops<'_, E> {
 
 impl<E: Entries> Keep for Drops<'_, E> {
     fn superseded(&self, newer: Address, _older: Address) -> Sight {
-        // One that cannot be looked at may have been moved in this very moment, so it hides nothing.
+        // Compaction may just have moved an entry that cannot be found, so it hides nothing.
         self.replaces(newer).unwrap_or(Sight::Present)
     }
 
@@ -81,7 +82,7 @@ impl<E: Entries> Keep for Drops<'_, E> {
         let deleted = self.entries.show(address, |entry| {
             !entry.is_damaged && self.hidden.hides(entry.space, entry.key, entry.born, self.horizon)
         });
-        // One that cannot be looked at may have been moved in this very moment.
+        // Compaction may just have moved an entry that cannot be found.
         deleted.unwrap_or(false)
     }
 

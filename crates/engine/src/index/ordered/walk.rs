@@ -1,5 +1,7 @@
-//! The walk over all versions in a range of the ordered index. It notes the gaps of dead keys that it meets, and
-//! jumps over those that earlier walks have noted.
+//! Walks over all versions in a range of the ordered index, and passes them to a [`Visitor`]. It records the
+//! gaps of dead keys that it finds, and jumps over known gaps.
+//!
+//! Invariant: if the list of runs changes, the walk resumes after the last key that the visitor finished.
 
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
@@ -13,22 +15,24 @@ use crate::format::UNIT;
 use crate::format::address::Address;
 use crate::index::version::View;
 
-/// So many dead keys side by side are noted, so that the next range jumps over them.
+/// This many dead keys in a row are recorded as a gap.
 const NOTED: usize = 4;
-/// A row from several runs costs about as much as merging it. Ranges report this many rows at a time.
+/// A row from several runs costs about as much as merging it. Scans report this overhead for this many rows
+/// at a time.
 const COUNTED_ROWS: usize = 32;
-/// How many versions ahead the log is fetched: about what a miss takes.
+/// The log is prefetched this many versions ahead: about the time of a cache miss.
 const AHEAD: usize = 16;
 
-/// The reader of a range.
+/// The consumer of a walk.
 pub(crate) trait Visitor {
-    /// Looks at a version: of the next key, or an older one of the same key. The mark says what it is, should it be unreadable.
+    /// Visits the newest version of the next key, or an older version of the same key. `mark` gives its kind
+    /// in case the entry is unreadable.
     fn version(&mut self, address: Address, mark: Mark, is_new_key: bool) -> Seen;
 
-    /// The last key of which it was decided whether it is alive.
+    /// The last key that the visitor found to be live or dead.
     fn key(&mut self) -> Option<&[u8]>;
 
-    /// Called with the addresses of versions some time before they are looked at; may fetch them into the cache.
+    /// May prefetch a version that will be visited soon.
     fn fetch(&mut self, address: Address);
 
     /// Called when the list of runs has changed. Returns the last finished key, if any. The scan resumes
@@ -36,25 +40,25 @@ pub(crate) trait Visitor {
     fn reached(&mut self) -> Option<&[u8]>;
 }
 
-/// A visitor's verdict on a version.
+/// The answer of a visitor for one version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
-    /// On to the next.
+    /// Continue with the next version.
     Yes,
-    /// It is one of a key of which all is known.
+    /// A newer version has already decided this key.
     Older,
-    /// Nothing is there under this key for the view of the range, nor for any later one.
+    /// The key is dead for the view of the scan, and for all later views.
     Dead,
-    /// There is nothing at this address.
+    /// There is no entry at this address.
     No,
-    /// That is enough.
+    /// End the walk.
     Enough,
 }
 
-/// Dead keys side by side that a walk has come upon.
+/// The dead keys in a row that a walk has just passed.
 #[derive(Debug, Default)]
 struct Stretch {
-    /// How many since the last that was alive.
+    /// The number of dead keys since the last live one.
     dead: usize,
     edge: Edge,
 }
@@ -62,17 +66,17 @@ struct Stretch {
 /// Where a stretch began.
 #[derive(Debug, Default)]
 enum Edge {
-    /// Where the walk did.
+    /// At the start of the walk.
     Bound,
     /// At this key.
     Key(Vec<u8>),
-    /// Somewhere behind the last key that was alive.
+    /// Somewhere after the last live key.
     #[default]
     Unknown,
 }
 
 impl Stretch {
-    /// Begins anew behind a key that is alive.
+    /// Resets the stretch after a live key.
     #[inline]
     fn end(&mut self) {
         self.dead = 0;
@@ -81,7 +85,7 @@ impl Stretch {
         }
     }
 
-    /// Takes one more in; `true` if it is worth asking whether the rest is known.
+    /// Counts one more dead key. Returns whether it is time to check for a known gap.
     fn grows(&mut self) -> bool {
         self.dead += 1;
         self.dead > 1 && self.dead.is_power_of_two()
@@ -92,7 +96,7 @@ impl Stretch {
 enum Stop {
     /// The list has changed.
     Stale,
-    /// Nothing is alive up to here.
+    /// No key is live up to this bound.
     Gap(Bound<Vec<u8>>),
 }
 
@@ -102,7 +106,8 @@ impl From<Stale> for Stop {
     }
 }
 
-/// Where a range begins: with this key or, backwards, before it. `None` at the end of all keys.
+/// The boundary at which a scan starts: at this key, or backwards just before it. `None` is the end of all
+/// keys.
 fn edge((lower, upper): Bounds<'_>, direction: Direction) -> Option<Vec<u8>> {
     match (direction, lower, upper) {
         (Direction::Forward, Bound::Unbounded, _) => Some(Vec::new()),
@@ -116,15 +121,15 @@ fn edge((lower, upper): Bounds<'_>, direction: Direction) -> Option<Vec<u8>> {
     }
 }
 
-/// The next key behind this one.
+/// The immediate successor of a key.
 fn behind(key: &[u8]) -> Vec<u8> {
     [key, b"\0"].concat()
 }
 
 impl Ordered {
-    /// Shows the versions between the bounds, those of a key side by side and newest first. The addresses are of this moment:
-    /// an entry may have been moved before it is looked at, and then the visitor gets the new address. For a `view` it leaves out
-    /// the runs that the view does not need; otherwise it shows all.
+    /// Passes the versions between the bounds to `visitor`. The versions of a key are adjacent, newest first.
+    /// If compaction moves an entry before the visitor reads it, the visitor gets the new address. With a
+    /// `view`, the walk skips the runs that the view does not need.
     pub(crate) fn walk(
         &self,
         view: Option<&View>,
@@ -133,7 +138,7 @@ impl Ordered {
         keys: &impl Keys,
         visitor: &mut impl Visitor,
     ) {
-        // Where to go on, once that is not where the range begins.
+        // The bound at which the walk resumes, after a gap or a change of the list.
         let mut from: Option<Bound<Vec<u8>>> = None;
         loop {
             let from_here = from.as_ref().map(|from| from.as_ref().map(Vec::as_slice));
@@ -221,9 +226,9 @@ impl Ordered {
                     }
                     Seen::No => match cursor.again(&self.runs, &mut row) {
                         Again::Moved => {}
-                        // It may have been of another key, and hides nothing of this one.
+                        // The record may belong to another key, so it hides nothing.
                         Again::Dead if row.is_guess => break,
-                        // Nobody wants it any more, nor what it hides.
+                        // No view needs this version, or the older versions that it hides.
                         Again::Dead => {
                             is_hidden = true;
                             stretch.dead += 1;
@@ -241,7 +246,7 @@ impl Ordered {
         Ok(())
     }
 
-    /// Where to go on if it is known that a view finds nothing around a key.
+    /// The bound at which to resume, if `key` lies in a gap that is valid for `view`.
     fn behind_gap(&self, key: &[u8], view: &View, direction: Direction) -> Option<Bound<Vec<u8>>> {
         let (start, end) = self.gaps.around(key, view)?;
         Some(match direction {
@@ -250,7 +255,7 @@ impl Ordered {
         })
     }
 
-    /// Notes for later ranges that a view found nothing between where a stretch began and the key `until`.
+    /// Records a gap from the start of `stretch` to the key `until`.
     fn note<K: Keys>(
         &self,
         stretch: &Stretch,

@@ -1,5 +1,5 @@
-//! Random histories against the model: commits, snapshots, expiry, collection, compaction and reopening, with keys whose
-//! hashes collide, up to a crowd that shares one.
+//! Random histories against the model: commits, snapshots, expiry, collection, compaction and reopening. Some
+//! keys collide, enough to need a collision bucket.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Keys that share the hash by which the index finds them.
+//! Generates keys with equal hashes.
 
 use crate::format::keyspace::key_hash;
 

@@ -1,4 +1,4 @@
-//! Keys that share a hash: few, and so many that somebody must have made them.
+//! Keys with equal hashes: a few, and a crafted flood.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, crowded_hash, crowded_keys, hash_of, keyed, until};
 use crate::format::space::Space;

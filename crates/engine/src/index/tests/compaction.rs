@@ -1,5 +1,5 @@
-//! Compaction as the store does it, on the log in memory: copy what is held, tell the index, drop what was
-//! left out, and only then remove.
+//! A compaction of the in-memory log, in the order of the real one: copy the needed entries, relocate them,
+//! drop the rest, and remove the segments.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(super) struct Moved {
     pub(super) to: Version,
 }
 
-/// Copies what is held in the segments in `inputs` to a new one.
+/// Copies the needed entries of the segments in `inputs` to a new segment.
 pub(super) fn copy_held(log: &FakeLog, index: &Index<FakeLog>, inputs: &BTreeSet<usize>) -> Vec<Moved> {
     let output = log.compacted_segment();
     let mut moved = Vec::new();
@@ -41,7 +41,7 @@ pub(super) fn copy_held(log: &FakeLog, index: &Index<FakeLog>, inputs: &BTreeSet
     moved
 }
 
-/// Tells the index of the copies; returns those that it still wanted.
+/// Relocates the copies, and returns those that the index still needed.
 pub(super) fn relocate(index: &Index<FakeLog>, moved: Vec<Moved>) -> Vec<Moved> {
     let is_wanted = |entry: &Moved| {
         let (hash, to) = (hash_of(entry.space, &entry.key), (entry.to.address, entry.to.bytes));
@@ -50,7 +50,7 @@ pub(super) fn relocate(index: &Index<FakeLog>, moved: Vec<Moved>) -> Vec<Moved> 
     moved.into_iter().filter(is_wanted).collect()
 }
 
-/// The whole of it; `dropped` is called for what was left out.
+/// Runs all steps, and calls `dropped` for the entries that were not copied.
 pub(super) fn compact(
     log: &FakeLog,
     index: &Index<FakeLog>,
@@ -59,7 +59,7 @@ pub(super) fn compact(
 ) -> Vec<Moved> {
     let moved = relocate(index, copy_held(log, index, inputs));
     index.collect(index.horizon(), dropped);
-    // The histories take in whatever segments they like, so what hides may go before what is hidden.
+    // Histories compact arbitrary segments, so a tombstone may be removed before the version that it hides.
     index.leave_out_hidden();
     inputs.iter().for_each(|&slot| log.remove(slot));
     moved

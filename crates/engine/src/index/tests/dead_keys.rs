@@ -1,7 +1,7 @@
-//! The present does not pay for the past: how many versions ranges of now come upon, and what is left in memory, when much was
-//! deleted, replaced or has expired while older views keep all of it.
+//! Scans of the newest commit do not pay for old versions. The tests delete, replace or expire many keys that
+//! older views still hold. They then count the records that scans visit, and the memory that remains.
 //!
-//! Steps are counted, not time.
+//! They count steps, not time.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -171,14 +171,14 @@ fn what_nobody_sees_any_more_leaves_the_memory_of_a_store_in_which_nothing_is_wr
         store.index.thaw();
         store.index.collect(store.newest(100), &mut |_| ());
         maintain(&store, 100);
-        // The slot table keeps the room that it once had.
+        // The slot table never shrinks.
         let left = store.index.memory_bytes() - store.index.slots.memory_bytes();
         assert!(left < full / 50, "{left} of {full} bytes are still held");
     }
 }
 
-/// A merge took its view just before the last commit. It could not set apart the keys that this commit had
-/// deleted, and the idle store never tried again.
+/// A merge took its view just before the last commit. It could not move the keys that this commit had deleted
+/// to a history run, and the idle store never tried again.
 #[test]
 fn an_idle_store_sets_apart_the_deletes_that_came_too_late_for_a_merge() {
     let mut store = Store::default();
@@ -192,7 +192,8 @@ fn an_idle_store_sets_apart_the_deletes_that_came_too_late_for_a_merge() {
     assert_eq!(store.index.present_records(), 1);
 }
 
-/// Paths in random order, of which many are overwritten, deleted or expiring. Returns the store and its commits.
+/// Paths in random order, of which many are overwritten, deleted or expiring. Returns the store and its
+/// commits.
 fn store_of_paths() -> (Store, u64) {
     const COMMITS: u64 = 20;
     let mut store = Store::default();

@@ -1,4 +1,4 @@
-//! Entries that end by themselves: when they are not seen any more, counted any more, and dropped.
+//! Expiry: when entries become invisible, leave the count, and are dropped.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, hash_of, key, keyed, until};
 use crate::format::space::Space;
@@ -59,14 +59,14 @@ fn f17_a_key_that_is_rewritten_with_the_same_deadline_is_dropped_once_for_each_v
     assert_eq!(store.collect(4, 100), [3, 4]);
 }
 
-/// Expired keys used to wait behind everything that was queued before them. Compaction leaves out what is expired at the
-/// horizon, so it removed entries that the index had not forgotten.
+/// Expired keys once waited behind everything that was queued before them. Compaction omits the entries that
+/// have expired at the oldest snapshot, so it removed entries that the index still held.
 #[test]
 fn f17_an_expired_key_does_not_wait_behind_what_a_snapshot_holds() {
     let mut store = Store::default();
     store.write(&[keyed(b"expires", until(100)), keyed(b"k", PLAIN)]);
     store.write(&[keyed(b"k", PLAIN)]);
-    // The snapshot at 1 holds the first version of the other key, which waits for a place behind it.
+    // The snapshot at 1 holds the first version of the other key, which waits for a later commit.
     assert_eq!(store.collect(1, 100), [1]);
     assert_eq!(store.collect(2, 100), [2]);
 }

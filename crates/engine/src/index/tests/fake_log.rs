@@ -25,38 +25,37 @@ pub(super) struct Stored {
     pub(super) space: Space,
     pub(super) key: Vec<u8>,
     pub(super) kind: VersionKind,
-    /// The size that it says it has. Tests give every entry another one and know it by that, wherever it is
-    /// moved.
+    /// Its declared size. Tests give each entry a different size, which identifies it after a move.
     pub(super) bytes: u64,
     pub(super) born: Born,
     pub(super) rank: Rank,
 }
 
 impl Stored {
-    /// The entry as an open meets it.
+    /// The entry as the scan of an open finds it.
     pub(super) fn met(&self, address: Address) -> (Space, &[u8], Met) {
         let (sequence, ordinal) = self.rank;
         (self.space, &self.key, Met { address, sequence, ordinal, bytes: self.bytes, kind: self.kind })
     }
 }
 
-/// See the module. Clones are the same log.
+/// Clones share one log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FakeLog(Arc<RwLock<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// By slot; `None` where one was removed.
+    /// By segment slot; `None` for a removed segment.
     segments: Vec<Option<Vec<Arc<Stored>>>>,
-    /// The slots that compaction wrote to.
+    /// The segments that compaction wrote.
     compacted: BTreeSet<usize>,
-    /// The slot that commits are written to.
+    /// The segment that commits are written to.
     active: Option<usize>,
     /// The end of the log.
     tail: u64,
     /// The commit that is being written, and the next number in it.
     last: Rank,
-    /// How often entries came or segments went.
+    /// The number of appended entries and removed segments.
     changes: u64,
     /// How often an entry was read, and how often far from the one before.
     reads: AtomicUsize,
@@ -132,8 +131,8 @@ impl FakeLog {
         state.changes += 1;
     }
 
-    /// The slots that compaction may take in: those that it wrote to, and as many of the oldest of the
-    /// others, of commits up to `last`.
+    /// The segments that compaction may take as inputs: its own outputs, and the oldest other segments with
+    /// commits up to `last`.
     pub(super) fn oldest(&self, others: usize, last: u64) -> BTreeSet<usize> {
         let state = self.0.read().unwrap();
         let there = |slot: &usize| state.segments[*slot].is_some();
@@ -147,7 +146,7 @@ impl FakeLog {
         log.chain(state.compacted.iter().copied().filter(there)).collect()
     }
 
-    /// Every entry that is there, in the order of slots.
+    /// All entries, in the order of their segment slots.
     pub(super) fn all(&self) -> Vec<(Address, Arc<Stored>)> {
         let state = self.0.read().unwrap();
         let of = |(slot, segment): (usize, &Option<Vec<Arc<Stored>>>)| {
@@ -200,11 +199,11 @@ fn place_of(address: Address) -> usize {
     usize::try_from(address.offset() / ENTRY_BYTES).unwrap() - 1
 }
 
-/// Entries that a look can keep. With more than that it says nothing of some, so that both ways of reading
-/// are taken.
+/// The number of entries that a reader can cache. Beyond it the reader returns `None`, so tests cover both
+/// read paths.
 const KEPT: usize = 64;
 
-/// Keeps the entries that it has shown.
+/// A log reader that caches the entries that it has returned.
 #[derive(Debug)]
 struct FakeLook {
     log: FakeLog,

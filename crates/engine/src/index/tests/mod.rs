@@ -1,7 +1,6 @@
-//! Tests of the index over a log in memory: against a naive model, under threads, and scenario by scenario.
+//! Tests of the index over an in-memory log: against a naive model, with threads, and by scenario.
 //!
-//! All but those of the order of keys, of crowds and of garbage ask [`Index`](super::Index) alone, so they hold for any slot
-//! table and any ordered index.
+//! They use only [`Index`](super::Index), so they hold for any slot table and any ordered index.
 
 mod against_model;
 mod colliding_keys;

@@ -1,4 +1,4 @@
-//! The index as its definition says it: every version ever applied, looked through from end to end.
+//! A naive model of the index: a list of all versions ever applied, searched linearly.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -9,14 +9,13 @@ use crate::numbers::Sequence;
 
 pub(super) type Name = (Space, Vec<u8>);
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Model {
     pub(super) keys: BTreeMap<Name, BTreeMap<Rank, Version>>,
 }
 
 impl Model {
-    /// Notes a version, or where one stands now.
+    /// Adds a version, or updates its address.
     pub(super) fn set(&mut self, name: &Name, rank: Rank, version: Version) {
         self.keys.entry(name.clone()).or_default().insert(rank, version);
     }
@@ -70,22 +69,25 @@ impl Model {
         rows
     }
 
-    /// The versions of a key, newest first, that some view at or above the horizon can tell from absence.
+    /// The versions of a key, newest first, that a view at or after the oldest snapshot can distinguish from
+    /// absence.
     pub(super) fn needed(&self, name: &Name, horizon: View) -> Vec<Version> {
         let mut needed = self.above(name, horizon);
         needed.extend(self.get(name, horizon));
         needed
     }
 
-    /// The version that the horizon sees expired while a newer one waits above it. No view can tell it from absence; if it
-    /// was not dropped before, it goes with what makes it the older one.
+    /// A version that has expired at the oldest snapshot and that a newer version replaces. No view can
+    /// distinguish it from absence. It is dropped at the latest when the oldest snapshot includes the newer
+    /// version.
     pub(super) fn lingers(&self, name: &Name, horizon: View) -> Option<Version> {
         let (_, standing) = self.newest_until(name, horizon.sequence)?;
         let is_expired = standing.deadline().is_some() && !standing.is_live_at(horizon.time);
         (is_expired && !self.above(name, horizon).is_empty()).then_some(standing)
     }
 
-    /// The versions that the horizon does not see, newest first; of those of one commit the last one.
+    /// The versions that are newer than the oldest snapshot, newest first. Only the last version of each
+    /// commit counts.
     fn above(&self, name: &Name, horizon: View) -> Vec<Version> {
         let mut above: Vec<(Rank, Version)> = Vec::new();
         let lower = (horizon.sequence.next(), 0);

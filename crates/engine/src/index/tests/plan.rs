@@ -1,4 +1,4 @@
-//! Commits that are planned beforehand, so that every reader knows what its view must show.
+//! Plans commits in advance, so that every reader knows the expected contents of its view.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,9 @@ use super::store::{DELETE, PLAIN, until};
 use crate::index::{VersionKind, View};
 
 pub(super) const KEYS: u64 = 3000;
-/// So many keys share one hash.
+/// The number of keys that share one hash.
 pub(super) const CROWDED: u64 = 40;
-/// Names of versions are so far apart from one commit to the next.
+/// The distance between the names of versions of consecutive commits.
 const NAMES: u64 = 10_000;
 
 /// A small generator (splitmix64, Sebastiano Vigna): the plan and the readers' choices come from seeds.
@@ -39,7 +39,7 @@ pub(super) fn crowded_hash() -> u64 {
     colliding_hash(0)
 }
 
-/// The name of what a commit writes under a key: the size that the entry says it has.
+/// The name of the version that a commit writes to a key: the declared size of its entry.
 pub(super) fn name(sequence: u64, number: u64) -> u64 {
     sequence * NAMES + number
 }

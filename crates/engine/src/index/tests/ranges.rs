@@ -1,4 +1,4 @@
-//! Ranges, both ways.
+//! Scans in both directions.
 
 use std::ops::Bound;
 

@@ -1,4 +1,4 @@
-//! The index of a store that is opened.
+//! Rebuilding the index at open.
 
 use super::fake_log::FakeLog;
 use super::store::{DELETE, NOTHING, PLAIN, Store, crowded_keys, keyed, names, until};
@@ -13,7 +13,7 @@ fn met(log: &FakeLog, first: usize) -> MetEntries {
     all.iter().map(|(address, stored)| stored.met(*address)).collect()
 }
 
-/// Opens the store again; returns the names of what is kept.
+/// Reopens the store, and returns the names of the kept versions.
 fn reopen(store: &mut Store, first: usize, now: u64) -> Vec<u64> {
     reopen_to(store, first, (u64::MAX, now))
 }

@@ -15,7 +15,7 @@ fn move_it(store: &Store, space: Space, key: &[u8], version: Version) -> Option<
     moved.then_some(to)
 }
 
-/// A writer looks up what its entries follow, and asks later which versions these are.
+/// A writer resolves the previous versions first, and asks for their key revisions later.
 #[test]
 fn f11_the_lineage_of_what_is_moved_between_lookup_and_question_is_still_known() {
     let mut store = Store::default();
@@ -34,7 +34,7 @@ fn f11_the_lineage_of_what_is_moved_between_lookup_and_question_is_still_known()
         None,
         "it is gone from there"
     );
-    // By the look from before, and by one that knows the new segment.
+    // With the old log reader, and with one that knows the new segment.
     assert_eq!(store.index.revision(&name, &before, &look), first);
     assert_eq!(store.index.revision(&name, &before, &store.index.look()), first);
 }

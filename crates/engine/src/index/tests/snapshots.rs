@@ -44,8 +44,8 @@ fn a_horizon_given_late_does_not_lead_back() {
     assert_eq!(store.held(Space::Keys), [], "expired at 9, and every view is at 1 or above");
 }
 
-/// A reader that does not register its view may be held up for as long as it takes to write its key again, collect what it
-/// should have seen and compact that away. The one before that is not an answer, though it may still be in the log.
+/// A reader with an unregistered view may stall while its key is overwritten, and its version is collected
+/// and compacted away. An even older version may still be in the log, but it is not a valid answer.
 #[test]
 fn f12_a_view_that_the_horizon_has_passed_gets_nothing_older_than_what_it_should_see() {
     for is_removed in [false, true] {
@@ -67,8 +67,8 @@ fn f12_a_view_that_the_horizon_has_passed_gets_nothing_older_than_what_it_should
     }
 }
 
-/// All keys of a group are resolved before any of it is applied, so what the second commit finds of a key that the first
-/// one wrote as well is out of date.
+/// All keys of a group are resolved before any commit is applied. So the second commit has a stale result for
+/// a key that the first commit also wrote.
 #[test]
 fn commits_of_one_group_that_write_the_same_keys_come_one_after_the_other() {
     let mut store = Store::default();

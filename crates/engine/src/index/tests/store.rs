@@ -1,4 +1,4 @@
-//! A store made of an index and a log in memory: commits in, views out.
+//! A minimal store for tests: an index over an in-memory log. Also shorthands for the default keyspace.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::numbers::{LogOffset, Sequence, Timestamp};
 
 pub(super) const PLAIN: VersionKind = VersionKind::Value { deadline: None };
 pub(super) const DELETE: VersionKind = VersionKind::Tombstone;
-/// With its type, which other crates that can be compared with a number leave open.
+/// The explicit type is needed, because other crates add comparisons that make it ambiguous.
 pub(super) const NOTHING: [u64; 0] = [];
 
 pub(super) fn until(deadline: u64) -> VersionKind {
@@ -52,7 +52,7 @@ pub(super) fn names(call: impl FnOnce(&mut dyn FnMut(&Extent))) -> Vec<u64> {
     names
 }
 
-/// See the module. The n-th entry ever written has the size n: that is its name.
+/// The n-th entry ever written has the size n, which serves as its name.
 #[derive(Debug)]
 pub(super) struct Store {
     pub(super) log: FakeLog,
@@ -70,7 +70,8 @@ impl Default for Store {
 }
 
 impl Store {
-    /// Commits; returns the versions and the names of what was dropped. `horizon` is an earlier commit.
+    /// Commits, and returns the new versions and the names of the dropped ones. `horizon` is an earlier
+    /// commit.
     pub(super) fn commit(&mut self, horizon: View, writes: &[Write<'_>]) -> (Vec<Version>, Vec<u64>) {
         self.commit_together(horizon, &[writes])
     }
@@ -132,7 +133,7 @@ impl Store {
         names(|dropped| self.index.collect(horizon, dropped))
     }
 
-    /// The name of what a view sees under a key.
+    /// The name of the version of a key that a view sees.
     pub(super) fn get(&self, key: &[u8], sequence: u64, time: u64) -> Option<u64> {
         self.index.get(key, key_hash(key), self.view(sequence, time)).map(|found| found.bytes)
     }

@@ -1,4 +1,4 @@
-//! Much that is written, deleted or expires at once: the memory that it takes comes back.
+//! After a burst of writes, deletes or expiries, the index frees its memory.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, key, keyed, until};
 use crate::index::VersionKind;

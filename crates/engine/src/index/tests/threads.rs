@@ -1,4 +1,4 @@
-//! Readers against a writer, a collector and a compactor on threads of their own.
+//! Readers run concurrently with a writer, a collector and a compactor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -16,13 +16,13 @@ use crate::format::space::Space;
 use crate::index::{Change, Direction, Extent, Index, Name, Version, VersionKind, View};
 use crate::numbers::Timestamp;
 
-/// The index and what surrounds it in a store.
+/// The index, and the parts of a store around it.
 #[derive(Debug)]
 struct World {
     log: FakeLog,
     index: Index<FakeLog>,
     views: Views,
-    /// Names of what was dropped.
+    /// The names of the dropped versions.
     dropped: Mutex<BTreeSet<u64>>,
     /// Entries by segment that are counted as live.
     live: Mutex<BTreeMap<usize, i64>>,
@@ -137,8 +137,7 @@ impl World {
     }
 }
 
-/// Waits until every thread has got something done, as they may start late on a busy machine, but not for one
-/// that has failed.
+/// Waits until every thread has made progress or failed. Threads may start late on a busy machine.
 type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 fn wait_for(counters: &[&AtomicU64]) {
@@ -180,7 +179,7 @@ fn f12_f13_every_reader_sees_exactly_its_view_while_all_else_moves() {
         }
         scope.spawn(|| {
             // Read without registering the view, as the store does. A hit always counts. A miss counts only
-            // if the horizon has not passed the view meanwhile.
+            // if the oldest snapshot has not passed the view meanwhile.
             let mut dice = Dice(200);
             while running() {
                 let view = world.views.published();

@@ -1,5 +1,5 @@
-//! The published end of the log and the views in use, as the store keeps them: a view is registered under the lock under
-//! which the horizon is taken.
+//! The published end of the log and the views in use. As in the store, one lock covers both the registration
+//! of a view and the computation of the oldest snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use crate::index::View;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 
-/// See the module. Time goes with the sequence.
+/// The time of a view advances with its sequence.
 #[derive(Debug, Default)]
 pub(super) struct Views(Mutex<State>);
 

@@ -1,4 +1,4 @@
-//! A store and the model side by side: every step is done to both, and everything that can be asked is compared.
+//! Applies every step to both a store and the model, and compares the results of all queries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -30,7 +30,6 @@ pub(super) enum Write {
     DeleteHash(u8),
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct World {
     log: FakeLog,
@@ -38,7 +37,7 @@ pub(super) struct World {
     model: Model,
     current: View,
     pub(super) pins: Vec<View>,
-    /// Keys are of so many families of colliding ones.
+    /// The number of families of colliding keys.
     families: u8,
     /// Also the name of the last version: its size.
     written: u64,
@@ -106,7 +105,7 @@ impl World {
         for ((name, version), ordinal) in changes.iter().zip(0..) {
             self.model.set(name, (sequence, ordinal), *version);
         }
-        // Nothing of it shows before it is published.
+        // The commit is invisible until it is published.
         self.check_view(self.current);
         self.current.sequence = sequence;
         self.current.tail = self.log.tail();
@@ -137,7 +136,7 @@ impl World {
         }
     }
 
-    /// Drops what no view sees, and checks that this is all that is dropped.
+    /// Collects garbage, and checks that only invisible versions are dropped.
     pub(super) fn collect(&mut self) {
         let (horizon, dropped) = (self.horizon(), &mut self.dropped);
         self.index
@@ -158,7 +157,7 @@ impl World {
         self.index.maintain(self.current, idle);
     }
 
-    /// Moves one version, whether or not anybody wants it; the segment that it was in stays.
+    /// Moves one version, needed or not, and keeps its old segment.
     pub(super) fn relocate_one(&mut self, pick: usize) {
         let there = |(name, rank, old): &(Name, Rank, Version)| {
             self.log.at(old.address).map(|_| (name.clone(), *rank, *old))
@@ -184,10 +183,10 @@ impl World {
         }
     }
 
-    /// Compacts all that was compacted before and some segments of the log.
+    /// Compacts all earlier outputs of compaction, and some segments of the log.
     pub(super) fn compact(&mut self, segments: usize) {
         let inputs = self.log.oldest(segments, self.current.sequence.0);
-        // As in the store, what a snapshot alone held is dropped first.
+        // As in the store, garbage is collected first.
         self.collect();
         let dropped = &mut self.dropped;
         let moved = compaction::compact(&self.log, &self.index, &inputs, &mut |version| {
@@ -199,8 +198,8 @@ impl World {
         }
     }
 
-    /// Reopens the store, for views at the horizon and later, or else only at the newest commit. The rebuild
-    /// gets the log entries in another order.
+    /// Reopens the store, for views at the oldest snapshot and later, or else only at the newest commit. The
+    /// rebuild gets the log entries in another order.
     pub(super) fn reopen(&mut self, rotation: usize, back: bool) {
         let mut log = self.log.all();
         let middle = rotation % log.len().max(1);
@@ -247,7 +246,7 @@ impl World {
         assert_eq!(self.index.len(self.current.time), u64::try_from(expected).unwrap(), "live keys");
     }
 
-    /// Compares all that can be asked, at every view in use.
+    /// Compares the results of all queries, at every view in use.
     pub(super) fn check(&self) {
         self.check_held();
         for view in self.pins.iter().copied().chain([self.current]) {

@@ -1,4 +1,6 @@
-//! Makes a table from a checkpoint, and hands a frozen one to the writer of a checkpoint.
+//! Loads a table from a checkpoint, and passes the pages of a frozen table to the writer of a checkpoint.
+//!
+//! Invariant: the callers of `freeze`, `take_group` and `thaw` exclude the writer of the table.
 
 use std::sync::Arc;
 
@@ -12,7 +14,7 @@ use crate::index::hash::freeze::Freeze;
 use crate::index::hash::secret::Secret;
 
 impl SlotTable {
-    /// The table of a checkpoint; `None` when there can be no such table.
+    /// The table of a checkpoint, or `None` if the checkpoint is inconsistent.
     pub(crate) fn of_image(
         secret: u64,
         image: SlotImage,
@@ -49,15 +51,14 @@ impl SlotTable {
         self.directory.preload(park, goes_on);
     }
 
-    /// Keeps the table as it is now until [`SlotTable::thaw`]. Called like the calls that change it.
+    /// Preserves the current contents until [`SlotTable::thaw`].
     pub(crate) fn freeze(&self, scratch: &Scratch) -> SlotImage {
         let image = SlotImage { state: self.state().0, len: self.len() };
         self.freeze.begin(image, self.state().pages(), scratch);
         image
     }
 
-    /// Writes the next group of the kept table behind what is in `out`. The groups are taken in order, each once. Called like
-    /// the calls that change the table.
+    /// Appends the next group of the frozen table to `out`. Take each group once, in order.
     pub(crate) fn take_group(&self, group: u64, out: &mut Vec<u8>) {
         let Some(pages) = self.freeze.image().and_then(SlotImage::pages) else { return };
         let first = group * BLOCK_PAGES as u64;
@@ -75,7 +76,7 @@ impl SlotTable {
         );
     }
 
-    /// Keeps nothing any more.
+    /// Ends the freeze.
     pub(crate) fn thaw(&self) {
         self.freeze.end();
     }

@@ -8,7 +8,7 @@ use crate::format::address::Address;
 use crate::index::hash::table::CROWD;
 use crate::index::hash::{First, Set, SlotTable};
 
-/// A table, what must be in it, and a log in which an address is the number of the key that was written there.
+/// A table, its expected contents, and a log that maps each address to the number of its key.
 struct Pair {
     table: SlotTable,
     hash: fn(u64) -> u64,
@@ -99,7 +99,7 @@ impl Pair {
         check(&self.table, &hashes);
     }
 
-    /// Random steps, of which so many in ten add a key that is not there.
+    /// Random steps. The given share of them, in tenths, adds a new key.
     fn run(&mut self, dice: &mut Dice, steps: u64, keys: u64, growth: u64) {
         for _ in 0..steps {
             let key = dice.roll(keys);

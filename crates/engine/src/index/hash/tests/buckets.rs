@@ -1,4 +1,4 @@
-//! The trees in which the keys of a crowded hash live.
+//! Tests of the collision buckets.
 
 use crate::format::address::Address;
 use crate::format::space::Space;
@@ -9,7 +9,7 @@ fn at(place: u64) -> Address {
     Address::new(place)
 }
 
-/// A crowd of three keys; the newest is neither the first nor the last.
+/// A collision bucket of three keys; the newest is neither the first nor the last.
 fn crowd() -> Crowd {
     let mut crowd = Crowd::default();
     for (key, sequence, ordinal, place) in [(b"a", 1, 0, 1), (b"b", 2, 1, 2), (b"c", 2, 0, 3)] {

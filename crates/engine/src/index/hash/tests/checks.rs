@@ -27,7 +27,7 @@ pub(super) fn check(table: &SlotTable, hashes: &HashMap<u64, u64>) {
                 "a line is closed by an entry that has room elsewhere"
             );
         }
-        // Where an entry is far from home, the lines that it may have passed need not be those that it passed.
+        // A far entry need not have passed all lines that it may have passed.
         let is_far = (0..LINES).any(|line| page.line(line).iter().any(|slot| slot.distance() == FAR));
         for (line, passed) in passed.into_iter().enumerate() {
             let is_deleted = page.line(line)[LAST] == Slot::DELETED;

@@ -1,4 +1,4 @@
-//! Single situations that random runs meet rarely or never.
+//! Corner cases that random tests rarely reach.
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,7 +10,7 @@ use crate::format::address::Address;
 use crate::index::hash::page::PAGE_SLOTS;
 use crate::index::hash::{Set, SlotTable};
 
-/// Puts hashes in, each at the address that is its number, counted from 1.
+/// Inserts hashes. The address of each is its position, counted from 1.
 fn insert(table: &SlotTable, hashes: &[u64]) -> Vec<Set> {
     let hash_of = |address: Address| hashes[usize::try_from(address.get()).unwrap() - 1];
     let set = |(hash, number): (&u64, u64)| {
@@ -23,7 +23,7 @@ fn by_address(hashes: &[u64]) -> HashMap<u64, u64> {
     (1..).zip(hashes.iter().copied()).collect()
 }
 
-/// Splits pages until there are so many.
+/// Splits pages until the table has the given number.
 fn grow_to(table: &SlotTable, pages: u64, mut hash_of: impl FnMut(Address) -> u64) {
     while table.state().pages() < pages {
         table.split(table.state(), &mut hash_of).unwrap();
@@ -87,7 +87,7 @@ fn f15_keys_made_for_one_page_are_refused_and_do_not_make_the_table_large() {
 
 #[test]
 fn keys_that_only_look_alike_crowd_no_hash() {
-    // Entries as old as can be know one bit, and all have the same.
+    // The oldest entries have fingerprints of one bit, and all are equal.
     let table = SlotTable::new(4);
     let mut hashes: Vec<u64> = that_fall(4, Some(9), 5, 12).take(42).collect();
     let (first, second) = (hashes.pop().unwrap(), hashes.pop().unwrap());

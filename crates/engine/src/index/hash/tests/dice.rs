@@ -1,4 +1,4 @@
-//! Chance for the tests, from seeds.
+//! Seeded random numbers for the tests.
 
 /// A small generator (splitmix64, Sebastiano Vigna).
 pub(in crate::index::hash) struct Dice(pub(in crate::index::hash) u64);

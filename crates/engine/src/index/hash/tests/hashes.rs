@@ -1,10 +1,10 @@
-//! Hashes that fall where a test wants them.
+//! Finds hashes that fall into a chosen page and line.
 
 use crate::index::hash::page::home;
 use crate::index::hash::secret::Secret;
 
-/// Hashes, all different, that after mixing with a secret begin with so many bits like `begins`, the first of them
-/// lowest, and have this home line, if one is asked for.
+/// Distinct hashes whose leading bits after mixing are `begins`, read from its lowest bit. They have the
+/// given home line, if there is one.
 pub(super) fn that_fall(
     secret: u64,
     line: Option<usize>,

@@ -1,5 +1,5 @@
-//! Tests of the slot table: against a map, corner by corner, under threads, and `loom_…` through every interleaving of
-//! small tables.
+//! Tests of the slot table: against a map, for corner cases, with threads, and under loom for all
+//! interleavings of small tables.
 
 #[cfg(not(loom))]
 mod against_map;

@@ -1,8 +1,8 @@
-//! Models of the table for loom: one thread writes, another looks a key up that is there all the time.
+//! Loom models of the table: one thread writes, and another looks up a key that is always present.
 //!
-//! A page is two lines of two slots here. The keys are numbers and stand at the address that is their number plus one;
-//! hashes are chosen by where they fall. Writer and reader are both threads that were spawned: loom looks at one
-//! interleaving only of a spawned writer with the loads of the thread that the model began in.
+//! A page has two lines of two slots here. Keys are numbers, and the address of a key is its number plus one.
+//! Hashes are chosen by their page and line. Writer and reader are both spawned threads, because loom
+//! explores only one interleaving of a spawned writer with the loads of the main thread.
 
 use loom::sync::Arc;
 use loom::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +29,8 @@ fn key_at(address: Address) -> usize {
 }
 
 impl World {
-    /// With keys that fall like this (home line, first hash bits, the first lowest), of which the first so many are set.
+    /// Each key is given as its home line and its leading hash bits, read from the lowest. Only the first
+    /// keys are set.
     fn new(keys: &[(usize, u64)], set: usize) -> Self {
         let mut hashes: Vec<u64> = Vec::new();
         for (home, low) in keys {
@@ -63,12 +64,12 @@ impl World {
     }
 }
 
-/// Looks one key after the other up while something is written.
+/// Looks up the keys in turn while another thread writes.
 fn found_during(keys: &'static [(usize, u64)], set: usize, look_up: &[usize], write: fn(&World)) {
     looked_up_during(keys, set, look_up, write, |world, key| world.find(key) == Some(place(key)));
 }
 
-/// The same; `is_found` says whether the look-up found the key.
+/// The same, but `is_found` performs the lookup.
 fn looked_up_during(
     keys: &'static [(usize, u64)],
     set: usize,
@@ -91,7 +92,7 @@ fn looked_up_during(
     }
 }
 
-/// A full page: of the home line a key stays and one moves, of those that fall behind it too.
+/// A full page. One key stays and one moves, both in the home line and in the overflow line.
 const FULL: [(usize, u64); 5] = [(0, 0), (0, 1), (0, 2), (0, 3), (1, 4)];
 
 #[test]

@@ -1,7 +1,7 @@
-//! Readers on threads of their own while one thread writes and the table grows.
+//! Concurrent readers while one thread writes and the table grows.
 //!
-//! An address says whose entry it is and which: key and version. The writer notes what it is about to do and what it has
-//! done, so a reader knows what it may find.
+//! An address encodes a key and a version. The writer records each version before and after it sets it, so a
+//! reader knows which versions it may find.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -24,7 +24,7 @@ fn version_at(address: Address) -> u64 {
     address.get() & ((1 << 20) - 1)
 }
 
-/// Looks a key up by a quick look, and at length only where that does not settle it.
+/// Looks up a key on the fast path, and on the general path if that is unsure.
 fn find(table: &SlotTable, key: u64) -> Option<Address> {
     match table.first(spread(key)) {
         First::At(address) if key_at(address) == key => Some(address),
@@ -33,7 +33,8 @@ fn find(table: &SlotTable, key: u64) -> Option<Address> {
     }
 }
 
-/// The versions of every key: the last that is in the table for sure, and the last that may be. Version 0 is none.
+/// For every key, the last version that is certainly in the table, and the last that may be. Version 0 means
+/// absent.
 struct Versions {
     done: Vec<AtomicU64>,
     begun: Vec<AtomicU64>,
@@ -79,7 +80,7 @@ fn no_reader_misses_a_key_or_finds_another_while_the_table_grows() {
                 scope.spawn(move || {
                     let mut dice = Dice(reader);
                     while !done.load(Ordering::Relaxed) {
-                        // Most of them where the writer is.
+                        // Most lookups are for keys near the writer.
                         let near = table.len().min(KEYS - 1) + 1;
                         let sides = if dice.roll(2) == 0 { near } else { KEYS };
                         let key = dice.roll(sides);
@@ -100,7 +101,7 @@ fn no_reader_misses_a_key_or_finds_another_while_the_table_grows() {
             let mut dice = Dice(secret);
             let hash_of = |address| spread(key_at(address));
             for key in 0..KEYS {
-                // Until readers have come, with keys before them that are there and others that are not.
+                // Continue until the readers have run, on both present and absent keys.
                 while key == KEYS / 2
                     && (found.load(Ordering::Relaxed) == 0 || missed.load(Ordering::Relaxed) == 0)
                 {
@@ -130,7 +131,7 @@ fn keys_that_stay_are_found_while_others_come_and_go_around_them() {
     let hash_of = |address| spread(key_at(address));
     let set = |key| table.set(spread(key), address(key, 1), |candidate| key_at(candidate) == key, hash_of);
     thread::scope(|scope| {
-        // Between them, so that some stand behind lines that others open and close.
+        // Interleave the keys, so that some lie after lines that others open and close.
         for key in 0..STAY * 4 {
             set(key);
         }

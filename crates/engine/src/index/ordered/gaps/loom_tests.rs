@@ -1,4 +1,4 @@
-//! A model of gaps for loom: a range notes one while a key is written into it.
+//! A loom model of gaps: a scan records a gap while a key is written into it.
 
 use loom::sync::Arc;
 use loom::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,7 @@ use crate::index::version::View;
 fn loom_a_key_that_is_published_lies_in_no_gap() {
     loom::model(|| {
         let gaps = Arc::new(Gaps::default());
-        // Stand for the runs, in which a range looks for the key, and for the published end of the log.
+        // These stand for the runs, in which a scan looks for the key, and for the published end of the log.
         let (pushed, published) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
         let writer = {
             let (gaps, pushed, published) = (Arc::clone(&gaps), Arc::clone(&pushed), Arc::clone(&published));

@@ -1,10 +1,12 @@
-//! Merges adjacent runs by comparing their heads, for keys that begin alike for long.
+//! Merges adjacent runs by comparing their heads. This is the general method, for keys with long common
+//! prefixes.
 //!
-//! Invariant: the new run has the records of the old runs in order. It omits records that [`Keep`] drops, and
-//! records of a current run whose segments are gone (no reader can read these). Stems and windows come from
-//! the old runs. The merge reads the log where order or fences need it, and where a narrow block would gain
-//! from windows after a longer stem. If the order depends on a damaged entry, the merge makes no run: a
-//! guessed order must not persist.
+//! Block prefixes and partial keys come from the input runs. The merge reads the log where the order or a
+//! fence needs it, and where a block would gain from a longer prefix.
+//!
+//! Invariant: the outputs have the records of the inputs in order. They omit the records that [`Keep`] drops,
+//! and tied records whose segments were removed, which no reader can read. If the order depends on a damaged
+//! entry, the merge fails, because a guessed order must not persist.
 
 use std::sync::Arc;
 
@@ -16,14 +18,14 @@ use super::strategy::{Halt, Watch};
 use crate::env::Scratch;
 use crate::index::ordered::run::{Assembly, BLOCK, Keys, Lens, Missing, Run, Separator, Window, shared};
 
-/// Neighbours in a block that only the log tells apart; from here on its windows are read anew from the log, if they
-/// can be moved back.
+/// If this many neighbours in a block have different keys but equal partial keys, the merge tries to read
+/// partial keys at a greater depth from the log.
 const BLURRED_MIN: usize = 4;
 
-/// Leading bytes that all windows of a block share; from here on they are read anew.
+/// It does the same if all partial keys of a block share this many leading bytes.
 const WASTED_MIN: usize = 5;
 
-/// The merge asks its [`Watch`] after this many keys.
+/// The merge calls its [`Watch`] after this many keys.
 const KEYS_PER_CHECK: usize = if cfg!(test) { 16 } else { 1024 };
 
 /// Merges runs, newest first.
@@ -83,13 +85,13 @@ fn records_of(taken: &Taken) -> impl Iterator<Item = (usize, usize)> + use<> {
     taken.records.clone().map(move |record| (run, record))
 }
 
-/// The version of a key that has no other.
+/// The run and the record of a key that has only one version.
 fn only(versions: &[Taken]) -> Option<(usize, usize)> {
     let [taken] = versions else { return None };
     (taken.records.len() == 1).then_some((taken.run, taken.records.start))
 }
 
-/// A record on its way into the new run.
+/// A record that was chosen for the output.
 #[derive(Clone, Copy, Debug)]
 struct Pick {
     run: usize,
@@ -104,11 +106,11 @@ struct Pick {
 #[derive(Debug, Default)]
 struct Known {
     bytes: Vec<u8>,
-    /// Whether that is all of it.
+    /// Whether these bytes are the whole key.
     is_whole: bool,
 }
 
-/// A block of an old run that picks come from.
+/// An input block that supplies picks.
 #[derive(Clone, Copy, Debug)]
 struct Origin {
     run: usize,
@@ -120,14 +122,14 @@ struct Origin {
 struct Weave<'a> {
     runs: &'a [Arc<Run>],
     assembly: Assembly,
-    /// The records of the block in the making, and their windows.
+    /// The records of the next block, and their partial keys.
     picks: Vec<Pick>,
     windows: Vec<Window>,
-    /// The blocks that they come from; per run, the number of the last of these; per pick, that of its own.
+    /// Their input blocks. The next two fields index this list: by run for its latest block, and by pick.
     origins: Vec<Origin>,
     last_of_run: Vec<usize>,
     origin_of: Vec<usize>,
-    /// The last record of the block before.
+    /// The last record of the previous block.
     before: Option<(Pick, Known)>,
     first: Known,
 }
@@ -149,7 +151,7 @@ impl<'a> Weave<'a> {
         }
     }
 
-    /// Takes those versions of a key away that were deleted with a range: the oldest ones.
+    /// Removes the versions of a key that a range delete hides. They are its oldest versions.
     fn leave_out_deleted(&self, gaps: &DeletedPieces, versions: &mut Vec<Taken>, keep: &impl Keep) {
         let Some(Taken { run, records, .. }) = versions.first() else { return };
         let mut known = Known::default();
@@ -179,7 +181,7 @@ impl<'a> Weave<'a> {
         self.assembly.finish()
     }
 
-    /// Makes a block of the picks.
+    /// Writes the picks as a block.
     fn flush(&mut self, keys: &impl Keys) {
         let prefix_len = self.assembly.prefix_len();
         let (first, last) = (self.picks[0], self.picks[self.picks.len() - 1]);
@@ -214,7 +216,7 @@ impl<'a> Weave<'a> {
         self.picks.clear();
     }
 
-    /// Lists where the picks come from; the answer is how long a stem all of these blocks share.
+    /// Lists the input blocks of the picks. Returns the length of the prefix that all these blocks share.
     fn common_place(&mut self) -> usize {
         self.origins.clear();
         self.origin_of.clear();
@@ -235,7 +237,7 @@ impl<'a> Weave<'a> {
         place
     }
 
-    /// Moves the windows of all picks to a place.
+    /// Realigns the partial keys of all picks to a depth.
     fn look_from(&mut self, place: usize) {
         for origin in &mut self.origins {
             origin.lens = Lens::new(self.runs[origin.run].stem(origin.block), place);
@@ -247,20 +249,21 @@ impl<'a> Weave<'a> {
         }
     }
 
-    /// The last place at which every window is known.
+    /// The greatest depth at which all partial keys are known without the log.
     fn reach(&self) -> usize {
         let open = self.picks.iter().filter(|pick| !self.runs[pick.run].window(pick.record).is_whole());
         let stems = open.map(|pick| self.runs[pick.run].stem(pick.record / BLOCK).len());
         stems.min().unwrap_or(usize::MAX)
     }
 
-    /// Neighbours with different keys and windows that do not show it.
+    /// The number of neighbours with different keys but equal partial keys.
     fn blurred(&self) -> usize {
         let neighbours = self.windows.windows(2).zip(&self.picks[1..]);
         neighbours.filter(|(pair, pick)| pair[0] == pair[1] && !pair[0].is_whole() && !pick.same).count()
     }
 
-    /// Reads the windows behind all that the keys share. `None` when that is not behind `place`, or a key cannot be read.
+    /// Reads new partial keys after the whole common prefix of the block, and returns its length. Returns
+    /// `None` if that is not greater than `place`, or if a key is unavailable.
     fn read_anew(
         &mut self,
         place: usize,
@@ -288,7 +291,7 @@ impl<'a> Weave<'a> {
         self.runs[pick.run].key(pick.record, keys, read).ok()
     }
 
-    /// Writes down what the old run knows of a key.
+    /// Copies the bytes of a key that its input run stores.
     fn know(&self, pick: Pick, known: &mut Known) {
         let run = &self.runs[pick.run];
         let window = run.window(pick.record);
@@ -298,8 +301,8 @@ impl<'a> Weave<'a> {
         known.is_whole = window.is_whole();
     }
 
-    /// Where the first key of the block parts from the last of the block before. Lengthens what is known of it where
-    /// that takes more.
+    /// Finds where the first key of the block differs from the last key of the previous block. Reads the rest
+    /// of the first key if necessary.
     fn separator(&self, first: Pick, first_known: &mut Known, keys: &impl Keys) -> Separator {
         let Some((last, before)) = &self.before else { return Separator::Length(0) };
         let both = shared(&before.bytes, &first_known.bytes);
@@ -317,7 +320,7 @@ impl<'a> Weave<'a> {
             .and_then(|()| self.read(*last, keys, |last| shared(last, &key)));
         let prefix_len = self.assembly.prefix_len();
         match both {
-            // Equal keys would have been picked as one; a key that changes under our hands shows here.
+            // Equal keys would have been grouped, so the other case means that a key was corrupted.
             Some(both) if both < key.len() => {
                 first_known.bytes.clear();
                 first_known.bytes.extend_from_slice(&key[prefix_len..]);

@@ -1,12 +1,15 @@
-//! Merges adjacent runs by sorting. This is the fast path for keys that differ in the first bytes after their
-//! common prefix.
+//! Merges adjacent runs by sorting their records as numbers. This is the fast method, for keys that differ in
+//! the first bytes after their common prefix.
 //!
-//! The merge sorts records as numbers (window, run, record), one slice of the key space at a time, so that
-//! the working set stays in the cache. The sort detects and merges sorted stretches. Only records with equal
-//! windows need their keys: the merge fetches these from the log for a whole slice, and then compares them.
+//! Each record becomes a number: partial key, run, position. The merge sorts one slice of the key space at a
+//! time, so that the working set stays in the cache. The sort detects and merges sorted stretches. Only
+//! records with equal partial keys need their whole keys. The merge prefetches these from the log, and then
+//! compares them.
 //!
-//! The invariant of `weave` holds here too. `weave` takes over if too many windows are equal, or say too
-//! little about their blocks.
+//! The merge gives up if too many partial keys tie, or if the keys of many blocks share a longer prefix.
+//! [`by_comparison`](super::by_comparison) then takes over.
+//!
+//! Invariant: both methods produce the same records in the same order.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,23 +23,24 @@ use crate::index::ordered::run::{
     Assembly, BLOCK, Cell, Keys, Lens, Missing, Run, Separator, Window, shared,
 };
 
-/// A slice has more records only if most of their windows are equal. It would take memory without a bound.
-/// In multiples of the tuned length.
+/// The largest slice, in multiples of the tuned length. A slice grows beyond it only if most of its partial
+/// keys tie, and its memory would then be unbounded.
 const SLICE_FACTOR_MAX: usize = 32;
-/// Samples of the runs for each slice.
+/// The number of samples of the runs for each slice.
 const SAMPLES: usize = 8;
-/// Leading bytes shared by all windows of a block from which on a longer stem would be worth it.
+/// A block is poor if all its partial keys share this many leading bytes. It needs a longer block prefix.
 const WASTED_MIN: usize = 5;
-/// Neighbours of a block that its windows do not tell apart, from which on other windows would be worth it.
+/// A block is also poor if this many neighbours have different keys but equal partial keys.
 const BLURRED_MIN: usize = 4;
-/// So many blocks may be wasted or blurred, and
+/// The merge tolerates this many poor blocks,
 const POOR_MAX: usize = 4;
-/// beyond that one in so many.
+/// plus one in this many of all blocks.
 const POOR_SHARE: usize = 16;
-/// Records with equal windows whose keys are fetched ahead.
+/// The entries of this many tied records are prefetched.
 const AHEAD: usize = 16;
 
-/// A record on its way through the sort: from the highest bits the piece of its window, the tail, the run, the record.
+/// A record as a number. From the highest bits: the key word, the length code, the run, the position in the
+/// run.
 type Item = u128;
 
 const RUN_SHIFT: u32 = 32;
@@ -81,14 +85,14 @@ pub(crate) fn merge<K: Keys, V: Keep>(
     flat.finish(keys)
 }
 
-/// The runs, seen from the place behind what all keys share.
+/// The input runs, and the length of the prefix that all their keys share.
 struct Sources<'a> {
     runs: &'a [Arc<Run>],
     place: usize,
 }
 
 impl<'a> Sources<'a> {
-    /// `None` where numbers do not fit.
+    /// Returns `None` if the number of runs or records does not fit into an item.
     fn new(runs: &'a [Arc<Run>]) -> Option<Self> {
         let prefix =
             runs.iter().map(|run| &*run.prefix).reduce(|left, right| &left[..shared(left, right)])?;
@@ -105,9 +109,9 @@ impl<'a> Sources<'a> {
         self.lens(run, record / BLOCK).apply(self.runs[run].window(record))
     }
 
-    /// The pieces at which slices end; `None` for the last.
+    /// The key words at which the slices end, with `None` for the last slice.
     fn bounds(&self, slice: usize) -> Vec<Option<u64>> {
-        // Of every run, because runs of ascending keys do not overlap.
+        // Sample every run, because runs of ascending keys do not overlap.
         let mut samples = Vec::new();
         for (number, run) in self.runs.iter().enumerate() {
             let records = (slice / SAMPLES..run.len()).step_by(slice / SAMPLES);
@@ -120,7 +124,7 @@ impl<'a> Sources<'a> {
         bounds
     }
 
-    /// Where the records from `from` on end whose pieces are below `bound`.
+    /// The first record at or after `from` whose key word is not below `bound`.
     fn below(&self, run: usize, from: usize, bound: u64) -> usize {
         let (mut start, mut end) = (from, self.runs[run].len());
         while start < end {
@@ -168,7 +172,7 @@ fn source(item: Item) -> (usize, usize) {
     (usize::from((item >> RUN_SHIFT) as u16), item as u32 as usize)
 }
 
-/// Whether two items have equal windows that do not show the whole of their keys.
+/// Whether two items have equal partial keys, and their keys continue after them.
 fn is_tie(item: Item, other: Item) -> bool {
     item >> TAIL_SHIFT == other >> TAIL_SHIFT && !window(item).is_whole()
 }
@@ -179,37 +183,37 @@ struct Flat<'a> {
     gaps: DeletedPieces,
     present: Strand<'a>,
     past: Strand<'a>,
-    /// Memory that is used again: places in a slice of the records that are read in the log.
+    /// A reused buffer: the positions in a slice of the records whose entries must be read.
     asked: Vec<usize>,
 }
 
-/// One of the runs in the making.
+/// An output run under construction.
 struct Strand<'a> {
     sources: &'a Sources<'a>,
     assembly: Assembly,
-    /// The block in the making.
+    /// The records of the next block.
     block: Vec<Placed>,
-    /// The last record of the block before.
+    /// The last record of the previous block.
     before: Option<Item>,
     blocks: usize,
     poor: usize,
 }
 
-/// A record of the block in the making.
+/// A record of the next block.
 struct Placed {
     item: Item,
-    /// The one before has the same key.
+    /// The previous record has the same key.
     same: bool,
     /// It is a value without a deadline.
     lasts: bool,
 }
 
 impl Flat<'_> {
-    /// Takes a slice, sorted.
+    /// Writes a sorted slice to the outputs.
     fn take(&mut self, items: &[Item], keys: &impl Keys, keep: &impl Keep) -> Result<(), Halt> {
         let mut asked = std::mem::take(&mut self.asked);
         asked.clear();
-        // Of two versions with one whole key, only the newer one is read.
+        // If the partial keys of two versions hold their whole key, only the newer entry is read.
         let is_read = |at: &usize| {
             (*at > 0 && is_tie(items[*at - 1], items[*at]))
                 || items.get(*at + 1).is_some_and(|next| next >> TAIL_SHIFT == items[*at] >> TAIL_SHIFT)
@@ -246,14 +250,15 @@ impl Flat<'_> {
         Ok(())
     }
 
-    /// Whether the log has to say what became of a record, wherever its key stands.
+    /// Whether the placement of a record depends on its entry, even without a tie.
     #[inline]
     fn is_looked_at(&self, item: Item) -> bool {
         let (run, record) = source(item);
         self.parting.looks() && self.parting.at_once(run, record).is_none()
     }
 
-    /// Takes records that only their keys tell apart; those whose segments have gone are left out.
+    /// Writes records with equal partial keys in the order of their whole keys. Drops those whose segments
+    /// were removed.
     fn tied(&mut self, group: &[Item], keys: &impl Keys, keep: &impl Keep) -> Result<(), Halt> {
         if self.is_one_key(group, keys) {
             return self.key(group, keys, keep);
@@ -275,7 +280,7 @@ impl Flat<'_> {
         Ok(())
     }
 
-    /// Whether all records are readable and have the same key, as nearly all with equal windows do.
+    /// Whether all records are readable and have the same key. That is true for nearly all ties.
     fn is_one_key(&self, group: &[Item], keys: &impl Keys) -> bool {
         let address = |item: &Item| self.sources.cell(*item).address();
         let are_all = |first: &[u8]| {
@@ -284,7 +289,7 @@ impl Flat<'_> {
         keys.key(address(&group[0]), are_all) == Ok(true)
     }
 
-    /// Takes the versions of the next key, newest first.
+    /// Writes the versions of the next key, given newest first.
     fn key(&mut self, versions: &[Item], keys: &impl Keys, keep: &impl Keep) -> Result<(), Halt> {
         let mut left = Vec::new();
         let mut versions = versions;
@@ -341,7 +346,7 @@ impl<'a> Strand<'a> {
         Ok(self.assembly.finish())
     }
 
-    /// Makes a block, unless too many have turned out poor.
+    /// Writes a block. Fails if too many blocks are poor.
     fn flush(&mut self, keys: &impl Keys) -> Result<(), Halt> {
         let (Some(opening), Some(closing)) = (self.block.first(), self.block.last()) else { return Ok(()) };
         let (first, first_same, last) = (opening.item, opening.same, closing.item);
@@ -392,7 +397,8 @@ impl<'a> Strand<'a> {
         }
     }
 
-    /// The same where windows do not show where the first key of the block parts from the last before.
+    /// Opens a block by reading keys, because the partial keys do not show where it differs from the previous
+    /// block.
     fn open_by_keys(&mut self, before: Item, first: Item, keys: &impl Keys) {
         let (mut key, mut both) = (Vec::new(), None);
         let read = |item, read: &mut dyn FnMut(&[u8])| {
@@ -403,7 +409,7 @@ impl<'a> Strand<'a> {
             read(before, &mut |last| both = Some(shared(last, &key)));
         }
         match both {
-            // Equal keys would have been taken as one; a key that changes under our hands shows here.
+            // Equal keys would have been grouped, so other cases mean that a key was corrupted.
             Some(both) if (self.sources.place..key.len()).contains(&both) => {
                 let separator = Separator::Length(both + 1 - self.sources.place);
                 self.assembly.open_block(&key[self.sources.place..], 0, separator);
@@ -416,7 +422,7 @@ impl<'a> Strand<'a> {
     }
 }
 
-/// The bytes that a window shows, and how many.
+/// The bytes of a partial key, and their number.
 fn bytes(window: Window) -> ([u8; 8], usize) {
     (window.piece.to_be_bytes(), window.len())
 }

@@ -1,21 +1,21 @@
-//! Deleted ranges as a merge sees them: by the eight bytes that records show of their keys.
+//! Tests cheaply whether a record may lie in a deleted range, by the eight key bytes of the record.
 //!
-//! Invariant: a record whose key is in a deleted range is in a gap; one that is in a gap may lie outside, and is looked at closer.
+//! Invariant: the test has no false negatives. After a positive answer, the merge checks the key in the log.
 
 use std::cmp::Ordering;
 
 use super::filter::Keep;
 use crate::index::ordered::run::Window;
 
-/// See the module.
+/// The deleted ranges, reduced to key words.
 #[derive(Debug, Default)]
 pub(crate) struct DeletedPieces {
-    /// First and last pieces.
+    /// The first and the last key word of each range.
     pieces: Vec<(u64, u64)>,
 }
 
 impl DeletedPieces {
-    /// The gaps among keys that begin with `prefix`, for pieces of what lies behind that.
+    /// The deleted ranges among the keys that begin with `prefix`, as key words after that prefix.
     pub(crate) fn behind(prefix: &[u8], keep: &impl Keep) -> Self {
         let piece = |bound: &[u8]| Window::of(&bound[prefix.len()..]).piece;
         let gap = |(lower, upper): (&[u8], Option<&[u8]>)| {
@@ -34,20 +34,20 @@ impl DeletedPieces {
         Self { pieces: keep.deleted_ranges().filter_map(gap).collect() }
     }
 
-    /// Whether there are none.
+    /// Whether there are no deleted ranges.
     #[inline]
     pub(super) fn are_none(&self) -> bool {
         self.pieces.is_empty()
     }
 
-    /// Whether a key with this piece may have been deleted.
+    /// Whether a key with this key word may be deleted.
     #[inline]
     pub(super) fn may_hold(&self, piece: u64) -> bool {
         self.pieces.iter().any(|(first, last)| (*first..=*last).contains(&piece))
     }
 }
 
-/// Whether a bound lies before all keys with a prefix, among them, or behind them.
+/// Whether a bound lies before, among or after the keys with a prefix.
 fn place(bound: &[u8], prefix: &[u8]) -> Ordering {
     if bound.starts_with(prefix) { Ordering::Equal } else { bound.cmp(prefix) }
 }

@@ -1,4 +1,7 @@
-//! The interface that tells a merge which versions to drop.
+//! The merge filter: tells a merge which views can still see a version, like a compaction filter in an LSM tree.
+//!
+//! Invariant: runs hold no sequences and no deadlines, so every decision about visibility comes from the
+//! filter.
 
 use std::fmt::Debug;
 
@@ -8,16 +11,16 @@ use crate::index::version::View;
 /// The views that can distinguish a version from absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sight {
-    /// No view that is in use.
+    /// No view in use.
     Nobody,
-    /// Views below the [parting view](Keep::parting) alone.
+    /// Only views before the [cutoff view](Keep::parting).
     Older,
-    /// The parting view as well, or a later one.
+    /// Also the cutoff view, or a later view.
     Present,
 }
 
-/// Decides which versions a merge drops, or sets apart for older views. Each call concerns versions of one
-/// key.
+/// Decides which versions a merge drops, and which it moves to a history run. Each call concerns versions of
+/// one key.
 pub(crate) trait Keep {
     /// The views that still see `older`. `newer` is the next newer version in the list, and may itself be
     /// dropped.
@@ -33,23 +36,24 @@ pub(crate) trait Keep {
     /// deadline. Returns `None` if the segment is gone.
     fn ended(&self, address: Address) -> Option<(Sight, bool)>;
 
-    /// The view from which on nobody sees what is set apart.
+    /// The cutoff view: no view at or after it needs the versions that move to a history run.
     fn parting(&self) -> View {
         View::default()
     }
 
-    /// Whether a view below this one may be in use.
+    /// Whether a view before this one may be in use.
     fn is_read_below(&self, _view: View) -> bool {
         true
     }
 
-    /// Ranges that were deleted as a whole, each from its first key to the first one behind it. [`Keep::is_deleted`] is asked of
-    /// every version in them.
+    /// The deleted ranges, each as its first key and its exclusive end. The merge calls [`Keep::is_deleted`]
+    /// for every version in them.
     fn deleted_ranges(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         std::iter::empty()
     }
 
-    /// Whether nobody can see the version at `address`, nor an older one of its key, because its range was deleted.
+    /// Whether a range delete hides the version at `address`, and all older versions of its key, from every
+    /// view.
     fn is_deleted(&self, _address: Address) -> bool {
         false
     }
@@ -60,7 +64,7 @@ pub(crate) trait Keep {
     }
 }
 
-/// Leaves nothing out.
+/// A filter that keeps every version.
 #[cfg(test)]
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeepAll;

@@ -1,12 +1,17 @@
-//! Finds the next key of several runs, in either direction. Merges and reads share this code.
+//! The merging iterator: yields the keys of several runs in order, in either direction. Scans and merges
+//! share it.
 //!
-//! Invariant: every lane stands at the next key of its run; `queue` has the lanes in the order of these keys, the next
-//! one last, lanes with one key in the order of their runs, the newest last. A lane that has moved on is put back where
-//! it belongs, which takes a step or two where runs differ in size. Heads are compared by windows at a common place,
-//! one that all blocks in question share; on a tie by all that the two blocks know, and last by reading the log.
+//! Each run is an *input*, and its next record is its *head*. Heads are compared in three steps, each only on
+//! a tie: by their partial keys at a common depth, by everything that their two blocks store, and by their
+//! keys in the log.
 //!
-//! A head that only the log could place, and that is damaged there, is set aside, if the caller wants to go on: from then on
-//! it is given with every key that it may have, and last alone, because it may be of one that has no other version.
+//! Invariant: `queue` has the inputs sorted by their heads, with the next key last. Among equal keys, the
+//! newest run is last. An input that has advanced is reinserted by a linear search, which takes a step or two
+//! if the runs differ in size.
+//!
+//! If only the log could order a head and its entry is damaged, the caller may *defer* it. The iterator then
+//! returns it with every key that it could have, and finally alone, because its key may have no other
+//! version.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -15,12 +20,12 @@ use std::ops::Range;
 use crate::env::BURST;
 use crate::index::ordered::run::{BLOCK, Keys, Lens, Missing, Run, Window, partition};
 
-/// From which end keys are taken.
+/// The direction of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
     /// Ascending.
     Forward,
-    /// Descending; versions of one key still newest first.
+    /// Descending. The versions of a key still come newest first.
     Backward,
 }
 
@@ -33,76 +38,76 @@ impl Direction {
     }
 }
 
-/// Ties at one place, from which on a new block is taken as an opportunity for a better one.
+/// After this many ties at one depth, the next new block triggers a search for a better depth.
 const TIES_MAX: usize = 16;
 
-/// How far ahead of a key that had to be read others are touched, and how near the next one must follow for that.
+/// When keys are read from the log in a row, this many records are prefetched.
 const AHEAD: usize = 12;
 
-/// Only the log knows how the record at the head of this lane compares, and there it cannot be read.
+/// The head of this input can only be ordered by its key in the log, and that key is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Lost {
     lane: usize,
     pub(crate) missing: Missing,
 }
 
-/// Versions that one run has of a key.
+/// The versions of one key in one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Taken {
     pub(crate) run: usize,
     pub(crate) records: Range<usize>,
-    /// They cannot be read, and may be of this key.
+    /// Their key is unreadable, and may or may not be this key.
     pub(crate) is_guess: bool,
 }
 
-/// Versions of a key that cannot be read, and that only the log could place.
+/// The versions of a damaged key that only the log could order.
 #[derive(Debug)]
 struct Aside {
     lane: usize,
     records: Range<usize>,
 }
 
-/// One run in the contest.
+/// One run of the merge.
 #[derive(Debug)]
 struct Lane {
     /// The number of the run among those that the caller passes.
     run: usize,
     /// Records not yet taken.
     left: Range<usize>,
-    /// The block of the head, and how its windows are seen from the common place.
+    /// The block of the head, and the realigner that moves its partial keys to the common depth.
     block: usize,
     lens: Lens,
-    /// The window of the head at the common place.
+    /// The partial key of the head at the common depth.
     window: Window,
     /// The key of the record `key_of`, once read.
     key: Vec<u8>,
     key_of: Option<usize>,
-    /// The records touched ahead of the last key read.
+    /// The records that were prefetched with the last key read.
     touched: Range<usize>,
 }
 
-/// See the module.
+/// The state of a merge. Every call must pass the same runs.
 #[derive(Debug)]
 pub(crate) struct Contest {
     direction: Direction,
-    /// In the order of their runs, those that have no record left included.
+    /// In the order of their runs, including the exhausted ones.
     lanes: Vec<Lane>,
     queue: Vec<usize>,
-    /// Lanes with records that are not in the queue.
+    /// The inputs that have records left but are not in the queue.
     waiting: Vec<usize>,
     aside: Vec<Aside>,
-    /// The lane that was taken from last.
+    /// The input that supplied the last record.
     last: usize,
-    /// The common place of all windows, from the start of the keys.
+    /// The offset in the keys at which all partial keys are compared.
     place: usize,
-    /// Whether the common place may lie wrong, or could lie better, for the blocks that the lanes are in.
+    /// Whether the common depth must be recomputed for the current blocks.
     is_dislocated: bool,
-    /// Ties met since the place was found.
+    /// The number of ties since the depth was computed.
     ties: usize,
 }
 
 impl Contest {
-    /// Over some records of each run, newest run first.
+    /// Merges a range of records of each run, given newest run first.
     pub(crate) fn new(direction: Direction, ranges: impl IntoIterator<Item = (usize, Range<usize>)>) -> Self {
         let lanes = ranges.into_iter().filter(|(_, left)| !left.is_empty()).map(|(run, left)| Lane {
             run,
@@ -128,8 +133,8 @@ impl Contest {
         }
     }
 
-    /// Takes the versions of the next key: the ranges of records that have it, with the numbers of their runs, newest
-    /// first, are put into `versions`, which is empty. Nothing is put there when no key is left.
+    /// Fills the empty `versions` with the versions of the next key, newest first. Leaves it empty at the
+    /// end.
     pub(crate) fn next<K: Keys>(
         &mut self,
         runs: &[impl Borrow<Run>],
@@ -162,15 +167,15 @@ impl Contest {
             let lane = self.queue.pop().expect("it was counted");
             self.take(runs, lane, versions);
         }
-        // Guesses were put in before; every other range comes of its lane, and lanes are in the order of their runs.
+        // The uncertain versions were added first. All others are already in the order of their runs.
         if versions.len() > count {
             versions.sort_by_key(|taken| taken.run);
         }
         Ok(())
     }
 
-    /// Takes more records from the run that supplied the last key: all of its block that the windows place
-    /// before the heads of the other runs. Most keys of a range come from its largest run in this way.
+    /// Takes more records from the run that supplied the last key: all of its block that the partial keys
+    /// place before the heads of the other runs. Most keys of a range come from its largest run in this way.
     pub(crate) fn streak(&mut self, runs: &[impl Borrow<Run>]) -> Option<(usize, Range<usize>)> {
         if self.is_dislocated || !self.aside.is_empty() || self.waiting != [self.last] {
             return None;
@@ -186,13 +191,13 @@ impl Contest {
         Some((number, records))
     }
 
-    /// Adds to `versions` the set-aside records that may have the key of the next `count` lanes. A record
+    /// Adds to `versions` the deferred records that may have the key of the next `count` inputs. A record
     /// that can have neither this key nor a later one comes before the key; the function then returns true.
     fn guess(&mut self, runs: &[impl Borrow<Run>], count: usize, versions: &mut Vec<Taken>) -> bool {
         let next = &self.queue[self.queue.len() - count..];
         let best = next[count - 1];
         let order = |aside: &Aside| {
-            // In its own run it comes before whatever was not taken from there.
+            // In its own run, a deferred record precedes all remaining records.
             if next.contains(&aside.lane) {
                 return Some(Ordering::Less);
             }
@@ -213,7 +218,8 @@ impl Contest {
         false
     }
 
-    /// Gives the first of what was set aside and has been passed, and says whether there was any.
+    /// Moves the first deferred versions that the iterator has passed to `versions`. Returns whether there
+    /// were any.
     fn leave_aside(&mut self, versions: &mut Vec<Taken>, is_passed: impl FnMut(&Aside) -> bool) -> bool {
         let Some(passed) = self.aside.iter().position(is_passed) else { return false };
         let Aside { lane, records } = self.aside.remove(passed);
@@ -221,7 +227,7 @@ impl Contest {
         true
     }
 
-    /// Takes the versions at the head of a lane, of a key that is damaged, out of the lane.
+    /// Defers the versions of the damaged key at the head of an input.
     pub(crate) fn set_aside(&mut self, runs: &[impl Borrow<Run>], lost: Lost) {
         let lane = &mut self.lanes[lost.lane];
         let records = lane.take_head(runs[lane.run].borrow(), self.direction);
@@ -236,7 +242,7 @@ impl Contest {
         self.lanes[lost.lane].run
     }
 
-    /// Leaves out the record that could not be compared.
+    /// Skips the record that could not be compared.
     pub(crate) fn skip(&mut self, runs: &[impl Borrow<Run>], lost: Lost) {
         let lane = &mut self.lanes[lost.lane];
         match self.direction {
@@ -259,7 +265,7 @@ impl Contest {
         self.lanes.iter().map(|lane| (lane.run, lane.left.clone()))
     }
 
-    /// Takes the versions that a lane has of its key, and moves it on.
+    /// Takes the versions of the key at the head of an input, and advances the input.
     fn take(&mut self, runs: &[impl Borrow<Run>], number: usize, versions: &mut Vec<Taken>) {
         let lane = &mut self.lanes[number];
         let records = lane.take_head(runs[lane.run].borrow(), self.direction);
@@ -268,7 +274,8 @@ impl Contest {
         self.arrive(runs, number);
     }
 
-    /// Puts a lane that has moved on among the waiting, its window up to date; nowhere if it has no record left.
+    /// Updates the partial key of an input that has advanced, and adds it to `waiting` unless it is
+    /// exhausted.
     fn arrive(&mut self, runs: &[impl Borrow<Run>], number: usize) {
         if self.lanes[number].left.is_empty() {
             return;
@@ -281,8 +288,8 @@ impl Contest {
         if head / BLOCK != lane.block {
             lane.block = head / BLOCK;
             let stem = run.stem(lane.block);
-            // While the place is right for the new block, the other lanes stay as they are. After many ties it may
-            // be worth looking for a better one.
+            // If the depth is valid for the new block, the other inputs stay unchanged. After many ties, a
+            // greater depth may be worth finding.
             let shared = other.map_or(0, |(run, block)| stem.shared(runs[run].borrow().stem(block)));
             if shared < self.place || other.is_none() || self.ties >= TIES_MAX {
                 self.is_dislocated = true;
@@ -293,7 +300,7 @@ impl Contest {
         lane.window = lane.lens.apply(run.window(head));
     }
 
-    /// Finds the longest place that all blocks share, and brings all windows to it.
+    /// Sets the depth to the longest prefix that all current blocks share, and realigns all heads.
     fn relocate(&mut self, runs: &[impl Borrow<Run>]) {
         self.is_dislocated = false;
         self.ties = 0;
@@ -315,7 +322,7 @@ impl Contest {
         }
     }
 
-    /// Where in the queue a lane belongs.
+    /// The position in the queue at which an input belongs.
     fn find_place<K: Keys>(
         &mut self,
         runs: &[impl Borrow<Run>],
@@ -334,7 +341,7 @@ impl Contest {
         Ok(at)
     }
 
-    /// Which of two lanes comes first by the keys at their heads.
+    /// Compares the heads of two inputs in the direction of the scan.
     #[inline]
     fn compare<K: Keys>(
         &mut self,
@@ -354,7 +361,7 @@ impl Contest {
         })
     }
 
-    /// Compares the heads of two lanes whose windows tie: by all that their blocks know, then by the log.
+    /// Compares two heads whose partial keys tie: by everything that their blocks store, then by the log.
     fn compare_further<K: Keys>(
         &mut self,
         runs: &[impl Borrow<Run>],
@@ -378,7 +385,7 @@ impl Contest {
         Ok(self.lanes[left].key.cmp(&self.lanes[right].key))
     }
 
-    /// Reads the key at the head of a lane, unless it was read before.
+    /// Reads the key at the head of an input, unless it is cached.
     fn read<K: Keys>(&mut self, runs: &[impl Borrow<Run>], keys: &K, lane: usize) -> Result<(), Lost> {
         let number = lane;
         let lane = &mut self.lanes[lane];
@@ -399,7 +406,7 @@ impl Contest {
     }
 }
 
-/// Which of two records comes first by all that their blocks know; `None` where only the log knows.
+/// Compares two records without reading the log. Returns `None` if their blocks store too little.
 fn known_order((run, record): (&Run, usize), (other_run, other): (&Run, usize)) -> Option<Ordering> {
     let (stem, other_stem) = (run.stem(record / BLOCK), other_run.stem(other / BLOCK));
     let place = stem.shared(other_stem);
@@ -415,7 +422,7 @@ fn known_order((run, record): (&Run, usize), (other_run, other): (&Run, usize)) 
 }
 
 impl Lane {
-    /// Takes the next record and all of its key.
+    /// Takes the head and the other versions of its key.
     fn take_head(&mut self, run: &Run, direction: Direction) -> Range<usize> {
         let taken = run.versions(self.head(direction), &self.left);
         match direction {
@@ -425,7 +432,7 @@ impl Lane {
         taken
     }
 
-    /// Takes the next records of the block whose windows come before `rival`. The versions of a key stay
+    /// Takes the next records of the block whose partial keys come before `rival`. The versions of a key stay
     /// together.
     fn take_before(&mut self, rival: Option<Window>, run: &Run, direction: Direction) -> Range<usize> {
         let (Range { start, end }, block) = (self.left.clone(), run.records(self.block));
@@ -460,7 +467,7 @@ impl Lane {
         }
     }
 
-    /// The next record; of several versions any serves, as they have the same key.
+    /// The next record. Backwards it is the oldest version of the next key, which compares equally well.
     #[inline]
     fn head(&self, direction: Direction) -> usize {
         match direction {
@@ -469,7 +476,7 @@ impl Lane {
         }
     }
 
-    /// Where keys have to be read one after the other, says which ones come next.
+    /// Prefetches the next entries if keys are being read from the log in a row.
     fn touch_ahead(&mut self, run: &Run, keys: &impl Keys, direction: Direction) {
         let window = match direction {
             Direction::Forward => self.left.start..self.left.end.min(self.left.start + AHEAD),

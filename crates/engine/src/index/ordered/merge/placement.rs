@@ -1,12 +1,13 @@
-//! Where a merge puts the versions of a key: among those of the present, among those of the past, or nowhere.
+//! Decides where a merge puts each version of a key: into the current run, into the history run, or nowhere.
 //!
 //! Invariants, for every view in use:
-//! - the newest version that it includes stays where it looks: in the present, or in a past run that is hidden from later
-//!   views alone;
-//! - where that is a tombstone or has expired, it goes only if nothing older of its key is left in any run.
+//! - The newest version that the view includes stays in a run that the view reads: a current run, or a
+//!   history run with a later cutoff.
+//! - If that version is a tombstone or has expired, it is dropped only when no run has an older version of
+//!   its key.
 //!
-//! Versions part from the present in merges alone that take in its oldest run. So runs of the past hold older versions than
-//! those of the present, and the whole list stays in the order of versions.
+//! Versions move to a history run only in merges that include the oldest current run. So history runs hold
+//! older versions than current runs, and the whole list stays in version order.
 
 use std::sync::Arc;
 
@@ -16,9 +17,9 @@ use crate::index::ordered::run::{Mark, Run};
 /// The part of the list that a merge covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Scope {
-    /// The oldest run of the present is among the merged ones.
+    /// The merge includes the oldest current run.
     pub(crate) parts: bool,
-    /// No older run is left out, of the past neither.
+    /// The merge includes the oldest run of the whole list.
     pub(crate) has_oldest: bool,
 }
 
@@ -30,7 +31,7 @@ pub(crate) enum Goes {
     Nowhere,
 }
 
-/// A version on its way.
+/// The decision for one version.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fate {
     pub(crate) run: usize,
@@ -42,14 +43,14 @@ pub(crate) struct Fate {
     is_replaced: bool,
 }
 
-/// Both runs that come of a merge.
+/// The two output runs of a merge.
 #[derive(Debug, Default)]
 pub(crate) struct Merged {
     pub(crate) present: Run,
     pub(crate) past: Run,
 }
 
-/// See the module.
+/// Places the versions of one key at a time.
 #[derive(Debug)]
 pub(crate) struct Parting<'a> {
     runs: &'a [Arc<Run>],
@@ -62,7 +63,7 @@ impl<'a> Parting<'a> {
         Self { runs, scope, fates: Vec::new() }
     }
 
-    /// Where the only version of a key goes, if that takes no look at it.
+    /// The placement of the only version of a key, if it does not depend on the entry in the log.
     #[inline]
     pub(super) fn at_once(&self, run: usize, record: usize) -> Option<Fate> {
         let source = &self.runs[run];
@@ -72,13 +73,13 @@ impl<'a> Parting<'a> {
         is_sure.then_some(Fate { run, record, goes, lasts, is_replaced: false })
     }
 
-    /// Whether it is looked at what deletes a key or may have expired.
+    /// Whether the merge reads the entries of tombstones and of values that may have expired.
     #[inline]
     pub(super) fn looks(&self) -> bool {
         self.scope.parts || self.scope.has_oldest
     }
 
-    /// Where the versions of a key go, given as numbers of runs and records, newest first.
+    /// Places the versions of a key, given as pairs of a run and a record, newest first.
     pub(crate) fn judge(
         &mut self,
         versions: impl Iterator<Item = (usize, usize)>,
@@ -109,9 +110,9 @@ impl<'a> Parting<'a> {
         &self.fates
     }
 
-    /// Lets go of tombstones and expired values behind which there is nothing any more, from the oldest version on.
+    /// Drops or moves the tombstones and expired values that hide nothing, starting with the oldest version.
     fn judge_ends(&mut self, keep: &impl Keep) {
-        // Runs that are not merged may have older versions, which these hide.
+        // Runs outside the merge may have older versions, which these must continue to hide.
         let mut hides = !self.scope.has_oldest;
         for fate in self.fates.iter_mut().rev().filter(|fate| fate.goes != Goes::Nowhere) {
             if fate.goes == Goes::Past && fate.is_replaced {

@@ -1,27 +1,29 @@
-//! Which runs are merged when: the shape of the list.
+//! Chooses the runs to merge from their lengths: a size-tiered policy.
+//!
+//! A level is a power of four in records. Four runs of one level at the new end of the list are merged,
+//! together with the newer runs before them. The tiny runs of single puts form one level that allows twice as
+//! many runs, because the fixed cost of a merge outweighs their few records.
 //!
 //! Invariant: only adjacent runs are merged, and a record is merged about once each time its run grows
-//! fourfold. A level is a power of four in records. Four runs of one level at the young end of the list are
-//! merged, together with the younger runs before them. The tiny runs of single puts form one level that
-//! allows twice as many runs, because the fixed cost of a merge outweighs their few records.
+//! fourfold.
 
 use std::ops::Range;
 
-/// Runs of one level that are left side by side.
+/// This many runs of one level trigger a merge.
 const FAN_IN: usize = 4;
 
-/// Records below which a run is of the lowest level, and how many of these are left side by side.
+/// Runs with fewer records form the lowest level, which has its own fan-in.
 const TINY: usize = 8;
 pub(crate) const TINY_FAN_IN: usize = 8;
 
-/// Runs merged at a time when the list has grown too long.
+/// The number of runs that are merged at a time when the list is too long.
 const FORCED: usize = 8;
 
-/// The neighbours to merge by size, of runs given by their lengths, newest first.
+/// The adjacent runs that are due for a merge, given the lengths of all runs, newest first.
 pub(crate) fn due(lengths: impl IntoIterator<Item = usize>) -> Option<Range<usize>> {
     let mut level = 0;
     let (mut end, mut of_level) = (0, 0);
-    // The levels of the list ascend but for runs that shrank in merging; those count with the younger ones.
+    // Levels ascend along the list, except for runs that shrank in a merge. Those count with the newer runs.
     for length in lengths {
         let this = level_of(length);
         if this > level {
@@ -38,8 +40,8 @@ pub(crate) fn due(lengths: impl IntoIterator<Item = usize>) -> Option<Range<usiz
     (of_level >= fan_in(level)).then_some(0..end)
 }
 
-/// The young runs to merge for the sake of ranges, with at most `budget` records. A large run is not rewritten
-/// for a few new records, because those cost a range little.
+/// The new runs to merge to speed up scans, with at most `budget` records in total. A large run is not
+/// rewritten for a few new records, because those cost a scan little.
 pub(crate) fn within(lengths: &[usize], budget: usize) -> Option<Range<usize>> {
     const SMALL: usize = 4096;
     const GROWTH: usize = 32;
@@ -60,7 +62,7 @@ fn fan_in(level: u32) -> usize {
     if level == 0 { TINY_FAN_IN } else { FAN_IN }
 }
 
-/// The neighbours whose merging costs least, for a list that must not grow.
+/// The adjacent runs that are cheapest to merge, for a list that is too long.
 pub(crate) fn forced(lengths: &[usize]) -> Option<Range<usize>> {
     let width = lengths.len().min(FORCED);
     if width < 2 {
@@ -71,7 +73,7 @@ pub(crate) fn forced(lengths: &[usize]) -> Option<Range<usize>> {
     Some(start..start + width)
 }
 
-/// The power of four at or below a length, from [`TINY`] on.
+/// The level of a run: 0 below [`TINY`] records, and one more for each factor of four.
 fn level_of(length: usize) -> u32 {
     (length / TINY).checked_ilog2().map_or(0, |log2| 1 + log2 / 2)
 }

@@ -1,10 +1,12 @@
-//! Merges adjacent runs into one, and chooses the method.
+//! Merges adjacent runs, and chooses the method.
 //!
-//! [`flat`] sorts windows as numbers, and [`weave`] compares the heads of the runs. Both read the log in key
-//! order where windows do not tell enough. If those reads go to the disk, the merge starts again and copies
-//! the keys: it reads every entry once, in the order of the log, and sorts the copies with a [`Sorter`].
+//! [`by_sorting`] sorts partial keys as numbers, and [`by_comparison`] compares the heads of the runs. Both
+//! read the log in key order where partial keys tie. With paths as keys, or after many overwrites, those
+//! reads may go to the disk. The merge then starts again and copies the keys: it reads every entry once, in
+//! log order, and sorts the copies with a [`Sorter`].
 //!
-//! Invariant: all methods keep the same versions, except that each may omit records whose segments are gone.
+//! Invariant: all methods keep the same versions, except that each may omit records whose segments were
+//! removed.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -17,21 +19,22 @@ use crate::format::bytes::{length_u64, put_varint, take_varint};
 use crate::index::ordered::run::{Keys, Mark, Missing, Run, RunBuilder};
 use crate::index::ordered::sort::{Item, Sorted, Sorter};
 
-/// Copying a key takes as long as this many bytes of scattered reads: a page for one record in 25.
+/// Copying a key takes as long as this many bytes of random disk reads: a page for one record in 25.
 const COPY_BYTES: u64 = 160;
-/// The runs themselves may have to be read from the disk, and the system reads ahead in them.
+/// The bytes for each record that do not count as random reads. The runs themselves may be on the disk, and
+/// readahead covers them.
 const RUN_BYTES: u64 = 32;
-/// About the most that the copies of a record take while their arrays grow.
+/// About the most space that the copies of a record take while their arrays grow.
 const ROOM_BYTES: u64 = 128;
 
-/// Why there is no run.
+/// Why a merge ended without a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Halt {
-    /// Windows tell too little for a sort of numbers.
+    /// Too many partial keys tie for a sort of numbers.
     Poor,
     /// The merge reads too much from the disk.
     Cold,
-    /// The run with this number has a damaged entry where only the log tells the order.
+    /// The order depends on a damaged entry in the run with this number.
     Rotten(usize),
     /// See [`Keep::is_stopped`].
     Stopped,
@@ -70,17 +73,18 @@ pub(crate) fn merge(
     }
 }
 
-/// Tells a merge when to give up.
+/// Decides when a merge must give up.
 #[derive(Debug)]
 pub(crate) struct Watch<'a, K, V> {
     keys: &'a K,
     keep: &'a V,
-    /// The number of records and the bytes that the thread had read from the disk before, if those count.
+    /// If disk reads are counted: the number of records, and the bytes that the thread had read before the
+    /// merge.
     begun: Option<(u64, u64)>,
 }
 
 impl<'a, K: Keys, V: Keep> Watch<'a, K, V> {
-    /// Counts the reads from the disk if it is told the number of `records`.
+    /// Counts the disk reads only if `records` is given.
     fn new(keys: &'a K, keep: &'a V, records: Option<usize>) -> Self {
         Self { keys, keep, begun: records.map(|records| (length_u64(records), keys.disk_bytes())) }
     }
@@ -89,7 +93,7 @@ impl<'a, K: Keys, V: Keep> Watch<'a, K, V> {
     pub(crate) fn check(&self, done: usize) -> Result<(), Halt> {
         go_on(self.keep)?;
         let (Some((records, before)), done) = (self.begun, length_u64(done)) else { return Ok(()) };
-        // Copies must pay for all records with what they save on the rest.
+        // Copying starts over with all records, so it must save more than that on the remaining ones.
         let scattered = self.keys.disk_bytes().saturating_sub(before + records * RUN_BYTES);
         let is_cold =
             (scattered / done.max(1)).saturating_mul(records.saturating_sub(done)) > records * COPY_BYTES;
@@ -109,7 +113,7 @@ struct Record {
     verdicts: Verdicts,
 }
 
-/// The answers of [`Keep`] for a version, taken while its entry was at hand. `None`: ask again.
+/// The answers of [`Keep`] for a version, cached while its entry was in memory. `None` means: ask again.
 #[derive(Clone, Copy, Debug, Default)]
 struct Verdicts {
     replaces: Option<Sight>,
@@ -144,7 +148,7 @@ impl Item for Record {
     }
 }
 
-/// The key of a record, if its segment is still there.
+/// The key of a record, or `None` if its segment was removed.
 fn unless_gone<R>(key: Result<R, Missing>, record: &Record) -> Result<Option<R>, Halt> {
     match key {
         Ok(key) => Ok(Some(key)),
@@ -207,7 +211,7 @@ fn copy_keys(runs: &[Arc<Run>], keys: &impl Keys, keep: &impl Keep) -> Result<So
             let verdicts = Verdicts { replaces: keep.replaces(address), ended, lasts, is_deleted };
             by_key.push(key, Record { verdicts, ..record });
         };
-        // Only an entry that has been moved meanwhile costs a look at its record.
+        // The record is read again only if its entry has moved meanwhile.
         let pushed = keys.key(address, |key| push(address, key)).or_else(|_| {
             let run = &runs[record.run];
             run.key(record.number, keys, |key| push(run.cell(record.number).address(), key))
@@ -224,7 +228,7 @@ fn copy_keys(runs: &[Arc<Run>], keys: &impl Keys, keep: &impl Keep) -> Result<So
     Ok(by_key.finish())
 }
 
-/// Answers for the versions of one key from their verdicts.
+/// A merge filter that answers from the cached verdicts of the versions of one key.
 struct Noted<'a, V> {
     runs: &'a [Arc<Run>],
     versions: &'a [Record],
@@ -233,8 +237,8 @@ struct Noted<'a, V> {
 }
 
 impl<V> Noted<'_, V> {
-    /// The questions go through the versions in order, forward and then backward. So the search begins beside
-    /// the last answer, and a key with many versions costs no more than many keys.
+    /// The queries go through the versions in order, forward and then backward. So the search starts at the
+    /// last answer, and a key with many versions costs no more than many keys.
     fn of(&self, address: Address) -> Verdicts {
         let (last, count) = (self.last.get(), self.versions.len());
         let outward = (0..count).flat_map(|step| [last.checked_add(step), last.checked_sub(step)]).flatten();

@@ -1,6 +1,6 @@
-//! Builds a run from records with their keys: those of a commit at once, or those of a whole store one by one.
+//! Builds a run from whole keys: at once for a commit group, or record by record for a whole store.
 //!
-//! Invariant: the caller gives the records sorted by key, the versions of one key newest first.
+//! Invariant: the caller passes the records sorted by key, and the versions of a key newest first.
 
 use super::partial_key::Window;
 use super::partial_key::shared;

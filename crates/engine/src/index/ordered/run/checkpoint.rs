@@ -1,8 +1,9 @@
-//! A run in a checkpoint: its arrays one behind the other, as they are in memory.
+//! Stores a run in a checkpoint, and maps it back. The arrays are stored as they are in memory.
 //!
-//! Each array begins on a multiple of [`ALIGN`] bytes from the beginning of the run, in this order: pieces, cells, fences,
-//! blocks, samples, arena, prefix. Words are little-endian; a block is a word, with the start of its fence lowest. Windows
-//! and addresses stay in the file and are mapped; the rest, less than a byte for each record, is read into memory.
+//! Each array begins at a multiple of [`ALIGN`] bytes from the start of the run, in this order: key words,
+//! entry pointers, fences, blocks, samples, arena, prefix. Words are little-endian. A block is one word, with
+//! the offset of its fence in the lowest bits. Key words and entry pointers stay in the file and are mapped.
+//! The rest, less than a byte for each record, is read into memory.
 //!
 //! Invariant: [`RunShape`] locates every array, and the loader reads no array outside the run. The loader
 //! also checks the arrays against each other, so a run from a file cannot point outside itself.
@@ -14,13 +15,13 @@ use crate::env::{PrivateMap, Scratch, Slab};
 use crate::format::align_up;
 use crate::format::bytes::length_u64;
 
-/// Where arrays begin: on a line of the processor's cache.
+/// Arrays begin on a cache line.
 const ALIGN: u64 = ALIGN_BYTES as u64;
 const ALIGN_BYTES: usize = 64;
-/// Words that are shown at once.
+/// The number of words that are written at a time.
 const WORDS_AT_ONCE: usize = 4096;
 
-/// How long the arrays of a run are.
+/// The lengths of the arrays of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RunShape {
     pub(crate) records: u64,
@@ -28,7 +29,7 @@ pub(crate) struct RunShape {
     pub(crate) prefix_bytes: u64,
 }
 
-/// Where the arrays of a run begin, from its beginning.
+/// The offsets of the arrays from the start of the run.
 struct Places {
     cells: u64,
     fences: u64,
@@ -55,14 +56,14 @@ impl RunShape {
         Places { cells, fences, blocks, samples, arena, prefix, end: behind(prefix, self.prefix_bytes) }
     }
 
-    /// Bytes of the whole run, a multiple of 64; `None` when no run is that long.
+    /// The size of the whole run, a multiple of 64. Returns `None` if the lengths are impossible.
     pub(crate) fn bytes(self) -> Option<u64> {
         let is_possible =
             self.records <= 1 << 40 && self.arena_bytes <= 1 << 32 && self.prefix_bytes <= 1 << 16;
         is_possible.then(|| self.places().end)
     }
 
-    /// Which bytes of the run are read at once; those before it are mapped.
+    /// The offset from which the run is read into memory. The bytes before it are mapped.
     pub(crate) fn read_from(self) -> u64 {
         self.places().fences
     }
@@ -77,20 +78,20 @@ impl Run {
         }
     }
 
-    /// Whether a map of a new checkpoint would free much memory, or an older checkpoint. Runs beyond the limit of
-    /// memory stay where they are, because relocations would turn their maps into memory.
+    /// Whether mapping a new checkpoint would free much memory, or an older checkpoint. Runs beyond the
+    /// memory limit stay where they are, because relocations would turn their maps into memory.
     pub(crate) fn is_worth_mapping(&self, scratch: &Scratch) -> bool {
         let bytes = 8 * length_u64(self.len());
         let is_mapped = self.cells.is_copy_on_write();
         scratch.counts(bytes) && (self.cells.heap_bytes() > 0 || is_mapped && scratch.has_memory_for(bytes))
     }
 
-    /// Whether both runs have the same windows and cells.
+    /// Whether both runs have the same key words and entry pointers.
     pub(crate) fn has_records_of(&self, other: &Self) -> bool {
         *self.pieces == *other.pieces && (0..self.len()).all(|record| self.cell(record) == other.cell(record))
     }
 
-    /// Shows the bytes of the run, in pieces.
+    /// Passes the bytes of the run to `out`, in chunks.
     pub(crate) fn write<E>(&self, mut out: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let mut done = 0;
         words(self.pieces.iter().copied(), &mut done, &mut out)?;
@@ -106,8 +107,8 @@ impl Run {
         Ok(())
     }
 
-    /// The run of this shape whose windows and addresses stand at `offset` of `map`. `rest` is what is read at once. `None`
-    /// unless it is a run.
+    /// Loads the run that starts at `offset` of `map`. `rest` has its bytes from [`RunShape::read_from`] on.
+    /// Returns `None` if the arrays are inconsistent.
     pub(crate) fn of_image(shape: RunShape, map: &PrivateMap, offset: u64, rest: &[u8]) -> Option<Self> {
         let records = usize::try_from(shape.records).ok()?;
         let places = shape.places();
@@ -139,7 +140,7 @@ impl Run {
     }
 }
 
-/// Shows an array of words, and zeros behind it.
+/// Writes an array of words, followed by padding.
 fn words<E>(
     mut words: impl Iterator<Item = u64>,
     done: &mut u64,
@@ -157,7 +158,7 @@ fn words<E>(
     }
 }
 
-/// Shows zeros up to the next multiple of [`ALIGN`].
+/// Writes zeros up to the next multiple of [`ALIGN`].
 fn pad<E>(done: &mut u64, out: &mut impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
     let zeros = align_up(*done, ALIGN) - *done;
     *done += zeros;

@@ -1,7 +1,7 @@
-//! The two queries that runs make of their owner: the key at an address, and the visibility of a version.
+//! The interface through which runs read whole keys from the log.
 //!
-//! The runs hold neither keys nor sequences. Both questions go to the owner of the log, and both are expensive
-//! beside the work done here (a key read is a cache miss), so they are asked on ties alone.
+//! Invariant: a run holds no whole keys. A read of a key costs a cache miss or a disk read, so runs read keys
+//! only where partial keys tie.
 
 use std::fmt::Debug;
 
@@ -10,32 +10,32 @@ use crate::format::address::Address;
 use crate::format::space::Space;
 use crate::index::entries::{Entries, Look};
 
-/// Why there is no key behind an address.
+/// Why the key at an address is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Missing {
-    /// Its segment has gone: it was moved, or nobody wants it any more.
+    /// The segment was removed: the entry was moved, or no view needs it.
     Gone,
-    /// It cannot be read: the version is there, and whose it is nobody knows.
+    /// The entry is unreadable: the version exists, but its key is unknown.
     Damaged,
 }
 
-/// The keys behind addresses.
+/// Reads the keys of entries by their addresses.
 pub(crate) trait Keys {
-    /// The sizes for merges of these keys.
+    /// The parameters for merges of these keys.
     fn tuning(&self) -> Tuning {
         Tuning { slice_records: 16_384, relocations_max: 65_536, tries_flat: |_| true }
     }
 
-    /// Calls `read` with the key of the entry at `address`. An address that was moved is readable in its new place
-    /// before [`Runs::relocate`](crate::index::ordered::list::Runs::relocate) is called, and in its old one until every live entry of the
-    /// segment was relocated.
+    /// Calls `read` with the key of the entry at `address`. A moved entry is readable at its new address
+    /// before the runs learn that address. It stays readable at its old address until all live entries of its
+    /// segment are relocated.
     ///
     /// # Errors
     ///
-    /// Without a call, when there is no key to be read.
+    /// If the key is unavailable. `read` is then not called.
     fn key<R>(&self, address: Address, read: impl FnOnce(&[u8]) -> R) -> Result<R, Missing>;
 
-    /// The home of long arrays.
+    /// The allocator of large arrays.
     fn scratch(&self) -> &Scratch {
         Scratch::unbounded()
     }
@@ -45,7 +45,7 @@ pub(crate) trait Keys {
         0
     }
 
-    /// Something to call with addresses whose keys are read soon; an implementation may fetch them into the cache.
+    /// Returns a function that may prefetch the key at an address.
     fn toucher(&self) -> impl FnMut(Address) {
         |_| {}
     }
@@ -54,15 +54,16 @@ pub(crate) trait Keys {
 /// The parameters of merges. Tests choose small ones, so that a few records reach every path.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tuning {
-    /// Records that are sorted at a time. They should fit into the second-level cache. Shorter merges never copy keys.
+    /// Records that are sorted at a time. They should fit into the second-level cache. Shorter merges never
+    /// copy keys.
     pub(crate) slice_records: usize,
-    /// Relocations that are noted during a merge before further ones wait for it.
+    /// The number of relocations that a merge logs. Further relocations wait for the merge.
     pub(crate) relocations_max: usize,
-    /// Whether a merge of so many records first tries to sort them as numbers.
+    /// Whether a merge of this many records first tries to sort them as numbers.
     pub(crate) tries_flat: fn(usize) -> bool,
 }
 
-/// The keys of one space.
+/// Reads the keys of one space from the log.
 #[derive(Debug)]
 pub(crate) struct SpaceKeys<'a, E> {
     pub(crate) entries: &'a E,

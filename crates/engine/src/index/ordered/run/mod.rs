@@ -1,4 +1,13 @@
-//! One sorted run: its layout, its construction and its search.
+//! One sorted run. The parent module explains records, blocks and fences.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | [`partial_key`], [`pointer`](mod@pointer) | the two words of a record |
+//! | [`sorted_run`] | the arrays of a run |
+//! | [`key_source`] | reads whole keys from the log |
+//! | [`seek`] | finds a key, and relocates a record |
+//! | [`writer`], [`builder`] | write a run from partial keys, or from whole keys |
+//! | [`checkpoint`] | a run in a file |
 
 mod builder;
 mod checkpoint;

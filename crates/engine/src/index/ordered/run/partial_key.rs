@@ -1,26 +1,28 @@
-//! The part of a key that a record holds: eight bytes, and how much of the key they cover.
+//! The parts of a key that a run stores: the prefix of a block, and the partial key of a record.
 //!
-//! Invariant: two windows at the same place of two keys with the same bytes before it order as the keys do, unless
-//! both are equal and open-ended; only then are there bytes that neither shows. A [`Lens`] moves windows between
-//! places without a look at the key.
+//! A partial key is eight bytes of a key at some offset, its *depth*, and a length code. A [`Lens`] moves
+//! partial keys to another depth without reading the keys.
+//!
+//! Invariant: if two keys agree before a depth, their partial keys at that depth sort like the keys. The
+//! exception is a tie: the partial keys are equal and both keys continue.
 
-/// Bytes in a window.
+/// The number of key bytes in a partial key.
 pub(super) const WIDTH: usize = 8;
 
-/// The key goes on behind the window.
+/// The length code of a key that continues after its partial key.
 const OPEN: u8 = 9;
 
-/// Some bytes of a key from a given place on. The derived order is the order of keys, see the module.
+/// Up to eight bytes of a key. The derived order is the order of keys, except for ties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Window {
-    /// The bytes, the first in the highest place, zeros where the key has ended.
+    /// The bytes as a big-endian word, padded with zeros.
     pub(crate) piece: u64,
-    /// The bytes that the key has from the place on if they all are in the window (0 to 8), else 9.
+    /// The number of bytes (0 to 8) if the key ends here, or else 9.
     tail: u8,
 }
 
 impl Window {
-    /// The window of a key of which `rest` is what lies behind the place.
+    /// The partial key at the start of `rest`.
     #[inline]
     pub(crate) fn of(rest: &[u8]) -> Self {
         match rest.first_chunk::<WIDTH>() {
@@ -34,57 +36,57 @@ impl Window {
         }
     }
 
-    /// A window as a record holds it: the piece, and the tail as [`Window::tail`] gave it.
+    /// Joins the key word and the length code of a record.
     #[inline]
     pub(crate) fn of_parts(piece: u64, tail: u8) -> Self {
         Self { piece, tail: tail.min(OPEN) }
     }
 
-    /// Four bits: the bytes left of the key where it ends within the window, else 9.
+    /// Four bits: the number of bytes if the key ends here, or else 9.
     #[inline]
     pub(crate) fn tail(self) -> u8 {
         self.tail
     }
 
-    /// Whether the key ends within the window, so that nothing of it is unknown.
+    /// Whether the key ends here, so that it is completely known.
     #[inline]
     pub(crate) fn is_whole(self) -> bool {
         self.tail < OPEN
     }
 
-    /// The bytes of the key that the window holds.
+    /// The number of key bytes.
     pub(crate) fn len(self) -> usize {
         usize::from(self.tail).min(WIDTH)
     }
 
-    /// The leading bytes that two windows share, which tells nothing about where the keys end.
+    /// The number of leading key bytes that both share.
     pub(crate) fn shared(self, other: Self) -> usize {
         let bytes = (self.piece ^ other.piece).leading_zeros() / 8;
         usize::try_from(bytes).expect("eight at most").min(self.len()).min(other.len())
     }
 }
 
-/// Turns the windows of one block into windows at another place of the same keys.
+/// Converts the partial keys of one block to another depth.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Lens {
-    /// The bytes of the stem from the new place on.
+    /// The bytes of the block prefix from the new depth on.
     front: u64,
-    /// How many bytes the new place lies before the old one.
+    /// How far the new depth lies before the old one.
     before: usize,
-    /// How many bytes it lies behind it; one of the two is 0.
+    /// How far it lies after the old one. At least one of the two is 0.
     behind: usize,
 }
 
 impl Lens {
-    /// From behind `stem` to `place`, counted from the start of the key.
+    /// Converts from the end of `stem` to `place`, which counts from the start of the key.
     pub(crate) fn new(stem: Stem<'_>, place: usize) -> Self {
         let length = stem.len();
         let front = if place < length { stem.front(place) } else { 0 };
         Self { front, before: length.saturating_sub(place), behind: place.saturating_sub(length) }
     }
 
-    /// The window at the new place. Where that lies behind the old one, what the window lacks must be known: the
-    /// old window is whole.
+    /// The partial key at the new depth. If that depth is greater than the old one, the key must end within
+    /// the old partial key.
     #[inline]
     pub(crate) fn apply(self, window: Window) -> Window {
         let Window { piece, tail } = window;
@@ -104,10 +106,11 @@ impl Lens {
     }
 }
 
-/// Bytes of a stem behind the prefix of its run, at most. Keys that share more are told apart by reading the log.
+/// A block adds at most this many bytes to the prefix of its run, so that very long common prefixes cannot
+/// fill the memory. Keys that share more are compared in the log.
 pub(super) const STEM_MAX: usize = 256;
 
-/// See the module.
+/// The bytes with which all keys of a block begin: the prefix of the run, and then those of the block.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stem<'a> {
     /// The common prefix of all keys of the run.
@@ -122,7 +125,7 @@ impl<'a> Stem<'a> {
         self.run.len() + self.block.len()
     }
 
-    /// The bytes from `place` to the end of the part in which it lies; empty at the end alone.
+    /// The bytes from `place` to the end of the part that contains it. Empty only at the end of the prefix.
     #[inline]
     fn part_from(self, place: usize) -> &'a [u8] {
         match place.checked_sub(self.run.len()) {
@@ -131,7 +134,7 @@ impl<'a> Stem<'a> {
         }
     }
 
-    /// The bytes that both begin with.
+    /// The length of the common prefix of both.
     pub(crate) fn shared(self, other: Self) -> usize {
         let mut place = 0;
         loop {
@@ -145,12 +148,12 @@ impl<'a> Stem<'a> {
         }
     }
 
-    /// The byte at `place`, which lies within the stem.
+    /// The byte at `place`, which must lie within the prefix.
     pub(crate) fn byte(self, place: usize) -> u8 {
         self.part_from(place)[0]
     }
 
-    /// Up to eight bytes from `place` on, the first in the highest place.
+    /// Up to eight bytes from `place` on, as a big-endian word.
     pub(crate) fn front(self, place: usize) -> u64 {
         let mut bytes = [0; 8];
         let mut filled = 0;
@@ -166,7 +169,7 @@ impl<'a> Stem<'a> {
         u64::from_be_bytes(bytes)
     }
 
-    /// Writes the bytes from `place` on behind what is in `out`.
+    /// Appends the bytes from `place` on to `out`.
     pub(crate) fn write_from(self, place: usize, out: &mut Vec<u8>) {
         let first = self.part_from(place);
         out.extend_from_slice(first);
@@ -176,7 +179,7 @@ impl<'a> Stem<'a> {
     }
 }
 
-/// The bytes that both slices begin with.
+/// The length of the common prefix of two slices.
 #[inline]
 pub(crate) fn shared(left: &[u8], right: &[u8]) -> usize {
     let (lefts, _) = left.as_chunks::<8>();

@@ -1,14 +1,14 @@
-//! The second half of a record: an address and sixteen bits beside it.
+//! The second word of a record: the address of an entry, and sixteen bits of flags.
 //!
-//! Invariant: everything but the address is fixed when the record is made; a relocation replaces the address alone.
+//! Invariant: a relocation replaces only the address. The flags are fixed when the record is written.
 //!
 //! | bits | |
 //! | --- | --- |
 //! | 0-47 | the address |
-//! | 48-51 | how much of the key its window is, see [`Window::tail`] |
-//! | 52 | the record before it in the run has the same key |
+//! | 48-51 | the length code of the partial key, see [`Window::tail`] |
+//! | 52 | the previous record of the run has the same key |
 //! | 53 | a tombstone |
-//! | 54 | a value without a deadline; records of older programs lack it |
+//! | 54 | a value without a deadline; older releases did not set it |
 //! | 55-63 | zero |
 
 use super::partial_key::Window;
@@ -20,23 +20,23 @@ const SAME: u64 = 1 << 52;
 const TOMBSTONE: u64 = 1 << 53;
 const LASTS: u64 = 1 << 54;
 
-/// The kind of version, as the owner of a record notes it there.
+/// The kind of a version, as its record stores it. It lets a merge skip the log for most values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Mark {
-    /// The version gives its key a value that stays until it is replaced.
+    /// A value without a deadline.
     Value,
-    /// The version gives its key a value that may have a deadline.
+    /// A value that may have a deadline.
     Ending,
-    /// The version deletes its key.
+    /// A delete.
     Tombstone,
 }
 
-/// See the module.
+/// An address with the flags of its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cell(u64);
 
 impl Cell {
-    /// The cell of a record, alone of its key as far as it knows.
+    /// A pointer whose length code and same-key flag are not set yet.
     pub(crate) fn new(address: Address, mark: Mark) -> Self {
         let mark = match mark {
             Mark::Value => LASTS,
@@ -46,7 +46,7 @@ impl Cell {
         Self(address.get() | mark)
     }
 
-    /// The same cell in a place where its window and the record before it are these.
+    /// This pointer with the length code of a partial key and the same-key flag.
     pub(crate) fn placed(self, window: Window, same_as_before: bool) -> Self {
         let same = if same_as_before { SAME } else { 0 };
         Self(self.0 & !(TAIL_MASK | SAME) | u64::from(window.tail()) << Address::BITS | same)
@@ -62,13 +62,13 @@ impl Cell {
         self.0
     }
 
-    /// The address; a cell was made from one.
+    /// The address of the entry.
     #[inline]
     pub(crate) fn address(self) -> Address {
         Address::new(self.0 & ADDRESS_MASK)
     }
 
-    /// The same cell with another address.
+    /// This pointer with another address.
     pub(crate) fn moved(self, to: Address) -> Self {
         Self(self.0 & !ADDRESS_MASK | to.get())
     }
@@ -83,7 +83,7 @@ impl Cell {
         self.0 & SAME != 0
     }
 
-    /// The same cell, of a value that has no deadline.
+    /// This pointer, flagged as a value without a deadline.
     pub(crate) fn lasting(self) -> Self {
         Self(self.0 | LASTS)
     }

@@ -1,9 +1,12 @@
-//! Where a key stands in a run.
+//! Searches a run for a key, and relocates records.
+//!
+//! A seek searches the samples, the fences, and then the key words of one block. It reads the log where
+//! partial keys tie, and for blocks with inexact fences. [`Reading`] records whether a needed entry was gone
+//! or damaged.
 //!
 //! Invariant: exactly the records before the position that [`Run::seek`] returns have keys below the sought
-//! key. A record that is damaged, or whose segment is gone, may fall on either side; [`Run::doubtful`]
-//! identifies these records. A seek reads the log where windows tie, and for blocks whose fences are cut.
-//! [`Reading`] records whether a needed entry was gone or damaged.
+//! key. A record that is damaged, or whose segment was removed, may fall on either side; [`Run::doubtful`]
+//! identifies these records.
 
 use std::cell::Cell as Noted;
 use std::cmp::Ordering;
@@ -16,12 +19,12 @@ use super::sorted_run::{BLOCK, Run};
 use crate::env::{prefetch_all, will_read};
 use crate::format::address::Address;
 
-/// The log as one reader reads it.
+/// Reads keys for a seek, and remembers the failures.
 pub(crate) struct Reading<'k, K> {
     pub(crate) keys: &'k K,
-    /// Whether a key was asked for whose segment had gone.
+    /// Whether the segment of a requested key was removed.
     gone: Noted<bool>,
-    /// Whether one was asked for that cannot be read.
+    /// Whether a requested key was damaged.
     damaged: Noted<bool>,
 }
 
@@ -30,7 +33,7 @@ impl<'k, K: Keys> Reading<'k, K> {
         Self { keys, gone: Noted::new(false), damaged: Noted::new(false) }
     }
 
-    /// Whether a key asked for had gone since the last call.
+    /// Whether the segment of a requested key was removed, since the last call.
     pub(crate) fn met_gone(&self) -> bool {
         self.gone.replace(false)
     }
@@ -46,7 +49,7 @@ impl<'k, K: Keys> Reading<'k, K> {
     }
 }
 
-/// How sure it is that records have a key.
+/// Whether some records certainly have a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Certainty {
     /// They have it.
@@ -55,7 +58,7 @@ pub(crate) enum Certainty {
     Perhaps,
 }
 
-/// Where a key stands.
+/// The result of a seek.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     /// The first record that is not below the key; the length of the run if there is none.
@@ -65,7 +68,7 @@ pub(crate) struct Place {
 }
 
 impl Run {
-    /// See the module.
+    /// Finds the first record that is not below `key`.
     pub(crate) fn seek<K: Keys>(&self, key: &[u8], reading: &Reading<'_, K>) -> Place {
         let Some(rest) = key.strip_prefix(&*self.prefix) else {
             let record = if key < &*self.prefix { 0 } else { self.len() };
@@ -83,7 +86,7 @@ impl Run {
         if is_sure { place } else { self.settle(place.record, key, rest, reading) }
     }
 
-    /// The records from the place of a key that was not found on that may have it for all that can be read.
+    /// After a seek that found nothing: the records at `from` that are unreadable and may have the key.
     #[cold]
     pub(super) fn doubtful<K: Keys>(
         &self,
@@ -103,7 +106,7 @@ impl Run {
         from..end
     }
 
-    /// The records that have a key, or that may have it as they cannot be read; which of the two.
+    /// The records that have a key, or else the unreadable records that may have it.
     pub(crate) fn of_key<K: Keys>(&self, key: &[u8], reading: &Reading<'_, K>) -> (Range<usize>, Certainty) {
         reading.damaged.set(false);
         let Place { record, is_found } = self.seek(key, reading);
@@ -116,12 +119,12 @@ impl Run {
         }
     }
 
-    /// Whether the key of a record cannot be told although the record is there.
+    /// Whether a record exists but its key is unreadable.
     pub(crate) fn is_damaged(&self, record: usize, keys: &impl Keys) -> bool {
         self.key(record, keys, |_| ()) == Err(Missing::Damaged)
     }
 
-    /// The records between two bounds, and those next to the bounds that may lie between as they cannot be read.
+    /// The records between two bounds, including unreadable records at the bounds that may lie inside.
     pub(crate) fn range<K: Keys>(
         &self,
         lower: Bound<&[u8]>,
@@ -147,7 +150,7 @@ impl Run {
         start..end.max(start)
     }
 
-    /// How many blocks lie wholly or in part below the key; all of them but the last do so wholly.
+    /// The number of blocks that begin below the key. All but the last of them lie wholly below it.
     fn blocks_below<K: Keys>(&self, key: &[u8], rest: &[u8], reading: &Reading<'_, K>) -> usize {
         let below = self.fences_below(rest);
         let records = self.records(below.saturating_sub(1));
@@ -159,7 +162,7 @@ impl Run {
         below
     }
 
-    /// How many fences are below what the key has behind the run's prefix.
+    /// The number of fences below `rest`, the key without the prefix of the run.
     pub(super) fn fences_below(&self, rest: &[u8]) -> usize {
         let piece = Window::of(rest).piece;
         let sampled = self.samples.partition_point(|sample| *sample < piece);
@@ -173,8 +176,8 @@ impl Run {
         partition(start..start + ties, |block| self.fence(block) < rest)
     }
 
-    /// Whether a block starts below the key, its fence taken for its first key unless it is cut. `end` blocks are in
-    /// question.
+    /// Whether a block begins below the key. An exact fence stands for the first key. Only the first `end`
+    /// blocks are candidates.
     fn is_below<K: Keys>(
         &self,
         block: usize,
@@ -186,14 +189,14 @@ impl Run {
         if !self.blocks[block].is_cut() {
             return self.fence(block) < rest;
         }
-        // Where the first record cannot be read, the next that can be speaks for it. Where there is none, these are
-        // all dead, and whether the key is sought before or behind them is all the same.
+        // If the first record is unreadable, the next readable one stands for it. If there is none, all are
+        // dead, and the key may fall on either side of them.
         let mut records = block * BLOCK..(end * BLOCK).min(self.len());
         records.find_map(|record| reading.key(self, record, |first| first < key)).unwrap_or(false)
     }
 
-    /// The first record of a block that is not below the key, or the end of the block; and whether it is sure that no
-    /// record behind that has the key, as the next block may start with it.
+    /// The first record of a block that is not below the key, or the end of the block. The flag is false if a
+    /// later record may still have the key, for example at the start of the next block.
     fn first_in_block<K: Keys>(
         &self,
         block: usize,
@@ -220,8 +223,8 @@ impl Run {
         (place, is_sure && place.record < end)
     }
 
-    /// The first of some records, their keys read, that is not below the key, the end if all are; and whether the log
-    /// could tell.
+    /// Reads the keys of tied records to find the first that is not below the key, or else their end. The
+    /// flag is false if unavailable keys left the answer open.
     fn first_of_ties<K: Keys>(
         &self,
         ties: Range<usize>,
@@ -231,7 +234,7 @@ impl Run {
         let mut equal = None;
         let mut all_gone_from = ties.end;
         let record = partition(ties.clone(), |tie| {
-            // As for blocks: the next record that can be read speaks for one that cannot.
+            // As for blocks, the next readable record stands for an unreadable one.
             let mut records = tie..ties.end;
             let read = |record| Some((record, reading.key(self, record, |this| this.cmp(key))?));
             let Some((record, order)) = records.find_map(read) else {
@@ -243,21 +246,21 @@ impl Run {
             }
             order == Ordering::Less
         });
-        // Of equal records the one found last is the first in order, as all that lie behind it were ruled out.
+        // The binary search finds the first of the equal records last.
         match equal {
             Some(record) => (Place { record, is_found: true }, true),
             None => (Place { record, is_found: false }, record == ties.end || record < all_gone_from),
         }
     }
 
-    /// Finds out whether the first record not below the key has it. Records that have gone are passed over where
-    /// the windows leave the answer open.
+    /// Compares records from `record` on, until it knows whether the key is present. It skips the records
+    /// that would need an unavailable key.
     fn settle<K: Keys>(&self, record: usize, key: &[u8], rest: &[u8], reading: &Reading<'_, K>) -> Place {
         let mut record = record;
         for candidate in record..self.len() {
             match self.compare(candidate, key, rest, reading) {
                 Some(Ordering::Equal) => return Place { record: candidate, is_found: true },
-                // The place is too early where records that have gone could not say so.
+                // Unavailable keys can make the initial position too early.
                 Some(Ordering::Less) => record = candidate + 1,
                 Some(Ordering::Greater) => break,
                 None => {}
@@ -266,7 +269,8 @@ impl Run {
         Place { record, is_found: false }
     }
 
-    /// A record's key against a key that has the run's prefix; `None` if only the log knows and the segment has gone.
+    /// Compares a record with a key that has the prefix of the run. Returns `None` if that needs an
+    /// unavailable key.
     fn compare<K: Keys>(
         &self,
         record: usize,
@@ -286,13 +290,14 @@ impl Run {
     }
 }
 
-/// Searches a few sorted pieces. All their lines are requested at once; halving would wait for one after the other.
+/// Searches a few sorted key words. It prefetches all their cache lines, so that the steps of the binary
+/// search do not wait one after the other.
 fn count_below(pieces: &[u64], piece: u64) -> usize {
     prefetch_all(pieces);
     pieces.partition_point(|other| *other < piece)
 }
 
-/// The first of `range` for which `is_below` is false; it is true for those before.
+/// The first index in `range` for which `is_below` is false. It must be true for all earlier indices.
 pub(crate) fn partition(range: Range<usize>, mut is_below: impl FnMut(usize) -> bool) -> usize {
     let Range { mut start, mut end } = range;
     while start < end {
@@ -307,10 +312,14 @@ pub(crate) fn partition(range: Range<usize>, mut is_below: impl FnMut(usize) -> 
 }
 
 impl Run {
-    /// Moves the record of `key` that stands at `from`. False when none does.
+    /// Changes the address of the record of `key` from `from` to `to`. Returns `false` if there is no such
+    /// record.
+    ///
+    /// It never reads the log: a merge may have copied an address whose segment is gone by now. The partial
+    /// keys narrow the search, and the address identifies the record, because it occurs only once.
     pub(crate) fn relocate(&self, key: &[u8], from: Address, to: Address) -> bool {
         let Some(rest) = key.strip_prefix(&*self.prefix) else { return false };
-        // A cut fence may lie below the keys of the block before, so that the key may stand in either.
+        // An inexact fence may lie below the keys of the previous block, so the key may be in either block.
         let below = self.fences_below(rest);
         let start = (0..below).rev().find(|block| !self.blocks[*block].is_cut()).unwrap_or(0);
         let blocks = start..self.blocks.len();
@@ -319,7 +328,7 @@ impl Run {
             .any(|block| self.exchange(self.candidates(block, rest), from, to))
     }
 
-    /// The records of a block that may have the key, as far as windows tell.
+    /// The records of a block whose key words match the key.
     fn candidates(&self, block: usize, rest: &[u8]) -> Range<usize> {
         let Range { start, end } = self.records(block);
         let Some(rest) = rest.strip_prefix(self.stem_of_block(block)) else { return start..start };
@@ -333,8 +342,8 @@ impl Run {
         debug_assert!(candidates.len() <= BLOCK, "within one block");
         candidates.into_iter().any(|record| {
             let cell = self.cell(record);
-            // Relocations are made one at a time, under the lock of the list, so that nothing changes in between;
-            // the exchange makes it visible if that should ever be broken.
+            // Relocations hold the lock of the list, so the pointer cannot change in between. The
+            // compare-exchange would fail if it did.
             cell.address() == from
                 && self.cells[record]
                     .compare_exchange(cell.bits(), cell.moved(to).bits(), AcqRel, Acquire)

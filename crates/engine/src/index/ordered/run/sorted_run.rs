@@ -1,13 +1,13 @@
-//! One sorted run: records in flat arrays, cut into blocks of [`BLOCK`].
+//! The layout of a sorted run: records in flat arrays, divided into blocks of [`BLOCK`].
 //!
-//! Invariants, of the keys `k` behind the records, in their order:
-//! - every key begins with `prefix`, every key of a block with its stem (`prefix` and the first bytes of its fence);
-//! - a record's window starts behind the stem of its block; versions of one key stand side by side, newest first,
-//!   and all but the first of them say so in their cells;
-//! - the fence of a block, behind `prefix`, is at most its first key, and fences never descend. Unless it is *cut*,
-//!   it is also above every key of the block before, or equal to the last of them.
-//!
-//! Nothing of a run changes but the addresses in its cells. Searching is left to `seek`, building to `assembly`.
+//! Invariants:
+//! - Every key begins with the prefix of its block: the `prefix` of the run, and then the first bytes of the
+//!   fence.
+//! - The partial key of a record starts after the prefix of its block.
+//! - The versions of a key are adjacent, newest first. All but the first have the same-key flag.
+//! - The fence of a block, after `prefix`, is at most its first key, and fences never descend. An *exact*
+//!   fence is also above all keys of the previous block, or equal to the last of them.
+//! - Only the addresses in the entry pointers ever change.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +21,7 @@ use crate::format::address::Address;
 use crate::index::version::View;
 use crate::planted::{NewerBug, planted};
 
-/// Records in a block; the last block of a run may have fewer.
+/// The number of records in a block. The last block of a run may have fewer.
 pub(crate) const BLOCK: usize = 64;
 
 /// The metadata of a block; eight bytes.
@@ -30,7 +30,8 @@ pub(crate) struct Block {
     /// Where its fence starts in the arena.
     pub(super) fence_at: u32,
     pub(super) fence_len: u16,
-    /// The leading bytes of the fence that are the block's part of its stem; the top bit says that the fence is cut.
+    /// How many leading bytes of the fence belong to the block prefix. The top bit is set if the fence is
+    /// inexact.
     pub(super) stem_and_cut: u16,
 }
 
@@ -41,12 +42,12 @@ impl Block {
         Self { fence_at, fence_len, stem_and_cut: stem_len | if is_cut { CUT } else { 0 } }
     }
 
-    /// As a word: the start of the fence lowest, then its length, then the rest.
+    /// Encodes the block, from the lowest bits: the offset of the fence, its length, and the last field.
     pub(crate) fn word(self) -> u64 {
         u64::from(self.fence_at) | u64::from(self.fence_len) << 32 | u64::from(self.stem_and_cut) << 48
     }
 
-    /// The block that a word is.
+    /// Decodes [`Self::word`].
     pub(super) fn of_word(word: u64) -> Self {
         let [a, b, c, d, e, f, g, h] = word.to_le_bytes();
         Self {
@@ -67,32 +68,32 @@ impl Block {
     }
 }
 
-/// See the module.
+/// An immutable array of records in key order.
 #[derive(Debug, Default)]
 pub(crate) struct Run {
     pub(crate) prefix: Box<[u8]>,
     pub(crate) pieces: Slab<u64>,
     pub(crate) cells: Slab<AtomicU64>,
     pub(crate) blocks: Box<[Block]>,
-    /// The windows' pieces of the fences.
+    /// The first eight bytes of each fence, as a key word.
     pub(crate) fences: Box<[u64]>,
     /// Every [`BLOCK`]th of `fences`, from the first.
     pub(crate) samples: Box<[u64]>,
     pub(crate) arena: Box<[u8]>,
-    /// The view from which on nobody sees any of its versions; `None` for a run of the present.
+    /// The cutoff view of a history run: no view at or after it sees its versions. `None` for a current run.
     pub(crate) hidden_from: Option<View>,
-    /// It is from a checkpoint of a store in which no key had a deadline, whatever its cells say.
+    /// The run comes from a checkpoint in which no key had a deadline, whatever its flags say.
     pub(crate) lasts: bool,
 }
 
 impl Run {
-    /// Whether it holds what older views alone can see.
+    /// Whether it is a history run, which only older views need.
     #[inline]
     pub(crate) fn is_past(&self) -> bool {
         self.hidden_from.is_some()
     }
 
-    /// Whether a view may see some of its versions; without a view, whether any can.
+    /// Whether a view needs this run. Always true without a view.
     #[inline]
     pub(crate) fn is_seen_at(&self, view: Option<&View>) -> bool {
         match (&self.hidden_from, view) {
@@ -115,12 +116,12 @@ impl Run {
         (0..self.len()).map(|record| self.cell(record).address())
     }
 
-    /// Says that no value in it has a deadline.
+    /// Declares that no value in the run has a deadline.
     pub(crate) fn without_deadlines(self) -> Self {
         Self { lasts: true, ..self }
     }
 
-    /// Records, that is versions.
+    /// The number of records. Each record is one version.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.pieces.len()
@@ -172,7 +173,7 @@ impl Run {
         Window::of_parts(self.pieces[record], self.cell(record).tail())
     }
 
-    /// The records with the key of `record`, as far as they lie within `within`.
+    /// The records in `within` that have the same key as `record`.
     #[inline]
     pub(crate) fn versions(&self, record: usize, within: &Range<usize>) -> Range<usize> {
         let mut start = record;
@@ -186,13 +187,15 @@ impl Run {
         start..end
     }
 
-    /// Calls `read` with the key of a record. When its segment has gone, it is looked up again in case the record was
-    /// relocated meanwhile: in a run of the current list, that it has gone says that the version is dead. Where the entry
-    /// is damaged, what the run knows serves, or another version of the key.
+    /// Calls `read` with the key of a record.
+    ///
+    /// If the segment was removed, it reloads the address, because the record may have been relocated. In a
+    /// run of the current list, an unchanged address means that the version is dead. If the entry is damaged,
+    /// the key comes from the partial key, or from another version.
     ///
     /// # Errors
     ///
-    /// When the key cannot be told.
+    /// If the key is unavailable.
     pub(crate) fn key<R>(
         &self,
         record: usize,

@@ -1,7 +1,7 @@
-//! A run in the making: blocks are opened and records appended, in key order.
+//! The low-level writer of a run: opens blocks and appends records, in key order.
 //!
-//! Invariant: fences and stems follow the rules of [`Run`]. The records and their windows come from `build`
-//! (which has the keys) or `weave` (which has other runs).
+//! Invariant: fences and block prefixes follow the rules of [`Run`]. The caller supplies the partial keys.
+//! The builder takes them from whole keys, and a merge takes them from other runs.
 
 use super::partial_key::STEM_MAX;
 use super::partial_key::Window;
@@ -9,21 +9,21 @@ use super::pointer::Cell;
 use super::sorted_run::{BLOCK, Block, Run};
 use crate::env::{Scratch, SpillVec};
 
-/// Offsets in the arena are 32 bits wide. Blocks past 4 GiB do without fences of their own, and are told apart by
-/// reading the log.
+/// Offsets in the arena have 32 bits. Beyond 4 GiB, blocks share a fence, and a seek reads the log to choose
+/// among them.
 const ARENA_MAX: usize = u32::MAX as usize;
 
 /// The position at which a block differs from the previous block, if known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Separator {
-    /// So many bytes of its first key, behind the run's prefix, are above every key before it. Or equal to the last
-    /// of them, and then they are the whole of the key.
+    /// This many bytes of its first key, after the prefix of the run, sort above all earlier keys. If the key
+    /// equals the previous key, this is its whole length.
     Length(usize),
-    /// Nothing is known: the fence is cut.
+    /// The position is unknown, so the fence is inexact.
     Unknown,
 }
 
-/// See the module.
+/// A run under construction.
 #[derive(Debug)]
 pub(crate) struct Assembly {
     prefix: Box<[u8]>,
@@ -32,7 +32,7 @@ pub(crate) struct Assembly {
     blocks: Vec<Block>,
     fences: Vec<u64>,
     arena: Vec<u8>,
-    /// Bytes that the arena may take.
+    /// The size limit of the arena.
     arena_max: usize,
 }
 
@@ -56,12 +56,12 @@ impl Assembly {
         &self.prefix
     }
 
-    /// Its length in bytes.
+    /// The length of that prefix.
     pub(crate) fn prefix_len(&self) -> usize {
         self.prefix.len()
     }
 
-    /// Bytes of the stem that the next block may have; none when the arena is full.
+    /// The longest prefix that the next block may add to the prefix of the run; 0 if the arena is full.
     pub(crate) fn stem_max(&self) -> usize {
         if self.has_room() { STEM_MAX } else { 0 }
     }
@@ -70,8 +70,9 @@ impl Assembly {
         self.arena.len() + STEM_MAX <= self.arena_max
     }
 
-    /// Starts a block. `first` is what is known of its first key behind the run's prefix, `stem_len` how many bytes
-    /// of that all its keys share, at most [`Assembly::stem_max`]. To be called before every [`BLOCK`] records.
+    /// Starts a block; call this before every [`BLOCK`] records. `first` is the known part of its first key,
+    /// after the prefix of the run. All keys of the block share `stem_len` of those bytes, at most
+    /// [`Assembly::stem_max`].
     pub(crate) fn open_block(&mut self, first: &[u8], stem_len: usize, separator: Separator) {
         let (wanted, is_known) = match separator {
             Separator::Length(length) => (length.max(stem_len), true),
@@ -85,8 +86,9 @@ impl Assembly {
             let last_at = usize::try_from(last.fence_at).expect("an offset of 32 bits");
             let before = &self.arena[last_at..last_at + usize::from(last.fence_len)];
             if is_cut && (*fence < *before || !self.has_room()) {
-                // A cut fence below the one before is a prefix of it, and that in turn is at most the first key: it
-                // serves both blocks, stems included. With a full arena the stem is empty, and any fence serves.
+                // An inexact fence below the previous fence is a prefix of it, and the previous fence is at
+                // most the first key. So the previous fence serves both blocks, including their prefixes.
+                // With a full arena the block prefix is empty, and any fence serves.
                 let (last, piece) = (*last, *piece);
                 self.blocks.push(Block::new(last.fence_at, last.fence_len, stem, true));
                 self.fences.push(piece);
@@ -111,13 +113,13 @@ impl Assembly {
         self.cells.push(cell.bits());
     }
 
-    /// Appends records: the pieces of their windows, and the bits of their cells.
+    /// Appends records, given as key words and the bits of their entry pointers.
     pub(crate) fn extend(&mut self, pieces: &[u64], cells: &[u64]) {
         self.pieces.extend_from_slice(pieces);
         self.cells.extend_from_slice(cells);
     }
 
-    /// Gives back the room of records that never came.
+    /// Frees the unused capacity.
     pub(super) fn shrink(&mut self) {
         self.pieces.shrink();
         self.cells.shrink();

@@ -1,8 +1,10 @@
-//! Sorting entries by keys that stand in the log.
+//! Sorts entries in memory by keys that are stored in the log.
 //!
-//! Each entry carries eight bytes of its key; only where those of several entries are the same are the next eight fetched,
-//! so that a key is read in the log about as often as its first eight bytes are shared. (Multikey quicksort on words: J.
-//! Bentley and R. Sedgewick, "Fast algorithms for sorting and searching strings", 1997.)
+//! Each entry carries eight bytes of its key. The sort reads the next eight bytes only for entries that tie.
+//! This is multikey quicksort on words (J. Bentley and R. Sedgewick, "Fast algorithms for sorting and
+//! searching strings", 1997).
+//!
+//! Invariant: entries with equal keys end up adjacent, and all but the first are flagged.
 
 use crate::env::BURST;
 use crate::format::address::Address;
@@ -10,18 +12,18 @@ use crate::index::ordered::run::Keys;
 
 const WORD: usize = 8;
 
-/// Eight bytes of a key, padded with zeros, and how many of them are of the key: 9 when it goes on behind them.
+/// Eight bytes of a key, padded with zeros, and their number: 9 if the key continues after them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, bytemuck::Pod, bytemuck::Zeroable)]
 #[repr(C)]
 pub(crate) struct KeyPiece {
     word: u64,
     length: u32,
-    /// Set to 1 by [`sort`]: the key is that of the entry before.
+    /// [`sort`] sets this to 1 if the previous entry has the same key.
     is_same: u32,
 }
 
 impl KeyPiece {
-    /// The first piece of a key.
+    /// The first eight bytes of a key.
     pub(crate) fn of(key: &[u8]) -> Self {
         Self::at(key, 0)
     }
@@ -35,7 +37,7 @@ impl KeyPiece {
         Self { word: u64::from_be_bytes(word), length, is_same: 0 }
     }
 
-    /// After sorting: whether the key is the same as that of the entry before.
+    /// After sorting: whether the previous entry has the same key.
     pub(crate) fn is_same_key(self) -> bool {
         self.is_same == 1
     }
@@ -49,7 +51,8 @@ impl KeyPiece {
     }
 }
 
-/// Sorts by key; the pieces are those of [`KeyPiece::of`]. Entries of one key stand side by side, in no particular order.
+/// Sorts by key. Each entry must start with [`KeyPiece::of`] its key. Entries with equal keys are in no
+/// particular order.
 pub(crate) fn sort<T>(
     entries: &mut [T],
     keys: &impl Keys,

@@ -1,27 +1,29 @@
-//! Sorting the pieces of keys of one group: numbers that are spread evenly more often than not.
+//! A distribution sort for the first key bytes of a commit group, which are usually spread evenly.
 //!
-//! They are dealt out by their upper bits to about as many places as there are numbers, which leaves next to nothing to be sorted
-//! (E. J. Isaac and R. C. Singleton, "Sorting by Address Calculation", 1956). Numbers that crowd in few places are sorted by
-//! comparisons instead.
+//! The sort distributes the numbers by their upper bits to about as many bins as there are numbers, and
+//! finishes with an insertion sort (E. J. Isaac and R. C. Singleton, "Sorting by Address Calculation", 1956).
+//! If a bin gets too many numbers, it falls back to a comparison sort.
+//!
+//! Invariant: the sort is stable.
 
-/// Fewer are sorted by comparisons.
+/// Shorter inputs use a comparison sort.
 const LENGTH_MIN: usize = 64;
-/// Most numbers in one place.
+/// The largest bin. It bounds the cost of the insertion sort.
 const CROWD_MAX: u32 = 12;
 
-/// Sorts by number; items of one number keep their order.
+/// Sorts by number. Items with equal numbers keep their order.
 pub(crate) fn sort<T: Copy>(items: &mut Vec<(u64, T)>) {
     if items.len() < LENGTH_MIN || !deal_out(items) {
         items.sort_by_key(|(number, _)| *number);
     }
 }
 
-/// The same, unless too many would come to lie in one place.
+/// Sorts by distribution. Returns `false` and changes nothing if a bin would be too large.
 fn deal_out<T: Copy>(items: &mut Vec<(u64, T)>) -> bool {
     let numbers = || items.iter().map(|(number, _)| *number);
     let least = numbers().min().unwrap_or_default();
     let range = numbers().max().unwrap_or_default() - least;
-    // So many bits of the range that there are one or two places for each item.
+    // Use enough bits for one or two bins for each item.
     let bits = items.len().ilog2() + 1;
     let shift = (u64::BITS - range.leading_zeros()).saturating_sub(bits);
     let place = |number: u64| usize::try_from((number - least) >> shift).expect("so many places fit memory");
@@ -43,7 +45,7 @@ fn deal_out<T: Copy>(items: &mut Vec<(u64, T)>) -> bool {
         dealt[usize::try_from(*next).expect("it is below the length")] = *item;
         *next += 1;
     }
-    // Each is a few steps from where it belongs.
+    // Each item is now within a few steps of its position.
     for at in 1..dealt.len() {
         let item = dealt[at];
         let mut to = at;
@@ -81,7 +83,7 @@ mod tests {
         for length in [0, 1, 2, 63, 64, 65, 127, 128, 1000, 5000] {
             let spread: Vec<u64> = (0..length).map(|_| next()).collect();
             assert_sorts(spread.iter().copied());
-            // Few different ones, one far from all others, all the same, in order and against it.
+            // Few distinct values, one outlier, all equal, ascending, and descending.
             assert_sorts(spread.iter().map(|number| number % 7));
             assert_sorts(spread.iter().map(|number| number % 300).chain([u64::MAX]));
             assert_sorts(spread.iter().map(|_| 5));

@@ -1,11 +1,17 @@
-//! An external merge sort of items by keys, for work that would otherwise read the log in key order.
+//! An external merge sort of items by their keys.
+//!
+//! If the log is larger than memory, reading it in key order costs one disk read for each entry. So a
+//! rebuild, a repair and some merges of runs read the log sequentially and sort copies of the keys, about 30
+//! bytes for each entry.
 //!
 //! Batches of items are sorted in memory and appended, with their keys, to one array that [`Scratch`] may put
-//! into a file. One merge reads each batch from its beginning to its end. So the time follows the number of
-//! items, also if they do not fit into memory.
+//! into a file. One merge reads each batch sequentially. So the time depends on the number of items, even if
+//! they do not fit into memory.
 //!
-//! A record has an item and the bytes in which its key differs from the previous copied key. Invariant: the
-//! array holds at most [`KEY_BYTES`] of keys for each item. The merge asks its caller for the other keys.
+//! A record has an item and the bytes in which its key differs from the previous copied key.
+//!
+//! Invariant: the array holds on average at most [`KEY_BYTES`] of keys for each item. The merge asks its
+//! caller for the other keys.
 
 use std::cmp::Ordering;
 use std::collections::binary_heap::PeekMut;
@@ -18,16 +24,17 @@ use crate::format::address::Address;
 use crate::format::bytes::{length_u64, put_varint, take_varint};
 use crate::index::ordered::run::{Keys, Missing, shared};
 
-/// See the module.
+/// The average number of key bytes that are copied for an item, at most. It bounds the space for very long
+/// keys.
 const KEY_BYTES: usize = 256;
 /// The first batch takes this much memory. The merge asks the disk for a 32nd of it at a time. Tests choose a
 /// small one, so that a few items make several batches.
 const FIRST_BATCH_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
 const STEP_BYTES: usize = FIRST_BATCH_BYTES / 32;
-/// Entries that are requested ahead of the one that is read.
+/// This many entries are prefetched ahead of the current one.
 const AHEAD: usize = 64;
 
-/// Something that is sorted by a key.
+/// An item that is sorted by a key.
 pub(crate) trait Item: Copy {
     /// Orders the items of one key.
     fn rank(&self) -> impl Ord + use<Self>;
@@ -40,13 +47,13 @@ pub(crate) trait Item: Copy {
 #[derive(Debug)]
 pub(crate) struct Sorter<T> {
     unsorted: Unsorted<T>,
-    /// The memory that the next batch may take, and that all earlier ones took.
+    /// The memory limit of the next batch, and the total memory of the earlier ones.
     batch_bytes: usize,
     sorted_bytes: usize,
     sorted: Sorted<T>,
 }
 
-/// The items of the next batch, each with the place of its key.
+/// The items of the next batch, each with the position of its key in `keys`.
 #[derive(Debug)]
 struct Unsorted<T> {
     items: Vec<(T, Range<usize>)>,
@@ -64,7 +71,7 @@ pub(crate) struct Sorted<T> {
 }
 
 impl<T: Item> Sorter<T> {
-    /// Reserves room for about `bytes` of records.
+    /// Reserves space for about `bytes` of records.
     pub(crate) fn new(bytes: usize, scratch: &Scratch) -> Self {
         let (records, (batches, count, prefix, item)) =
             (SpillVec::with_capacity(bytes, scratch), Default::default());
@@ -166,8 +173,8 @@ impl<T: Item> Sorted<T> {
         &self.prefix
     }
 
-    /// Shows the items in the order of their keys and ranks, until a function fails. `key_of` finds a key
-    /// that was not copied, or drops the item.
+    /// Calls `show` with the items in the order of their keys and ranks, until a callback fails. `key_of`
+    /// reads a key that was not copied, or drops the item.
     pub(crate) fn merge<E>(
         &self,
         key_of: impl Fn(&T) -> Result<Option<Vec<u8>>, E>,
@@ -192,8 +199,8 @@ impl<T: Item> Sorted<T> {
         Ok(())
     }
 
-    /// The same for items with short keys whose entries are read. `request` asks the disk for an entry, and
-    /// `read` gets its result a few items later.
+    /// Like [`Self::merge`], for items with short keys whose entries must be read. `request` prefetches an
+    /// entry, and `read` gets its result a few items later.
     pub(crate) fn merge_ahead<R, E>(
         &self,
         mut request: impl FnMut(&[u8], T) -> R,
@@ -215,7 +222,7 @@ impl<T: Item> Sorted<T> {
 #[derive(Debug)]
 struct Reader<'r> {
     rest: &'r [u8],
-    /// The end of the batch, which the disk was not asked for yet.
+    /// The rest of the batch that was not prefetched yet.
     unrequested: &'r [u8],
     /// The last copied key.
     copied: Vec<u8>,
@@ -252,7 +259,7 @@ impl<'r> Reader<'r> {
         Ok(None)
     }
 
-    /// Takes the next record, and tells whether it has its key.
+    /// Decodes the next record. The flag says whether it includes its key.
     fn record<T: Item>(&mut self) -> Option<(T, bool)> {
         let item = T::decode(&mut self.rest)?;
         let mut length = || usize::try_from(take_varint(&mut self.rest, 3)?).ok();
@@ -267,7 +274,7 @@ impl<'r> Reader<'r> {
 /// The next item of a batch. The greatest head comes first.
 #[derive(Debug)]
 struct Head<'r, T> {
-    /// The first bytes of its key behind the common prefix.
+    /// The first bytes of its key after the common prefix.
     piece: KeyPiece,
     item: T,
     reader: Reader<'r>,

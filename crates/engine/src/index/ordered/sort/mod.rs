@@ -1,4 +1,5 @@
-//! Sorting by keys.
+//! Sorts by key: [`distribution`] for a commit group, [`by_key`] for entries whose keys are cached, and
+//! [`external`] for more keys than fit into memory.
 
 mod by_key;
 pub(crate) mod distribution;

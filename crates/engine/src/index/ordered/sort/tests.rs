@@ -1,4 +1,4 @@
-//! Sorting addresses by the keys behind them, in memory and in batches, against a plain sort.
+//! Compares the in-memory sort and the external sort with a plain sort.
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -13,7 +13,7 @@ use crate::index::ordered::run::{Keys, Missing};
 use crate::index::{KeyPiece, Met, VersionKind};
 use crate::numbers::{Sequence, Timestamp};
 
-/// Keys by their place in a list, and the number of reads.
+/// Keys by their position in a list, and the number of reads.
 #[derive(Debug)]
 struct List(Vec<Vec<u8>>, Cell<usize>);
 
@@ -25,7 +25,7 @@ impl Keys for List {
     }
 }
 
-/// The keys in the order that is found, and whether each is said to be that of the one before.
+/// The sorted keys, each with the flag that says that it equals the previous key.
 fn sorted(keys: Vec<Vec<u8>>) -> Vec<(Vec<u8>, bool)> {
     let mut entries: Vec<(Address, KeyPiece)> =
         keys.iter().zip(1..).map(|(key, place)| (Address::new(place), KeyPiece::of(key))).collect();
@@ -108,7 +108,8 @@ fn nothing_and_one_key_are_sorted() {
     check(vec![Vec::new(); 3]);
 }
 
-/// Few bytes and many of the same, so that keys share prefixes of all lengths, are prefixes of each other and come twice.
+/// Few bytes and many of the same, so that keys share prefixes of all lengths, are prefixes of each other and
+/// come twice.
 fn key() -> impl Strategy<Value = Vec<u8>> {
     let stem = prop_oneof![Just(0), Just(1), Just(7), Just(8), Just(9), Just(16), Just(40), Just(300)];
     let byte = prop_oneof![4 => Just(0u8), 2 => Just(1u8), 1 => any::<u8>()];

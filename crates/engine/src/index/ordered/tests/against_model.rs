@@ -1,4 +1,4 @@
-//! Random histories of every shape of key, compared with a map after every few steps.
+//! Random histories for every shape of key, compared with a map after every few steps.
 
 use super::log::{Dice, SHAPES, Shape};
 use super::model::Pair;
@@ -25,7 +25,7 @@ fn history(shape: Shape, seed: u64, is_cold: bool) {
             let version = dice.roll(pair.keys[&key].len());
             if dice.roll(3) == 0 {
                 let address = pair.keys[&key][version].0;
-                // Versions go from the oldest on, so that none of them uncovers another.
+                // Versions are dropped oldest first, so that none of them uncovers another.
                 if version + 1 == pair.keys[&key].len() && version > 0 {
                     pair.may_go.0.insert(address);
                 }
@@ -52,7 +52,7 @@ fn every_shape_of_key_agrees_with_a_map() {
     for shape in SHAPES {
         let seeds = if shape == Shape::Longest { 1 } else { 4 };
         for seed in 0..seeds {
-            // Shown where the history fails.
+            // The test harness prints this if the history fails.
             eprintln!("{shape:?} {seed}");
             history(shape, seed * 1000 + 7, false);
             history(shape, seed * 1000 + 7, true);

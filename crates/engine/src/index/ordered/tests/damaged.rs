@@ -10,7 +10,7 @@ use crate::index::ordered::list::{Effort, Runs};
 use crate::index::ordered::merge::{Direction, KeepAll};
 use crate::index::ordered::run::Mark;
 
-/// Runs with a model of them: of each key its versions, newest first.
+/// Runs with a model: the versions of each key, newest first.
 #[derive(Default)]
 struct Rotting {
     runs: Runs,
@@ -39,7 +39,7 @@ impl Rotting {
         }
     }
 
-    /// The keys of a range as it is read: the addresses of each, newest first.
+    /// The result of a scan: for each key, its addresses, newest first.
     fn read(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>, direction: Direction) -> Vec<Vec<Address>> {
         let mut cursor = self.runs.cursor(&self.log, lower, upper, direction);
         let mut groups: Vec<Vec<Address>> = Vec::new();

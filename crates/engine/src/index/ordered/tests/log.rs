@@ -1,5 +1,5 @@
-//! A log of keys for tests: addresses are numbers given out in order, and can be made to go. Also the dice and the
-//! shapes of keys.
+//! A log of keys for tests. Addresses are consecutive numbers, and entries can be removed or damaged. Also a
+//! random generator and the shapes of keys.
 
 use std::collections::BTreeSet;
 use std::sync::RwLock;
@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::format::address::Address;
 use crate::index::ordered::run::{Keys, Missing, Tuning};
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     keys: RwLock<Vec<Option<Box<[u8]>>>>,
@@ -102,7 +101,7 @@ pub(super) enum Shape {
     Path,
     /// Forty bytes in common, then a few of two kinds.
     Shared,
-    /// More bytes in common than a stem holds.
+    /// A common prefix that is longer than a block prefix may be.
     Far,
     /// As long as keys may be.
     Longest,

@@ -1,4 +1,4 @@
-//! The runs and a plain map side by side, changed together and compared.
+//! Applies the same changes to the runs and to a plain map, and compares them.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Bound;
@@ -11,7 +11,6 @@ use crate::index::ordered::run::Mark;
 
 type Versions = Vec<(Address, Mark)>;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Pair {
     pub(super) runs: Runs,
@@ -61,7 +60,7 @@ impl Pair {
         self.push(&keys);
     }
 
-    /// Moves a version and removes the place where it stood.
+    /// Moves a version and removes its old entry.
     pub(super) fn relocate(&mut self, key: &[u8], version: usize) {
         let from = self.keys[key][version].0;
         let to = self.log.append(key);
@@ -90,7 +89,7 @@ impl Pair {
         }
     }
 
-    /// Compares single keys, there or not, and ranges that start and end at, or next to, such keys.
+    /// Compares lookups of present and absent keys, and ranges that start and end at or near such keys.
     pub(super) fn check_at_random(&self, dice: &mut Dice, shape: Shape, variety: usize, rounds: usize) {
         for _ in 0..rounds {
             let mut ends = [Vec::new(), Vec::new()];
@@ -162,7 +161,7 @@ impl Pair {
         shown
     }
 
-    /// Versions shown against those that there are: none may lack but those that may go.
+    /// Compares the returned versions with the model. Only versions that a merge may drop can be missing.
     fn compare(&self, key: &[u8], shown: &[(Address, Mark)], expected: &[(Address, Mark)]) {
         let there: HashMap<_, _> = shown.iter().copied().collect();
         let stays =

@@ -1,4 +1,4 @@
-//! One story each: long lists of versions, what merges leave out, entries that have gone, cursors that are overtaken,
+//! Scenarios: keys with many versions, the versions that merges drop, removed segments, stale cursors, and
 //! the size of records.
 
 use std::cell::RefCell;
@@ -84,7 +84,7 @@ fn a_merge_leaves_out_what_is_superseded_and_tombstones_only_at_the_oldest_end()
     assert!(pair.runs.find(&key, &pair.log).is_empty(), "the tombstone covers nothing any more");
     assert_eq!(pair.runs.size().runs, 0, "a run without records is not kept");
 
-    // The tombstone again, with a larger, older run behind it that the merge does not take in.
+    // The same tombstone, with a larger and older run that the merge does not include.
     let many: Vec<_> = (0..100).map(|number| (format!("m{number}").into_bytes(), Mark::Value)).collect();
     pair.push(&many);
     pair.may_go.0.extend((1..1000).map(Address::new));
@@ -100,7 +100,7 @@ fn a_merge_leaves_out_what_is_superseded_and_tombstones_only_at_the_oldest_end()
 
 #[test]
 fn entries_whose_segments_have_gone_are_passed_over_and_dropped() {
-    // Keys that differ behind the windows, so that every comparison needs the log.
+    // The keys differ only after their partial keys, so every comparison reads the log.
     let keys: Vec<Vec<u8>> = (0..300)
         .map(|number| format!("{}{}{number:04}", number / 150, "x".repeat(300)).into_bytes())
         .collect();
@@ -194,9 +194,9 @@ fn a_cursor_that_is_overtaken_says_so_and_a_row_can_be_asked_again() {
     assert_eq!(log.key_at(cursor.next(&runs, &log).unwrap().unwrap().address).as_ref(), Some(&keys[1]));
 }
 
-/// Relocates while it is asked, that is in the middle of a merge.
+/// A merge filter that relocates entries in the middle of the merge.
 struct Restless<'a> {
-    /// So many relocations at once.
+    /// The number of relocations at a time.
     moves: usize,
     runs: &'a Runs,
     log: &'a Log,
@@ -226,7 +226,7 @@ impl Keep for Restless<'_> {
 
 #[test]
 fn relocations_in_the_middle_of_a_merge_reach_the_new_run() {
-    // Few are made again with the writer shut out, more of them before that.
+    // A few relocations are replayed under the lock, and more of them before it is taken.
     for (shape, moves) in
         [(Shape::Random, 150), (Shape::User, 20), (Shape::Path, 20), (Shape::Path, 150), (Shape::Far, 20)]
     {
@@ -348,7 +348,7 @@ fn entries_of_every_shape_are_built_into_a_run() {
     }
 }
 
-/// Versions that only views below the newest one see, of which some have gone.
+/// A filter for versions that only older views see. The segments of some were removed.
 struct Replaced<'a> {
     log: &'a Log,
     newest: Address,
@@ -368,8 +368,8 @@ impl Keep for Replaced<'_> {
     }
 }
 
-/// One whose segment had gone hid nothing, so that what stood behind it stayed in the present: before a version that was set
-/// apart, and that older views did not find any more.
+/// A version whose segment was removed hid nothing, so an older version stayed in the current run. It then
+/// came before a newer version in the history run, which older views no longer found.
 #[test]
 fn versions_stay_in_their_order_when_some_are_set_apart_and_others_have_gone() {
     for key in [&b"key"[..], b"a key that is longer than eight bytes"] {
@@ -390,8 +390,8 @@ fn versions_stay_in_their_order_when_some_are_set_apart_and_others_have_gone() {
     }
 }
 
-/// A rewrite waited for a merge that parted versions at a later view than its own. It then hid these
-/// versions from its own view on, and snapshots between the two views lost their keys.
+/// A rewrite waited for a merge with a later cutoff view than its own. It then hid the versions of that merge
+/// from its own cutoff on, and snapshots between the two views lost their keys.
 #[test]
 fn f12_a_rewrite_with_an_older_parting_view_hides_nothing_from_later_views() {
     use crate::index::View;

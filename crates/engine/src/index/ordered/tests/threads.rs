@@ -1,5 +1,5 @@
-//! A pusher, two mergers, a compactor that moves entries and removes where they stood, and readers, on threads of
-//! their own.
+//! Concurrent threads: a writer, two mergers, readers, and a compactor that moves entries and removes the old
+//! ones.
 
 use std::ops::Bound;
 use std::sync::Mutex;
@@ -15,7 +15,7 @@ use crate::index::ordered::run::Mark;
 
 const KEYS: usize = 1500;
 
-/// Lets go of every version but the newest of each key.
+/// Drops every version except the newest of each key.
 struct NewestOnly;
 
 impl Keep for NewestOnly {
@@ -80,7 +80,7 @@ impl World {
         }
     }
 
-    /// Moves newest versions and removes the places that they left at once.
+    /// Moves newest versions, and removes their old entries at once.
     fn compact(&self) {
         let mut dice = Dice(2);
         while !self.is_over.load(Ordering::Acquire) {
@@ -97,7 +97,7 @@ impl World {
         }
     }
 
-    /// Scans it all, again and again: every key is there, in its place.
+    /// Scans repeatedly, and checks that every key is present and in order.
     fn read(&self, direction: Direction) -> (usize, usize) {
         let (mut scans, mut overtaken) = (0, 0);
         while !self.is_over.load(Ordering::Acquire) {
@@ -109,7 +109,7 @@ impl World {
         (scans, overtaken)
     }
 
-    /// The keys of one scan, ascending, and how often the cursor was overtaken.
+    /// The keys of one scan, ascending, and how often the cursor was stale.
     fn scan(&self, direction: Direction) -> (Vec<Vec<u8>>, usize) {
         let (mut seen, mut stale): (Vec<Vec<u8>>, usize) = (Vec::new(), 0);
         'open: loop {
