@@ -22,7 +22,7 @@ use crate::format::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::format::segment_header::SegmentKind;
 use crate::format::space::Space;
 use crate::index;
-use crate::index::{Born, Item, Look, Rank, Sorter, Version, Visibility};
+use crate::index::{CommitPosition, Item, LogReader, Rank, Sorter, Version, Visibility};
 use crate::log::create::remove_known;
 use crate::log::directory::free_parent;
 use crate::log::payload::PayloadRef;
@@ -196,7 +196,7 @@ fn each_entry(
     places: Sorter<Place>,
     mut show: impl FnMut(Entry) -> Result<()>,
 ) -> Result<()> {
-    let mut look = state.index.look();
+    let mut look = state.index.reader();
     let read = |Place { space, address }| {
         let entry = |entry: &index::Entry<'_>| Entry {
             space,
@@ -257,7 +257,8 @@ impl<'a> Copy<'a> {
     /// on it.
     fn live_places(&self) -> Result<Sorter<Place>> {
         let state = self.source.state();
-        let (view, hidden, mut ranker) = (state.view(), state.index.hidden(), state.index.entries.ranker());
+        let (view, hidden, mut ranker) =
+            (state.view(), state.index.range_tombstones(), state.index.entries.ranker());
         let (mut live, mut count, mut before) = (Sorter::new(0, &state.scratch), 0, Rank::default());
         each_entry(state, self.all_places(), |Entry { space, key, version }| {
             let is_live = || {
@@ -271,7 +272,7 @@ impl<'a> Copy<'a> {
             }
             let mut rank = ranker(version.address).unwrap_or_default();
             // If the frame of an entry is unreadable, its position in the log says which entries are older.
-            if space != Space::System && matches!(version.born, Born::At(_)) {
+            if space != Space::System && matches!(version.commit_position, CommitPosition::Offset(_)) {
                 before = before.max(rank);
                 rank = before;
             }

@@ -4,9 +4,9 @@
 //! garbage queue. No change is visible before the caller publishes it.
 
 use super::entries::Entries;
-use super::hash::{Crowd, Set};
+use super::hash::{Bucket, Set};
 use super::key::Change;
-use super::ordered::{distribution, mark};
+use super::ordered::{distribution, record_kind};
 use super::state::Index;
 use super::version::{Extent, Version, View};
 use crate::format::space::Space;
@@ -26,20 +26,25 @@ impl<E: Entries> Index<E> {
     /// view can see any more, now or in a later [`Index::collect`]. For a tombstone this only means that the
     /// index no longer needs it. Its entry must stay in the log while a segment may hold an older version of
     /// its key.
-    pub(crate) fn apply(&self, changes: &[Change<'_>], horizon: View, dropped: &mut dyn FnMut(&Extent)) {
-        self.raise_horizon(horizon);
+    pub(crate) fn apply(
+        &self,
+        changes: &[Change<'_>],
+        oldest_snapshot: View,
+        dropped: &mut dyn FnMut(&Extent),
+    ) {
+        self.raise_oldest_snapshot(oldest_snapshot);
         // Count the range deletes first: a write of these commits into a deleted range replaces no version.
-        let mut ledgers = self.take_losses();
-        let ranges = self.hidden();
+        let mut deltas = self.take_range_deltas();
+        let ranges = self.range_tombstones();
         let InOrder { orders, hidden } = InOrder::of(changes);
         let mut garbage = self.writer();
         for (space, order) in Space::ALL.into_iter().zip(orders).filter(|(_, order)| !order.is_empty()) {
             let records: Vec<_> = order
                 .iter()
                 .map(|&(_, at)| &changes[at])
-                .map(|change| (change.key, change.version.address, mark(change.version.kind)))
+                .map(|change| (change.key, change.version.address, record_kind(change.version.kind)))
                 .collect();
-            self.ordered(space).push(&records, &self.keys_of(space), &self.drops());
+            self.ordered(space).push(&records, &self.keys_of(space), &self.merge_filter());
         }
         let mut hidden = hidden.into_iter().peekable();
         let mut last = Sequence(0);
@@ -76,10 +81,10 @@ impl<E: Entries> Index<E> {
             }
             // An expired key counts until it is reaped. A key in a deleted range has already left the count.
             let counted = before.filter(|before| !ranges.hides_from_any(change.space, change.key, before));
-            ledgers.replace(change.space, change.hash, counted, Some(change.version));
+            deltas.replace(change.space, change.hash, counted, Some(change.version));
         }
         // Update the count under the lock, so that it agrees with the versions for every holder of the lock.
-        self.settle(last, ledgers);
+        self.apply_deltas(last, deltas);
     }
 
     /// Makes the version of `change` the newest of its key. Returns the previous version, unless it is a
@@ -92,21 +97,21 @@ impl<E: Entries> Index<E> {
         let known = before.filter(|before| self.slots.replace(hash, before.address, version.address));
         let before = match known {
             Some(known) => Some(*known),
-            None => self.place_anew(change, space, key, hash),
+            None => self.place_by_lookup(change, space, key, hash),
         };
         before.filter(|before| !before.is_tombstone())
     }
 
     /// Like [`Self::place`], but looks the key up. The key is new, or its resolved version is stale: an
     /// earlier commit of the group replaced it, compaction moved it, or garbage collection removed it.
-    fn place_anew(&self, change: &Change<'_>, space: Space, key: &[u8], hash: u64) -> Option<Version> {
+    fn place_by_lookup(&self, change: &Change<'_>, space: Space, key: &[u8], hash: u64) -> Option<Version> {
         let (address, rank) = (change.version.address, change.rank);
-        let crowded = self.crowds.change(hash, |crowd| crowd.set(space, key, address, rank));
-        if let Some(before) = crowded {
+        let in_bucket = self.buckets.change(hash, |bucket| bucket.set(space, key, address, rank));
+        if let Some(before) = in_bucket {
             return before.and_then(|before| self.version_at(before));
         }
         let mut before = None;
-        let is_it = |address| {
+        let is_match = |address| {
             self.entries
                 .show(address, |entry| {
                     let same = entry.is(space, key);
@@ -117,11 +122,11 @@ impl<E: Entries> Index<E> {
                 })
                 .unwrap_or(false)
         };
-        match self.slots.set(hash, address, is_it, |address| self.hash_at(address)) {
+        match self.slots.set(hash, address, is_match, |address| self.hash_at(address)) {
             Set::Replaced(_) => before,
             Set::Inserted => None,
-            Set::Crowded => {
-                self.crowd(change);
+            Set::Overflow => {
+                self.move_to_bucket(change);
                 None
             }
         }
@@ -129,20 +134,20 @@ impl<E: Entries> Index<E> {
 
     /// Moves all keys with the hash of `change` from the slot table into a new collision bucket, and adds the
     /// key of `change`.
-    pub(super) fn crowd(&self, change: &Change<'_>) {
+    pub(super) fn move_to_bucket(&self, change: &Change<'_>) {
         let Change { space, key, hash, version, rank, .. } = *change;
         let mut held = Vec::new();
         self.slots.candidates(hash, |address| held.push(address));
         held.sort_unstable();
         held.dedup();
         held.retain(|address| self.hash_at(*address) == Some(hash));
-        let mut crowd = Crowd::default();
+        let mut bucket = Bucket::default();
         for &address in &held {
             let held = self.entries.rank(address).unwrap_or_default();
-            self.entries.show(address, |entry| crowd.set(entry.space, entry.key, address, held));
+            self.entries.show(address, |entry| bucket.set(entry.space, entry.key, address, held));
         }
-        crowd.set(space, key, version.address, rank);
-        self.crowds.list(hash, crowd);
+        bucket.set(space, key, version.address, rank);
+        self.buckets.list(hash, bucket);
         for address in held {
             self.slots.remove(hash, address);
         }
@@ -186,18 +191,19 @@ fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -
     });
     let shared = shared.unwrap_or(0);
     let mut order = Vec::with_capacity(changes.len());
-    order.extend(of_space().map(|(at, change)| (piece(&change.key[shared..]), at)));
+    order.extend(of_space().map(|(at, change)| (key_word(&change.key[shared..]), at)));
     // Sorting numbers is fast. The whole keys are compared only where the numbers tie, which is rare.
     distribution::sort(&mut order);
-    for ties in order.chunk_by_mut(|(piece, _), (next, _)| piece == next).filter(|ties| ties.len() > 1) {
+    for ties in order.chunk_by_mut(|(key_word, _), (next, _)| key_word == next).filter(|ties| ties.len() > 1)
+    {
         ties.sort_unstable_by(|(_, at), (_, other)| {
             let by_key = changes[*at].key[shared..].cmp(&changes[*other].key[shared..]);
             by_key.then(other.cmp(at))
         });
     }
-    order.dedup_by(|(piece, at), (newer_piece, newer)| {
+    order.dedup_by(|(key_word, at), (newer_word, newer)| {
         let name = |at: usize| (changes[at].rank.0, changes[at].key);
-        let is_hidden = piece == newer_piece && name(*at) == name(*newer);
+        let is_hidden = key_word == newer_word && name(*at) == name(*newer);
         if is_hidden {
             hidden.push(*at);
         }
@@ -207,7 +213,7 @@ fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -
 }
 
 /// The first eight bytes, padded with zeros.
-fn piece(rest: &[u8]) -> u64 {
+fn key_word(rest: &[u8]) -> u64 {
     if let Some(bytes) = rest.first_chunk() {
         return u64::from_be_bytes(*bytes);
     }

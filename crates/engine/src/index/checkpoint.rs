@@ -9,9 +9,9 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use super::entries::Entries;
-use super::expiry::{Accounts, AccountsImage};
-use super::hash::{Crowd, Crowded, Groups, SlotImage, SlotTable};
-use super::ordered::{List, Ordered, Run};
+use super::expiry::{FrozenLiveKeys, LiveKeys};
+use super::hash::{Bucket, BucketEntry, Groups, SlotTable, TableHeader};
+use super::ordered::{List, OrderedIndex, Run};
 use super::state::Index;
 use super::version::Extent;
 use crate::env::{Helpers, Slab};
@@ -26,8 +26,8 @@ const PRELOADED_BYTES_MIN: u64 = 4 << 20;
 /// The state of an index at one moment, without the pages of its slot table. The table preserves those pages
 /// until [`Index::thaw`].
 #[derive(Debug)]
-pub(crate) struct IndexImage {
-    slots: SlotImage,
+pub(crate) struct FrozenIndex {
+    slots: TableHeader,
     /// The current runs of each space, newest first.
     pub(crate) keys: List,
     pub(crate) hashes: List,
@@ -35,10 +35,10 @@ pub(crate) struct IndexImage {
     pub(crate) named: List,
     pub(crate) named_hashes: List,
     /// The live keys and deadlines of the default keyspace, and of all namespaces.
-    pub(crate) accounts: AccountsImage,
-    pub(crate) named_accounts: AccountsImage,
+    pub(crate) live_keys: FrozenLiveKeys,
+    pub(crate) named_live_keys: FrozenLiveKeys,
     /// The keys in collision buckets.
-    pub(crate) crowds: Vec<Crowded>,
+    pub(crate) buckets: Vec<BucketEntry>,
     /// The hashes and addresses of the tombstones that only the views of that moment needed.
     pub(crate) tombstones: Vec<(u64, Address)>,
     /// The range tombstones that still hide a version.
@@ -54,9 +54,9 @@ pub(crate) trait SlotGroups: Debug + Send + Sync {
 }
 
 #[derive(Debug)]
-struct Held(Arc<dyn SlotGroups>);
+struct GroupsAdapter(Arc<dyn SlotGroups>);
 
-impl Groups for Held {
+impl Groups for GroupsAdapter {
     fn group(&self, number: u64) -> &[u8] {
         self.0.group(number)
     }
@@ -80,15 +80,15 @@ pub(crate) struct IndexParts {
     /// The number of live keys in all namespaces, and their deadlines.
     pub(crate) named_live: u64,
     pub(crate) named_deadlines: Slab<u64>,
-    pub(crate) crowds: Vec<Crowded>,
+    pub(crate) buckets: Vec<BucketEntry>,
     pub(crate) tombstones: Vec<(u64, Address)>,
 }
 
-impl IndexImage {
+impl FrozenIndex {
     /// The number of records in its runs.
     pub(crate) fn records(&self) -> u64 {
         let spaces = [&self.keys, &self.hashes, &self.system, &self.named, &self.named_hashes];
-        spaces.into_iter().flatten().map(|run| run.shape().records).sum()
+        spaces.into_iter().flatten().map(|run| run.layout().records).sum()
     }
 
     /// The state of the slot table, and how many entries it has.
@@ -104,29 +104,29 @@ impl IndexImage {
 
 /// The number of groups of pages of a slot table in this state, or `None` if the state is invalid.
 pub(crate) fn groups_of(slots: (u64, u64)) -> Option<u64> {
-    SlotImage { state: slots.0, len: slots.1 }.groups()
+    TableHeader { state: slots.0, len: slots.1 }.groups()
 }
 
 impl<E: Entries> Index<E> {
     /// Captures the index for a checkpoint, and freezes the slot table until [`Index::thaw`]. No commit,
     /// relocation or other freeze may be in progress. The cost is proportional to the length of the garbage
     /// queue.
-    pub(crate) fn freeze(&self) -> IndexImage {
+    pub(crate) fn freeze(&self) -> FrozenIndex {
         let garbage = self.writer();
-        let (waiting_bytes, tombstones) = garbage.image();
-        let accounts = self.accounts().image(garbage.expired());
+        let (waiting_bytes, tombstones) = garbage.summary();
+        let live_keys = self.live_keys().freeze(garbage.expired());
         // The call above counts the queued expired keys of every keyspace; they later leave the same count.
-        let named_accounts = self.named_accounts().image(std::iter::empty());
-        IndexImage {
+        let named_live_keys = self.named_live_keys().freeze(std::iter::empty());
+        FrozenIndex {
             slots: self.slots.freeze(self.entries.scratch()),
-            keys: self.keys.present(),
-            hashes: self.hashes.present(),
-            system: self.system.present(),
-            named: self.named.present(),
-            named_hashes: self.named_hashes.present(),
-            accounts,
-            named_accounts,
-            crowds: self.crowds.all(),
+            keys: self.keys.current(),
+            hashes: self.hashes.current(),
+            system: self.system.current(),
+            named: self.named.current(),
+            named_hashes: self.named_hashes.current(),
+            live_keys,
+            named_live_keys,
+            buckets: self.buckets.all(),
             tombstones,
             ranges: self.range_ids(),
             waiting_bytes,
@@ -153,24 +153,24 @@ impl<E: Entries> Index<E> {
     /// Whether the slot table of the checkpoint is worth a preload thread, and takes at most four fifths of
     /// `memory_bytes`.
     pub(crate) fn has_slots_to_preload(&self, memory_bytes: u64) -> bool {
-        (PRELOADED_BYTES_MIN..=memory_bytes / 5 * 4).contains(&self.slots.origin_bytes())
+        (PRELOADED_BYTES_MIN..=memory_bytes / 5 * 4).contains(&self.slots.source_bytes())
     }
 
     /// Reads the rest of the slot table once lookups have needed a part of it. They unpark the calling
-    /// thread. Returns early when `park` or `goes_on` returns `false`.
-    pub(crate) fn preload_slots(&self, park: &dyn Fn() -> bool, goes_on: &dyn Fn() -> bool) {
-        self.slots.preload(park, goes_on);
+    /// thread. Returns early when `park` or `continues` returns `false`.
+    pub(crate) fn preload_slots(&self, park: &dyn Fn() -> bool, continues: &dyn Fn() -> bool) {
+        self.slots.preload(park, continues);
     }
 
     /// Whether a space has runs that should be replaced by maps of a checkpoint.
     pub(crate) fn has_runs_to_map(&self, space: Space) -> bool {
-        self.ordered(space).present().iter().any(|run| run.is_worth_mapping(self.entries.scratch()))
+        self.ordered(space).current().iter().any(|run| run.is_worth_mapping(self.entries.scratch()))
     }
 
     /// Replaces these runs by their copies in a checkpoint. Nothing may be relocated meanwhile.
     pub(crate) fn map_runs(&self, space: Space, copies: Vec<Run>) {
         let ordered = self.ordered(space);
-        let mut runs = ordered.present();
+        let mut runs = ordered.current();
         runs.retain(|run| run.is_worth_mapping(self.entries.scratch()));
         for copy in copies {
             if let Some(run) = runs.iter().find(|run| run.has_records_of(&copy)) {
@@ -182,33 +182,34 @@ impl<E: Entries> Index<E> {
     /// Restores the index from the parts of a checkpoint. Returns `None` if they are inconsistent. Reads only
     /// the keys in collision buckets from the log.
     pub(crate) fn of_parts(secret: u64, entries: E, parts: IndexParts, helpers: Helpers) -> Option<Self> {
-        let IndexParts { slots, groups, live, deadlines, named_live, named_deadlines, crowds, .. } = parts;
-        let image = SlotImage { state: slots.0, len: slots.1 };
-        let ending = u64::try_from(deadlines.len() / 2).ok()?;
-        let named_ending = u64::try_from(named_deadlines.len() / 2).ok()?;
+        let IndexParts { slots, groups, live, deadlines, named_live, named_deadlines, buckets, .. } = parts;
+        let header = TableHeader { state: slots.0, len: slots.1 };
+        let expiring = u64::try_from(deadlines.len() / 2).ok()?;
+        let named_expiring = u64::try_from(named_deadlines.len() / 2).ok()?;
         let are_pairs = deadlines.len().is_multiple_of(2) && named_deadlines.len().is_multiple_of(2);
-        if live < ending || named_live < named_ending || !are_pairs {
+        if live < expiring || named_live < named_expiring || !are_pairs {
             return None;
         }
-        let accounts = Accounts::new(live, deadlines, entries.scratch());
-        let named_accounts = Accounts::new(named_live, named_deadlines, entries.scratch());
-        let mut index = Self::with_accounts(secret, entries, accounts, named_accounts);
-        index.slots = SlotTable::of_image(secret, image, Arc::new(Held(groups)), helpers)?;
+        let live_keys = LiveKeys::new(live, deadlines, entries.scratch());
+        let named_live_keys = LiveKeys::new(named_live, named_deadlines, entries.scratch());
+        let mut index = Self::with_live_keys(secret, entries, live_keys, named_live_keys);
+        index.slots = SlotTable::of_checkpoint(secret, header, Arc::new(GroupsAdapter(groups)), helpers)?;
         // Records from older releases lack the flag for values without a deadline. If no key has a deadline,
         // merges need not read the log to find out.
-        let own = |runs: Vec<Run>| if ending == 0 { without_deadlines(runs) } else { runs };
-        index.keys = Ordered::of_runs(own(parts.keys));
-        index.hashes = Ordered::of_runs(own(parts.hashes));
-        index.system = Ordered::of_runs(parts.system);
-        let named = |runs: Vec<Run>| if ending + named_ending == 0 { without_deadlines(runs) } else { runs };
-        index.named = Ordered::of_runs(named(parts.named));
-        index.named_hashes = Ordered::of_runs(named(parts.named_hashes));
-        let mut by_hash: HashMap<u64, Crowd> = HashMap::new();
-        for Crowded { hash, address, rank } in crowds {
-            let crowd = by_hash.entry(hash).or_default();
+        let own = |runs: Vec<Run>| if expiring == 0 { without_deadlines(runs) } else { runs };
+        index.keys = OrderedIndex::of_runs(own(parts.keys));
+        index.hashes = OrderedIndex::of_runs(own(parts.hashes));
+        index.system = OrderedIndex::of_runs(parts.system);
+        let named =
+            |runs: Vec<Run>| if expiring + named_expiring == 0 { without_deadlines(runs) } else { runs };
+        index.named = OrderedIndex::of_runs(named(parts.named));
+        index.named_hashes = OrderedIndex::of_runs(named(parts.named_hashes));
+        let mut by_hash: HashMap<u64, Bucket> = HashMap::new();
+        for BucketEntry { hash, address, rank } in buckets {
+            let bucket = by_hash.entry(hash).or_default();
             let is_set = index.entries.show(address, |entry| {
                 if !entry.is_damaged {
-                    crowd.set(entry.space, entry.key, address, rank);
+                    bucket.set(entry.space, entry.key, address, rank);
                 }
                 !entry.is_damaged
             });
@@ -216,7 +217,7 @@ impl<E: Entries> Index<E> {
                 return None;
             }
         }
-        by_hash.into_iter().for_each(|(hash, crowd)| index.crowds.list(hash, crowd));
+        by_hash.into_iter().for_each(|(hash, bucket)| index.buckets.list(hash, bucket));
         let mut garbage = index.writer();
         for (hash, address) in parts.tombstones {
             // Its bytes are not counted as live any more.

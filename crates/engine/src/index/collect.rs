@@ -4,45 +4,46 @@
 //! can detect that it must retry.
 
 use super::entries::Entries;
-use super::gc::Waste;
+use super::gc::GarbageItem;
 use super::state::{Index, SLICE};
 use super::version::{Extent, View};
 use crate::format::address::Address;
 use crate::numbers::Sequence;
 
 impl<E: Entries> Index<E> {
-    /// Drops the versions that no view at or after `horizon` can see, and calls `dropped` for each. The cost
+    /// Drops the versions that no view at or after `oldest_snapshot` can see, and calls `dropped` for each. The cost
     /// depends on their number, not on the number of keys.
-    pub(crate) fn collect(&self, horizon: View, dropped: &mut dyn FnMut(&Extent)) {
-        let horizon = self.raise_horizon(horizon);
-        self.reap(horizon.time);
+    pub(crate) fn collect(&self, oldest_snapshot: View, dropped: &mut dyn FnMut(&Extent)) {
+        let oldest_snapshot = self.raise_oldest_snapshot(oldest_snapshot);
+        self.reap(oldest_snapshot.time);
         loop {
             // Lock first, so that a checkpoint finds each expired key among the live keys or in the queue.
             let mut garbage = self.writer();
-            let mut expired = self.accounts().take_expired(horizon.time, SLICE);
-            expired.extend(self.named_accounts().take_expired(horizon.time, SLICE));
+            let mut expired = self.live_keys().take_expired(oldest_snapshot.time, SLICE);
+            expired.extend(self.named_live_keys().take_expired(oldest_snapshot.time, SLICE));
             self.fetch_expired(&expired);
             for &deadline in &expired {
                 for version in self.newest_until(deadline) {
-                    garbage.push_expired(version.born, deadline);
+                    garbage.push_expired(version.commit_position, deadline);
                 }
             }
-            let due = garbage.take(horizon, SLICE);
+            let due = garbage.take(oldest_snapshot, SLICE);
             if expired.is_empty() && due.is_empty() {
                 break;
             }
-            for waste in &due {
-                match waste {
-                    Waste::Older(extent) => dropped(extent),
-                    Waste::Tombstone { hash, extent } => {
+            for item in &due {
+                match item {
+                    GarbageItem::Older(extent) => dropped(extent),
+                    GarbageItem::Tombstone { hash, extent } => {
                         self.forget(*hash, extent.address);
                         dropped(extent);
                     }
-                    Waste::Expired(deadline) => {
+                    GarbageItem::Expired(deadline) => {
                         // If the version was replaced meanwhile, its successor has queued it. Keys with the
                         // same hash and deadline are queued separately.
                         let due = self.newest_until(*deadline).into_iter();
-                        for version in due.filter(|version| horizon.includes(version.born)) {
+                        for version in due.filter(|version| oldest_snapshot.includes(version.commit_position))
+                        {
                             self.forget(deadline.hash, version.address);
                             dropped(&version.extent());
                         }
@@ -53,23 +54,23 @@ impl<E: Entries> Index<E> {
     }
 
     pub(super) fn forget(&self, hash: u64, address: Address) -> bool {
-        let crowded = self.crowds.change(hash, |crowd| {
-            let shown = self.entries.show(address, |entry| crowd.remove(entry.space, entry.key, address));
-            shown.unwrap_or_else(|| crowd.search_and_remove(address))
+        let in_bucket = self.buckets.change(hash, |bucket| {
+            let shown = self.entries.show(address, |entry| bucket.remove(entry.space, entry.key, address));
+            shown.unwrap_or_else(|| bucket.search_and_remove(address))
         });
-        crowded.unwrap_or_else(|| self.slots.remove(hash, address))
+        in_bucket.unwrap_or_else(|| self.slots.remove(hash, address))
     }
 
     /// The total size of the replaced, deleted and expired versions that are kept only for older views.
     pub(crate) fn held_bytes(&self) -> u64 {
         let replaced = self.writer().bytes();
-        let expired = self.accounts().expired_bytes() + self.named_accounts().expired_bytes();
-        replaced + expired + self.hidden_bytes()
+        let expired = self.live_keys().expired_bytes() + self.named_live_keys().expired_bytes();
+        replaced + expired + self.range_deleted_bytes()
     }
 
     /// The total size of the replaced and deleted versions that an oldest snapshot at this commit would free.
-    pub(crate) fn held_bytes_until(&self, horizon: Sequence) -> u64 {
-        self.writer().bytes_until(horizon)
+    pub(crate) fn held_bytes_until(&self, oldest_snapshot: Sequence) -> u64 {
+        self.writer().bytes_until(oldest_snapshot)
     }
 
     /// The first commit that the oldest snapshot must include to free `bytes` of replaced versions. Returns
@@ -77,7 +78,7 @@ impl<E: Entries> Index<E> {
     pub(crate) fn due_for(&self, bytes: u64) -> Option<Sequence> {
         let garbage = self.writer();
         let mut hidden = 0;
-        let ranges = self.hidden();
+        let ranges = self.range_tombstones();
         let by_range = ranges.iter().find(|one| {
             hidden += one.bytes;
             hidden + garbage.bytes_until(one.id.0) >= bytes

@@ -7,7 +7,7 @@
 
 use std::fmt::Debug;
 
-use super::version::{Born, VersionKind};
+use super::version::{CommitPosition, VersionKind};
 use crate::env::Scratch;
 use crate::format::address::Address;
 use crate::format::entry::KeyRevision;
@@ -24,7 +24,7 @@ pub(crate) struct Entry<'a> {
     pub(crate) kind: VersionKind,
     /// The size on disk of the whole entry.
     pub(crate) bytes: u64,
-    pub(crate) born: Born,
+    pub(crate) commit_position: CommitPosition,
     /// The key revision, if the entry records it.
     pub(crate) revision: Option<KeyRevision>,
     /// The value, if it is stored contiguously after the key. The index only passes it on.
@@ -70,11 +70,11 @@ pub(crate) trait Entries: Debug + Send + Sync {
     fn disk_bytes(&self) -> u64;
 
     /// A reader for many reads in a row. Each read is as cheap as possible.
-    fn look(&self) -> impl Look;
+    fn reader(&self) -> impl LogReader;
 
     /// A reader for a single read. Creating it is as cheap as possible.
-    fn glance(&self) -> impl Look {
-        self.look()
+    fn one_shot_reader(&self) -> impl LogReader {
+        self.reader()
     }
 
     /// The rank of the entry at `address`. Returns `None` if its segment was removed or its frame is
@@ -86,7 +86,7 @@ pub(crate) trait Entries: Debug + Send + Sync {
 ///
 /// Its entries stay readable while it exists, even if their segment is removed. It may miss entries that were
 /// written or moved after its creation.
-pub(crate) trait Look: Debug {
+pub(crate) trait LogReader: Debug {
     /// The entry at an address, if it is a contiguous value of a user key without a deadline. After `None`,
     /// the caller must use [`Entries::show`].
     fn plain(&self, address: Address) -> Option<Entry<'_>>;

@@ -11,7 +11,7 @@ use crate::log::frame_writer::OwnedSubject;
 
 /// A key with its space and its hash.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Name<'a> {
+pub(crate) struct IndexKey<'a> {
     pub(crate) space: Space,
     pub(crate) key: &'a [u8],
     /// See [`Space::hash`].
@@ -19,29 +19,29 @@ pub(crate) struct Name<'a> {
 }
 
 /// A buffer for the encoded key of a hash-only entry.
-pub(crate) type Spelled = [u8; 12];
+pub(crate) type KeyBuffer = [u8; 12];
 
-impl<'a> Name<'a> {
-    /// The index key of an entry. A hash is encoded into `spelled`.
-    pub(crate) fn of(subject: Subject<'a>, spelled: &'a mut Spelled) -> Self {
-        let (space, key) = Self::spell(subject, spelled);
+impl<'a> IndexKey<'a> {
+    /// The index key of an entry. A hash is encoded into `buffer`.
+    pub(crate) fn of(subject: Subject<'a>, buffer: &'a mut KeyBuffer) -> Self {
+        let (space, key) = Self::encode(subject, buffer);
         Self { space, key, hash: space.hash(key) }
     }
 
     /// Like [`Self::of`], without computing the hash.
-    pub(crate) fn spell(subject: Subject<'a>, spelled: &'a mut Spelled) -> (Space, &'a [u8]) {
+    pub(crate) fn encode(subject: Subject<'a>, buffer: &'a mut KeyBuffer) -> (Space, &'a [u8]) {
         match subject {
             Subject::Key(key) => (Space::Keys, key),
             Subject::Hash(hash) => {
-                spelled[..8].copy_from_slice(&hash.to_be_bytes());
-                (Space::Hashes, &spelled[..8])
+                buffer[..8].copy_from_slice(&hash.to_be_bytes());
+                (Space::Hashes, &buffer[..8])
             }
             Subject::System(key) => (Space::System, key),
             Subject::Named(full) => (Space::Named, full),
             Subject::NamedHash(namespace, hash) => {
-                spelled[..4].copy_from_slice(&namespace.number().to_be_bytes());
-                spelled[4..].copy_from_slice(&hash.to_be_bytes());
-                (Space::NamedHashes, spelled)
+                buffer[..4].copy_from_slice(&namespace.number().to_be_bytes());
+                buffer[4..].copy_from_slice(&hash.to_be_bytes());
+                (Space::NamedHashes, buffer)
             }
         }
     }

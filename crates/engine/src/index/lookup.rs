@@ -10,10 +10,10 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
 use super::entries::{Entries, Entry, Rank};
-use super::gc::Hidden;
-use super::hash::Crowd;
+use super::gc::RangeTombstoneSet;
+use super::hash::Bucket;
+use super::lookup_fast_path::Newest;
 use super::ordered::Direction;
-use super::quick_look::Newest;
 use super::state::Index;
 use super::version::{Version, View};
 use super::visibility::Visibility;
@@ -35,13 +35,14 @@ impl<E: Entries> Index<E> {
         view: View,
     ) -> Option<(Space, Arc<[u8]>, Version)> {
         let hash = keyspace.mixed(key_hash);
-        let hidden = self.hidden();
-        let of_crowd = |crowd: &Crowd| {
+        let hidden = self.range_tombstones();
+        let in_bucket = |bucket: &Bucket| {
             let mut live = Vec::new();
             for ((space, key), address) in
-                crowd.by_rank().filter(|((space, key), _)| space.keyspace(key) == keyspace)
+                bucket.by_rank().filter(|((space, key), _)| space.keyspace(key) == keyspace)
             {
-                let is_above = self.version_at(address).is_none_or(|newest| !view.includes(newest.born));
+                let is_above =
+                    self.version_at(address).is_none_or(|newest| !view.includes(newest.commit_position));
                 if let Some(version) = self.visible((*space, key), address, view, &hidden) {
                     live.push((*space, Arc::clone(key), version));
                     if !is_above {
@@ -54,7 +55,7 @@ impl<E: Entries> Index<E> {
         let unreadable = std::cell::Cell::new(None);
         let in_slots =
             || self.all_in_slots((keyspace, hash), view, &hidden, |address| unreadable.set(Some(address)));
-        let mut found = self.among(hash, of_crowd, in_slots);
+        let mut found = self.among(hash, in_bucket, in_slots);
         // An unreadable entry may be the newest. An error is better than a wrong entry.
         if let Some(version) = unreadable.get().and_then(|address| self.version_at(address)) {
             return Some((keyspace.hashes(), Arc::from(keyspace.hash_key(key_hash)), version));
@@ -73,15 +74,16 @@ impl<E: Entries> Index<E> {
         view: View,
     ) -> Vec<(Space, Arc<[u8]>)> {
         let hash = keyspace.mixed(key_hash);
-        let hidden = self.hidden();
-        let of_crowd = |crowd: &Crowd| {
+        let hidden = self.range_tombstones();
+        let in_bucket = |bucket: &Bucket| {
             let live = |((space, key), address): (&(Space, Arc<[u8]>), Address)| {
                 let version = self.visible((*space, key), address, view, &hidden)?;
                 (space.keyspace(key) == keyspace).then(|| (*space, Arc::clone(key), version))
             };
-            crowd.by_rank().filter_map(live).collect()
+            bucket.by_rank().filter_map(live).collect()
         };
-        let found = self.among(hash, of_crowd, || self.all_in_slots((keyspace, hash), view, &hidden, |_| ()));
+        let found =
+            self.among(hash, in_bucket, || self.all_in_slots((keyspace, hash), view, &hidden, |_| ()));
         found.into_iter().map(|(space, key, _)| (space, key)).collect()
     }
 
@@ -112,7 +114,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// Returns the versions that compaction must keep, for at most `limit` keys after `after`, in key order.
-    /// Each key has every version that a view at or after `horizon` can distinguish from absence, newest
+    /// Each key has every version that a view at or after `oldest_snapshot` can distinguish from absence, newest
     /// first, including unpublished versions. A wholly unreadable key appears as `""`, only at the end of the
     /// last page.
     pub(crate) fn versions_page(
@@ -120,23 +122,23 @@ impl<E: Entries> Index<E> {
         space: Space,
         after: Option<&[u8]>,
         limit: usize,
-        horizon: View,
+        oldest_snapshot: View,
     ) -> Vec<Versions> {
         let lower = after.map_or(Bound::Unbounded, Bound::Excluded);
         // The runs may still hold versions of a swept range.
-        let gone = self.hidden().swept();
+        let gone = self.range_tombstones().swept();
         let mut page = Vec::new();
         self.each(space, None, (lower, Bound::Unbounded), Direction::Forward, &mut |key, addresses| {
-            let versions = self.settled(space, key, addresses, |shown| {
+            let versions = self.with_versions(space, key, addresses, |shown| {
                 let mut versions = Vec::new();
                 for version in shown {
-                    if gone.hides_version(space, key, &version, horizon) {
+                    if gone.hides_version(space, key, &version, oldest_snapshot) {
                         break;
                     }
                     // An unreadable version may belong to another key, so it hides nothing.
-                    let is_seen = !space.is_versioned() || horizon.includes(version.born);
+                    let is_seen = !space.is_versioned() || oldest_snapshot.includes(version.commit_position);
                     let decides = version.is_readable() && is_seen;
-                    if !decides || version.is_live_at(horizon.time) {
+                    if !decides || version.is_live_at(oldest_snapshot.time) {
                         versions.push(version);
                     }
                     if decides {
@@ -166,7 +168,7 @@ impl<E: Entries> Index<E> {
     ) -> Option<(Space, Arc<[u8]>, Version)> {
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
         let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
-        let hidden = self.hidden();
+        let hidden = self.range_tombstones();
         let mut best: Option<(Rank, Space, Arc<[u8]>, Version)> = None;
         for space in [keyspace.keys(), keyspace.hashes()] {
             self.each(space, Some(&view), bounds, Direction::Forward, &mut |key, addresses| {
@@ -184,10 +186,12 @@ impl<E: Entries> Index<E> {
 
     /// Whether a key was not written after `view`, which must be in use.
     pub(crate) fn is_unchanged(&self, space: Space, key: &[u8], hash: u64, view: View) -> bool {
-        let hidden = self.hidden();
+        let hidden = self.range_tombstones();
         let is_missed = |newest: &Version| newest.is_tombstone() && planted(Bug::DeleteMissed);
         let newest = self.newest(space, key, hash).filter(|newest| !is_missed(newest));
-        newest.is_none_or(|newest| view.includes(newest.born) && !hidden.since(space, key, newest.born, view))
+        newest.is_none_or(|newest| {
+            view.includes(newest.commit_position) && !hidden.since(space, key, newest.commit_position, view)
+        })
     }
 
     /// The rank of a version, or the lowest rank if its frame is unreadable.
@@ -197,14 +201,14 @@ impl<E: Entries> Index<E> {
 
     /// The newest version of a key, regardless of views.
     pub(crate) fn newest(&self, space: Space, key: &[u8], hash: u64) -> Option<Version> {
-        let at_length = || self.see_newest(space, key, hash, Version::of);
+        let slow_path = || self.see_newest(space, key, hash, Version::of);
         if space != Space::Keys {
-            return at_length();
+            return slow_path();
         }
-        match self.newest_plain(key, hash, &self.glance()) {
+        match self.newest_plain(key, hash, &self.one_shot_reader()) {
             Newest::Plain(address, entry) => Some(Version::of(address, &entry)),
             Newest::Absent => None,
-            Newest::Unsure => at_length(),
+            Newest::Unsure => slow_path(),
         }
     }
 
@@ -217,9 +221,9 @@ impl<E: Entries> Index<E> {
         hash: u64,
         mut see: impl FnMut(Address, &Entry<'_>) -> R,
     ) -> Option<R> {
-        let mut dead = Dead::default();
+        let mut dangling = DanglingAddresses::default();
         loop {
-            if let ControlFlow::Break(newest) = self.try_newest(space, key, hash, &mut dead, &mut see) {
+            if let ControlFlow::Break(newest) = self.try_newest(space, key, hash, &mut dangling, &mut see) {
                 return newest;
             }
         }
@@ -227,7 +231,7 @@ impl<E: Entries> Index<E> {
 
     /// The live version of a key at `view`.
     pub(crate) fn find(&self, space: Space, key: &[u8], hash: u64, view: View) -> Option<Version> {
-        let hidden = self.hidden();
+        let hidden = self.range_tombstones();
         let newest = self.newest(space, key, hash)?;
         match newest.visibility((space, key), view, &hidden) {
             Visibility::Live => Some(newest),
@@ -235,23 +239,23 @@ impl<E: Entries> Index<E> {
             // The oldest snapshot may have passed an unregistered view. Its version may then be gone while an
             // older one remains.
             Visibility::TooNew => {
-                self.find_older(space, key, view).filter(|_| self.is_at_or_above_horizon(view))
+                self.find_older(space, key, view).filter(|_| self.is_at_or_after_oldest_snapshot(view))
             }
         }
     }
 
-    fn is_at_or_above_horizon(&self, view: View) -> bool {
-        view.is_at_or_above(&self.horizon())
+    fn is_at_or_after_oldest_snapshot(&self, view: View) -> bool {
+        view.is_at_or_above(&self.oldest_snapshot())
     }
 
     /// Searches the collision bucket of a hash if it has one, and otherwise the slot table.
-    fn among<R>(&self, hash: u64, of_crowd: impl Fn(&Crowd) -> R, in_slots: impl Fn() -> R) -> R {
-        if let Some(found) = self.crowds.read(hash, &of_crowd) {
+    fn among<R>(&self, hash: u64, in_bucket: impl Fn(&Bucket) -> R, in_slots: impl Fn() -> R) -> R {
+        if let Some(found) = self.buckets.read(hash, &in_bucket) {
             return found;
         }
         let found = in_slots();
         // The keys may have moved into a new bucket before the search of the slot table.
-        self.crowds.read(hash, &of_crowd).unwrap_or(found)
+        self.buckets.read(hash, &in_bucket).unwrap_or(found)
     }
 
     /// One attempt of a lookup. Returns `Continue` if it read an address that compaction may have replaced.
@@ -260,13 +264,13 @@ impl<E: Entries> Index<E> {
         space: Space,
         key: &[u8],
         hash: u64,
-        dead: &mut Dead,
+        dangling: &mut DanglingAddresses,
         see: &mut impl FnMut(Address, &Entry<'_>) -> R,
     ) -> ControlFlow<Option<R>> {
-        if let Some(found) = self.crowds.read(hash, |crowd| crowd.find(space, key)) {
+        if let Some(found) = self.buckets.read(hash, |bucket| bucket.find(space, key)) {
             let Some(address) = found else { return ControlFlow::Break(None) };
             let seen = self.entries.show(address, |entry| see(address, entry));
-            return if seen.is_none() && dead.is_news(address) {
+            return if seen.is_none() && dangling.is_first_miss(address) {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(seen)
@@ -277,21 +281,21 @@ impl<E: Entries> Index<E> {
         let mut unreadable = None;
         let found = self.slots.find(hash, |address| {
             let shown = self.entries.show(address, |entry| {
-                let is_it = entry.is(space, key);
+                let is_match = entry.is(space, key);
                 if entry.is_damaged {
                     unreadable = Some(address);
                 }
-                if is_it {
+                if is_match {
                     newest = Some(see(address, entry));
                 }
-                is_it
+                is_match
             });
-            is_stale |= shown.is_none() && dead.is_news(address);
+            is_stale |= shown.is_none() && dangling.is_first_miss(address);
             is_other |= shown == Some(false);
             shown.unwrap_or(false)
         });
         // The key may also have moved into a new collision bucket.
-        if found.is_none() && (is_stale || self.crowds.has(hash)) {
+        if found.is_none() && (is_stale || self.buckets.has(hash)) {
             return ControlFlow::Continue(());
         }
         if found.is_none() && is_other {
@@ -311,7 +315,7 @@ impl<E: Entries> Index<E> {
 
     /// The version of a key that a view sees when the newest version is too new for the view.
     fn find_older(&self, space: Space, key: &[u8], view: View) -> Option<Version> {
-        let hidden = self.hidden();
+        let hidden = self.range_tombstones();
         let addresses = self.ordered(space).versions(key, &self.keys_of(space));
         self.row((space, key), &addresses, view, &hidden)
     }
@@ -323,9 +327,9 @@ impl<E: Entries> Index<E> {
         (space, key): (Space, &[u8]),
         addresses: &[Address],
         view: View,
-        hidden: &Hidden,
+        hidden: &RangeTombstoneSet,
     ) -> Option<Version> {
-        self.settled(space, key, addresses, |versions: &mut dyn Iterator<Item = Version>| {
+        self.with_versions(space, key, addresses, |versions: &mut dyn Iterator<Item = Version>| {
             for version in versions {
                 match version.visibility((space, key), view, hidden) {
                     Visibility::Live => return Some(version),
@@ -337,15 +341,15 @@ impl<E: Entries> Index<E> {
         })
     }
 
-    /// Calls `judge` with the versions of a key that were just found at these addresses. If the segment of a
-    /// version is gone, `judge` receives no older version. The missing version hid them, and only views below
+    /// Calls `select` with the versions of a key that were just found at these addresses. If the segment of a
+    /// version is gone, `select` receives no older version. The missing version hid them, and only views below
     /// the oldest snapshot could see them.
-    pub(super) fn settled<R>(
+    pub(super) fn with_versions<R>(
         &self,
         space: Space,
         key: &[u8],
         addresses: &[Address],
-        judge: impl Fn(&mut dyn Iterator<Item = Version>) -> R,
+        select: impl Fn(&mut dyn Iterator<Item = Version>) -> R,
     ) -> R {
         let mut held = Cow::Borrowed(addresses);
         loop {
@@ -355,14 +359,14 @@ impl<E: Entries> Index<E> {
                 is_stale |= version.is_none();
                 version
             });
-            let judged = judge(&mut versions);
+            let selected = select(&mut versions);
             if !is_stale {
-                return judged;
+                return selected;
             }
             let again = self.ordered(space).versions(key, &self.keys_of(space));
             if *held == *again {
                 // Compaction removed the segment without moving the entry, so no view needs it.
-                return judged;
+                return selected;
             }
             held = Cow::Owned(again);
         }
@@ -374,7 +378,7 @@ impl<E: Entries> Index<E> {
         (space, key): (Space, &[u8]),
         address: Address,
         view: View,
-        hidden: &Hidden,
+        hidden: &RangeTombstoneSet,
     ) -> Option<Version> {
         match self.version_at(address).map(|newest| (newest, newest.visibility((space, key), view, hidden))) {
             Some((newest, Visibility::Live)) => Some(newest),
@@ -388,10 +392,10 @@ impl<E: Entries> Index<E> {
         &self,
         (keyspace, hash): (Keyspace, u64),
         view: View,
-        hidden: &Hidden,
+        hidden: &RangeTombstoneSet,
         unreadable: impl Fn(Address),
     ) -> Vec<(Space, Arc<[u8]>, Version)> {
-        let mut dead = Dead::default();
+        let mut dangling = DanglingAddresses::default();
         loop {
             let mut held = Vec::new();
             let mut is_stale = false;
@@ -406,7 +410,7 @@ impl<E: Entries> Index<E> {
                         }
                     }
                 });
-                is_stale |= shown.is_none() && dead.is_news(address);
+                is_stale |= shown.is_none() && dangling.is_first_miss(address);
             });
             if !is_stale {
                 let visible = |((space, key), address): ((Space, Arc<[u8]>), Address)| {
@@ -421,17 +425,17 @@ impl<E: Entries> Index<E> {
 /// The addresses that led to no entry during one lookup. Compaction updates the index before it removes a
 /// segment. So an address that is still dangling on retry is garbage.
 #[derive(Debug, Default)]
-pub(super) struct Dead {
+pub(super) struct DanglingAddresses {
     known: Vec<Address>,
 }
 
-impl Dead {
+impl DanglingAddresses {
     /// Records a dangling address. Returns whether it is new, so that a retry is worthwhile.
-    pub(super) fn is_news(&mut self, address: Address) -> bool {
-        let is_news = !self.known.contains(&address);
-        if is_news {
+    pub(super) fn is_first_miss(&mut self, address: Address) -> bool {
+        let is_first_miss = !self.known.contains(&address);
+        if is_first_miss {
             self.known.push(address);
         }
-        is_news
+        is_first_miss
     }
 }

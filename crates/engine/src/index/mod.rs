@@ -23,7 +23,7 @@
 //!
 //! **The oldest snapshot** is the oldest view in use. The index drops the versions that no view at or after
 //! it can see. A view is in use from before its sequence is read until its last read ends. A reader need not
-//! register its view: it may read first and compare with [`Index::horizon`] afterwards. If the oldest snapshot
+//! register its view: it may read first and compare with [`Index::oldest_snapshot`] afterwards. If the oldest snapshot
 //! has passed its view, it must discard the result and retry with a new view.
 //!
 //! **Checkpoints** ([`checkpoint`]) hold the index of one moment, so that an open reads only the log written
@@ -42,9 +42,9 @@ mod gc;
 mod hash;
 mod key;
 mod lookup;
+mod lookup_fast_path;
 mod memory;
 mod ordered;
-mod quick_look;
 mod reap;
 mod rebuild;
 mod relocate;
@@ -59,16 +59,16 @@ mod tests;
 mod version;
 mod visibility;
 
-pub(crate) use checkpoint::{IndexImage, IndexParts, SlotGroups, groups_of};
-pub(crate) use entries::{Entries, Entry, Look, Rank};
-pub(crate) use gc::{Hidden, Losses, RangeTombstone};
-pub(crate) use hash::Crowded;
-pub(crate) use key::{Change, Name, Spelled};
-pub(crate) use ordered::{Direction, Item, KeyPiece, Run, RunShape, Sorter};
-pub(crate) use quick_look::{Begun, Newest};
-pub(crate) use rebuild::{Met, MetEntries};
-pub(crate) use resolve::Before;
+pub(crate) use checkpoint::{FrozenIndex, IndexParts, SlotGroups, groups_of};
+pub(crate) use entries::{Entries, Entry, LogReader, Rank};
+pub(crate) use gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet};
+pub(crate) use hash::BucketEntry;
+pub(crate) use key::{Change, IndexKey, KeyBuffer};
+pub(crate) use lookup_fast_path::{Newest, PendingLookup};
+pub(crate) use ordered::{Direction, Item, KeyWord, Run, RunLayout, Sorter};
+pub(crate) use rebuild::{ScannedEntries, ScannedEntry};
+pub(crate) use resolve::PreviousVersion;
 pub(crate) use scan_fast_path::NewestVersions;
 pub(crate) use state::Index;
-pub(crate) use version::{Born, Extent, Version, VersionKind, View};
+pub(crate) use version::{CommitPosition, Extent, Version, VersionKind, View};
 pub(crate) use visibility::Visibility;

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::entries::{Entries, Look};
-use super::expiry::{Accounts, Deadline, Expiry, Forgotten, Multiset};
-use super::state::{Index, SLICE, WHOLE};
+use super::entries::{Entries, LogReader};
+use super::expiry::{Deadline, Expiry, Forgotten, LiveKeys, Multiset};
+use super::state::{Index, POISONED, SLICE};
 use super::version::Version;
 use crate::env::lock::Mutex;
 use crate::format::address::Address;
@@ -25,30 +25,30 @@ impl<E: Entries> Index<E> {
     pub(crate) fn len(&self, now: Timestamp) -> u64 {
         loop {
             self.reap(now);
-            let accounts = self.accounts();
+            let live_keys = self.live_keys();
             // A commit may have added expired keys in between.
-            if !accounts.is_due(now) {
-                return accounts.live();
+            if !live_keys.is_due(now) {
+                return live_keys.live();
             }
         }
     }
 
     /// The number of keys in all namespaces. It may include expired keys.
     pub(crate) fn named_len(&self) -> u64 {
-        self.named_accounts().live()
+        self.named_live_keys().live()
     }
 
     /// Removes the keys that have expired at `now` from the count, and returns their number. The cost is
     /// proportional to that number.
     pub(crate) fn reap(&self, now: Timestamp) -> u64 {
-        if !self.accounts().is_due(now) && !self.named_accounts().is_due(now) {
+        if !self.live_keys().is_due(now) && !self.named_live_keys().is_due(now) {
             return 0;
         }
         // The lock keeps the expiries in order, and before any later write to their keys.
         let _writer = self.writer();
         let mut count = 0;
-        for accounts in [&self.accounts, &self.named_accounts] {
-            while let reaped @ 1.. = self.reap_slice(accounts, now) {
+        for live_keys in [&self.live_keys, &self.named_live_keys] {
+            while let reaped @ 1.. = self.reap_slice(live_keys, now) {
                 count += length_u64(reaped);
             }
         }
@@ -56,38 +56,38 @@ impl<E: Entries> Index<E> {
     }
 
     /// Reaps one slice of keys. Returns their number.
-    fn reap_slice(&self, accounts: &Mutex<Accounts>, now: Timestamp) -> usize {
-        let reaped = accounts.lock().expect(WHOLE).reap(now, SLICE);
+    fn reap_slice(&self, live_keys: &Mutex<LiveKeys>, now: Timestamp) -> usize {
+        let reaped = live_keys.lock().expect(POISONED).reap(now, SLICE);
         self.fetch_expired(&reaped);
-        let tells = self.accounts().expiry_log.is_on();
-        let (mut told, mut sized) = (Vec::new(), Vec::with_capacity(reaped.len()));
+        let is_logging = self.live_keys().expiry_log.is_on();
+        let (mut logged_expiries, mut sized) = (Vec::new(), Vec::with_capacity(reaped.len()));
         for same in reaped.chunk_by(|one, next| one == next) {
             let newest = self.newest_until(same[0]);
             let bytes = newest.iter().map(|version| version.bytes).max().unwrap_or(0);
             sized.extend(same.iter().map(|deadline| (*deadline, bytes)));
-            for version in newest.iter().filter(|_| tells) {
+            for version in newest.iter().filter(|_| is_logging) {
                 let key = self.entries.show(version.address, |entry| {
-                    let is_told = matches!(entry.space, Space::Keys | Space::Named);
-                    is_told.then(|| (entry.space, Bytes::copy_from_slice(entry.key)))
+                    let is_logged = matches!(entry.space, Space::Keys | Space::Named);
+                    is_logged.then(|| (entry.space, Bytes::copy_from_slice(entry.key)))
                 });
-                told.extend(key.flatten().map(|key| (key, same[0])));
+                logged_expiries.extend(key.flatten().map(|key| (key, same[0])));
             }
         }
-        let mut lapsing = accounts.lock().expect(WHOLE);
-        sized.into_iter().for_each(|(deadline, bytes)| lapsing.lapse(deadline, bytes));
-        drop(lapsing);
-        let mut own = self.accounts();
-        told.into_iter().for_each(|(key, deadline)| own.tell(key, deadline));
-        self.told.store(own.expiry_log.end(), Ordering::Release);
+        let mut locked = live_keys.lock().expect(POISONED);
+        sized.into_iter().for_each(|(deadline, bytes)| locked.hold_expired(deadline, bytes));
+        drop(locked);
+        let mut own = self.live_keys();
+        logged_expiries.into_iter().for_each(|(key, deadline)| own.log_expiry(key, deadline));
+        self.logged_expiries.store(own.expiry_log.end(), Ordering::Release);
         reaped.len()
     }
 
     /// Runs one round of merges of long runs of deadlines. Returns whether it merged any.
     pub(super) fn merge_deadlines(&self) -> bool {
         let mut is_merged = false;
-        for accounts in [&self.accounts, &self.named_accounts] {
-            is_merged |= self.merge_set(accounts, |accounts| &mut accounts.deadlines);
-            is_merged |= self.merge_set(accounts, |accounts| &mut accounts.expired);
+        for live_keys in [&self.live_keys, &self.named_live_keys] {
+            is_merged |= self.merge_set(live_keys, |live_keys| &mut live_keys.deadlines);
+            is_merged |= self.merge_set(live_keys, |live_keys| &mut live_keys.expired);
         }
         is_merged
     }
@@ -95,38 +95,38 @@ impl<E: Entries> Index<E> {
     /// Merges long runs of one multiset, without holding the lock. Returns whether it merged any.
     fn merge_set<const N: usize>(
         &self,
-        accounts: &Mutex<Accounts>,
-        set: fn(&mut Accounts) -> &mut Multiset<N>,
+        live_keys: &Mutex<LiveKeys>,
+        set: fn(&mut LiveKeys) -> &mut Multiset<N>,
     ) -> bool {
-        let Some(inputs) = set(&mut accounts.lock().expect(WHOLE)).plan_merge() else { return false };
+        let Some(inputs) = set(&mut live_keys.lock().expect(POISONED)).plan_merge() else { return false };
         let mut merge = inputs.merge(self.entries.scratch());
         // Commits wait for the last step, so most removals are repeated before it.
-        let later = set(&mut accounts.lock().expect(WHOLE)).snapshot();
+        let later = set(&mut live_keys.lock().expect(POISONED)).snapshot();
         merge.follow(&later);
-        set(&mut accounts.lock().expect(WHOLE)).finish_merge(merge);
+        set(&mut live_keys.lock().expect(POISONED)).finish_merge(merge);
         true
     }
 
     /// The first deadline after `now` in any keyspace. Reaps the expired keys first.
     pub(crate) fn next_deadline(&self, now: Timestamp) -> Option<Timestamp> {
         self.reap(now);
-        let own = self.accounts().next_deadline();
-        own.into_iter().chain(self.named_accounts().next_deadline()).min()
+        let own = self.live_keys().next_deadline();
+        own.into_iter().chain(self.named_live_keys().next_deadline()).min()
     }
 
     /// Turns the expiry log on or off.
-    pub(crate) fn tell_expiries(&self, on: bool) {
-        self.accounts().expiry_log.turn(on);
+    pub(crate) fn log_expiries(&self, on: bool) {
+        self.live_keys().expiry_log.set_enabled(on);
     }
 
     /// The number of expiries that were ever logged.
-    pub(crate) fn expiries_told(&self) -> u64 {
-        self.told.load(Ordering::Acquire)
+    pub(crate) fn expiry_log_end(&self) -> u64 {
+        self.logged_expiries.load(Ordering::Acquire)
     }
 
     /// An expiry by its number.
-    pub(crate) fn told_expiry(&self, number: u64) -> Result<Option<Expiry>, Forgotten> {
-        self.accounts().expiry_log.get(number)
+    pub(crate) fn logged_expiry(&self, number: u64) -> Result<Option<Expiry>, Forgotten> {
+        self.live_keys().expiry_log.get(number)
     }
 
     /// Prefetches the slots and entries of these keys, so that the waits for memory and disk overlap.
@@ -139,8 +139,8 @@ impl<E: Entries> Index<E> {
             }
             // Keys that expire together were usually written together. In address order, readahead works.
             addresses.sort_unstable();
-            let mut look = self.entries.look();
-            addresses.into_iter().for_each(|address| look.fetch(address));
+            let mut reader = self.entries.reader();
+            addresses.into_iter().for_each(|address| reader.fetch(address));
         }
     }
 
@@ -148,15 +148,15 @@ impl<E: Entries> Index<E> {
     pub(super) fn newest_until(&self, deadline: Deadline) -> Vec<Version> {
         let Deadline { at, hash } = deadline;
         let mut held = Vec::new();
-        let crowded =
-            self.crowds.read(hash, |crowd| held.extend(crowd.by_rank().map(|(_, address)| address)));
-        if crowded.is_none() {
+        let in_bucket =
+            self.buckets.read(hash, |bucket| held.extend(bucket.by_rank().map(|(_, address)| address)));
+        if in_bucket.is_none() {
             self.slots.candidates(hash, |address| held.push(address));
         }
         let newest = |address: Address| {
             let shown = self.entries.show(address, |entry| {
-                let is_it = !entry.is_damaged && entry.hash() == hash;
-                is_it.then(|| Version::of(address, entry))
+                let is_match = !entry.is_damaged && entry.hash() == hash;
+                is_match.then(|| Version::of(address, entry))
             });
             shown.flatten().filter(|version| version.deadline() == Some(at))
         };

@@ -12,12 +12,12 @@ use std::cmp::Reverse;
 use std::convert::Infallible;
 
 use super::entries::{Entries, Rank};
-use super::expiry::Ledgers;
+use super::expiry::Deltas;
 use super::hash::Set;
 use super::key::Change;
-use super::ordered::{Item, Keys, Ordered, RunBuilder, Sorter, mark};
+use super::ordered::{Item, Keys, OrderedIndex, RunBuilder, Sorter, record_kind};
 use super::state::Index;
-use super::version::{Born, Extent, Version, VersionKind};
+use super::version::{CommitPosition, Extent, Version, VersionKind};
 use crate::env::Scratch;
 use crate::format::address::Address;
 use crate::format::bytes::{put_varint, take_varint};
@@ -26,11 +26,11 @@ use crate::numbers::{Sequence, Timestamp};
 
 /// This many keys enter the slot table together, so that their cache misses overlap.
 const TOGETHER: usize = 32;
-const STAYS: &str = "segments do not go while a store is opened";
+const STAYS: &str = "no segment is removed while a store opens";
 
 /// An entry that the scan of the log found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Met {
+pub(crate) struct ScannedEntry {
     pub(crate) address: Address,
     /// Its commit, or its frame for a system entry: see [`Rank`].
     pub(crate) sequence: Sequence,
@@ -40,7 +40,7 @@ pub(crate) struct Met {
     pub(crate) kind: VersionKind,
 }
 
-impl Item for Met {
+impl Item for ScannedEntry {
     /// Newest first.
     fn rank(&self) -> impl Ord + use<> {
         Reverse((self.sequence, self.ordinal, self.address))
@@ -75,93 +75,94 @@ impl Item for Met {
 
 /// The scanned entries, by space.
 #[derive(Debug)]
-pub(crate) struct MetEntries([Sorter<Met>; Space::ALL.len()]);
+pub(crate) struct ScannedEntries([Sorter<ScannedEntry>; Space::ALL.len()]);
 
-impl MetEntries {
+impl ScannedEntries {
     pub(crate) fn new(scratch: &Scratch) -> Self {
         Self(Space::ALL.map(|_| Sorter::new(0, scratch)))
     }
 
-    pub(crate) fn push(&mut self, space: Space, key: &[u8], met: Met) {
-        self.0[space as usize].push(key, met);
+    pub(crate) fn push(&mut self, space: Space, key: &[u8], scanned: ScannedEntry) {
+        self.0[space as usize].push(key, scanned);
     }
 }
 
 #[cfg(test)]
-impl<'k> FromIterator<(Space, &'k [u8], Met)> for MetEntries {
-    fn from_iter<I: IntoIterator<Item = (Space, &'k [u8], Met)>>(entries: I) -> Self {
+impl<'k> FromIterator<(Space, &'k [u8], ScannedEntry)> for ScannedEntries {
+    fn from_iter<I: IntoIterator<Item = (Space, &'k [u8], ScannedEntry)>>(entries: I) -> Self {
         let mut all = Self::new(Scratch::unbounded());
-        entries.into_iter().for_each(|(space, key, met)| all.push(space, key, met));
+        entries.into_iter().for_each(|(space, key, scanned)| all.push(space, key, scanned));
         all
     }
 }
 
 impl<E: Entries> Index<E> {
-    /// Builds the index over the entries in `met` as of `now`; expired entries are not counted. `secret` is a
+    /// Builds the index over the entries in `scanned` as of `now`; expired entries are not counted. `secret` is a
     /// random number private to the store; an attacker who knows it can make lookups slow. Views at `oldest`
     /// and later are readable. The index omits versions that no such view sees, except expired entries, which
     /// the next [`Index::collect`] removes. A duplicate entry counts once. Calls `kept` for each version that
-    /// the index holds. `readdress` replaces the addresses in `met`, and drops the entries that get none.
+    /// the index holds. `readdress` replaces the addresses in `scanned`, and drops the entries that get none.
     pub(crate) fn rebuild(
         secret: u64,
         entries: E,
-        (met, readdress): (MetEntries, impl Fn(Address) -> Option<Address>),
+        (scanned, readdress): (ScannedEntries, impl Fn(Address) -> Option<Address>),
         (oldest, now): (Sequence, Timestamp),
         kept: &mut dyn FnMut(&Extent),
     ) -> Self {
         let mut index = Self::new(secret, entries);
-        let mut waste = Vec::new();
-        for (space, met) in Space::ALL.into_iter().zip(met.0.map(Sorter::finish)) {
-            let mut run = RunBuilder::new(met.prefix(), met.len(), index.entries.scratch());
+        let mut waiting_versions = Vec::new();
+        for (space, scanned) in Space::ALL.into_iter().zip(scanned.0.map(Sorter::finish)) {
+            let mut run = RunBuilder::new(scanned.prefix(), scanned.len(), index.entries.scratch());
             let (mut current, mut newest) = (CurrentKey::default(), Vec::with_capacity(TOGETHER));
-            let mut take = |key: &[u8], met: Met| {
-                let Some(address) = readdress(met.address) else { return };
-                let Some(newer) = current.meet(key, met.sequence) else { return };
-                current.is_decided = met.sequence <= oldest || !space.is_versioned();
-                let Met { bytes, kind, sequence, .. } = met;
-                let version = Version { address, bytes, kind, born: Born::In(sequence) };
+            let mut take = |key: &[u8], scanned: ScannedEntry| {
+                let Some(address) = readdress(scanned.address) else { return };
+                let Some(newer) = current.advance(key, scanned.sequence) else { return };
+                current.is_decided = scanned.sequence <= oldest || !space.is_versioned();
+                let ScannedEntry { bytes, kind, sequence, .. } = scanned;
+                let version =
+                    Version { address, bytes, kind, commit_position: CommitPosition::Sequence(sequence) };
                 if version.is_tombstone() {
                     if current.is_decided {
                         return;
                     }
-                    waste.push(Waiting {
+                    waiting_versions.push(Waiting {
                         due: sequence,
                         hash: Some(space.hash(key)),
                         extent: version.extent(),
                     });
                 } else if let Some(due) = newer {
-                    waste.push(Waiting { due, hash: None, extent: version.extent() });
+                    waiting_versions.push(Waiting { due, hash: None, extent: version.extent() });
                 }
                 if newer.is_none() {
-                    newest.push(Newest { hash: space.hash(key), rank: (sequence, met.ordinal), version });
+                    newest.push(Newest { hash: space.hash(key), rank: (sequence, scanned.ordinal), version });
                     if newest.len() == TOGETHER {
                         index.enter_newest(space, &mut newest);
                     }
                 }
-                run.push(key, address, mark(kind));
+                run.push(key, address, record_kind(kind));
                 kept(&version.extent());
             };
             let key_at = |address| index.keys_of(space).key(address, <[u8]>::to_vec).expect(STAYS);
-            let Ok(()) = met.merge::<Infallible>(
-                |met| Ok(readdress(met.address).map(key_at)),
-                |key, met| {
-                    take(key, met);
+            let Ok(()) = scanned.merge::<Infallible>(
+                |scanned| Ok(readdress(scanned.address).map(key_at)),
+                |key, scanned| {
+                    take(key, scanned);
                     Ok(())
                 },
             );
             index.enter_newest(space, &mut newest);
-            *index.ordered_mut(space) = Ordered::of_runs(vec![run.finish()]);
+            *index.ordered_mut(space) = OrderedIndex::of_runs(vec![run.finish()]);
         }
-        index.queue(waste);
+        index.queue(waiting_versions);
         index.reap(now);
         index
     }
 
     /// Fills the garbage queue as [`Index::apply`] would have.
-    fn queue(&self, mut waste: Vec<Waiting>) {
-        waste.sort_by_key(|waiting| waiting.due);
+    fn queue(&self, mut waiting_versions: Vec<Waiting>) {
+        waiting_versions.sort_by_key(|waiting| waiting.due);
         let mut garbage = self.writer();
-        for Waiting { due, hash, extent } in waste {
+        for Waiting { due, hash, extent } in waiting_versions {
             match hash {
                 Some(hash) => garbage.push_tombstone(due, hash, extent),
                 None => garbage.push_older(due, extent),
@@ -172,23 +173,23 @@ impl<E: Entries> Index<E> {
     /// Drains the newest versions of some keys into the slot table and the count of live keys.
     fn enter_newest(&self, space: Space, newest: &mut Vec<Newest>) {
         newest.iter().for_each(|newest| self.slots.fetch(newest.hash));
-        let (mut ledgers, mut last) = (Ledgers::default(), Sequence(0));
+        let (mut deltas, mut last) = (Deltas::default(), Sequence(0));
         for Newest { hash, rank, version } in newest.drain(..) {
-            ledgers.replace(space, hash, None, Some(version));
+            deltas.replace(space, hash, None, Some(version));
             last = last.max(rank.0);
             let key = || self.entries.show(version.address, |entry| entry.key.to_vec()).unwrap_or_default();
             // Each key comes once, so nothing is replaced, and no key has to be compared.
-            let crowded = self.crowds.change(hash, |crowd| {
-                crowd.set(space, &key(), version.address, rank);
+            let in_bucket = self.buckets.change(hash, |bucket| {
+                bucket.set(space, &key(), version.address, rank);
             });
-            if crowded.is_none()
-                && self.slots.set(hash, version.address, |_| false, |at| self.hash_at(at)) == Set::Crowded
+            if in_bucket.is_none()
+                && self.slots.set(hash, version.address, |_| false, |at| self.hash_at(at)) == Set::Overflow
             {
-                self.crowd(&Change { space, key: &key(), hash, version, rank, before: None });
+                self.move_to_bucket(&Change { space, key: &key(), hash, version, rank, before: None });
             }
         }
         if space.is_versioned() {
-            self.settle(last, ledgers);
+            self.apply_deltas(last, deltas);
         }
     }
 }
@@ -206,7 +207,7 @@ struct CurrentKey {
 impl CurrentKey {
     /// Advances to the next version. Returns `None` if no view sees it. Otherwise returns the commit of the
     /// next newer version of its key, if there is one.
-    fn meet(&mut self, key: &[u8], sequence: Sequence) -> Option<Option<Sequence>> {
+    fn advance(&mut self, key: &[u8], sequence: Sequence) -> Option<Option<Sequence>> {
         let newer = self.newer.replace(sequence).filter(|_| self.key == key);
         if newer.is_none() {
             key.clone_into(&mut self.key);

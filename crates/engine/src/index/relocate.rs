@@ -3,8 +3,8 @@
 //! Invariant: an entry reported as unneeded stays unneeded, because a replaced and dropped version never
 //! returns.
 
-use super::entries::{Entries, Entry, Look};
-use super::ordered::{KeyPiece, sort};
+use super::entries::{Entries, Entry, LogReader};
+use super::ordered::{KeyWord, sort};
 use super::state::Index;
 use super::version::{Extent, VersionKind};
 use crate::format::address::Address;
@@ -14,15 +14,15 @@ impl<E: Entries> Index<E> {
     /// Whether the entry at `address` is the newest version of its key. `false` is reliable only while no
     /// thread changes the index.
     pub(crate) fn is_newest(&self, space: Space, key: &[u8], hash: u64, address: Address) -> bool {
-        match self.crowds.read(hash, |crowd| crowd.find(space, key)) {
+        match self.buckets.read(hash, |bucket| bucket.find(space, key)) {
             Some(newest) => newest == Some(address),
             None => self.slots.find(hash, |found| found == address).is_some(),
         }
     }
 
-    /// Calls `tell` for each pair of a hash and an address. The argument says whether the entry is the newest
+    /// Calls `report` for each pair of a hash and an address. The argument says whether the entry is the newest
     /// version of its key, or may still be visible to a view.
-    pub(crate) fn tell_wanted(&self, entries: &[(u64, Address)], mut tell: impl FnMut(bool)) {
+    pub(crate) fn check_needed(&self, entries: &[(u64, Address)], mut report: impl FnMut(bool)) {
         /// The number of entries that are checked under one hold of the lock.
         const SLICE: usize = 64;
         for slice in entries.chunks(SLICE) {
@@ -31,42 +31,45 @@ impl<E: Entries> Index<E> {
             // entry.
             let mut garbage = self.writer();
             for &(hash, address) in slice {
-                let is_newest = if self.crowds.has(hash) {
+                let is_newest = if self.buckets.has(hash) {
                     let newest = |entry: &Entry<'_>| self.is_newest(entry.space, entry.key, hash, address);
                     self.entries.show(address, newest).unwrap_or(false)
                 } else {
                     self.slots.find(hash, |found| found == address).is_some()
                 };
-                tell(is_newest || garbage.holds(address));
+                report(is_newest || garbage.holds(address));
             }
         }
     }
 
     /// Indexes the queued garbage of these segments by address, holding the lock only briefly. Otherwise the
     /// first query would do it under the lock, and commits would wait for a pass over the whole history.
-    pub(crate) fn expect_moves(&self, slots: impl Iterator<Item = u32>) {
+    pub(crate) fn expect_moves(&self, segment_slots: impl Iterator<Item = u32>) {
         /// The number of versions that are listed under one hold of the lock.
         const SLICE: usize = 4096;
-        let slots = slots.map(|slot| usize::try_from(slot).expect("20 bits")).collect();
-        let Some(mut directory) = self.writer().new_directory(slots, self.entries.scratch()) else { return };
-        while self.writer().list(&mut directory, SLICE) {}
-        directory.sort();
-        self.writer().adopt(directory);
+        let segment_slots = segment_slots.map(|slot| usize::try_from(slot).expect("20 bits")).collect();
+        let Some(mut address_index) = self.writer().new_address_index(segment_slots, self.entries.scratch())
+        else {
+            return;
+        };
+        while self.writer().list(&mut address_index, SLICE) {}
+        address_index.sort();
+        self.writer().adopt(address_index);
     }
 
     /// Keeps the coming relocations within the memory limit. Costs one merge after an open.
     pub(crate) fn prepare_moves(&self) {
         for space in Space::ALL {
-            self.ordered(space).prepare_moves(&self.keys_of(space), &self.drops_of(space));
+            self.ordered(space).prepare_moves(&self.keys_of(space), &self.merge_filter_of(space));
         }
     }
 
     /// Prefetches these copies and their slots, so that the cache misses of their relocations overlap.
     pub(crate) fn fetch_copies(&self, copies: impl Iterator<Item = Address>) {
-        let mut look = self.entries.look();
+        let mut reader = self.entries.reader();
         let hash = |address| {
-            look.fetch(address);
-            look.plain(address).map(|entry| entry.hash())
+            reader.fetch(address);
+            reader.plain(address).map(|entry| entry.hash())
         };
         let hashes: Vec<u64> = copies.filter_map(hash).collect();
         hashes.into_iter().for_each(|hash| self.slots.fetch(hash));
@@ -101,7 +104,7 @@ impl<E: Entries> Index<E> {
         show: &mut dyn FnMut(&[Address]),
     ) -> usize {
         let spaces = [&self.keys, &self.named];
-        let step = (spaces.iter().map(|space| space.present_records()).sum::<usize>() / count).max(length);
+        let step = (spaces.iter().map(|space| space.current_records()).sum::<usize>() / count).max(length);
         spaces.iter().for_each(|space| space.sample(step, length, show));
         step
     }
@@ -116,14 +119,14 @@ impl<E: Entries> Index<E> {
         self.entries.show(address, read)
     }
 
-    /// Sorts entries of one space by key. Each entry must start with [`KeyPiece::of`] its key. Afterwards
-    /// [`KeyPiece::is_same_key`] identifies adjacent entries with equal keys.
+    /// Sorts entries of one space by key. Each entry must start with [`KeyWord::of`] its key. Afterwards
+    /// [`KeyWord::is_same_key`] identifies adjacent entries with equal keys.
     pub(crate) fn sort_by_key<T: Copy>(
         &self,
         space: Space,
         entries: &mut [T],
         address: impl Fn(&T) -> Address,
-        piece: impl Fn(&mut T) -> &mut KeyPiece,
+        piece: impl Fn(&mut T) -> &mut KeyWord,
     ) {
         sort(entries, &self.keys_of(space), address, piece);
     }
@@ -156,8 +159,8 @@ impl<E: Entries> Index<E> {
         // A merge may have removed the record already. Then there is nothing to update.
         self.ordered(space).relocate(key, from, to);
         if is_newest {
-            let crowded = self.crowds.change(hash, |crowd| crowd.replace(space, key, to));
-            crowded.unwrap_or_else(|| self.slots.replace(hash, from, to));
+            let in_bucket = self.buckets.change(hash, |bucket| bucket.replace(space, key, to));
+            in_bucket.unwrap_or_else(|| self.slots.replace(hash, from, to));
         }
         true
     }

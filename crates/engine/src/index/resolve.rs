@@ -9,10 +9,10 @@
 //! use; `apply` handles both. If several commits of a group write one key, each gets the version from before
 //! the group.
 
-use super::entries::{Entries, Entry, Look};
-use super::key::Name;
-use super::lookup::Dead;
-use super::quick_look::Newest;
+use super::entries::{Entries, Entry, LogReader};
+use super::key::IndexKey;
+use super::lookup::DanglingAddresses;
+use super::lookup_fast_path::Newest;
 use super::state::Index;
 use super::version::Version;
 use crate::format::address::Address;
@@ -21,13 +21,13 @@ use crate::format::space::Space;
 
 /// The newest version of a key before a write.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Before {
+pub(crate) struct PreviousVersion {
     pub(crate) version: Version,
     /// The key revision, if its entry records it.
     pub(crate) revision: Option<KeyRevision>,
 }
 
-impl Before {
+impl PreviousVersion {
     #[inline]
     fn of(address: Address, entry: &Entry<'_>) -> Self {
         Self { version: Version::of(address, entry), revision: entry.revision }
@@ -40,29 +40,29 @@ const TOGETHER: usize = 64;
 
 impl<E: Entries> Index<E> {
     /// The newest version of each key, regardless of views and including tombstones.
-    pub(crate) fn resolve(&self, names: &[Name<'_>]) -> Vec<Option<Before>> {
+    pub(crate) fn resolve(&self, names: &[IndexKey<'_>]) -> Vec<Option<PreviousVersion>> {
         if let [name] = names {
-            return vec![self.standing(name, &self.glance())];
+            return vec![self.previous(name, &self.one_shot_reader())];
         }
         let mut found: Vec<_> = names.iter().map(|_| None).collect();
-        let mut begun = Vec::new();
-        let mut look = self.entries.look();
+        let mut pending = Vec::new();
+        let mut reader = self.entries.reader();
         for (names, found) in names.chunks(TOGETHER).zip(found.chunks_mut(TOGETHER)) {
-            if !look.is_current() {
-                look.renew();
+            if !reader.is_current() {
+                reader.renew();
             }
-            begun.clear();
-            begun.extend(names.iter().map(|name| self.begin(name.hash)));
-            begun.iter_mut().for_each(|begun| self.go_on(begun, &mut look));
-            for ((name, begun), found) in names.iter().zip(&begun).zip(found) {
+            pending.clear();
+            pending.extend(names.iter().map(|name| self.begin(name.hash)));
+            pending.iter_mut().for_each(|pending| self.prefetch_entry(pending, &mut reader));
+            for ((name, pending), found) in names.iter().zip(&pending).zip(found) {
                 if name.space != Space::Keys {
-                    *found = self.standing_at_length(name);
+                    *found = self.previous_slow_path(name);
                     continue;
                 }
-                match self.finish(begun, name.key, &look) {
+                match self.finish(pending, name.key, &reader) {
                     Newest::Absent => {}
-                    Newest::Plain(address, entry) => *found = Some(Before::of(address, &entry)),
-                    Newest::Unsure => *found = self.standing_at_length(name),
+                    Newest::Plain(address, entry) => *found = Some(PreviousVersion::of(address, &entry)),
+                    Newest::Unsure => *found = self.previous_slow_path(name),
                 }
             }
         }
@@ -72,20 +72,25 @@ impl<E: Entries> Index<E> {
     /// The key revision of the previous version; unknown if that version is unreadable. If compaction has
     /// moved the version, this repeats the lookup: the writes of a replica must not depend on compaction.
     #[inline]
-    pub(crate) fn revision(&self, name: &Name<'_>, before: &Before, look: &impl Look) -> KeyRevision {
+    pub(crate) fn revision(
+        &self,
+        name: &IndexKey<'_>,
+        before: &PreviousVersion,
+        reader: &impl LogReader,
+    ) -> KeyRevision {
         if !before.version.is_readable() {
             return KeyRevision::UNKNOWN;
         }
-        let said = before.revision.or_else(|| look.revision(before.version.address));
-        said.unwrap_or_else(|| self.revision_of_moved(name, before))
+        let recorded = before.revision.or_else(|| reader.revision(before.version.address));
+        recorded.unwrap_or_else(|| self.revision_of_moved(name, before))
     }
 
     #[cold]
-    fn revision_of_moved(&self, name: &Name<'_>, before: &Before) -> KeyRevision {
+    fn revision_of_moved(&self, name: &IndexKey<'_>, before: &PreviousVersion) -> KeyRevision {
         let mut gone = before.version.address;
-        while let Some(moved) = self.standing_at_length(name).filter(|moved| moved.version.is_readable()) {
+        while let Some(moved) = self.previous_slow_path(name).filter(|moved| moved.version.is_readable()) {
             let address = moved.version.address;
-            if let Some(revision) = moved.revision.or_else(|| self.glance().revision(address)) {
+            if let Some(revision) = moved.revision.or_else(|| self.one_shot_reader().revision(address)) {
                 return revision;
             }
             if address == gone {
@@ -98,46 +103,47 @@ impl<E: Entries> Index<E> {
 
     /// The key revision of the entry at an address; unknown if the entry is unreadable.
     pub(crate) fn revision_at(&self, address: Address) -> KeyRevision {
-        let before = |entry: &Entry<'_>| Before::of(address, entry);
+        let before = |entry: &Entry<'_>| PreviousVersion::of(address, entry);
         let shown = self.entries.show(address, before).filter(|before| before.version.is_readable());
-        let revision = shown.and_then(|before| before.revision.or_else(|| self.glance().revision(address)));
+        let revision =
+            shown.and_then(|before| before.revision.or_else(|| self.one_shot_reader().revision(address)));
         revision.unwrap_or(KeyRevision::UNKNOWN)
     }
 
-    fn standing(&self, name: &Name<'_>, look: &impl Look) -> Option<Before> {
-        let Name { space, key, hash } = *name;
+    fn previous(&self, name: &IndexKey<'_>, reader: &impl LogReader) -> Option<PreviousVersion> {
+        let IndexKey { space, key, hash } = *name;
         if space == Space::Keys {
-            match self.newest_plain(key, hash, look) {
-                Newest::Plain(address, entry) => return Some(Before::of(address, &entry)),
+            match self.newest_plain(key, hash, reader) {
+                Newest::Plain(address, entry) => return Some(PreviousVersion::of(address, &entry)),
                 Newest::Absent => return None,
                 Newest::Unsure => {}
             }
         }
-        self.standing_at_length(name)
+        self.previous_slow_path(name)
     }
 
-    fn standing_at_length(&self, name: &Name<'_>) -> Option<Before> {
-        let Name { space, key, hash } = *name;
-        if let Some(address) = self.crowds.read(hash, |crowd| crowd.find(space, key)) {
+    fn previous_slow_path(&self, name: &IndexKey<'_>) -> Option<PreviousVersion> {
+        let IndexKey { space, key, hash } = *name;
+        if let Some(address) = self.buckets.read(hash, |bucket| bucket.find(space, key)) {
             return address
-                .and_then(|address| self.entries.show(address, |entry| Before::of(address, entry)));
+                .and_then(|address| self.entries.show(address, |entry| PreviousVersion::of(address, entry)));
         }
-        let mut dead = Dead::default();
+        let mut dangling = DanglingAddresses::default();
         loop {
-            let (mut standing, mut is_stale) = (None, false);
+            let (mut previous, mut is_stale) = (None, false);
             self.slots.find(hash, |address| {
                 let shown = self.entries.show(address, |entry| {
-                    let is_it = entry.is(space, key);
-                    if is_it {
-                        standing = Some(Before::of(address, entry));
+                    let is_match = entry.is(space, key);
+                    if is_match {
+                        previous = Some(PreviousVersion::of(address, entry));
                     }
-                    is_it
+                    is_match
                 });
-                is_stale |= shown.is_none() && dead.is_news(address);
+                is_stale |= shown.is_none() && dangling.is_first_miss(address);
                 shown.unwrap_or(false)
             });
-            if standing.is_some() || !is_stale {
-                return standing;
+            if previous.is_some() || !is_stale {
+                return previous;
             }
         }
     }

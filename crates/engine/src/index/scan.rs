@@ -6,9 +6,9 @@
 
 use std::ops::{Bound, ControlFlow};
 
-use super::entries::{Entries, Entry, Look};
-use super::gc::Hidden;
-use super::ordered::{Direction, Mark, Seen, Visitor};
+use super::entries::{Entries, Entry, LogReader};
+use super::gc::RangeTombstoneSet;
+use super::ordered::{Direction, RecordKind, Visited, Visitor};
 use super::state::Index;
 use super::version::{Version, View};
 use super::visibility::Visibility;
@@ -32,12 +32,12 @@ impl<E: Entries> Index<E> {
     ) {
         // Take the range tombstones before the runs: a sweep removes the hidden versions first, and then the
         // tombstone.
-        let hidden = self.hidden().seen_by(space, view);
-        let (entries, look) = (&self.entries, self.entries.look());
+        let hidden = self.range_tombstones().seen_by(space, view);
+        let (entries, reader) = (&self.entries, self.entries.reader());
         let (is_decided, last, reached) = (false, None, None);
-        let mut live = Live { entries, look, view, hidden, visit, is_decided, last, reached };
+        let mut live = LiveVisitor { entries, reader, view, hidden, visit, is_decided, last, reached };
         self.ordered(space).walk(Some(&view), (lower, upper), direction, &self.keys_of(space), &mut live);
-        self.merge_if_asked(space);
+        self.wake_merger_if_requested(space);
     }
 
     /// Calls `visit` with the live hash-only entries of a keyspace.
@@ -47,7 +47,7 @@ impl<E: Entries> Index<E> {
         let space = keyspace.hashes();
         self.each(space, Some(&view), bounds, Direction::Forward, &mut |key, addresses| {
             // Range deletes do not affect hash-only entries.
-            if let Some(version) = self.row((space, key), addresses, view, &Hidden::default()) {
+            if let Some(version) = self.row((space, key), addresses, view, &RangeTombstoneSet::default()) {
                 visit(&version);
             }
             ControlFlow::Continue(())
@@ -65,9 +65,9 @@ impl<E: Entries> Index<E> {
         visit: &mut VisitKey<'_>,
     ) {
         let keys = &self.keys_of(space);
-        let mut group = Group {
+        let mut group = KeyVisitor {
             entries: &self.entries,
-            look: self.entries.look(),
+            reader: self.entries.reader(),
             visit,
             addresses: Vec::new(),
             key: Vec::new(),
@@ -103,20 +103,20 @@ impl<E: Entries> Index<E> {
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
         view: View,
     ) -> bool {
-        let (entries, hidden) = (&self.entries, self.hidden());
+        let (entries, hidden) = (&self.entries, self.range_tombstones());
         let (is_decided, is_unchanged, key) = (false, true, None);
-        let mut visitor = Untouched { entries, hidden, view, is_decided, is_unchanged, key };
+        let mut visitor = UnchangedCheck { entries, hidden, view, is_decided, is_unchanged, key };
         self.ordered(space).walk(Some(&view), bounds, Direction::Forward, &self.keys_of(space), &mut visitor);
         visitor.is_unchanged
     }
 }
 
 /// The visitor that passes on the live entries of a view.
-struct Live<'a, E, L, V> {
+struct LiveVisitor<'a, E, L, V> {
     entries: &'a E,
-    look: L,
+    reader: L,
     view: View,
-    hidden: Hidden,
+    hidden: RangeTombstoneSet,
     visit: V,
     /// Whether the visible version of the current key was found.
     is_decided: bool,
@@ -126,16 +126,16 @@ struct Live<'a, E, L, V> {
     reached: Option<Vec<u8>>,
 }
 
-impl<E: Entries, L: Look, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Live<'_, E, L, V> {
+impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> LiveVisitor<'_, E, L, V> {
     /// The slow path of [`Visitor::version`], for entries that are not plain or that the log reader lacks.
     #[cold]
-    fn version_at_length(&mut self, address: Address, mark: Mark) -> Seen {
-        if !self.look.is_current() {
-            self.keep_reached();
-            self.look.renew();
+    fn version_slow_path(&mut self, address: Address, record_kind: RecordKind) -> Visited {
+        if !self.reader.is_current() {
+            self.copy_reached();
+            self.reader.renew();
         }
         let Self { entries, view, hidden, visit, is_decided, last, reached, .. } = self;
-        let mut seen = Seen::Yes;
+        let mut seen = Visited::Continue;
         let flow = entries.show(address, |entry| {
             let visibility = entry.visibility(*view, hidden);
             if visibility == Visibility::TooNew {
@@ -144,83 +144,87 @@ impl<E: Entries, L: Look, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Live
             *is_decided = true;
             if !entry.is_damaged {
                 *last = None;
-                keep(reached, entry.key);
+                copy_key(reached, entry.key);
             }
             // The index remembers that a damaged entry was a tombstone.
-            let was_tombstone = entry.is_damaged && mark == Mark::Tombstone;
+            let was_tombstone = entry.is_damaged && record_kind == RecordKind::Tombstone;
             if visibility == Visibility::Live && !was_tombstone {
                 visit(address, entry)
             } else {
                 // The key of a damaged tombstone is unknown.
-                seen = if entry.is_damaged { Seen::Yes } else { Seen::Dead };
+                seen = if entry.is_damaged { Visited::Continue } else { Visited::Dead };
                 ControlFlow::Continue(())
             }
         });
         match flow {
-            None => Seen::No,
+            None => Visited::Missing,
             Some(ControlFlow::Continue(())) => seen,
-            Some(ControlFlow::Break(())) => Seen::Enough,
+            Some(ControlFlow::Break(())) => Visited::Stop,
         }
     }
 
     /// Copies the last decided key, before the log reader is renewed or the key is returned.
-    fn keep_reached(&mut self) {
-        if let Some(entry) = self.last.take().and_then(|last| self.look.plain(last)) {
-            keep(&mut self.reached, entry.key);
+    fn copy_reached(&mut self) {
+        if let Some(entry) = self.last.take().and_then(|last| self.reader.plain(last)) {
+            copy_key(&mut self.reached, entry.key);
         }
     }
 }
 
-fn keep(reached: &mut Option<Vec<u8>>, key: &[u8]) {
+fn copy_key(reached: &mut Option<Vec<u8>>, key: &[u8]) {
     let reached = reached.get_or_insert_default();
     reached.clear();
     reached.extend_from_slice(key);
 }
 
-impl<E: Entries, L: Look, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Visitor for Live<'_, E, L, V> {
+impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Visitor
+    for LiveVisitor<'_, E, L, V>
+{
     #[inline]
-    fn version(&mut self, address: Address, mark: Mark, is_new_key: bool) -> Seen {
+    fn version(&mut self, address: Address, record_kind: RecordKind, is_new_key: bool) -> Visited {
         if self.is_decided && !is_new_key {
-            return Seen::Older;
+            return Visited::Older;
         }
         self.is_decided = false;
-        let Some(entry) = self.look.plain(address) else { return self.version_at_length(address, mark) };
+        let Some(entry) = self.reader.plain(address) else {
+            return self.version_slow_path(address, record_kind);
+        };
         let visibility = entry.visibility(self.view, &self.hidden);
         if visibility == Visibility::TooNew {
-            return Seen::Yes;
+            return Visited::Continue;
         }
         self.is_decided = true;
         self.last = Some(address);
         if visibility == Visibility::Dead {
-            return Seen::Yes;
+            return Visited::Continue;
         }
         match (self.visit)(address, &entry) {
-            ControlFlow::Continue(()) => Seen::Yes,
-            ControlFlow::Break(()) => Seen::Enough,
+            ControlFlow::Continue(()) => Visited::Continue,
+            ControlFlow::Break(()) => Visited::Stop,
         }
     }
 
     #[inline(always)]
     fn fetch(&mut self, address: Address) {
-        self.look.fetch(address);
+        self.reader.fetch(address);
     }
 
     fn key(&mut self) -> Option<&[u8]> {
-        self.keep_reached();
+        self.copy_reached();
         self.reached.as_deref()
     }
 
     fn reached(&mut self) -> Option<&[u8]> {
         self.is_decided = false;
-        self.keep_reached();
+        self.copy_reached();
         self.reached.as_deref()
     }
 }
 
 /// The visitor that collects the versions of each key.
-struct Group<'a, E, L, V: ?Sized> {
+struct KeyVisitor<'a, E, L, V: ?Sized> {
     entries: &'a E,
-    look: L,
+    reader: L,
     visit: &'a mut V,
     addresses: Vec<Address>,
     /// The key, once one of its versions was readable.
@@ -230,7 +234,7 @@ struct Group<'a, E, L, V: ?Sized> {
     shown: Option<Vec<u8>>,
 }
 
-impl<E, L, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + ?Sized> Group<'_, E, L, V> {
+impl<E, L, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + ?Sized> KeyVisitor<'_, E, L, V> {
     /// Passes the collected versions to `visit`, if there are any.
     fn show(&mut self) -> ControlFlow<()> {
         if self.addresses.is_empty() {
@@ -246,12 +250,12 @@ impl<E, L, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + ?Sized> Group<'_, E,
     }
 }
 
-impl<E: Entries, L: Look, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + ?Sized> Visitor
-    for Group<'_, E, L, V>
+impl<E: Entries, L: LogReader, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + ?Sized> Visitor
+    for KeyVisitor<'_, E, L, V>
 {
-    fn version(&mut self, address: Address, _mark: Mark, is_new_key: bool) -> Seen {
+    fn version(&mut self, address: Address, _mark: RecordKind, is_new_key: bool) -> Visited {
         if is_new_key && self.show().is_break() {
-            return Seen::Enough;
+            return Visited::Stop;
         }
         let Self { entries, addresses, key, has_key, .. } = self;
         let seen = entries.show(address, |entry| {
@@ -262,17 +266,17 @@ impl<E: Entries, L: Look, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + ?Size
             }
         });
         if seen.is_none() {
-            return Seen::No;
+            return Visited::Missing;
         }
         addresses.push(address);
-        Seen::Yes
+        Visited::Continue
     }
 
     fn fetch(&mut self, address: Address) {
-        if !self.look.is_current() {
-            self.look.renew();
+        if !self.reader.is_current() {
+            self.reader.renew();
         }
-        self.look.fetch(address);
+        self.reader.fetch(address);
     }
 
     fn key(&mut self) -> Option<&[u8]> {
@@ -287,9 +291,9 @@ impl<E: Entries, L: Look, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + ?Size
     }
 }
 
-struct Untouched<'a, E> {
+struct UnchangedCheck<'a, E> {
     entries: &'a E,
-    hidden: Hidden,
+    hidden: RangeTombstoneSet,
     view: View,
     /// Whether the newest version of the current key was seen.
     is_decided: bool,
@@ -298,29 +302,29 @@ struct Untouched<'a, E> {
     key: Option<Vec<u8>>,
 }
 
-impl<E: Entries> Visitor for Untouched<'_, E> {
-    fn version(&mut self, address: Address, _mark: Mark, is_new_key: bool) -> Seen {
+impl<E: Entries> Visitor for UnchangedCheck<'_, E> {
+    fn version(&mut self, address: Address, _mark: RecordKind, is_new_key: bool) -> Visited {
         if self.is_decided && !is_new_key {
-            return Seen::Older;
+            return Visited::Older;
         }
         let Self { entries, hidden, view, is_decided, is_unchanged, key } = self;
         *is_decided = false;
         let seen = entries.show(address, |entry| {
             if entry.is_damaged {
                 // It may belong to another key, so the newest version of this key may follow.
-                return Seen::Yes;
+                return Visited::Continue;
             }
             *is_decided = true;
-            keep(key, entry.key);
-            *is_unchanged =
-                view.includes(entry.born) && !hidden.since(entry.space, entry.key, entry.born, *view);
+            copy_key(key, entry.key);
+            *is_unchanged = view.includes(entry.commit_position)
+                && !hidden.since(entry.space, entry.key, entry.commit_position, *view);
             match (*is_unchanged, entry.is_live_at(view.time)) {
-                (false, _) => Seen::Enough,
-                (true, true) => Seen::Yes,
-                (true, false) => Seen::Dead,
+                (false, _) => Visited::Stop,
+                (true, true) => Visited::Continue,
+                (true, false) => Visited::Dead,
             }
         });
-        seen.unwrap_or(Seen::No)
+        seen.unwrap_or(Visited::Missing)
     }
 
     fn key(&mut self) -> Option<&[u8]> {

@@ -46,7 +46,7 @@ impl<E: Entries> Index<E> {
         view: View,
         direction: Direction,
     ) -> Option<NewestVersions> {
-        if !self.hidden().seen_by(space, view).is_empty() {
+        if !self.range_tombstones().seen_by(space, view).is_empty() {
             return None;
         }
         let cursor = self.ordered(space).cursor(&view, bounds, direction, &self.keys_of(space))?;
@@ -82,7 +82,7 @@ impl NewestVersions {
             let rows = self.before..self.before + count;
             self.filled =
                 ordered.fill(&mut self.cursor, &index.keys_of(self.space), rows, &mut self.addresses);
-            index.merge_if_asked(self.space);
+            index.wake_merger_if_requested(self.space);
         }
         let end = self.addresses.len().min(self.given + AHEAD + BURST);
         self.addresses[self.fetched..end].iter().for_each(|address| fetch(*address));

@@ -8,10 +8,10 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use super::entries::Entries;
-use super::expiry::{Accounts, Ledgers};
-use super::gc::{Garbage, Hidden, RangeTombstones};
-use super::hash::{Crowds, SlotTable};
-use super::ordered::{Drops, Ordered, SpaceKeys, Toll};
+use super::expiry::{Deltas, LiveKeys};
+use super::gc::{GarbageQueue, RangeTombstoneSet, RangeTombstones};
+use super::hash::{CollisionBuckets, SlotTable};
+use super::ordered::{DeadShare, OrderedIndex, SpaceKeys, VisibilityFilter};
 use super::version::{Version, View, Watermark};
 use crate::env::Slab;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
@@ -27,7 +27,7 @@ pub(super) const SLICE: usize = 1024;
 const GROUPS: [[Space; 2]; 2] = [[Space::Keys, Space::Hashes], [Space::Named, Space::NamedHashes]];
 
 /// Only a bug in the index can poison its locks. The index may then miss keys, so it must not answer.
-pub(super) const WHOLE: &str = "the index is whole: no thread panicked while changing it";
+pub(super) const POISONED: &str = "no thread panicked while changing the index";
 
 /// Maps keys to the addresses of all versions that a view can still see.
 ///
@@ -38,27 +38,27 @@ pub(crate) struct Index<E> {
     pub(crate) entries: E,
     /// The newest version of each key, by hash.
     pub(super) slots: SlotTable,
-    pub(super) crowds: Crowds,
+    pub(super) buckets: CollisionBuckets,
     /// The ordered index of each space.
-    pub(super) keys: Ordered,
-    pub(super) hashes: Ordered,
-    pub(super) system: Ordered,
-    pub(super) named: Ordered,
-    pub(super) named_hashes: Ordered,
+    pub(super) keys: OrderedIndex,
+    pub(super) hashes: OrderedIndex,
+    pub(super) system: OrderedIndex,
+    pub(super) named: OrderedIndex,
+    pub(super) named_hashes: OrderedIndex,
     /// The range tombstones that still hide a version.
     pub(super) ranges: RangeTombstones,
     /// A thread holds this lock while it changes the parts, so that they all change in the same order.
-    writer: Mutex<Garbage>,
+    writer: Mutex<GarbageQueue>,
     /// The live keys of the default keyspace, and of all namespaces. A thread holds only one of the two
     /// locks.
-    pub(super) accounts: Mutex<Accounts>,
-    pub(super) named_accounts: Mutex<Accounts>,
+    pub(super) live_keys: Mutex<LiveKeys>,
+    pub(super) named_live_keys: Mutex<LiveKeys>,
     /// The end of the expiry log, readable without a lock.
-    pub(super) told: AtomicU64,
+    pub(super) logged_expiries: AtomicU64,
     /// The highest oldest snapshot that a caller has passed.
-    horizon: Watermark,
+    oldest_snapshot: Watermark,
     /// The highest current view that a caller has passed.
-    present: Watermark,
+    current: Watermark,
     /// For each group, the dead versions that the last merge could not remove from the current runs. They do
     /// not trigger another merge.
     stuck: [AtomicUsize; GROUPS.len()],
@@ -74,33 +74,33 @@ impl<E: Entries> Index<E> {
     /// An empty index; a store gets its index from [`Index::rebuild`]. `secret` is a random number private to
     /// the store. An attacker who knows it can make lookups slow.
     pub(crate) fn new(secret: u64, entries: E) -> Self {
-        let [own, named] = [(); 2].map(|()| Accounts::new(0, Slab::default(), entries.scratch()));
-        Self::with_accounts(secret, entries, own, named)
+        let [own, named] = [(); 2].map(|()| LiveKeys::new(0, Slab::default(), entries.scratch()));
+        Self::with_live_keys(secret, entries, own, named)
     }
 
     /// An index that is empty except for its live keys.
-    pub(super) fn with_accounts(
+    pub(super) fn with_live_keys(
         secret: u64,
         entries: E,
-        accounts: Accounts,
-        named_accounts: Accounts,
+        live_keys: LiveKeys,
+        named_live_keys: LiveKeys,
     ) -> Self {
         Self {
-            writer: Mutex::new(Garbage::new(entries.scratch())),
+            writer: Mutex::new(GarbageQueue::new(entries.scratch())),
             entries,
             slots: SlotTable::new(secret),
-            crowds: Crowds::default(),
-            keys: Ordered::default(),
-            hashes: Ordered::default(),
-            system: Ordered::default(),
-            named: Ordered::default(),
-            named_hashes: Ordered::default(),
+            buckets: CollisionBuckets::default(),
+            keys: OrderedIndex::default(),
+            hashes: OrderedIndex::default(),
+            system: OrderedIndex::default(),
+            named: OrderedIndex::default(),
+            named_hashes: OrderedIndex::default(),
             ranges: RangeTombstones::default(),
-            accounts: Mutex::new(accounts),
-            named_accounts: Mutex::new(named_accounts),
-            told: AtomicU64::new(0),
-            horizon: Watermark::default(),
-            present: Watermark::default(),
+            live_keys: Mutex::new(live_keys),
+            named_live_keys: Mutex::new(named_live_keys),
+            logged_expiries: AtomicU64::new(0),
+            oldest_snapshot: Watermark::default(),
+            current: Watermark::default(),
             stuck: Default::default(),
             retried_at: AtomicU64::new(0),
             is_closing: AtomicBool::new(false),
@@ -114,10 +114,10 @@ impl<E: Entries> Index<E> {
         let scratch = self.entries.scratch();
         self.slots.release();
         Space::ALL.into_iter().for_each(|space| self.ordered(space).clear());
-        *self.writer() = Garbage::new(scratch);
-        for accounts in [Self::accounts, Self::named_accounts] {
-            let mut accounts = accounts(self);
-            *accounts = Accounts::new(accounts.live(), Slab::default(), scratch);
+        *self.writer() = GarbageQueue::new(scratch);
+        for live_keys in [Self::live_keys, Self::named_live_keys] {
+            let mut live_keys = live_keys(self);
+            *live_keys = LiveKeys::new(live_keys.live(), Slab::default(), scratch);
         }
     }
 
@@ -125,47 +125,50 @@ impl<E: Entries> Index<E> {
     /// remain.
     ///
     /// The cost is proportional to the merged runs, and no reader or writer waits for it. `idle` is the time
-    /// since the last write; a longer time justifies larger merges. `present` is a view of the newest commit.
+    /// since the last write; a longer time justifies larger merges. `current` is a view of the newest commit.
     /// Versions that only older views can see move to history runs.
-    pub(crate) fn maintain(&self, present: View, idle: Duration) -> bool {
-        self.present.raise(present);
+    pub(crate) fn maintain(&self, current: View, idle: Duration) -> bool {
+        self.current.raise(current);
         // Versions also stay if their commit was not yet published when the merge took its view.
-        let sequence = present.sequence.0;
+        let sequence = current.sequence.0;
         if idle >= Duration::from_secs(1) && self.retried_at.swap(sequence, Ordering::Relaxed) != sequence {
             self.stuck.iter().for_each(|stuck| stuck.store(0, Ordering::Relaxed));
         }
         let is_merger = self.merger.get().is_some_and(|merger| merger.id() == std::thread::current().id());
-        let maintain = |space, toll| {
-            let drops = Drops { stop: is_merger.then_some(&self.is_closing), ..self.drops_of(space) };
-            self.ordered(space).maintain(&self.keys_of(space), &drops, idle, toll)
+        let maintain = |space, dead_share| {
+            let merge_filter = VisibilityFilter {
+                stop: is_merger.then_some(&self.is_closing),
+                ..self.merge_filter_of(space)
+            };
+            self.ordered(space).maintain(&self.keys_of(space), &merge_filter, idle, dead_share)
         };
-        let mut is_more = maintain(Space::System, Toll::default()).is_more;
+        let mut is_more = maintain(Space::System, DeadShare::default()).is_more;
         if !(is_merger && self.is_closing.load(Ordering::Relaxed)) {
             is_more |= self.merge_deadlines();
         }
-        for ((spaces, toll), stuck) in GROUPS.into_iter().zip(self.tolls()).zip(&self.stuck) {
-            let due = toll.dead.saturating_sub(stuck.load(Ordering::Relaxed));
-            let done = spaces.map(|space| maintain(space, Toll { dead: due, ..toll }));
+        for ((spaces, dead_share), stuck) in GROUPS.into_iter().zip(self.dead_shares()).zip(&self.stuck) {
+            let due = dead_share.dead.saturating_sub(stuck.load(Ordering::Relaxed));
+            let done = spaces.map(|space| maintain(space, DeadShare { dead: due, ..dead_share }));
             is_more |= done.iter().any(|done| done.is_more);
-            if done.iter().any(|done| done.left_out.is_some()) {
-                let left_out = done.iter().filter_map(|done| done.left_out).sum();
-                stuck.store(toll.dead.saturating_sub(left_out), Ordering::Relaxed);
+            if done.iter().any(|done| done.removed.is_some()) {
+                let removed = done.iter().filter_map(|done| done.removed).sum();
+                stuck.store(dead_share.dead.saturating_sub(removed), Ordering::Relaxed);
             }
         }
         is_more
     }
 
     /// Merges the current runs if many of their records are dead, so that a checkpoint does not store those.
-    pub(crate) fn set_past_apart(&self, present: View) {
-        self.reap(present.time);
-        if self.tolls().iter().any(Toll::is_high) {
-            self.maintain(present, Duration::ZERO);
+    pub(crate) fn move_history(&self, current: View) {
+        self.reap(current.time);
+        if self.dead_shares().iter().any(DeadShare::is_high) {
+            self.maintain(current, Duration::ZERO);
         }
     }
 
     /// The number of records in the current runs.
-    pub(crate) fn present_records(&self) -> u64 {
-        length_u64(Space::ALL.iter().map(|space| self.ordered(*space).present_records()).sum::<usize>())
+    pub(crate) fn current_records(&self) -> u64 {
+        length_u64(Space::ALL.iter().map(|space| self.ordered(*space).current_records()).sum::<usize>())
     }
 
     /// Registers the calling thread as the caller of [`Index::maintain`]. A scan that requests a merge
@@ -181,8 +184,8 @@ impl<E: Entries> Index<E> {
 
     /// Wakes that thread if a scan has requested a merge.
     #[inline]
-    pub(super) fn merge_if_asked(&self, space: Space) {
-        if self.ordered(space).is_asked()
+    pub(super) fn wake_merger_if_requested(&self, space: Space) {
+        if self.ordered(space).is_merge_requested()
             && let Some(merger) = self.merger.get()
         {
             merger.unpark();
@@ -190,45 +193,45 @@ impl<E: Entries> Index<E> {
     }
 
     /// The dead records that current views must skip, for each group.
-    fn tolls(&self) -> [Toll; GROUPS.len()] {
+    fn dead_shares(&self) -> [DeadShare; GROUPS.len()] {
         // The lock ensures that no commit is half applied.
         let _writer = self.writer();
-        let (own, named) = (self.accounts().live(), self.named_accounts().live());
+        let (own, named) = (self.live_keys().live(), self.named_live_keys().live());
         let mut live = [own, named].map(|live| usize::try_from(live).unwrap_or(usize::MAX)).into_iter();
         GROUPS.map(|spaces| {
-            let records: usize = spaces.iter().map(|space| self.ordered(*space).present_records()).sum();
-            Toll { dead: records - records.min(live.next().unwrap_or(records)), records }
+            let records: usize = spaces.iter().map(|space| self.ordered(*space).current_records()).sum();
+            DeadShare { dead: records - records.min(live.next().unwrap_or(records)), records }
         })
     }
 
     /// Removes all versions that no view can see from the ordered indexes. Compaction must call this before
     /// it removes an entry that hides an older version, unless it also removes that version. The cost is
     /// proportional to the size of the index.
-    pub(crate) fn leave_out_hidden(&self) {
+    pub(crate) fn drop_invisible(&self) {
         for space in Space::ALL {
-            self.ordered(space).rewrite(&self.keys_of(space), &self.drops_of(space));
+            self.ordered(space).rewrite(&self.keys_of(space), &self.merge_filter_of(space));
         }
     }
 
     /// An estimate of the memory that the index takes, in bytes.
     pub(crate) fn memory_bytes(&self) -> u64 {
         let garbage = self.writer().memory_bytes();
-        let accounts = self.accounts().memory_bytes() + self.named_accounts().memory_bytes();
+        let live_keys = self.live_keys().memory_bytes() + self.named_live_keys().memory_bytes();
         let ordered = Space::ALL.iter().map(|space| self.ordered(*space).memory_bytes()).sum::<u64>();
-        self.slots.memory_bytes() + self.crowds.memory_bytes() + ordered + garbage + accounts
+        self.slots.memory_bytes() + self.buckets.memory_bytes() + ordered + garbage + live_keys
     }
 
     /// The highest oldest snapshot that a caller has passed, separately for sequence, tail and time. A read
     /// at a view that is below it in any of the three may miss dropped versions.
-    pub(crate) fn horizon(&self) -> View {
-        self.horizon.get()
+    pub(crate) fn oldest_snapshot(&self) -> View {
+        self.oldest_snapshot.get()
     }
 
     /// Raises the oldest snapshot and returns it. Another caller may have passed a higher one; that stays
-    /// valid, because views only get newer. Call this before dropping anything: see [`Self::horizon`].
-    pub(super) fn raise_horizon(&self, horizon: View) -> View {
-        self.horizon.raise(horizon);
-        self.horizon()
+    /// valid, because views only get newer. Call this before dropping anything: see [`Self::oldest_snapshot`].
+    pub(super) fn raise_oldest_snapshot(&self, oldest_snapshot: View) -> View {
+        self.oldest_snapshot.raise(oldest_snapshot);
+        self.oldest_snapshot()
     }
 
     /// A source of the keys of one space.
@@ -237,21 +240,27 @@ impl<E: Entries> Index<E> {
     }
 
     /// The filter for merges of small runs. It ignores range tombstones.
-    pub(super) fn drops(&self) -> Drops<'_, E> {
-        let horizon = self.horizon();
-        let present = self.present.get().max(horizon);
-        Drops { entries: &self.entries, horizon, present, hidden: Hidden::default(), stop: None }
+    pub(super) fn merge_filter(&self) -> VisibilityFilter<'_, E> {
+        let oldest_snapshot = self.oldest_snapshot();
+        let current = self.current.get().max(oldest_snapshot);
+        VisibilityFilter {
+            entries: &self.entries,
+            oldest_snapshot,
+            current,
+            hidden: RangeTombstoneSet::default(),
+            stop: None,
+        }
     }
 
     /// The filter for merges in one space, including its range tombstones. Only swept ranges count, because
     /// the sweep of the slot table finds its keys in the runs.
-    pub(super) fn drops_of(&self, space: Space) -> Drops<'_, E> {
-        let drops = self.drops();
-        let hidden = self.hidden().swept().seen_by(space, drops.horizon);
-        Drops { hidden, ..drops }
+    pub(super) fn merge_filter_of(&self, space: Space) -> VisibilityFilter<'_, E> {
+        let merge_filter = self.merge_filter();
+        let hidden = self.range_tombstones().swept().seen_by(space, merge_filter.oldest_snapshot);
+        VisibilityFilter { hidden, ..merge_filter }
     }
 
-    pub(super) fn ordered(&self, space: Space) -> &Ordered {
+    pub(super) fn ordered(&self, space: Space) -> &OrderedIndex {
         match space {
             Space::Keys => &self.keys,
             Space::Hashes => &self.hashes,
@@ -261,7 +270,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    pub(super) fn ordered_mut(&mut self, space: Space) -> &mut Ordered {
+    pub(super) fn ordered_mut(&mut self, space: Space) -> &mut OrderedIndex {
         match space {
             Space::Keys => &mut self.keys,
             Space::Hashes => &mut self.hashes,
@@ -284,25 +293,25 @@ impl<E: Entries> Index<E> {
 
     /// Records the last commit before an open, so that a watch reports later expiries after it.
     pub(crate) fn resume_after(&self, commit: Sequence) {
-        self.settle(commit, Ledgers::default());
+        self.apply_deltas(commit, Deltas::default());
     }
 
-    pub(super) fn settle(&self, commit: Sequence, ledgers: Ledgers) {
+    pub(super) fn apply_deltas(&self, commit: Sequence, deltas: Deltas) {
         // Update the namespaces first, because no reader looks at them in between. Expiries are logged after
         // the commits that are counted here.
-        self.named_accounts().settle(commit, ledgers.named);
-        self.accounts().settle(commit, ledgers.own);
+        self.named_live_keys().apply_deltas(commit, deltas.named);
+        self.live_keys().apply_deltas(commit, deltas.own);
     }
 
-    pub(super) fn named_accounts(&self) -> MutexGuard<'_, Accounts> {
-        self.named_accounts.lock().expect(WHOLE)
+    pub(super) fn named_live_keys(&self) -> MutexGuard<'_, LiveKeys> {
+        self.named_live_keys.lock().expect(POISONED)
     }
 
-    pub(super) fn writer(&self) -> MutexGuard<'_, Garbage> {
-        self.writer.lock().expect(WHOLE)
+    pub(super) fn writer(&self) -> MutexGuard<'_, GarbageQueue> {
+        self.writer.lock().expect(POISONED)
     }
 
-    pub(super) fn accounts(&self) -> MutexGuard<'_, Accounts> {
-        self.accounts.lock().expect(WHOLE)
+    pub(super) fn live_keys(&self) -> MutexGuard<'_, LiveKeys> {
+        self.live_keys.lock().expect(POISONED)
     }
 }

@@ -9,8 +9,8 @@
 use std::ops::{Bound, ControlFlow};
 
 use super::entries::Entries;
-use super::expiry::Ledgers;
-use super::gc::{Hidden, Losses, RangeTombstone};
+use super::expiry::Deltas;
+use super::gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet};
 use super::ordered::Direction;
 use super::state::Index;
 use super::version::{Extent, Version, View};
@@ -23,7 +23,7 @@ use crate::planted::{NewerBug, planted};
 impl<E: Entries> Index<E> {
     /// Removes every key of a namespace, and calls `dropped` for each freed version. The records stay in the
     /// runs until their segments are removed. The cost is proportional to the keys.
-    pub(crate) fn sweep(&self, keyspace: Keyspace, horizon: View, dropped: &mut dyn FnMut(&Extent)) {
+    pub(crate) fn sweep(&self, keyspace: Keyspace, oldest_snapshot: View, dropped: &mut dyn FnMut(&Extent)) {
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
         let upper = upper.as_ref().map(Vec::as_slice);
         for space in [keyspace.keys(), keyspace.hashes()] {
@@ -36,9 +36,9 @@ impl<E: Entries> Index<E> {
                     let is_enough = keys.len() >= SLICE && !key.is_empty();
                     if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                 });
-                let ranges = self.hidden();
+                let ranges = self.range_tombstones();
                 let _writer = self.writer();
-                let mut ledgers = Ledgers::default();
+                let mut deltas = Deltas::default();
                 for key in keys.iter().filter(|key| space.keyspace(key) == keyspace) {
                     let hash = space.hash(key);
                     // A tombstone waits in the queue, and an unreadable entry may belong to another key.
@@ -51,10 +51,10 @@ impl<E: Entries> Index<E> {
                         // A key in a deleted range has already left the count.
                         let counted =
                             Some(newest).filter(|newest| !ranges.hides_from_any(space, key, newest));
-                        ledgers.replace(space, hash, counted, None);
+                        deltas.replace(space, hash, counted, None);
                     }
                 }
-                self.settle(Sequence(0), ledgers);
+                self.apply_deltas(Sequence(0), deltas);
                 match keys.last() {
                     Some(last) if keys.len() >= SLICE && !last.is_empty() => {
                         lower = Bound::Excluded(last.clone())
@@ -63,44 +63,44 @@ impl<E: Entries> Index<E> {
                 }
             }
         }
-        self.raise_horizon(horizon);
+        self.raise_oldest_snapshot(oldest_snapshot);
     }
 
     /// The current range tombstones. Take them before looking up the versions to check against them.
     #[inline]
-    pub(crate) fn hidden(&self) -> Hidden {
+    pub(crate) fn range_tombstones(&self) -> RangeTombstoneSet {
         self.ranges.now()
     }
 
     /// Adds the range tombstone of a commit, with the totals that it deletes. The caller must call
     /// [`Index::apply`] next, which counts them together with the rest of the commit.
-    pub(crate) fn delete_range(&self, tombstone: RangeTombstone, losses: Losses) {
+    pub(crate) fn delete_range(&self, tombstone: RangeTombstone, deleted: DeletedTotals) {
         let _writer = self.writer();
-        self.ranges.change(|list| list.push(RangeTombstone { bytes: losses.bytes, ..tombstone }));
-        self.ranges.losses().add(losses.ledgers);
+        self.ranges.change(|list| list.push(RangeTombstone { bytes: deleted.bytes, ..tombstone }));
+        self.ranges.deleted().add(deleted.deltas);
     }
 
     /// Adds a range tombstone during an open, and subtracts its keys from the live keys. Scans the range.
     pub(crate) fn recall_range(&self, tombstone: RangeTombstone) {
-        let others = self.hidden();
-        let mut losses = Losses::default();
+        let others = self.range_tombstones();
+        let mut deleted = DeletedTotals::default();
         let span = &tombstone.span;
         self.each(span.space, None, span.bounds(), Direction::Forward, &mut |key, _| {
             let newest = self.newest(span.space, key, span.space.hash(key));
             let is_lost = |newest: &Version| {
                 newest.is_readable()
                     && !newest.is_tombstone()
-                    && tombstone.deletes(span.space, key, newest.born)
+                    && tombstone.deletes(span.space, key, newest.commit_position)
                     && !others.hides_from_any(span.space, key, newest)
             };
             if let Some(newest) = newest.filter(is_lost) {
-                losses.note(span.space, key, newest);
+                deleted.note(span.space, key, newest);
             }
             ControlFlow::Continue(())
         });
-        let Losses { ledgers, bytes } = losses;
+        let DeletedTotals { deltas, bytes } = deleted;
         self.ranges.change(|list| list.push(RangeTombstone { bytes, ..tombstone }));
-        self.settle(Sequence(0), ledgers);
+        self.apply_deltas(Sequence(0), deltas);
     }
 
     /// Adds the range tombstones of a checkpoint. Its count of live keys already reflects them.
@@ -111,11 +111,16 @@ impl<E: Entries> Index<E> {
     /// Drops the versions that range tombstones hide from every view, and calls `dropped` for each. Returns
     /// the tombstones that no longer hide anything. No relocation may be in progress. The cost is
     /// proportional to the ranges and to the runs.
-    pub(crate) fn sweep_ranges(&self, horizon: View, dropped: &mut dyn FnMut(&Extent)) -> Vec<RangeId> {
-        let horizon = self.raise_horizon(horizon);
-        let is_due =
-            |one: &RangeTombstone| one.id.0 <= horizon.sequence || planted(NewerBug::RangeSweptTooEarly);
-        let mut due: Vec<RangeTombstone> = self.hidden().iter().cloned().collect();
+    pub(crate) fn sweep_ranges(
+        &self,
+        oldest_snapshot: View,
+        dropped: &mut dyn FnMut(&Extent),
+    ) -> Vec<RangeId> {
+        let oldest_snapshot = self.raise_oldest_snapshot(oldest_snapshot);
+        let is_due = |one: &RangeTombstone| {
+            one.id.0 <= oldest_snapshot.sequence || planted(NewerBug::RangeSweptTooEarly)
+        };
+        let mut due: Vec<RangeTombstone> = self.range_tombstones().iter().cloned().collect();
         due.retain(|one| !one.is_swept && is_due(one));
         let mut over = Vec::new();
         for tombstone in &due {
@@ -132,7 +137,7 @@ impl<E: Entries> Index<E> {
             if of_space.is_empty() {
                 continue;
             }
-            let is_whole = self.ordered(space).rewrite(&self.keys_of(space), &self.drops_of(space));
+            let is_whole = self.ordered(space).rewrite(&self.keys_of(space), &self.merge_filter_of(space));
             // A damaged run is never rewritten, so it keeps its hidden versions.
             if is_whole {
                 let _writer = self.writer();
@@ -164,7 +169,7 @@ impl<E: Entries> Index<E> {
                 let newest = self.newest(span.space, key, hash).filter(|newest| {
                     newest.is_readable()
                         && !newest.is_tombstone()
-                        && tombstone.deletes(span.space, key, newest.born)
+                        && tombstone.deletes(span.space, key, newest.commit_position)
                 });
                 if let Some(newest) = newest
                     && self.forget(hash, newest.address)
@@ -180,18 +185,18 @@ impl<E: Entries> Index<E> {
     }
 
     /// The disk bytes hidden by range tombstones that not every view includes.
-    pub(super) fn hidden_bytes(&self) -> u64 {
-        self.hidden().iter().map(|one| one.bytes).sum()
+    pub(super) fn range_deleted_bytes(&self) -> u64 {
+        self.range_tombstones().iter().map(|one| one.bytes).sum()
     }
 
     /// The range tombstones that still hide a version.
     pub(crate) fn range_ids(&self) -> Vec<RangeId> {
-        self.hidden().iter().map(|one| one.id).collect()
+        self.range_tombstones().iter().map(|one| one.id).collect()
     }
 
     /// Takes the deltas of the range tombstones in the commits that are being applied.
-    pub(super) fn take_losses(&self) -> Ledgers {
-        std::mem::take(&mut *self.ranges.losses())
+    pub(super) fn take_range_deltas(&self) -> Deltas {
+        std::mem::take(&mut *self.ranges.deleted())
     }
 }
 

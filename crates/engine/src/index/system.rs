@@ -27,7 +27,7 @@ impl<E: Entries> Index<E> {
         mut visit: impl FnMut(Result<&[u8], Address>),
     ) {
         self.each(Space::System, None, bounds, Direction::Forward, &mut |key, addresses| {
-            let (newest, lost) = self.settled(Space::System, key, addresses, |versions| {
+            let (newest, lost) = self.with_versions(Space::System, key, addresses, |versions| {
                 let mut lost = None;
                 for version in versions {
                     if version.is_readable() {

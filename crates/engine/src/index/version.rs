@@ -14,11 +14,11 @@ use crate::numbers::{LogOffset, Sequence, Timestamp};
 /// The log is written in commit order, so the offset of an entry is enough until compaction moves it. A moved
 /// entry carries the sequence of its commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Born {
+pub(crate) enum CommitPosition {
     /// The entry is still at this offset of the log.
-    At(LogOffset),
+    Offset(LogOffset),
     /// Compaction moved the entry. This commit wrote it.
-    In(Sequence),
+    Sequence(Sequence),
 }
 
 /// The state that a reader sees: the commits up to `sequence`, whose frames end at or before `tail`. An entry
@@ -48,10 +48,10 @@ impl View {
 
     /// Whether the commit of an entry is one of those that the view includes.
     #[inline]
-    pub(crate) fn includes(&self, born: Born) -> bool {
-        match born {
-            Born::At(offset) => offset < self.tail,
-            Born::In(sequence) => sequence <= self.sequence,
+    pub(crate) fn includes(&self, commit_position: CommitPosition) -> bool {
+        match commit_position {
+            CommitPosition::Offset(offset) => offset < self.tail,
+            CommitPosition::Sequence(sequence) => sequence <= self.sequence,
         }
     }
 }
@@ -126,14 +126,14 @@ pub(crate) struct Version {
     /// The size on disk of the whole entry.
     pub(crate) bytes: u64,
     pub(crate) kind: VersionKind,
-    pub(crate) born: Born,
+    pub(crate) commit_position: CommitPosition,
 }
 
 impl Version {
     /// The version of an entry.
     #[inline]
     pub(crate) fn of(address: Address, entry: &Entry<'_>) -> Self {
-        Self { address, bytes: entry.bytes, kind: entry.kind, born: entry.born }
+        Self { address, bytes: entry.bytes, kind: entry.kind, commit_position: entry.commit_position }
     }
 
     /// Whether the entry was readable. If not, only the address is valid.
@@ -165,12 +165,17 @@ impl Version {
 
 #[cfg(test)]
 mod tests {
-    use super::{Born, Version, VersionKind, View};
+    use super::{CommitPosition, Version, VersionKind, View};
     use crate::format::address::Address;
     use crate::numbers::{LogOffset, Sequence, Timestamp};
 
     fn version(kind: VersionKind) -> Version {
-        Version { address: Address::new(1), bytes: 1, kind, born: Born::In(Sequence(1)) }
+        Version {
+            address: Address::new(1),
+            bytes: 1,
+            kind,
+            commit_position: CommitPosition::Sequence(Sequence(1)),
+        }
     }
 
     #[test]
@@ -185,7 +190,13 @@ mod tests {
     #[test]
     fn a_view_includes_what_was_written_before_its_tail_or_moved_from_there() {
         let view = View { sequence: Sequence(5), tail: LogOffset(1000), time: Timestamp(0) };
-        assert!(view.includes(Born::At(LogOffset(999))) && !view.includes(Born::At(LogOffset(1000))));
-        assert!(view.includes(Born::In(Sequence(5))) && !view.includes(Born::In(Sequence(6))));
+        assert!(
+            view.includes(CommitPosition::Offset(LogOffset(999)))
+                && !view.includes(CommitPosition::Offset(LogOffset(1000)))
+        );
+        assert!(
+            view.includes(CommitPosition::Sequence(Sequence(5)))
+                && !view.includes(CommitPosition::Sequence(Sequence(6)))
+        );
     }
 }

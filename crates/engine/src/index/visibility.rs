@@ -5,8 +5,8 @@
 //! tombstone in the view covers it. An older version never shows through.
 
 use super::entries::Entry;
-use super::gc::Hidden;
-use super::version::{Born, Version, VersionKind, View};
+use super::gc::RangeTombstoneSet;
+use super::version::{CommitPosition, Version, VersionKind, View};
 use crate::format::space::Space;
 use crate::numbers::Timestamp;
 
@@ -27,12 +27,12 @@ impl View {
     #[inline(always)]
     pub(crate) fn visibility(
         &self,
-        born: Born,
+        commit_position: CommitPosition,
         kind: VersionKind,
         now: impl FnOnce() -> Timestamp,
         is_range_deleted: impl FnOnce() -> bool,
     ) -> Visibility {
-        if !self.includes(born) {
+        if !self.includes(commit_position) {
             Visibility::TooNew
         } else if kind.is_live(now) && !is_range_deleted() {
             Visibility::Live
@@ -45,7 +45,7 @@ impl View {
 impl Entry<'_> {
     /// The meaning of this entry for a view. The caller must take `hidden` before it looks up the entry.
     #[inline(always)]
-    pub(crate) fn visibility(&self, view: View, hidden: &Hidden) -> Visibility {
+    pub(crate) fn visibility(&self, view: View, hidden: &RangeTombstoneSet) -> Visibility {
         self.visibility_at(view, hidden, || view.time)
     }
 
@@ -54,13 +54,16 @@ impl Entry<'_> {
     pub(crate) fn visibility_at(
         &self,
         view: View,
-        hidden: &Hidden,
+        hidden: &RangeTombstoneSet,
         now: impl FnOnce() -> Timestamp,
     ) -> Visibility {
         // The key of a damaged entry is unknown, so no range tombstone covers it.
-        let is_range_deleted =
-            || !hidden.is_empty() && !self.is_damaged && hidden.hides(self.space, self.key, self.born, view);
-        view.visibility(self.born, self.kind, now, is_range_deleted)
+        let is_range_deleted = || {
+            !hidden.is_empty()
+                && !self.is_damaged
+                && hidden.hides(self.space, self.key, self.commit_position, view)
+        };
+        view.visibility(self.commit_position, self.kind, now, is_range_deleted)
     }
 }
 
@@ -68,7 +71,17 @@ impl Version {
     /// The meaning of this version of `key` for a view. The caller must take `hidden` before it looks up the
     /// version.
     #[inline(always)]
-    pub(crate) fn visibility(&self, (space, key): (Space, &[u8]), view: View, hidden: &Hidden) -> Visibility {
-        view.visibility(self.born, self.kind, || view.time, || hidden.hides_version(space, key, self, view))
+    pub(crate) fn visibility(
+        &self,
+        (space, key): (Space, &[u8]),
+        view: View,
+        hidden: &RangeTombstoneSet,
+    ) -> Visibility {
+        view.visibility(
+            self.commit_position,
+            self.kind,
+            || view.time,
+            || hidden.hides_version(space, key, self, view),
+        )
     }
 }

@@ -16,7 +16,7 @@ use super::tasks::Maintenance;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::checkpoint::{CoveredSegment, Head, SectionKind};
-use crate::index::IndexImage;
+use crate::index::FrozenIndex;
 use crate::log::checkpoint;
 use crate::log::checkpoint::reader::CheckpointFile;
 use crate::log::checkpoint::writer::{CheckpointWriter, discard_unfinished};
@@ -64,7 +64,7 @@ struct Current {
 /// The state of a store at one moment.
 struct Frozen {
     head: Head,
-    image: IndexImage,
+    image: FrozenIndex,
     /// The segments, with the number of frame starts in each.
     segments: Vec<(CoveredSegment, Arc<Segment>)>,
     tail: LogOffset,
@@ -152,7 +152,7 @@ impl Maintenance {
     /// Whether the next open would read an index that is much larger than necessary.
     fn index_has_shrunk(&self) -> bool {
         let last = self.checkpoints.last_written().records;
-        last >= SHRUNK_MIN && self.state.index.present_records() < last / 2
+        last >= SHRUNK_MIN && self.state.index.current_records() < last / 2
     }
 
     /// Whether a checkpoint pays at an opportune moment.
@@ -170,7 +170,7 @@ impl Maintenance {
     /// The same for a caller that already excludes compactions.
     pub(crate) fn checkpoint_excluded(&self) -> Result<()> {
         self.state.lifecycle.check_writable()?;
-        self.state.index.set_past_apart(self.state.view());
+        self.state.index.move_history(self.state.view());
         let frozen = self.committer.with_log_writer(|writer| Ok(self.freeze(writer)))?;
         let durable = || {
             if !planted(Bug::CheckpointAboveMark) {
@@ -187,11 +187,13 @@ impl Maintenance {
             return;
         }
         // Otherwise the next open would find recently dead versions among the present ones.
-        self.state.index.set_past_apart(self.state.view());
+        self.state.index.move_history(self.state.view());
         if self.checkpoint_is_wanted(writer.tail()) || self.index_has_shrunk() {
             // The next open does not need the versions that only older views see.
             self.state.end_history();
-            self.state.index.collect(self.state.horizon(), &mut |version| self.state.count_dead(version));
+            self.state
+                .index
+                .collect(self.state.oldest_snapshot(), &mut |version| self.state.count_dead(version));
             // The store can be closed properly without a checkpoint. The statistics report the failure.
             drop(self.note_checkpoint(self.freeze(writer), false, || Ok(())));
         }
@@ -250,7 +252,7 @@ impl Maintenance {
             end: (writer.active.segment.id, writer.active.tail),
             durable_watermark: state.last_frame,
             slots: image.slots(),
-            live: image.accounts.live,
+            live: image.live_keys.live,
             next_slot: self.state.log.segments.next_slot(),
             ..Head::new(self.state.log.identity.store_id, writer.context.take_segment_id())
         };
@@ -327,7 +329,7 @@ impl Maintenance {
         ];
         for (kind, runs) in runs {
             for run in runs.iter() {
-                let shape = run.shape();
+                let shape = run.layout();
                 writer.begin(kind, [shape.records, shape.arena_bytes, shape.prefix_bytes]);
                 run.write(|bytes| go_on().and_then(|()| writer.put(bytes)))?;
                 writer.end_chunk()?;
@@ -341,17 +343,17 @@ impl Maintenance {
             }
             writer.end_chunk()
         };
-        pairs(writer, SectionKind::Deadlines, &mut image.accounts.deadlines())?;
-        let named = &image.named_accounts;
+        pairs(writer, SectionKind::Deadlines, &mut image.live_keys.deadlines())?;
+        let named = &image.named_live_keys;
         if named.live > 0 {
             let mut named = std::iter::once([named.live, 0]).chain(named.deadlines());
             pairs(writer, SectionKind::NamedDeadlines, &mut named)?;
         }
-        let crowds = image.crowds.iter().flat_map(|crowded| {
-            let (sequence, ordinal) = crowded.rank;
-            [[crowded.hash, crowded.address.get()], [sequence.0, u64::from(ordinal)]]
+        let buckets = image.buckets.iter().flat_map(|entry| {
+            let (sequence, ordinal) = entry.rank;
+            [[entry.hash, entry.address.get()], [sequence.0, u64::from(ordinal)]]
         });
-        pairs(writer, SectionKind::Collisions, &mut { crowds })?;
+        pairs(writer, SectionKind::Collisions, &mut { buckets })?;
         let tombstones = image.tombstones.iter().map(|(hash, address)| [*hash, address.get()]);
         pairs(writer, SectionKind::Tombstones, &mut { tombstones })?;
         if !image.ranges.is_empty() {

@@ -11,7 +11,7 @@ use super::tasks::Maintenance;
 use crate::error::Result;
 use crate::format::checkpoint::SectionKind;
 use crate::format::space::Space;
-use crate::index::{Run, RunShape};
+use crate::index::{Run, RunLayout};
 use crate::log::checkpoint::reader::CheckpointFile;
 
 /// The spaces that can be large.
@@ -57,12 +57,12 @@ pub(crate) fn runs_of_checkpoint(file: &Arc<CheckpointFile>, kind: SectionKind) 
     let run = |number: usize| {
         let section = &file.table.sections[number];
         let [records, arena_bytes, prefix_bytes] = section.shape;
-        let shape = RunShape { records, arena_bytes, prefix_bytes };
+        let shape = RunLayout { records, arena_bytes, prefix_bytes };
         if shape.bytes() != Some(section.length) {
             return None;
         }
         let rest = file.bytes(number, shape.read_from())?;
-        Run::of_image(shape, file.private(), section.offset, rest)
+        Run::of_checkpoint(shape, file.private(), section.offset, rest)
     };
     file.of_kind(kind).map(run).collect()
 }

@@ -30,8 +30,9 @@ impl Maintenance {
             return;
         }
         // Collects older garbage first, so that none of it is still queued when its versions are gone.
-        let horizon = self.collect_dead();
-        let swept = self.state.index.sweep_ranges(horizon, &mut |version| self.state.count_dead(version));
+        let oldest_snapshot = self.collect_dead();
+        let swept =
+            self.state.index.sweep_ranges(oldest_snapshot, &mut |version| self.state.count_dead(version));
         let newest = self.state.published.sequence();
         let mut list = self.committer.range_tombstones.list();
         for standing in list.iter_mut().filter(|one| swept.contains(&one.id)) {
@@ -40,10 +41,10 @@ impl Maintenance {
         let Some(shared) = &self.committer.shared else { return };
         // Keys in the range may have been overwritten meanwhile, and the replaced versions are in the garbage
         // queue.
-        let horizon = self.collect_dead();
+        let oldest_snapshot = self.collect_dead();
         let next = SegmentId(shared.next_segment.load(Ordering::Relaxed));
         for standing in list.iter_mut() {
-            if matches!(standing.covered, CoveredEntries::InGarbageQueue(until) if until <= horizon.sequence)
+            if matches!(standing.covered, CoveredEntries::InGarbageQueue(until) if until <= oldest_snapshot.sequence)
             {
                 standing.covered = CoveredEntries::InSegmentsBefore(next);
             }
@@ -52,9 +53,9 @@ impl Maintenance {
 
     /// Drops the garbage that no view in use sees. Returns the oldest view.
     fn collect_dead(&self) -> View {
-        let horizon = self.state.horizon();
-        self.state.index.collect(horizon, &mut |version| self.state.count_dead(version));
-        horizon
+        let oldest_snapshot = self.state.oldest_snapshot();
+        self.state.index.collect(oldest_snapshot, &mut |version| self.state.count_dead(version));
+        oldest_snapshot
     }
 
     /// The same for a caller that does not exclude compactions. If one is running, the work waits until the
@@ -92,12 +93,14 @@ impl Maintenance {
         if !self.state.namespaces.any_dropped() {
             return;
         }
-        let horizon = self.state.horizon();
-        for keyspace in self.state.namespaces.unswept(horizon.sequence) {
+        let oldest_snapshot = self.state.oldest_snapshot();
+        for keyspace in self.state.namespaces.unswept(oldest_snapshot.sequence) {
             // Collects the garbage of older commits first; it would otherwise refer to versions that are
             // gone.
-            self.state.index.collect(horizon, &mut |version| self.state.count_dead(version));
-            self.state.index.sweep(keyspace, horizon, &mut |version: &Extent| self.state.count_dead(version));
+            self.state.index.collect(oldest_snapshot, &mut |version| self.state.count_dead(version));
+            self.state
+                .index
+                .sweep(keyspace, oldest_snapshot, &mut |version: &Extent| self.state.count_dead(version));
             self.state.namespaces.note_swept(keyspace);
         }
     }

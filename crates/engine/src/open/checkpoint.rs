@@ -15,7 +15,7 @@ use crate::format::catalog::Catalog;
 use crate::format::checkpoint::SectionKind;
 use crate::format::identity::Identity;
 use crate::format::range::RangeId;
-use crate::index::{Crowded, Index, IndexParts, SlotGroups, groups_of};
+use crate::index::{BucketEntry, Index, IndexParts, SlotGroups, groups_of};
 use crate::log::checkpoint::coverage::{Coverage, SegmentSections};
 use crate::log::checkpoint::page_sums::{PAGE, PageSums};
 use crate::log::checkpoint::reader::{CheckpointFile, Chunks};
@@ -191,11 +191,11 @@ pub(super) fn index_of(
         Some(section) => file.pairs(section),
         None => Some(Vec::new()),
     };
-    let crowds = pairs(SectionKind::Collisions)?;
-    let (crowds, []) = crowds.as_chunks::<2>() else { return None };
-    let crowd = |[[hash, address], [sequence, ordinal]]: &[[u64; 2]; 2]| {
+    let buckets = pairs(SectionKind::Collisions)?;
+    let (buckets, []) = buckets.as_chunks::<2>() else { return None };
+    let bucket_entry = |[[hash, address], [sequence, ordinal]]: &[[u64; 2]; 2]| {
         let rank = (Sequence(*sequence), u32::try_from(*ordinal).ok()?);
-        Some(Crowded { hash: *hash, address: Address::checked(*address)?, rank })
+        Some(BucketEntry { hash: *hash, address: Address::checked(*address)?, rank })
     };
     let tombstone = |[hash, address]: [u64; 2]| Some((hash, Address::checked(address)?));
     let deadlines = match file.of_kind(SectionKind::Deadlines).next() {
@@ -227,7 +227,7 @@ pub(super) fn index_of(
         deadlines,
         named_live,
         named_deadlines,
-        crowds: crowds.iter().map(crowd).collect::<Option<_>>()?,
+        buckets: buckets.iter().map(bucket_entry).collect::<Option<_>>()?,
         tombstones: pairs(SectionKind::Tombstones)?.into_iter().map(tombstone).collect::<Option<_>>()?,
     };
     Index::of_parts(secret, entries, parts, helpers)

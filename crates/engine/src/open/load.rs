@@ -258,7 +258,7 @@ fn catch_up(committer: &Committer) -> Result<()> {
     let state = &committer.state;
     state.note_expiries();
     state.apply_retention(state.published.tail());
-    state.index.collect(state.horizon(), &mut |version| state.count_dead(version));
+    state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
     // A full disk must not prevent an open, so the maintenance tries again.
     match committer.record_settings() {
         Err(error) if error.kind() != ErrorKind::DiskFull => return Err(error),

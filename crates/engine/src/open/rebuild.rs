@@ -7,7 +7,7 @@ use crate::env::Scratch;
 use crate::format::address::Address;
 use crate::format::entry::{EntryHead, Layout, Place};
 use crate::format::frame::{FrameHeader, rank_in};
-use crate::index::{Index, Met, MetEntries, Name, Spelled, VersionKind, View};
+use crate::index::{Index, IndexKey, KeyBuffer, ScannedEntries, ScannedEntry, VersionKind, View};
 use crate::log::checkpoint::page_sums::PAGE;
 use crate::log::recovery::Replay;
 use crate::log::segment::Segment;
@@ -21,7 +21,7 @@ pub(crate) struct IndexBuilder {
     secret: u64,
     scratch: Scratch,
     /// The entries. The slots in their addresses are positions in `segments`.
-    met: MetEntries,
+    met: ScannedEntries,
     segments: Vec<SegmentId>,
     /// The number and the sequence of the current frame.
     number: FrameNumber,
@@ -37,7 +37,7 @@ impl IndexBuilder {
         Self {
             secret,
             scratch: scratch.clone(),
-            met: MetEntries::new(scratch),
+            met: ScannedEntries::new(scratch),
             segments: Vec::new(),
             number: FrameNumber(0),
             sequence: Sequence(0),
@@ -101,8 +101,8 @@ impl Replay for IndexBuilder {
     }
 
     fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {
-        let mut spelled = Spelled::default();
-        let (space, key) = Name::spell(head.subject, &mut spelled);
+        let mut key_buffer = KeyBuffer::default();
+        let (space, key) = IndexKey::encode(head.subject, &mut key_buffer);
         match head.place {
             Place::External { segment: stream, .. } => segment.refer(stream),
             Place::Linked(place) => {
@@ -128,6 +128,6 @@ impl Replay for IndexBuilder {
         }
         let address = Address::at(self.place_of(segment.id), layout.start);
         let (bytes, kind) = (head.disk_bytes(layout), VersionKind::of(head));
-        self.met.push(space, key, Met { address, sequence, ordinal, bytes, kind });
+        self.met.push(space, key, ScannedEntry { address, sequence, ordinal, bytes, kind });
     }
 }

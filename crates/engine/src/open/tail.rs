@@ -9,7 +9,7 @@ use crate::env::{Scratch, SpillVec};
 use crate::format::address::Address;
 use crate::format::entry::{EntryHead, Layout};
 use crate::format::space::Space;
-use crate::index::{Born, Change, Extent, Index, Name, Version, VersionKind, View};
+use crate::index::{Change, CommitPosition, Extent, Index, IndexKey, Version, VersionKind, View};
 use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
@@ -35,7 +35,7 @@ pub(super) struct Tail {
 struct TailEntry {
     segment: u64,
     offset: u64,
-    born: u64,
+    commit_position: u64,
     bytes: u64,
     deadline: u64,
     hash: u64,
@@ -72,7 +72,7 @@ impl Tail {
         self.entries.push(TailEntry {
             segment: segment.id.0,
             offset: layout.start,
-            born: segment.log_offset(layout.start).0,
+            commit_position: segment.log_offset(layout.start).0,
             bytes: head.disk_bytes(layout),
             deadline: head.deadline.unwrap_or_default().0,
             hash,
@@ -125,7 +125,7 @@ impl Tail {
                 address: Address::at(segment.slot(), entry.offset),
                 bytes: entry.bytes,
                 kind: entry.kind(),
-                born: Born::At(LogOffset(entry.born)),
+                commit_position: CommitPosition::Offset(LogOffset(entry.commit_position)),
             };
             let space = Space::ALL[usize::from(entry.space)];
             let rank = (Sequence(entry.sequence), entry.ordinal);
@@ -133,7 +133,7 @@ impl Tail {
         }
         // These lookups overlap their reads of the replaced versions. Those of `apply` would wait for each.
         let names: Vec<_> =
-            changes.iter().map(|&Change { space, key, hash, .. }| Name { space, key, hash }).collect();
+            changes.iter().map(|&Change { space, key, hash, .. }| IndexKey { space, key, hash }).collect();
         let replaced = index.resolve(&names);
         for (change, replaced) in changes.iter_mut().zip(&replaced) {
             change.before = replaced.as_ref().map(|replaced| &replaced.version);

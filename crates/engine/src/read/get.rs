@@ -15,7 +15,9 @@ use crate::env::will_read_entry;
 use crate::error::Result;
 use crate::format::address::Address;
 use crate::format::keyspace::{Keyspace, key_hash};
-use crate::index::{Begun, Entry, Hidden, Look, Newest, VersionKind, View, Visibility};
+use crate::index::{
+    Entry, LogReader, Newest, PendingLookup, RangeTombstoneSet, VersionKind, View, Visibility,
+};
 use crate::log::payload::MappedValue;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
@@ -93,7 +95,7 @@ impl<'a> PointReader<'a> {
     #[inline(always)]
     pub(crate) fn contains(self, key: &[u8]) -> Result<bool> {
         let (index, hash) = (&self.state.index, key_hash(key));
-        let (hidden, look) = (index.hidden(), index.glance());
+        let (hidden, look) = (index.range_tombstones(), index.one_shot_reader());
         let newest =
             if self.keyspace.is_own() { index.newest_plain(key, hash, &look) } else { Newest::Unsure };
         let is_found = match self.fast_path(key, hash, &newest, &hidden, |_| Some(())) {
@@ -164,9 +166,9 @@ impl<'a> PointReader<'a> {
     fn read_one<R>(self, key: &[u8], read: impl FnOnce(Found<'_>) -> R) -> Result<Option<R>> {
         self.state.lifecycle.check_open()?;
         let (index, hash) = (&self.state.index, key_hash(key));
-        let (hidden, look) = (index.hidden(), index.glance());
+        let (hidden, look) = (index.range_tombstones(), index.one_shot_reader());
         let newest = match self.keyspace.is_own() {
-            true => index.newest_announced(key, hash, &look, |address| self.ask_disk_for(address)),
+            true => index.newest_plain_with(key, hash, &look, |address| self.ask_disk_for(address)),
             false => Newest::Unsure,
         };
         let mut read = Some(read);
@@ -189,8 +191,8 @@ impl<'a> PointReader<'a> {
                 .try_for_each(|key| self.get(key.as_ref()).map(|value| each(value.map(Found::Owned))));
         }
         let index = &self.state.index;
-        let (hidden, mut look) = (index.hidden(), index.look());
-        let mut begun = [Begun::default(); TOGETHER];
+        let (hidden, mut look) = (index.range_tombstones(), index.reader());
+        let mut begun = [PendingLookup::default(); TOGETHER];
         for keys in keys.chunks(TOGETHER) {
             if !look.is_current() {
                 look.renew();
@@ -198,7 +200,7 @@ impl<'a> PointReader<'a> {
             for (begun, key) in begun.iter_mut().zip(keys) {
                 *begun = index.begin(key_hash(key.as_ref()));
             }
-            begun.iter_mut().take(keys.len()).for_each(|begun| index.go_on(begun, &mut look));
+            begun.iter_mut().take(keys.len()).for_each(|begun| index.prefetch_entry(begun, &mut look));
             for (key, begun) in keys.iter().map(AsRef::as_ref).zip(&begun) {
                 let newest = index.finish(begun, key, &look);
                 let lend = |entry: &Entry<'_>| self.verified(entry).map(|found| each(Some(found)));
@@ -220,7 +222,7 @@ impl<'a> PointReader<'a> {
         key: &[u8],
         hash: u64,
         newest: &Newest<'_>,
-        hidden: &Hidden,
+        hidden: &RangeTombstoneSet,
         take: impl FnMut(&Entry<'_>) -> Option<T>,
     ) -> Fast<T> {
         match newest {
@@ -237,7 +239,7 @@ impl<'a> PointReader<'a> {
         self,
         key: &[u8],
         hash: u64,
-        hidden: &Hidden,
+        hidden: &RangeTombstoneSet,
         mut take: impl FnMut(&Entry<'_>) -> Option<T>,
     ) -> Fast<T> {
         let Self { state, keyspace, .. } = self;
@@ -258,7 +260,7 @@ impl<'a> PointReader<'a> {
     fn decide<T>(
         self,
         entry: &Entry<'_>,
-        hidden: &Hidden,
+        hidden: &RangeTombstoneSet,
         mut take: impl FnMut(&Entry<'_>) -> Option<T>,
     ) -> Fast<T> {
         if entry.is_damaged {

@@ -8,7 +8,7 @@ use super::entry::EntryInfo;
 use super::unpinned::{look_up_unpinned, read_unmoved};
 use crate::error::Result;
 use crate::format::keyspace::{Keyspace, key_hash};
-use crate::index::{Name, Spelled, Version, View};
+use crate::index::{IndexKey, KeyBuffer, Version, View};
 use crate::log::frame_reader::FrameReader;
 use crate::log::frame_writer::OwnedSubject;
 use crate::log::payload::PayloadRef;
@@ -52,9 +52,9 @@ impl StoreState {
             Target::KeyOrHash(key) => {
                 let hash = key_hash(key);
                 keyed(key, hash).or_else(|| {
-                    let (space, spelled) = (keyspace.hashes(), keyspace.hash_key(hash));
-                    let version = self.index.find(space, &spelled, keyspace.mixed(hash), view)?;
-                    Some(Hit { version, subject: space.owned_subject(&spelled), hash })
+                    let (space, key_buffer) = (keyspace.hashes(), keyspace.hash_key(hash));
+                    let version = self.index.find(space, &key_buffer, keyspace.mixed(hash), view)?;
+                    Some(Hit { version, subject: space.owned_subject(&key_buffer), hash })
                 })
             }
             Target::Hash(hash) => {
@@ -73,7 +73,7 @@ impl StoreState {
             || self.view(),
             |view| self.look_up(keyspace, target, view),
             |_| matches!(target, Target::Key(_)),
-            || self.index.horizon(),
+            || self.index.oldest_snapshot(),
         )
     }
 
@@ -136,8 +136,8 @@ impl StoreState {
             frames
                 .entries(place.offset, &place.header, &mut |head, layout| {
                     let at = segment.address(layout.start);
-                    let mut spelled = Spelled::default();
-                    let Name { space, key, hash } = Name::of(head.subject, &mut spelled);
+                    let mut key_buffer = KeyBuffer::default();
+                    let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut key_buffer);
                     if space.keyspace(key) != keyspace {
                         return;
                     }

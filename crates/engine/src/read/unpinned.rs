@@ -21,7 +21,7 @@ pub(crate) fn look_up_unpinned<T>(
     view: impl Fn() -> View,
     look_up: impl Fn(View) -> Option<T>,
     stands: impl Fn(&T) -> bool,
-    horizon: impl Fn() -> View,
+    oldest_snapshot: impl Fn() -> View,
 ) -> Option<T> {
     loop {
         let view = view();
@@ -29,9 +29,9 @@ pub(crate) fn look_up_unpinned<T>(
         if hit.as_ref().is_some_and(&stands) {
             return hit;
         }
-        let horizon = horizon();
-        let is_below = horizon.sequence <= view.sequence && horizon.tail <= view.tail;
-        if is_below && horizon.time <= view.time {
+        let oldest_snapshot = oldest_snapshot();
+        let is_below = oldest_snapshot.sequence <= view.sequence && oldest_snapshot.tail <= view.tail;
+        if is_below && oldest_snapshot.time <= view.time {
             return hit;
         }
     }

@@ -109,7 +109,7 @@ impl StoreState {
         }
         // Before the history began, only present views were in use, and entries that expired for them may be
         // gone.
-        let expired = self.index.horizon().time;
+        let expired = self.index.oldest_snapshot().time;
         let view = self.view_before(begin).inspect_err(|_| {
             // Otherwise the base would hold every replaced version for as long as the frame is unreadable.
             if self.pins.history().is_none() {

@@ -9,7 +9,9 @@ use crate::env::{Scratch, blocks_read};
 use crate::format::address::Address;
 use crate::format::entry::{EntryHead, KeyRevision, Layout, Place, Plain};
 use crate::format::space::Space;
-use crate::index::{Born, Entries, Entry, Look, Name, Rank, Spelled, VersionKind, View, Visibility};
+use crate::index::{
+    CommitPosition, Entries, Entry, IndexKey, KeyBuffer, LogReader, Rank, VersionKind, View, Visibility,
+};
 use crate::log::frame_lookup::{EnclosingFrame, frame_of, implied_revision};
 use crate::log::payload::MappedValue;
 use crate::log::segment::Segment;
@@ -66,13 +68,13 @@ impl Entries for LogEntries {
         512 * blocks_read()
     }
 
-    fn look(&self) -> impl Look {
-        LogLook { held: self.segments.for_reads(), alignment: self.alignment }
+    fn reader(&self) -> impl LogReader {
+        PinnedReader { held: self.segments.for_reads(), alignment: self.alignment }
     }
 
     #[inline]
-    fn glance(&self) -> impl Look {
-        LogGlance { of: &self.segments, table: OnceCell::new(), alignment: self.alignment }
+    fn one_shot_reader(&self) -> impl LogReader {
+        OneShotReader { of: &self.segments, table: OnceCell::new(), alignment: self.alignment }
     }
 
     fn rank(&self, address: Address) -> Option<Rank> {
@@ -82,12 +84,12 @@ impl Entries for LogEntries {
 
 /// A reader that holds the segment table.
 #[derive(Debug)]
-struct LogLook<'t> {
+struct PinnedReader<'t> {
     held: CachedTable<'t>,
     alignment: u64,
 }
 
-impl Look for LogLook<'_> {
+impl LogReader for PinnedReader<'_> {
     #[inline(always)]
     fn plain(&self, address: Address) -> Option<Entry<'_>> {
         plain_in(self.held.table(), address, self.alignment)
@@ -120,20 +122,20 @@ impl Look for LogLook<'_> {
 
 /// A short-lived reader that fetches the segment table only when it needs an entry.
 #[derive(Debug)]
-struct LogGlance<'t> {
+struct OneShotReader<'t> {
     of: &'t SegmentTable,
     table: OnceCell<Guard<Arc<Table>>>,
     alignment: u64,
 }
 
-impl LogGlance<'_> {
+impl OneShotReader<'_> {
     #[inline]
     fn table(&self) -> &Table {
         self.table.get_or_init(|| self.of.now())
     }
 }
 
-impl Look for LogGlance<'_> {
+impl LogReader for OneShotReader<'_> {
     #[inline(always)]
     fn plain(&self, address: Address) -> Option<Entry<'_>> {
         plain_in(self.table(), address, self.alignment)
@@ -208,22 +210,22 @@ fn plain_parts(
     segment: &Segment,
     offset: u64,
     alignment: u64,
-) -> Option<(Plain, Born, &[u8], MappedValue<'_>)> {
+) -> Option<(Plain, CommitPosition, &[u8], MappedValue<'_>)> {
     let map = segment.kept_map()?;
     let verified_end = segment.verified_end(offset);
     let plain = Plain::decode(map.slice(offset, Plain::BYTES)?, offset, alignment)?;
     if !segment.verify_head(offset..plain.key + plain.key_length, verified_end, alignment) {
         return None;
     }
-    let born = if plain.is_moved() {
+    let commit_position = if plain.is_moved() {
         let behind = || Some(u64::from_le_bytes(*map.slice(offset + Plain::BYTES, 8)?.first_chunk()?));
-        Born::In(plain.sequence(behind)?)
+        CommitPosition::Sequence(plain.sequence(behind)?)
     } else {
-        Born::At(segment.log_offset(offset))
+        CommitPosition::Offset(segment.log_offset(offset))
     };
     let Plain { payload: start, payload_length: length, checksum, .. } = plain;
     let value = MappedValue { segment, map, start, length, checksum, entry_start: offset };
-    Some((plain, born, map.slice(plain.key, plain.key_length)?, value))
+    Some((plain, commit_position, map.slice(plain.key, plain.key_length)?, value))
 }
 
 /// The key and value of an entry, if it has no unusual flags and is live in the view. The view must have no
@@ -235,19 +237,20 @@ pub(crate) fn plain_row<'t>(
     alignment: u64,
     view: &View,
 ) -> Option<(&'t [u8], MappedValue<'t>)> {
-    let (_, born, key, value) =
+    let (_, commit_position, key, value) =
         plain_parts(table.in_slot(address.segment_slot())?, address.offset(), alignment)?;
-    let visibility = view.visibility(born, VersionKind::Value { deadline: None }, || view.time, || false);
+    let visibility =
+        view.visibility(commit_position, VersionKind::Value { deadline: None }, || view.time, || false);
     (visibility == Visibility::Live).then_some((key, value))
 }
 
 /// The entry, if it has no unusual flags.
 #[inline(always)]
 fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
-    let (plain, born, key, value) = plain_parts(segment, offset, alignment)?;
-    let revision = match (plain.revision, born) {
-        (None, Born::At(_)) => None,
-        (None, Born::In(sequence)) => Some(KeyRevision::first(sequence)),
+    let (plain, commit_position, key, value) = plain_parts(segment, offset, alignment)?;
+    let revision = match (plain.revision, commit_position) {
+        (None, CommitPosition::Offset(_)) => None,
+        (None, CommitPosition::Sequence(sequence)) => Some(KeyRevision::first(sequence)),
         (Some(at), _) => Some(KeyRevision::decode(value.map.slice(at, KeyRevision::BYTES)?.first_chunk()?)?),
     };
     Some(Entry {
@@ -255,7 +258,7 @@ fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'
         key,
         kind: VersionKind::Value { deadline: None },
         bytes: plain.end() - offset,
-        born,
+        commit_position,
         revision,
         value: Some(value),
         is_damaged: false,
@@ -277,21 +280,21 @@ pub(crate) fn any_head(
 fn show_any(segment: &Segment, address: Address, alignment: u64, read: &mut dyn FnMut(&Entry<'_>)) {
     let plain = VersionKind::Value { deadline: None };
     let Some((head, layout)) = any_head(segment, address, alignment) else {
-        let (space, key, born) = (Space::Keys, &b""[..], Born::In(Sequence(0)));
+        let (space, key, commit_position) = (Space::Keys, &b""[..], CommitPosition::Sequence(Sequence(0)));
         let revision = None;
         return read(&Entry {
             space,
             key,
             kind: plain,
             bytes: 0,
-            born,
+            commit_position,
             revision,
             value: None,
             is_damaged: true,
         });
     };
-    let mut spelled = Spelled::default();
-    read(&entry_of(segment, Name::spell(head.subject, &mut spelled), &head, &layout));
+    let mut key_buffer = KeyBuffer::default();
+    read(&entry_of(segment, IndexKey::encode(head.subject, &mut key_buffer), &head, &layout));
 }
 
 /// The entry with this name and head.
@@ -301,8 +304,10 @@ pub(crate) fn entry_of<'a>(
     head: &EntryHead<'_>,
     layout: &Layout,
 ) -> Entry<'a> {
-    let born =
-        head.moved.map_or(Born::At(segment.log_offset(layout.start)), |moved| Born::In(moved.sequence));
+    let commit_position =
+        head.moved.map_or(CommitPosition::Offset(segment.log_offset(layout.start)), |moved| {
+            CommitPosition::Sequence(moved.sequence)
+        });
     let value = match (head.place, segment.kept_map()) {
         (Place::Inline { length, checksum }, Some(map)) if layout.table.is_none() => Some(MappedValue {
             segment,
@@ -315,5 +320,5 @@ pub(crate) fn entry_of<'a>(
         _ => None,
     };
     let (kind, bytes, revision) = (VersionKind::of(head), head.disk_bytes(layout), head.revision);
-    Entry { space, key, kind, bytes, born, revision, value, is_damaged: false }
+    Entry { space, key, kind, bytes, commit_position, revision, value, is_damaged: false }
 }

@@ -166,7 +166,7 @@ impl Pins {
 
     /// The oldest view in use: a pinned one, the one before the history, or the one that `now` returns.
     /// Sequence, tail and time are each the minimum.
-    pub(crate) fn horizon(&self, now: impl FnOnce() -> View) -> View {
+    pub(crate) fn oldest_snapshot(&self, now: impl FnOnce() -> View) -> View {
         let held = self.held();
         let now = now();
         let view = |(sequence, tail, time): &Pinned| View { sequence: *sequence, tail: *tail, time: *time };

@@ -88,13 +88,13 @@ impl StoreState {
     }
 
     /// The oldest view in use.
-    pub(crate) fn horizon(&self) -> View {
-        self.pins.horizon(|| self.view())
+    pub(crate) fn oldest_snapshot(&self) -> View {
+        self.pins.oldest_snapshot(|| self.view())
     }
 
     /// The same with an earlier reading of the clock.
     pub(crate) fn horizon_at(&self, time: Timestamp) -> View {
-        self.pins.horizon(|| {
+        self.pins.oldest_snapshot(|| {
             let (sequence, tail) = self.published.both();
             View { sequence, tail, time }
         })

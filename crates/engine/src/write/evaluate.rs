@@ -21,7 +21,7 @@ use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use crate::format::range::KeySpan;
-use crate::index::{Name, View};
+use crate::index::{IndexKey, View};
 use crate::log::frame_writer::{FrameEntry, FrameValue, PayloadBytes};
 use crate::numbers::{Sequence, Timestamp};
 use crate::state::store_state::StoreState;
@@ -423,7 +423,7 @@ impl<'g> Evaluation<'g> {
         if self.counts {
             let was_there = i64::from(self.find(item.entry().subject, item.hash).is_some());
             let is_there = i64::from(!matches!(item.value, ItemValue::Tombstone));
-            let Name { space, key, .. } = item.name();
+            let IndexKey { space, key, .. } = item.name();
             *self.added.entry(space.keyspace(key)).or_default() += is_there - was_there;
         }
         self.overlay.record(item, self.last_sequence.next());

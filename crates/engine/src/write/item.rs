@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::format::entry::{KeyRevision, Subject};
 use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
-use crate::index::{Name, Spelled, VersionKind};
+use crate::index::{IndexKey, KeyBuffer, VersionKind};
 use crate::log::frame_writer::{FrameEntry, FrameValue, OwnedValue, PayloadBytes};
 use crate::numbers::{SegmentId, Timestamp};
 use crate::record_log::share::SharedValue;
@@ -64,7 +64,7 @@ impl Item<'_> {
             ItemKey::Key(key) => Subject::Key(key),
             ItemKey::Found(space, key) => space.subject(key),
             ItemKey::Hash(_) => Subject::Hash(self.hash),
-            ItemKey::NamedHash(spelled) => Space::NamedHashes.subject(spelled),
+            ItemKey::NamedHash(key_buffer) => Space::NamedHashes.subject(key_buffer),
             ItemKey::System(key) => Subject::System(key),
             ItemKey::OwnSystem(key) => Subject::System(key),
         };
@@ -89,16 +89,16 @@ impl Item<'_> {
 
     /// The name of the item in the index.
     #[inline]
-    pub(crate) fn name(&self) -> Name<'_> {
+    pub(crate) fn name(&self) -> IndexKey<'_> {
         let (space, key): (_, &[u8]) = match &self.key {
             ItemKey::Key(key) => (Space::Keys, key),
             ItemKey::Found(space, key) => (*space, key),
             ItemKey::Hash(key) => (Space::Hashes, key),
-            ItemKey::NamedHash(spelled) => (Space::NamedHashes, spelled),
+            ItemKey::NamedHash(key_buffer) => (Space::NamedHashes, key_buffer),
             ItemKey::System(key) => (Space::System, key),
             ItemKey::OwnSystem(key) => (Space::System, key),
         };
-        Name { space, key, hash: self.hash }
+        IndexKey { space, key, hash: self.hash }
     }
 
     /// The kind of version that the item creates.
@@ -116,9 +116,9 @@ impl<'g> ItemKey<'g> {
         if keyspace.is_own() {
             return Self::Hash(hash.to_be_bytes());
         }
-        let mut spelled = Spelled::default();
-        Name::spell(Subject::NamedHash(keyspace, hash), &mut spelled);
-        Self::NamedHash(spelled)
+        let mut key_buffer = KeyBuffer::default();
+        IndexKey::encode(Subject::NamedHash(keyspace, hash), &mut key_buffer);
+        Self::NamedHash(key_buffer)
     }
 
     /// A key from the batch.

@@ -11,7 +11,9 @@ use super::planted;
 use super::step::Step;
 use crate::format::entry::KeyRevision;
 use crate::format::frame::rank_in;
-use crate::index::{Before, Born, Change, Extent, Name, RangeTombstone, Version, View};
+use crate::index::{
+    Change, CommitPosition, Extent, IndexKey, PreviousVersion, RangeTombstone, Version, View,
+};
 use crate::log::frame_writer::EntryPosition;
 use crate::log::writer::LogWriter;
 use crate::numbers::{FrameNumber, LogOffset, Sequence, Timestamp};
@@ -30,7 +32,7 @@ pub(super) struct Written {
 #[derive(Debug, Default)]
 pub(super) struct Entries {
     /// The version before each entry, as found before the group was written.
-    pub(super) before: Vec<Option<Before>>,
+    pub(super) before: Vec<Option<PreviousVersion>>,
     /// The lineage of each entry, if it must be written.
     pub(super) revisions: Vec<Option<KeyRevision>>,
     /// The new position of each entry.
@@ -59,10 +61,10 @@ impl Committer {
                 }
                 let bytes = standing.end - standing.start + u64::from(standing.linked_bytes);
                 live += bytes;
-                let born = Born::At(segment.log_offset(standing.start));
+                let commit_position = CommitPosition::Offset(segment.log_offset(standing.start));
                 let address = segment.address(standing.start);
-                let version = Version { address, bytes, kind: item.kind(), born };
-                let Name { space, key, hash } = item.name();
+                let version = Version { address, bytes, kind: item.kind(), commit_position };
+                let IndexKey { space, key, hash } = item.name();
                 let sequence = written.sequence.unwrap_or_default();
                 let rank = (rank_in(written.frame, sequence, item.entry().subject), ordinal);
                 changes.push(Change {
@@ -88,11 +90,11 @@ impl Committer {
         }
         if !changes.is_empty() {
             // At most the time of the group, because its commits may become the first ones in the history.
-            let horizon = self.state.horizon_at(began);
+            let oldest_snapshot = self.state.horizon_at(began);
             for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
                 self.note_ranges(step, segment.log_offset(written.offset));
             }
-            self.state.index.apply(&changes, horizon, &mut |version| dead.note(version));
+            self.state.index.apply(&changes, oldest_snapshot, &mut |version| dead.note(version));
         }
         for plan in steps.iter().filter_map(Step::plan) {
             if let Some(by) = plan.sequence {
@@ -118,9 +120,9 @@ impl Committer {
         self.state.apply_retention(writer.tail());
         self.state.counters.group(commits, writer.syncs);
         self.state.note_expiries_at(now);
-        let horizon =
+        let oldest_snapshot =
             planted::horizon_past_readers(&self.state, steps).unwrap_or_else(|| self.state.horizon_at(now));
-        self.state.index.collect(horizon, &mut |version| dead.note(version));
+        self.state.index.collect(oldest_snapshot, &mut |version| dead.note(version));
         self.count_dead_bytes(dead);
     }
 

@@ -7,7 +7,7 @@
 use super::evaluate::Plan;
 use super::item::{Item, ItemValue};
 use crate::format::entry::KeyRevision;
-use crate::index::{Before, Entries, Index, Name};
+use crate::index::{Entries, Index, IndexKey, PreviousVersion};
 use crate::numbers::{Sequence, Timestamp};
 use crate::planted::{Bug, planted};
 
@@ -41,16 +41,16 @@ impl<'p> Ancestry<'p> {
 pub(super) fn revisions<'p, E: Entries>(
     index: &Index<E>,
     entries: impl Iterator<Item = Ancestry<'p>>,
-    before: &[Option<Before>],
+    before: &[Option<PreviousVersion>],
 ) -> Vec<Option<KeyRevision>> {
     let mut group = Vec::with_capacity(before.len());
     entries.for_each(|entry| group.push(entry));
     let mut revisions: Vec<Option<KeyRevision>> = Vec::with_capacity(group.len());
     let mut seen = Seen::of(group.len());
-    let look = index.glance();
+    let look = index.one_shot_reader();
     for (number, entry) in group.iter().enumerate() {
         let name = entry.item.name();
-        let Name { space, key, hash } = name;
+        let IndexKey { space, key, hash } = name;
         let is_same = |other: usize| {
             let other = group[other].item.name();
             other.space == space && other.key == key

@@ -33,7 +33,7 @@ impl Deadline {
 
 /// The live keys of the default keyspace, or of all namespaces together.
 #[derive(Debug)]
-pub(crate) struct Accounts {
+pub(crate) struct LiveKeys {
     live: u64,
     /// Pairs of a deadline and a hash.
     pub(crate) deadlines: Multiset<2>,
@@ -42,20 +42,20 @@ pub(crate) struct Accounts {
     /// The total size of the versions in `expired`.
     expired_bytes: u64,
     /// The last commit that was counted.
-    settled: Sequence,
+    last_commit: Sequence,
     pub(crate) expiry_log: ExpiryLog,
 }
 
 /// A copy of the live keys for a checkpoint. Reaped keys that may still be in the index count as live.
 #[derive(Debug)]
-pub(crate) struct AccountsImage {
+pub(crate) struct FrozenLiveKeys {
     pub(crate) live: u64,
     deadlines: Snapshot<2>,
     expired: Snapshot<3>,
     waiting: Vec<[u64; 2]>,
 }
 
-impl AccountsImage {
+impl FrozenLiveKeys {
     /// Pairs of a deadline and a hash, ascending.
     pub(crate) fn deadlines(&self) -> impl Iterator<Item = [u64; 2]> {
         let expired = self.expired.iter().map(|[at, hash, _]| [at, hash]);
@@ -69,21 +69,21 @@ impl AccountsImage {
 
 /// The changes of a commit to the live keys, collected while the commit is applied.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct Delta {
     /// The number of added keys without a deadline, minus the removed ones.
     plain: i64,
     /// The added and removed keys with a deadline, in order.
-    expiring: Vec<(Deadline, Move)>,
+    expiring: Vec<(Deadline, Transition)>,
 }
 
 /// The deltas of a commit for the default keyspace and for the namespaces.
 #[derive(Debug, Default)]
-pub(crate) struct Ledgers {
-    pub(crate) own: Ledger,
-    pub(crate) named: Ledger,
+pub(crate) struct Deltas {
+    pub(crate) own: Delta,
+    pub(crate) named: Delta,
 }
 
-impl Ledgers {
+impl Deltas {
     /// Records that the newest version of a key changed. System entries are not counted.
     #[inline]
     pub(crate) fn replace(
@@ -102,22 +102,22 @@ impl Ledgers {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Move {
-    Comes,
-    Goes,
+enum Transition {
+    Added,
+    Removed,
 }
 
-impl Ledgers {
+impl Deltas {
     /// Appends the changes of `others`.
     pub(crate) fn add(&mut self, others: Self) {
-        for (ledger, other) in [(&mut self.own, others.own), (&mut self.named, others.named)] {
-            ledger.plain += other.plain;
-            ledger.expiring.extend(other.expiring);
+        for (delta, other) in [(&mut self.own, others.own), (&mut self.named, others.named)] {
+            delta.plain += other.plain;
+            delta.expiring.extend(other.expiring);
         }
     }
 }
 
-impl Ledger {
+impl Delta {
     /// Records that the newest version of a key changed.
     #[inline]
     pub(crate) fn replace(&mut self, hash: u64, before: Option<Version>, after: Option<Version>) {
@@ -131,12 +131,12 @@ impl Ledger {
                 VersionKind::Tombstone => {}
             }
         };
-        note(before, -1, Move::Goes);
-        note(after, 1, Move::Comes);
+        note(before, -1, Transition::Removed);
+        note(after, 1, Transition::Added);
     }
 }
 
-impl Accounts {
+impl LiveKeys {
     /// Starts with `live` keys. `deadlines` has pairs of a deadline and a hash, ascending.
     pub(crate) fn new(live: u64, deadlines: Slab<u64>, scratch: &Scratch) -> Self {
         Self {
@@ -144,23 +144,23 @@ impl Accounts {
             deadlines: Multiset::new(deadlines, scratch),
             expired: Multiset::new(Slab::default(), scratch),
             expired_bytes: 0,
-            settled: Sequence::default(),
+            last_commit: Sequence::default(),
             expiry_log: ExpiryLog::default(),
         }
     }
 
     /// Applies the changes of a commit. Each added or removed deadline takes logarithmic time.
-    pub(crate) fn settle(&mut self, commit: Sequence, ledger: Ledger) {
-        self.settled = self.settled.max(commit);
-        self.add(ledger.plain);
-        for (deadline, direction) in ledger.expiring {
+    pub(crate) fn apply_deltas(&mut self, commit: Sequence, delta: Delta) {
+        self.last_commit = self.last_commit.max(commit);
+        self.add(delta.plain);
+        for (deadline, direction) in delta.expiring {
             match direction {
-                Move::Comes => {
+                Transition::Added => {
                     self.deadlines.insert(deadline.words());
                     self.add(1);
                 }
                 // A missing deadline was reaped, so its key has already left the count.
-                Move::Goes => {
+                Transition::Removed => {
                     if self.deadlines.remove(deadline.words()) {
                         self.add(-1);
                     }
@@ -180,7 +180,7 @@ impl Accounts {
     }
 
     /// Removes about `limit` keys that have expired at `now` from the count, and returns them. One call
-    /// returns all equal deadlines. The caller must pass each to [`Accounts::lapse`].
+    /// returns all equal deadlines. The caller must pass each to [`LiveKeys::hold_expired`].
     pub(crate) fn reap(&mut self, now: Timestamp, limit: usize) -> Vec<Deadline> {
         let mut reaped: Vec<Deadline> = Vec::new();
         while (reaped.len() < limit || self.deadlines.first() == reaped.last().map(|last| last.words()))
@@ -193,14 +193,14 @@ impl Accounts {
     }
 
     /// Records a reaped key whose version, of size `bytes`, may still be in the index.
-    pub(crate) fn lapse(&mut self, deadline: Deadline, bytes: u64) {
+    pub(crate) fn hold_expired(&mut self, deadline: Deadline, bytes: u64) {
         self.expired_bytes += bytes;
         self.expired.insert([deadline.at.0, deadline.hash, bytes]);
     }
 
     /// Appends an expiry to the expiry log, after the last counted commit.
-    pub(crate) fn tell(&mut self, key: (Space, Bytes), deadline: Deadline) {
-        self.expiry_log.tell(key, deadline.at, self.settled);
+    pub(crate) fn log_expiry(&mut self, key: (Space, Bytes), deadline: Deadline) {
+        self.expiry_log.log_expiry(key, deadline.at, self.last_commit);
     }
 
     /// Removes and returns at most `limit` reaped keys whose deadlines are at or before `time`.
@@ -225,12 +225,12 @@ impl Accounts {
     }
 
     /// Copies the state for a checkpoint. `waiting` supplies the reaped keys in the garbage queue.
-    pub(crate) fn image(&self, waiting: impl Iterator<Item = Deadline>) -> AccountsImage {
+    pub(crate) fn freeze(&self, waiting: impl Iterator<Item = Deadline>) -> FrozenLiveKeys {
         let mut waiting: Vec<_> = waiting.map(Deadline::words).collect();
         waiting.sort_unstable();
         let (deadlines, expired) = (self.deadlines.snapshot(), self.expired.snapshot());
         let live = self.live + bytes_of(waiting.len() + expired.len(), 1);
-        AccountsImage { live, deadlines, expired, waiting }
+        FrozenLiveKeys { live, deadlines, expired, waiting }
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
@@ -238,20 +238,20 @@ impl Accounts {
     }
 
     fn add(&mut self, step: i64) {
-        self.live = self.live.checked_add_signed(step).expect("every key that goes has come before");
+        self.live = self.live.checked_add_signed(step).expect("a removed key was counted");
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Accounts, Scratch, Timestamp};
+    use super::{LiveKeys, Scratch, Timestamp};
 
     /// Otherwise a watch would report keys with the same hash and deadline twice.
     #[test]
     fn a_slice_does_not_end_between_equal_deadlines() {
         let pairs = [[1, 7], [2, 7], [2, 7], [2, 7], [2, 8], [3, 7]];
-        let mut accounts = Accounts::new(6, pairs.as_flattened().to_vec().into(), Scratch::unbounded());
-        assert_eq!([(); 3].map(|()| accounts.reap(Timestamp(2), 2).len()), [4, 1, 0]);
-        assert_eq!(accounts.live(), 1);
+        let mut live_keys = LiveKeys::new(6, pairs.as_flattened().to_vec().into(), Scratch::unbounded());
+        assert_eq!([(); 3].map(|()| live_keys.reap(Timestamp(2), 2).len()), [4, 1, 0]);
+        assert_eq!(live_keys.live(), 1);
     }
 }

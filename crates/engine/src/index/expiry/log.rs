@@ -46,7 +46,7 @@ impl ExpiryLog {
     }
 
     /// Turns logging on, or turns it off and clears the log.
-    pub(crate) fn turn(&mut self, on: bool) {
+    pub(crate) fn set_enabled(&mut self, on: bool) {
         self.is_on = on;
         if !on {
             self.first = self.end();
@@ -56,7 +56,7 @@ impl ExpiryLog {
     }
 
     /// Logs that a key expired after the commit `after`.
-    pub(crate) fn tell(&mut self, (space, key): (Space, Bytes), deadline: Timestamp, after: Sequence) {
+    pub(crate) fn log_expiry(&mut self, (space, key): (Space, Bytes), deadline: Timestamp, after: Sequence) {
         if !self.is_on {
             return;
         }
@@ -88,25 +88,25 @@ mod tests {
     use crate::numbers::{Sequence, Timestamp};
 
     #[test]
-    fn f12_expiries_are_told_by_number_and_the_oldest_are_forgotten() {
+    fn f12_the_expiry_log_numbers_its_items_and_drops_the_oldest() {
         let mut log = ExpiryLog::default();
-        let tell = |log: &mut ExpiryLog, name: &[u8]| {
-            log.tell((Space::Keys, name.to_vec().into()), Timestamp(5), Sequence(7));
+        let log_expiry = |log: &mut ExpiryLog, name: &[u8]| {
+            log.log_expiry((Space::Keys, name.to_vec().into()), Timestamp(5), Sequence(7));
         };
-        tell(&mut log, b"nobody listens");
-        log.turn(true);
+        log_expiry(&mut log, b"nobody listens");
+        log.set_enabled(true);
         assert_eq!((log.end(), log.get(0)), (0, Ok(None)));
-        tell(&mut log, b"first");
+        log_expiry(&mut log, b"first");
         let first = log.get(0).unwrap().unwrap();
         assert_eq!((&first.key[..], first.deadline, first.after), (&b"first"[..], Timestamp(5), Sequence(7)));
-        (0..COUNT_MAX).for_each(|_| tell(&mut log, b"more"));
+        (0..COUNT_MAX).for_each(|_| log_expiry(&mut log, b"more"));
         assert_eq!(log.get(0), Err(Forgotten));
         assert!(log.get(1).unwrap().is_some() && log.get(log.end()) == Ok(None));
         let long = vec![b'k'; 65_535];
-        (0..1000).for_each(|_| tell(&mut log, &long));
+        (0..1000).for_each(|_| log_expiry(&mut log, &long));
         assert!(log.kept.len() < 70 && log.bytes <= crate::index::expiry::log::BYTES_MAX);
         let end = log.end();
-        log.turn(false);
+        log.set_enabled(false);
         assert_eq!((log.end(), log.get(end), log.get(end - 1)), (end, Ok(None), Err(Forgotten)));
     }
 }

@@ -15,9 +15,9 @@ const CHUNK_ITEMS: usize = if cfg!(test) { 8 } else { 1 << 16 };
 
 /// Items of `N` words.
 #[derive(Debug, Default)]
-pub(crate) struct Line<const N: usize> {
+pub(crate) struct ChunkedQueue<const N: usize> {
     /// Every chunk is full.
-    chunks: VecDeque<Growing>,
+    chunks: VecDeque<SpillVec>,
     /// The number of discarded items in the first chunk.
     skipped: usize,
     newest: VecDeque<[u64; N]>,
@@ -26,7 +26,7 @@ pub(crate) struct Line<const N: usize> {
     scratch: Scratch,
 }
 
-impl<const N: usize> Line<N> {
+impl<const N: usize> ChunkedQueue<N> {
     pub(crate) fn new(scratch: &Scratch) -> Self {
         Self { scratch: scratch.clone(), ..Self::default() }
     }
@@ -76,8 +76,8 @@ impl<const N: usize> Line<N> {
     }
 
     /// The item at a position, unless it was discarded.
-    pub(crate) fn at(&mut self, place: u64) -> Option<&mut [u64; N]> {
-        let at = self.skipped + usize::try_from(place.checked_sub(self.start)?).ok()?;
+    pub(crate) fn at(&mut self, position: u64) -> Option<&mut [u64; N]> {
+        let at = self.skipped + usize::try_from(position.checked_sub(self.start)?).ok()?;
         match at.checked_sub(self.chunks.len() * CHUNK_ITEMS) {
             Some(at) => self.newest.get_mut(at),
             None => self.chunks[at / CHUNK_ITEMS].as_chunks_mut().0.get_mut(at % CHUNK_ITEMS),
@@ -85,12 +85,12 @@ impl<const N: usize> Line<N> {
     }
 
     /// The items from a position on, each with its position.
-    pub(crate) fn since(&self, place: u64) -> impl Iterator<Item = (u64, &[u64; N])> {
-        let place = place.clamp(self.start, self.end());
-        let at = self.skipped + usize::try_from(place - self.start).expect("it is below the length");
+    pub(crate) fn since(&self, position: u64) -> impl Iterator<Item = (u64, &[u64; N])> {
+        let position = position.clamp(self.start, self.end());
+        let at = self.skipped + usize::try_from(position - self.start).expect("it is below the length");
         let first = self.chunks.len().min(at / CHUNK_ITEMS);
         let chunks = self.chunks.range(first..).flat_map(|chunk| chunk.as_chunks().0);
-        (place..).zip(chunks.chain(&self.newest).skip(at - first * CHUNK_ITEMS))
+        (position..).zip(chunks.chain(&self.newest).skip(at - first * CHUNK_ITEMS))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &[u64; N]> {
@@ -105,27 +105,27 @@ impl<const N: usize> Line<N> {
 
 #[cfg(test)]
 mod tests {
-    use super::Line;
+    use super::ChunkedQueue;
 
     #[test]
-    fn items_keep_their_places_in_chunks_and_on_the_heap() {
-        let (mut line, mut start, mut end) = (Line::<2>::default(), 0, 0);
+    fn items_keep_their_positions_in_chunks_and_on_the_heap() {
+        let (mut queue, mut start, mut end) = (ChunkedQueue::<2>::default(), 0, 0);
         for round in 0..200 {
             for _ in 0..round * 7 % 31 {
-                line.push([end, 0]);
-                line.at(end.midpoint(start)).unwrap()[1] = end.midpoint(start);
+                queue.push([end, 0]);
+                queue.at(end.midpoint(start)).unwrap()[1] = end.midpoint(start);
                 end += 1;
             }
             let count = (round * 11 % 37).min(end - start);
-            line.discard(count as usize);
+            queue.discard(count as usize);
             start += count;
-            assert_eq!((line.len() as u64, line.end()), (end - start, end));
-            for place in start.saturating_sub(9)..end + 9 {
-                let item = line.at(place).copied();
-                assert_eq!(item.map(|item| item[0]), (start..end).contains(&place).then_some(place));
-                assert!(item.is_none_or(|item| [0, place].contains(&item[1])), "{item:?}");
-                let since = line.since(place).map(|(place, item)| (place, item[0]));
-                assert!(since.eq((place.max(start)..end).map(|place| (place, place))));
+            assert_eq!((queue.len() as u64, queue.end()), (end - start, end));
+            for position in start.saturating_sub(9)..end + 9 {
+                let item = queue.at(position).copied();
+                assert_eq!(item.map(|item| item[0]), (start..end).contains(&position).then_some(position));
+                assert!(item.is_none_or(|item| [0, position].contains(&item[1])), "{item:?}");
+                let since = queue.since(position).map(|(position, item)| (position, item[0]));
+                assert!(since.eq((position.max(start)..end).map(|position| (position, position))));
             }
         }
     }

@@ -11,5 +11,5 @@ mod range_tombstones;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
-pub(crate) use queue::{Garbage, Waste};
-pub(crate) use range_tombstones::{Hidden, Losses, RangeTombstone, RangeTombstones};
+pub(crate) use queue::{GarbageItem, GarbageQueue};
+pub(crate) use range_tombstones::{DeletedTotals, RangeTombstone, RangeTombstoneSet, RangeTombstones};

@@ -10,12 +10,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
 
-use super::chunked_queue::Line;
+use super::chunked_queue::ChunkedQueue;
 use crate::env::{Scratch, SpillVec};
 use crate::format::address::Address;
 use crate::index::expiry::Deadline;
 use crate::index::memory::{bytes_of, shrink_heap, table_bytes};
-use crate::index::version::{Born, Extent, View};
+use crate::index::version::{CommitPosition, Extent, View};
 use crate::numbers::{LogOffset, Sequence};
 
 /// The words of a queued version: the commit that it waits for, its address, its size, and for a tombstone
@@ -27,7 +27,7 @@ const HASH: usize = 3;
 
 /// An item that no view needs any more.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Waste {
+pub(crate) enum GarbageItem {
     /// A replaced version. Only the ordered index refers to it.
     Older(Extent),
     /// A tombstone that entered the slot table under this hash.
@@ -38,16 +38,16 @@ pub(crate) enum Waste {
 
 /// Versions in the order of the commits that they wait for.
 #[derive(Debug, Default)]
-pub(crate) struct Garbage {
-    older: Line<3>,
-    tombstones: Line<4>,
+pub(crate) struct GarbageQueue {
+    older: ChunkedQueue<3>,
+    tombstones: ChunkedQueue<4>,
     /// Expired keys arrive in deadline order, so they wait in heaps: by the log offset of their version, or
     /// by its sequence if compaction has moved it.
-    expired_at: BinaryHeap<Reverse<Lapse>>,
-    expired_in: BinaryHeap<Reverse<Lapse>>,
+    expired_at: BinaryHeap<Reverse<ExpiredKey>>,
+    expired_in: BinaryHeap<Reverse<ExpiredKey>>,
     /// Compaction builds and updates this on demand, so that commits do not pay for it, and drops it when
     /// done.
-    directory: Directory,
+    address_index: AddressIndex,
     /// The number of relocations so far.
     moves: u64,
     /// The total size of the versions in `older` and `tombstones`.
@@ -55,33 +55,33 @@ pub(crate) struct Garbage {
 }
 
 /// A log offset or sequence, and the deadline of a key.
-type Lapse = (u64, Deadline);
+type ExpiredKey = (u64, Deadline);
 
 /// Twice the position of a version in its queue, plus 1 if it is a tombstone.
-type Spot = u64;
+type Locator = u64;
 
 /// Finds the queued versions of some segments by address. It may have stale items for versions that were
 /// collected or moved.
 #[derive(Debug, Default)]
-pub(crate) struct Directory {
+pub(crate) struct AddressIndex {
     /// The segment slots that it covers.
-    slots: BTreeSet<usize>,
+    segment_slots: BTreeSet<usize>,
     /// For each of the two queues, the position up to which it is indexed.
     ends: [u64; 2],
     /// The pairs of an address and a locator from the initial listing, ascending.
-    sorted: Option<Growing<[u64; 2]>>,
-    later: HashMap<Address, Spot>,
-    /// The value of [`Garbage::moves`] when the listing began.
+    sorted: Option<SpillVec<[u64; 2]>>,
+    later: HashMap<Address, Locator>,
+    /// The value of [`GarbageQueue::moves`] when the listing began.
     moves: u64,
 }
 
-impl Directory {
-    /// Call this after the last [`Garbage::list`]. It needs no lock.
+impl AddressIndex {
+    /// Call this after the last [`GarbageQueue::list`]. It needs no lock.
     pub(crate) fn sort(&mut self) {
         self.sorted.iter_mut().for_each(|pairs| pairs.sort_unstable());
     }
 
-    fn find(&self, address: Address) -> Option<Spot> {
+    fn find(&self, address: Address) -> Option<Locator> {
         self.later.get(&address).copied().or_else(|| {
             let sorted = self.sorted.as_ref()?;
             Some(sorted[sorted.binary_search_by_key(&address.get(), |[address, _]| *address).ok()?][1])
@@ -90,24 +90,24 @@ impl Directory {
 
     /// Advances over the next `limit` versions of a queue, and returns those in the covered segments.
     fn next<'a, const N: usize>(
-        (slots, end): (&'a BTreeSet<usize>, &'a mut u64),
-        (line, number): (&'a Line<N>, u64),
+        (segment_slots, end): (&'a BTreeSet<usize>, &'a mut u64),
+        (queue, number): (&'a ChunkedQueue<N>, u64),
         limit: usize,
-    ) -> impl Iterator<Item = (Address, Spot)> {
-        let versions = line.since(*end).take(limit).inspect(|(place, _)| *end = place + 1);
-        let spots = versions.map(move |(place, words)| (extent(words).address, 2 * place + number));
-        spots.filter(|(address, _)| slots.contains(&address.segment_slot()))
+    ) -> impl Iterator<Item = (Address, Locator)> {
+        let versions = queue.since(*end).take(limit).inspect(|(position, _)| *end = position + 1);
+        let spots = versions.map(move |(position, words)| (extent(words).address, 2 * position + number));
+        spots.filter(|(address, _)| segment_slots.contains(&address.segment_slot()))
     }
 
     /// Calls `show` with the versions that are not indexed yet. Reads at most `limit` versions of each queue.
     fn pass(
-        (slots, [older_end, tombstones_end]): (&BTreeSet<usize>, &mut [u64; 2]),
-        (older, tombstones): (&Line<3>, &Line<4>),
+        (segment_slots, [older_end, tombstones_end]): (&BTreeSet<usize>, &mut [u64; 2]),
+        (older, tombstones): (&ChunkedQueue<3>, &ChunkedQueue<4>),
         limit: usize,
-        show: impl FnMut((Address, Spot)),
+        show: impl FnMut((Address, Locator)),
     ) {
-        let older = Self::next((slots, older_end), (older, 0), limit);
-        older.chain(Self::next((slots, tombstones_end), (tombstones, 1), limit)).for_each(show);
+        let older = Self::next((segment_slots, older_end), (older, 0), limit);
+        older.chain(Self::next((segment_slots, tombstones_end), (tombstones, 1), limit)).for_each(show);
     }
 }
 
@@ -115,22 +115,25 @@ fn extent(words: &[u64]) -> Extent {
     Extent { address: Address::new(words[ADDRESS]), bytes: words[BYTES] }
 }
 
-fn push<const N: usize>(line: &mut Line<N>, words: [u64; N]) {
+fn push<const N: usize>(queue: &mut ChunkedQueue<N>, words: [u64; N]) {
     debug_assert!(
-        line.since(line.end().saturating_sub(1)).all(|(_, last)| last[DUE] <= words[DUE]),
+        queue.since(queue.end().saturating_sub(1)).all(|(_, last)| last[DUE] <= words[DUE]),
         "commits come in order"
     );
-    line.push(words);
+    queue.push(words);
 }
 
 /// The versions at the front of a queue whose commits the oldest snapshot includes.
-fn due<const N: usize>(line: &Line<N>, horizon: Sequence) -> impl Iterator<Item = &[u64; N]> {
-    line.iter().take_while(move |words| words[DUE] <= horizon.0)
+fn due<const N: usize>(
+    queue: &ChunkedQueue<N>,
+    oldest_snapshot: Sequence,
+) -> impl Iterator<Item = &[u64; N]> {
+    queue.iter().take_while(move |words| words[DUE] <= oldest_snapshot.0)
 }
 
-impl Garbage {
+impl GarbageQueue {
     pub(crate) fn new(scratch: &Scratch) -> Self {
-        Self { older: Line::new(scratch), tombstones: Line::new(scratch), ..Self::default() }
+        Self { older: ChunkedQueue::new(scratch), tombstones: ChunkedQueue::new(scratch), ..Self::default() }
     }
 
     /// Queues a replaced version until every view includes the commit `due`. Calls must come in commit order.
@@ -146,17 +149,17 @@ impl Garbage {
     }
 
     /// Queues an expired key until every view includes its newest version.
-    pub(crate) fn push_expired(&mut self, born: Born, deadline: Deadline) {
-        match born {
-            Born::At(offset) => self.expired_at.push(Reverse((offset.0, deadline))),
-            Born::In(sequence) => self.expired_in.push(Reverse((sequence.0, deadline))),
+    pub(crate) fn push_expired(&mut self, commit_position: CommitPosition, deadline: Deadline) {
+        match commit_position {
+            CommitPosition::Offset(offset) => self.expired_at.push(Reverse((offset.0, deadline))),
+            CommitPosition::Sequence(sequence) => self.expired_in.push(Reverse((sequence.0, deadline))),
         }
     }
 
     /// Summarizes the queue for a checkpoint, in linear time. Returns the queued bytes of each segment, by
     /// segment slot. Also returns the hashes and addresses of the tombstones that are still in the slot
     /// table.
-    pub(crate) fn image(&self) -> (HashMap<usize, u64>, Vec<(u64, Address)>) {
+    pub(crate) fn summary(&self) -> (HashMap<usize, u64>, Vec<(u64, Address)>) {
         let mut bytes = HashMap::new();
         let older = self.older.iter().map(|words| extent(words));
         for extent in older.chain(self.tombstones.iter().map(|words| extent(words))) {
@@ -172,24 +175,30 @@ impl Garbage {
     }
 
     /// An empty address index for these segments, or `None` if the existing one covers them all.
-    pub(crate) fn new_directory(&self, slots: BTreeSet<usize>, scratch: &Scratch) -> Option<Directory> {
-        let is_new = !slots.is_subset(&self.directory.slots);
+    pub(crate) fn new_address_index(
+        &self,
+        segment_slots: BTreeSet<usize>,
+        scratch: &Scratch,
+    ) -> Option<AddressIndex> {
+        let is_new = !segment_slots.is_subset(&self.address_index.segment_slots);
         let sorted = Some(SpillVec::new(scratch));
-        is_new.then(|| Directory { slots, sorted, moves: self.moves, ..Directory::default() })
+        is_new.then(|| AddressIndex { segment_slots, sorted, moves: self.moves, ..AddressIndex::default() })
     }
 
     /// Adds the next `limit` versions of each queue to a new address index. Returns whether more remain.
-    pub(crate) fn list(&self, directory: &mut Directory, limit: usize) -> bool {
-        let Directory { slots, ends, sorted: Some(sorted), .. } = directory else { return false };
-        let enter = |(address, spot): (Address, Spot)| sorted.push([address.get(), spot]);
-        Directory::pass((slots, ends), (&self.older, &self.tombstones), limit, enter);
+    pub(crate) fn list(&self, address_index: &mut AddressIndex, limit: usize) -> bool {
+        let AddressIndex { segment_slots, ends, sorted: Some(sorted), .. } = address_index else {
+            return false;
+        };
+        let enter = |(address, locator): (Address, Locator)| sorted.push([address.get(), locator]);
+        AddressIndex::pass((segment_slots, ends), (&self.older, &self.tombstones), limit, enter);
         self.older.since(ends[0]).next().is_some() || self.tombstones.since(ends[1]).next().is_some()
     }
 
     /// Installs a sorted address index, unless a relocation happened since its listing began.
-    pub(crate) fn adopt(&mut self, directory: Directory) {
-        if directory.moves == self.moves {
-            self.directory = directory;
+    pub(crate) fn adopt(&mut self, address_index: AddressIndex) {
+        if address_index.moves == self.moves {
+            self.address_index = address_index;
         }
     }
 
@@ -200,55 +209,67 @@ impl Garbage {
 
     /// Updates the address and the size of a queued version.
     pub(crate) fn relocate(&mut self, from: Address, to: Extent) {
-        let Some((spot, words)) = self.find(from) else { return };
+        let Some((locator, words)) = self.find(from) else { return };
         words[ADDRESS] = to.address.get();
         let before = std::mem::replace(&mut words[BYTES], to.bytes);
         self.bytes = self.bytes - before + to.bytes;
         self.moves += 1;
-        if self.directory.slots.contains(&to.address.segment_slot()) {
-            self.directory.later.insert(to.address, spot);
+        if self.address_index.segment_slots.contains(&to.address.segment_slot()) {
+            self.address_index.later.insert(to.address, locator);
         }
     }
 
     /// The queued version at this address. Reads the whole queue if the address index does not cover its
     /// segment.
-    fn find(&mut self, address: Address) -> Option<(Spot, &mut [u64])> {
-        let Self { directory, older, tombstones, .. } = self;
-        let is_stale = directory.later.len() > 2 * (older.len() + tombstones.len());
-        if directory.slots.insert(address.segment_slot()) || is_stale {
-            *directory = Directory { slots: std::mem::take(&mut directory.slots), ..Directory::default() };
+    fn find(&mut self, address: Address) -> Option<(Locator, &mut [u64])> {
+        let Self { address_index, older, tombstones, .. } = self;
+        let is_stale = address_index.later.len() > 2 * (older.len() + tombstones.len());
+        if address_index.segment_slots.insert(address.segment_slot()) || is_stale {
+            *address_index = AddressIndex {
+                segment_slots: std::mem::take(&mut address_index.segment_slots),
+                ..AddressIndex::default()
+            };
         }
-        let Directory { slots, ends, later, .. } = directory;
+        let AddressIndex { segment_slots, ends, later, .. } = address_index;
         if *ends != [older.end(), tombstones.end()] {
-            Directory::pass((slots, ends), (older, tombstones), usize::MAX, |pair| later.extend([pair]));
+            AddressIndex::pass((segment_slots, ends), (older, tombstones), usize::MAX, |pair| {
+                later.extend([pair])
+            });
             *ends = [older.end(), tombstones.end()];
         }
-        let spot = directory.find(address)?;
-        let words: &mut [u64] = if spot % 2 == 0 { older.at(spot / 2)? } else { tombstones.at(spot / 2)? };
-        (words[ADDRESS] == address.get()).then_some((spot, words))
+        let locator = address_index.find(address)?;
+        let words: &mut [u64] =
+            if locator % 2 == 0 { older.at(locator / 2)? } else { tombstones.at(locator / 2)? };
+        (words[ADDRESS] == address.get()).then_some((locator, words))
     }
 
     /// Frees the address index.
     pub(crate) fn moves_are_done(&mut self) {
-        self.directory = Directory::default();
+        self.address_index = AddressIndex::default();
     }
 
-    /// Removes and returns the items that no view at or after `horizon` needs, at most `limit` of each kind.
-    pub(crate) fn take(&mut self, horizon: View, limit: usize) -> Vec<Waste> {
-        let older = due(&self.older, horizon.sequence).take(limit);
-        let mut taken: Vec<Waste> = older.map(|words| Waste::Older(extent(words))).collect();
+    /// Removes and returns the items that no view at or after `oldest_snapshot` needs, at most `limit` of each kind.
+    pub(crate) fn take(&mut self, oldest_snapshot: View, limit: usize) -> Vec<GarbageItem> {
+        let older = due(&self.older, oldest_snapshot.sequence).take(limit);
+        let mut taken: Vec<GarbageItem> = older.map(|words| GarbageItem::Older(extent(words))).collect();
         let older = taken.len();
-        let tombstones = due(&self.tombstones, horizon.sequence).take(limit);
-        taken.extend(tombstones.map(|words| Waste::Tombstone { hash: words[HASH], extent: extent(words) }));
+        let tombstones = due(&self.tombstones, oldest_snapshot.sequence).take(limit);
+        taken.extend(
+            tombstones.map(|words| GarbageItem::Tombstone { hash: words[HASH], extent: extent(words) }),
+        );
         self.older.discard(older);
         self.tombstones.discard(taken.len() - older);
-        for extent in taken.iter().filter_map(Waste::extent) {
+        for extent in taken.iter().filter_map(GarbageItem::extent) {
             self.bytes -= extent.bytes;
         }
-        let by_offset = |born: u64| horizon.includes(Born::At(LogOffset(born)));
-        let by_sequence = |born: u64| horizon.includes(Born::In(Sequence(born)));
-        take_lapsed(&mut self.expired_at, limit, by_offset, &mut taken);
-        take_lapsed(&mut self.expired_in, limit, by_sequence, &mut taken);
+        let by_offset = |commit_position: u64| {
+            oldest_snapshot.includes(CommitPosition::Offset(LogOffset(commit_position)))
+        };
+        let by_sequence = |commit_position: u64| {
+            oldest_snapshot.includes(CommitPosition::Sequence(Sequence(commit_position)))
+        };
+        take_expired(&mut self.expired_at, limit, by_offset, &mut taken);
+        take_expired(&mut self.expired_in, limit, by_sequence, &mut taken);
         taken
     }
 
@@ -258,9 +279,9 @@ impl Garbage {
     }
 
     /// The part of [`Self::bytes`] that an oldest snapshot at this sequence would free.
-    pub(crate) fn bytes_until(&self, horizon: Sequence) -> u64 {
-        let older = due(&self.older, horizon).map(|words| words[BYTES]);
-        older.chain(due(&self.tombstones, horizon).map(|words| words[BYTES])).sum()
+    pub(crate) fn bytes_until(&self, oldest_snapshot: Sequence) -> u64 {
+        let older = due(&self.older, oldest_snapshot).map(|words| words[BYTES]);
+        older.chain(due(&self.tombstones, oldest_snapshot).map(|words| words[BYTES])).sum()
     }
 
     /// The first commit that every view must include to free `bytes` of replaced versions. Returns `None` if
@@ -277,13 +298,13 @@ impl Garbage {
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.older.memory_bytes()
             + self.tombstones.memory_bytes()
-            + bytes_of(self.expired_at.capacity() + self.expired_in.capacity(), size_of::<Lapse>())
-            + table_bytes(self.directory.later.capacity(), size_of::<(Address, Spot)>())
-            + bytes_of(self.directory.sorted.as_ref().map_or(0, SpillVec::memory_bytes), 1)
+            + bytes_of(self.expired_at.capacity() + self.expired_in.capacity(), size_of::<ExpiredKey>())
+            + table_bytes(self.address_index.later.capacity(), size_of::<(Address, Locator)>())
+            + bytes_of(self.address_index.sorted.as_ref().map_or(0, SpillVec::memory_bytes), 1)
     }
 }
 
-impl Waste {
+impl GarbageItem {
     /// The address and size of a replaced version or a tombstone.
     fn extent(&self) -> Option<&Extent> {
         match self {
@@ -294,17 +315,17 @@ impl Waste {
 }
 
 /// Takes at most `limit` expired keys whose versions the oldest snapshot includes.
-fn take_lapsed(
-    lapsed: &mut BinaryHeap<Reverse<Lapse>>,
+fn take_expired(
+    expired: &mut BinaryHeap<Reverse<ExpiredKey>>,
     limit: usize,
     is_included: impl Fn(u64) -> bool,
-    taken: &mut Vec<Waste>,
+    taken: &mut Vec<GarbageItem>,
 ) {
     for _ in 0..limit {
-        if !lapsed.peek().is_some_and(|Reverse((born, ..))| is_included(*born)) {
+        if !expired.peek().is_some_and(|Reverse((commit_position, ..))| is_included(*commit_position)) {
             break;
         }
-        taken.extend(lapsed.pop().map(|Reverse((_, deadline))| Waste::Expired(deadline)));
+        taken.extend(expired.pop().map(|Reverse((_, deadline))| GarbageItem::Expired(deadline)));
     }
-    shrink_heap(lapsed);
+    shrink_heap(expired);
 }

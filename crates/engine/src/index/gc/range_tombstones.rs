@@ -13,8 +13,8 @@ use arc_swap::ArcSwap;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::format::range::{KeySpan, RangeId};
 use crate::format::space::Space;
-use crate::index::expiry::Ledgers;
-use crate::index::version::{Born, Version, View};
+use crate::index::expiry::Deltas;
+use crate::index::version::{CommitPosition, Version, View};
 
 /// A delete of a range of keys.
 #[derive(Clone, Debug)]
@@ -32,8 +32,8 @@ pub(crate) struct RangeTombstone {
 impl RangeTombstone {
     /// Whether it deletes a version of this key.
     #[inline]
-    pub(crate) fn deletes(&self, space: Space, key: &[u8], born: Born) -> bool {
-        self.before.includes(born) && self.span.holds(space, key)
+    pub(crate) fn deletes(&self, space: Space, key: &[u8], commit_position: CommitPosition) -> bool {
+        self.before.includes(commit_position) && self.span.holds(space, key)
     }
 
     /// Whether a view includes its commit.
@@ -45,9 +45,9 @@ impl RangeTombstone {
 
 /// A snapshot of the list of range tombstones.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hidden(Option<Arc<Vec<RangeTombstone>>>);
+pub(crate) struct RangeTombstoneSet(Option<Arc<Vec<RangeTombstone>>>);
 
-impl Hidden {
+impl RangeTombstoneSet {
     #[inline]
     fn list(&self) -> &[RangeTombstone] {
         self.0.as_ref().map_or(&[], |list| list)
@@ -61,25 +61,38 @@ impl Hidden {
 
     /// Whether a range tombstone hides a version of this key from a view.
     #[inline]
-    pub(crate) fn hides(&self, space: Space, key: &[u8], born: Born, view: View) -> bool {
-        self.list().iter().any(|one| one.is_in(view) && one.deletes(space, key, born))
+    pub(crate) fn hides(
+        &self,
+        space: Space,
+        key: &[u8],
+        commit_position: CommitPosition,
+        view: View,
+    ) -> bool {
+        self.list().iter().any(|one| one.is_in(view) && one.deletes(space, key, commit_position))
     }
 
     /// Like [`Self::hides`]. An unreadable version is never hidden, because its key is unknown.
     #[inline]
     pub(crate) fn hides_version(&self, space: Space, key: &[u8], version: &Version, view: View) -> bool {
-        !self.is_empty() && version.is_readable() && self.hides(space, key, version.born, view)
+        !self.is_empty() && version.is_readable() && self.hides(space, key, version.commit_position, view)
     }
 
     /// Whether any range tombstone, published or not, deletes a version of this key.
     pub(crate) fn hides_from_any(&self, space: Space, key: &[u8], version: &Version) -> bool {
-        version.is_readable() && self.list().iter().any(|one| one.deletes(space, key, version.born))
+        version.is_readable()
+            && self.list().iter().any(|one| one.deletes(space, key, version.commit_position))
     }
 
     /// Whether a range tombstone that `view` does not include deletes a version of this key.
-    pub(crate) fn since(&self, space: Space, key: &[u8], born: Born, view: View) -> bool {
+    pub(crate) fn since(
+        &self,
+        space: Space,
+        key: &[u8],
+        commit_position: CommitPosition,
+        view: View,
+    ) -> bool {
         let is_later = |one: &&RangeTombstone| !one.is_in(view);
-        self.list().iter().filter(is_later).any(|one| one.deletes(space, key, born))
+        self.list().iter().filter(is_later).any(|one| one.deletes(space, key, commit_position))
     }
 
     /// The tombstones of a space whose commits a view includes.
@@ -104,54 +117,54 @@ impl Hidden {
 #[derive(Debug, Default)]
 pub(crate) struct RangeTombstones {
     /// Whether the list has an item. It spares most reads the load of the list.
-    are_there: AtomicBool,
+    has_any: AtomicBool,
     list: ArcSwap<Vec<RangeTombstone>>,
     /// The deltas of the range tombstones in the commits that are being applied.
-    losses: Mutex<Ledgers>,
+    deleted: Mutex<Deltas>,
 }
 
 impl RangeTombstones {
     #[inline]
-    pub(crate) fn now(&self) -> Hidden {
-        if !self.are_there.load(Ordering::Acquire) {
-            return Hidden(None);
+    pub(crate) fn now(&self) -> RangeTombstoneSet {
+        if !self.has_any.load(Ordering::Acquire) {
+            return RangeTombstoneSet(None);
         }
-        Hidden(Some(self.list.load_full()))
+        RangeTombstoneSet(Some(self.list.load_full()))
     }
 
     /// Changes the list; one caller at a time.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Vec<RangeTombstone>)) {
         let mut list = Vec::clone(&self.list.load());
         change(&mut list);
-        let are_there = !list.is_empty();
-        if are_there {
+        let has_any = !list.is_empty();
+        if has_any {
             self.list.store(Arc::new(list));
-            self.are_there.store(true, Ordering::Release);
+            self.has_any.store(true, Ordering::Release);
         } else {
-            self.are_there.store(false, Ordering::Release);
+            self.has_any.store(false, Ordering::Release);
             self.list.store(Arc::new(list));
         }
     }
 
-    pub(crate) fn losses(&self) -> MutexGuard<'_, Ledgers> {
-        self.losses.lock().expect("no thread panicked while changing the range tombstones")
+    pub(crate) fn deleted(&self) -> MutexGuard<'_, Deltas> {
+        self.deleted.lock().expect("no thread panicked while changing the range tombstones")
     }
 }
 
 /// The live keys and bytes that a range tombstone removes.
 #[derive(Debug, Default)]
-pub(crate) struct Losses {
-    pub(crate) ledgers: Ledgers,
+pub(crate) struct DeletedTotals {
+    pub(crate) deltas: Deltas,
     pub(crate) bytes: u64,
 }
 
-impl Losses {
+impl DeletedTotals {
     /// Adds the live newest version of a deleted key.
     #[inline]
     pub(crate) fn note(&mut self, space: Space, key: &[u8], version: Version) {
         // A key without a deadline is only counted, so its hash is not needed.
         let hash = if version.deadline().is_some() { space.hash(key) } else { 0 };
-        self.ledgers.replace(space, hash, Some(version), None);
+        self.deltas.replace(space, hash, Some(version), None);
         self.bytes += version.bytes;
     }
 }

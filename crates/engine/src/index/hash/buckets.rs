@@ -1,7 +1,7 @@
 //! Collision buckets: the keys of a hash that very many keys share.
 //!
 //! An attacker can craft keys that collide on all 64 bits of their hash. The slot table would compare them
-//! one by one. So when a hash has more than [`CROWD`](super::table::CROWD) keys, all of them move into a
+//! one by one. So when a hash has more than [`COLLISIONS_MAX`](super::table::COLLISIONS_MAX) keys, all of them move into a
 //! bucket of two B-trees. A lookup stays logarithmic, and so does the search for the key that was written
 //! last.
 //!
@@ -24,32 +24,32 @@ type Name = (Space, Arc<[u8]>);
 
 /// All collision buckets, by hash.
 #[derive(Debug, Default)]
-pub(crate) struct Crowds {
+pub(crate) struct CollisionBuckets {
     /// Whether any bucket exists. Every lookup checks this first.
     any: AtomicBool,
-    by_hash: DashMap<u64, Crowd>,
+    by_hash: DashMap<u64, Bucket>,
 }
 
 /// The keys of one hash.
 #[derive(Debug, Default)]
-pub(crate) struct Crowd {
+pub(crate) struct Bucket {
     by_name: BTreeMap<Name, (Address, Rank)>,
     by_rank: BTreeMap<(Rank, Name), Address>,
 }
 
-impl Crowds {
+impl CollisionBuckets {
     /// Whether any bucket exists.
     #[inline]
-    pub(crate) fn are_there(&self) -> bool {
+    pub(crate) fn has_any(&self) -> bool {
         self.any.load(Ordering::Acquire)
     }
 
     /// Calls `read` with the bucket of a hash, if it has one.
-    pub(crate) fn read<R>(&self, hash: u64, read: impl FnOnce(&Crowd) -> R) -> Option<R> {
-        if !self.are_there() {
+    pub(crate) fn read<R>(&self, hash: u64, read: impl FnOnce(&Bucket) -> R) -> Option<R> {
+        if !self.has_any() {
             return None;
         }
-        self.by_hash.get(&hash).map(|crowd| read(&crowd))
+        self.by_hash.get(&hash).map(|bucket| read(&bucket))
     }
 
     /// Whether a hash has a bucket.
@@ -59,44 +59,48 @@ impl Crowds {
 
     /// Calls `change` with the bucket of a hash, if it has one.
     #[inline]
-    pub(crate) fn change<R>(&self, hash: u64, change: impl FnOnce(&mut Crowd) -> R) -> Option<R> {
-        if !self.are_there() {
+    pub(crate) fn change<R>(&self, hash: u64, change: impl FnOnce(&mut Bucket) -> R) -> Option<R> {
+        if !self.has_any() {
             return None;
         }
-        self.by_hash.get_mut(&hash).map(|mut crowd| change(&mut crowd))
+        self.by_hash.get_mut(&hash).map(|mut bucket| change(&mut bucket))
     }
 
     /// Adds the bucket of a hash.
-    pub(crate) fn list(&self, hash: u64, crowd: Crowd) {
-        self.by_hash.insert(hash, crowd);
+    pub(crate) fn list(&self, hash: u64, bucket: Bucket) {
+        self.by_hash.insert(hash, bucket);
         self.any.store(true, Ordering::Release);
     }
 
     /// Every key, with its hash.
-    pub(crate) fn all(&self) -> Vec<Crowded> {
+    pub(crate) fn all(&self) -> Vec<BucketEntry> {
         if !self.any.load(Ordering::Acquire) {
             return Vec::new();
         }
         let mut all = Vec::new();
-        for crowd in &self.by_hash {
-            let hash = *crowd.key();
-            let of_crowd = crowd.by_rank.iter();
-            all.extend(of_crowd.map(|((rank, _), address)| Crowded { hash, address: *address, rank: *rank }));
+        for bucket in &self.by_hash {
+            let hash = *bucket.key();
+            let ranked = bucket.by_rank.iter();
+            all.extend(ranked.map(|((rank, _), address)| BucketEntry {
+                hash,
+                address: *address,
+                rank: *rank,
+            }));
         }
-        all.sort_unstable_by_key(|crowded| (crowded.hash, crowded.rank));
+        all.sort_unstable_by_key(|entry| (entry.hash, entry.rank));
         all
     }
 
     /// An estimate of the bytes held.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        if !self.are_there() {
+        if !self.has_any() {
             return 0;
         }
-        self.by_hash.iter().map(|crowd| crowd.memory_bytes()).sum()
+        self.by_hash.iter().map(|bucket| bucket.memory_bytes()).sum()
     }
 }
 
-impl Crowd {
+impl Bucket {
     /// Makes `address` the newest version of a key. Returns the previous address.
     pub(crate) fn set(&mut self, space: Space, key: &[u8], address: Address, rank: Rank) -> Option<Address> {
         let name = (space, Arc::from(key));
@@ -153,7 +157,7 @@ impl Crowd {
 
 /// The newest entry of a key in a collision bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Crowded {
+pub(crate) struct BucketEntry {
     pub(crate) hash: u64,
     pub(crate) address: Address,
     pub(crate) rank: Rank,

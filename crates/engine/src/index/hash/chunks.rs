@@ -32,7 +32,7 @@ fn on_heap() -> (Slab<Block>, usize) {
 }
 
 #[cfg(not(loom))]
-mod beside_the_heap {
+mod off_heap {
     use super::{Block, on_heap};
     use crate::env::lock::OnceLock;
     use crate::env::{Slab, ZeroedArena};
@@ -78,7 +78,7 @@ mod beside_the_heap {
     }
 }
 #[cfg(not(loom))]
-pub(super) use beside_the_heap::Chunks;
+pub(super) use off_heap::Chunks;
 
 /// Tables under loom are small, and need no chunks.
 #[cfg(loom)]

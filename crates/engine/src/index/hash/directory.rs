@@ -8,7 +8,7 @@
 use std::thread::Thread;
 
 use super::chunks::{Block, Chunks};
-use super::encoding::{Origin, pages_of};
+use super::encoding::{PageSource, pages_of};
 use super::filter::Filter;
 use super::page::Page;
 use crate::env::lock::OnceLock;
@@ -54,7 +54,7 @@ pub(super) struct Directory {
     leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]>,
     memory_bytes: AtomicU64,
     /// The source of the pages that are not loaded yet.
-    origin: Option<Origin>,
+    source: Option<PageSource>,
     /// The number of loaded groups. Relaxed, because it only decides when the preload begins.
     read_groups: AtomicU64,
     /// The thread that waits in [`Directory::preload`].
@@ -69,15 +69,15 @@ impl Directory {
         Self {
             leaves,
             memory_bytes,
-            origin: None,
+            source: None,
             read_groups: AtomicU64::new(0),
             preloader: OnceLock::new(),
         }
     }
 
     /// A directory with the pages of a checkpoint.
-    pub(super) fn of(origin: Origin) -> Self {
-        Self { origin: Some(origin), ..Self::new() }
+    pub(super) fn of(source: PageSource) -> Self {
+        Self { source: Some(source), ..Self::new() }
     }
 
     /// The page with this number.
@@ -104,8 +104,8 @@ impl Directory {
     /// Loads a page from the checkpoint on its first use.
     #[cold]
     fn fetch(&self, number: u64) -> (&Page, &Filter) {
-        let is_held = self.origin.as_ref().is_some_and(|origin| number < origin.pages());
-        assert!(is_held, "a page is made before the state sends anyone there");
+        let is_held = self.source.as_ref().is_some_and(|source| number < source.pages());
+        assert!(is_held, "a page exists before the state refers to it");
         self.make(number)
     }
 
@@ -123,9 +123,9 @@ impl Directory {
 
     /// Reads all pages of the checkpoint, if this many changes would need most of them anyway.
     pub(super) fn expect_changes(&self, count: usize) {
-        let is_needed = |origin: &&Origin| length_u64(count) >= origin.groups();
-        if let Some(origin) = self.origin.as_ref().filter(is_needed) {
-            origin.all_groups(|group| {
+        let is_needed = |source: &&PageSource| length_u64(count) >= source.groups();
+        if let Some(source) = self.source.as_ref().filter(is_needed) {
+            source.all_groups(|group| {
                 self.make(group * BLOCK_PAGES as u64);
                 true
             });
@@ -133,23 +133,23 @@ impl Directory {
     }
 
     /// The memory that all pages of the checkpoint take once they are loaded.
-    pub(super) fn origin_bytes(&self) -> u64 {
-        self.origin.as_ref().map_or(0, |origin| origin.groups() * length_u64(size_of::<Block>()))
+    pub(super) fn source_bytes(&self) -> u64 {
+        self.source.as_ref().map_or(0, |source| source.groups() * length_u64(size_of::<Block>()))
     }
 
     /// Waits until lookups have needed enough of the checkpoint, and loads the rest. Returns early when
-    /// `park` or `goes_on` returns `false`.
-    pub(super) fn preload(&self, park: &dyn Fn() -> bool, goes_on: &dyn Fn() -> bool) {
-        let Some(origin) = &self.origin else { return };
+    /// `park` or `continues` returns `false`.
+    pub(super) fn preload(&self, park: &dyn Fn() -> bool, continues: &dyn Fn() -> bool) {
+        let Some(source) = &self.source else { return };
         self.preloader.get_or_init(std::thread::current);
-        while self.read_groups.load(Ordering::Relaxed) < origin.groups().div_ceil(DEMAND_SHARE) {
+        while self.read_groups.load(Ordering::Relaxed) < source.groups().div_ceil(DEMAND_SHARE) {
             if !park() {
                 return;
             }
         }
-        for group in (0..origin.groups()).take_while(|_| goes_on()) {
-            if group + GROUPS_AHEAD < origin.groups() {
-                self.with_unread_group(group + GROUPS_AHEAD, origin.pages(), will_read_now);
+        for group in (0..source.groups()).take_while(|_| continues()) {
+            if group + GROUPS_AHEAD < source.groups() {
+                self.with_unread_group(group + GROUPS_AHEAD, source.pages(), will_read_now);
             }
             self.make(group * BLOCK_PAGES as u64);
         }
@@ -159,12 +159,12 @@ impl Directory {
     fn block_of(&self, number: u64, chunks: &Chunks) -> Slab<Block> {
         let (block, taken) = chunks.block(number);
         self.account(taken);
-        if let Some(origin) = &self.origin {
-            if self.read_groups.fetch_add(1, Ordering::Relaxed) + 1 == origin.groups().div_ceil(DEMAND_SHARE)
+        if let Some(source) = &self.source {
+            if self.read_groups.fetch_add(1, Ordering::Relaxed) + 1 == source.groups().div_ceil(DEMAND_SHARE)
             {
                 self.preloader.get().into_iter().for_each(Thread::unpark);
             }
-            origin.read(number / BLOCK_PAGES as u64, |page, words| {
+            source.read(number / BLOCK_PAGES as u64, |page, words| {
                 block[0].pages[page].fill(words);
                 block[0].filters[page].fill(words);
             });
@@ -180,16 +180,16 @@ impl Directory {
         pages: u64,
         read: impl FnOnce(&[u8]) -> T,
     ) -> Option<T> {
-        let origin = self.origin.as_ref()?;
+        let source = self.source.as_ref()?;
         let (leaf, block, _) = split_number(group * BLOCK_PAGES as u64);
         let is_read = self.leaves[leaf].get().is_some_and(|leaf| leaf.blocks[block].get().is_some());
-        let is_same = pages_of(group, pages) == pages_of(group, origin.pages());
-        if is_read || !is_same { None } else { origin.with_group(group, read) }
+        let is_same = pages_of(group, pages) == pages_of(group, source.pages());
+        if is_read || !is_same { None } else { source.with_group(group, read) }
     }
 
     /// Releases the checkpoint. The pages that are not loaded yet are lost.
     pub(super) fn release(&self) {
-        self.origin.iter().for_each(Origin::release);
+        self.source.iter().for_each(PageSource::release);
     }
 
     /// The memory of all allocated pages and of the directory itself.

@@ -25,7 +25,7 @@ pub(super) type Words = [Line; LINES];
 
 /// The metadata of a table in a checkpoint, without its pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SlotImage {
+pub(crate) struct TableHeader {
     /// The word of the state.
     pub(crate) state: u64,
     /// How many entries there are.
@@ -40,14 +40,14 @@ pub(crate) trait Groups: Debug + Send + Sync {
 
 /// The encoded pages from which a table is loaded.
 #[derive(Debug)]
-pub(super) struct Origin {
+pub(super) struct PageSource {
     pages: u64,
     /// `None` after the store was closed.
     groups: Mutex<Option<Arc<dyn Groups>>>,
     helpers: Helpers,
 }
 
-impl SlotImage {
+impl TableHeader {
     /// The number of pages, or `None` if the state is invalid.
     pub(crate) fn pages(self) -> Option<u64> {
         State(self.state).checked_pages()
@@ -59,11 +59,11 @@ impl SlotImage {
     }
 }
 
-impl Origin {
+impl PageSource {
     /// Returns `None` unless every group has the expected number of pages.
     pub(super) fn new(pages: u64, groups: Arc<dyn Groups>, helpers: Helpers) -> Option<Self> {
-        let origin = Self { pages, groups: Mutex::new(Some(Arc::clone(&groups))), helpers };
-        origin.all_groups(|group| is_whole(groups.group(group), pages_of(group, pages))).then_some(origin)
+        let source = Self { pages, groups: Mutex::new(Some(Arc::clone(&groups))), helpers };
+        source.all_groups(|group| is_whole(groups.group(group), pages_of(group, pages))).then_some(source)
     }
 
     /// Whether `holds` is true for the number of every group. Several threads may call it.
@@ -83,7 +83,7 @@ impl Origin {
         self.pages.div_ceil(BLOCK_PAGES as u64)
     }
 
-    /// Calls `read` with the group as it was written. Does nothing after [`Origin::release`].
+    /// Calls `read` with the group as it was written. Does nothing after [`PageSource::release`].
     pub(super) fn with_group<T>(&self, group: u64, read: impl FnOnce(&[u8]) -> T) -> Option<T> {
         let groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         Some(read(if pages_of(group, self.pages) > 0 { groups.group(group) } else { &[] }))

@@ -8,7 +8,7 @@
 //! A split rewrites the filter together with its page, and the same states protect the readers.
 
 use super::page::{LINES, Page, Words, before};
-use super::slot::{FAR, Field};
+use super::slot::{FAR, Fingerprint};
 use crate::env::prefetch;
 use crate::env::sync::atomic::{AtomicU64, Ordering};
 
@@ -30,14 +30,15 @@ impl Filter {
 
     /// Whether the page may have an entry with this home and fingerprint.
     #[inline]
-    pub(super) fn may_have(&self, home: usize, field: Field) -> bool {
-        self.0[home].load(Ordering::Acquire) & field.filter_bit() != 0
+    pub(super) fn may_have(&self, home: usize, fingerprint: Fingerprint) -> bool {
+        self.0[home].load(Ordering::Acquire) & fingerprint.filter_bit() != 0
     }
 
     /// Adds an entry. Only the writer may call this, like all changes.
     #[inline]
-    pub(super) fn insert(&self, home: usize, field: Field) {
-        self.0[home].store(self.0[home].load(Ordering::Relaxed) | field.filter_bit(), Ordering::Release);
+    pub(super) fn insert(&self, home: usize, fingerprint: Fingerprint) {
+        self.0[home]
+            .store(self.0[home].load(Ordering::Relaxed) | fingerprint.filter_bit(), Ordering::Release);
     }
 
     /// Recomputes one word after a removal.

@@ -9,8 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use super::encoding::{SlotImage, Words};
-use super::page::{LINE_SLOTS, Page, Spot};
+use super::encoding::{TableHeader, Words};
+use super::page::{LINE_SLOTS, Page, SlotPosition};
 use super::slot::Slot;
 use crate::env::sync::Mutex;
 use crate::env::sync::atomic::{AtomicBool, Ordering};
@@ -28,18 +28,18 @@ pub(super) struct Freeze {
 
 #[derive(Debug)]
 struct Frozen {
-    image: SlotImage,
+    header: TableHeader,
     pages: u64,
     /// The first page that was not taken yet.
     next: u64,
     /// The pages that changed since the freeze.
-    kept: BTreeMap<u64, Kept>,
+    kept: BTreeMap<u64, UndoRecords>,
     copies: SpillVec<Words>,
 }
 
 /// The undo records of one page.
 #[derive(Debug, Default)]
-struct Kept {
+struct UndoRecords {
     /// The slots that were overwritten, oldest first, each with its number in the page.
     slots: Vec<(usize, Slot)>,
     /// The index in `Frozen::copies` of the page as it was after these stores.
@@ -52,9 +52,9 @@ impl Freeze {
     }
 
     /// Freezes the table in its current state.
-    pub(super) fn begin(&self, image: SlotImage, pages: u64, scratch: &Scratch) {
+    pub(super) fn begin(&self, header: TableHeader, pages: u64, scratch: &Scratch) {
         *self.frozen() =
-            Some(Frozen { image, pages, next: 0, kept: BTreeMap::new(), copies: SpillVec::new(scratch) });
+            Some(Frozen { header, pages, next: 0, kept: BTreeMap::new(), copies: SpillVec::new(scratch) });
         self.is_on.store(true, Ordering::Relaxed);
     }
 
@@ -66,9 +66,9 @@ impl Freeze {
 
     /// Call this before changing one slot of a page.
     #[inline]
-    pub(super) fn before_store(&self, number: u64, page: &Page, spot: Spot) {
+    pub(super) fn before_store(&self, number: u64, page: &Page, position: SlotPosition) {
         if self.is_on.load(Ordering::Relaxed) {
-            self.keep(number, page, Some(spot));
+            self.keep(number, page, Some(position));
         }
     }
 
@@ -81,16 +81,16 @@ impl Freeze {
     }
 
     #[cold]
-    fn keep(&self, number: u64, page: &Page, spot: Option<Spot>) {
+    fn keep(&self, number: u64, page: &Page, position: Option<SlotPosition>) {
         let mut guard = self.frozen();
         let Some(frozen) = guard.as_mut().filter(|frozen| (frozen.next..frozen.pages).contains(&number))
         else {
             return;
         };
         let kept = frozen.kept.entry(number).or_default();
-        match spot {
+        match position {
             _ if kept.copy.is_some() => {}
-            Some(Spot { line, slot }) if kept.slots.len() < SLOTS_MAX => {
+            Some(SlotPosition { line, slot }) if kept.slots.len() < SLOTS_MAX => {
                 kept.slots.push((line * LINE_SLOTS + slot, page.line(line)[slot]));
             }
             _ => {
@@ -101,8 +101,8 @@ impl Freeze {
     }
 
     /// The metadata of the frozen table, if there is one.
-    pub(super) fn image(&self) -> Option<SlotImage> {
-        self.frozen().as_ref().map(|frozen| frozen.image)
+    pub(super) fn header(&self) -> Option<TableHeader> {
+        self.frozen().as_ref().map(|frozen| frozen.header)
     }
 
     /// Calls `show` with the frozen contents of the next pages up to `end`. `now` returns the current
@@ -114,7 +114,7 @@ impl Freeze {
             will_read(&frozen.copies[copy..=copy]);
         }
         while frozen.next < end.min(frozen.pages) {
-            let Kept { slots, copy } = frozen.kept.remove(&frozen.next).unwrap_or_default();
+            let UndoRecords { slots, copy } = frozen.kept.remove(&frozen.next).unwrap_or_default();
             let mut words = copy.map_or_else(|| now(frozen.next), |copy| frozen.copies[copy]);
             for (at, slot) in slots.into_iter().rev() {
                 words.as_flattened_mut()[at] = slot;
@@ -147,6 +147,6 @@ impl Freeze {
     }
 
     fn frozen(&self) -> crate::env::sync::MutexGuard<'_, Option<Frozen>> {
-        self.frozen.lock().expect("no thread panics while it keeps a page")
+        self.frozen.lock().expect("no thread panicked while saving a page")
     }
 }

@@ -57,7 +57,7 @@
 //! While a checkpoint is written, [`freeze`] preserves the old contents of the changed pages.
 //!
 //! **Collisions.** No split can separate keys with the same 64-bit hash. The table holds sixteen of them, and
-//! answers [`Set::Crowded`] for the next. The caller then moves them to the collision [`buckets`].
+//! answers [`Set::Overflow`] for the next. The caller then moves them to the collision [`buckets`].
 
 mod buckets;
 mod chunks;
@@ -74,6 +74,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use buckets::{Crowd, Crowded, Crowds};
-pub(crate) use encoding::{Groups, SlotImage};
-pub(crate) use table::{First, Set, SlotTable, Started};
+pub(crate) use buckets::{Bucket, BucketEntry, CollisionBuckets};
+pub(crate) use encoding::{Groups, TableHeader};
+pub(crate) use table::{PendingProbe, Probe, Set, SlotTable};

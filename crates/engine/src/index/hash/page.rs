@@ -13,7 +13,7 @@
 //! - Only the writer stores, with `Release`. Every load is `Acquire`.
 
 use super::secret::Mixed;
-use super::slot::{FAR, Field, Numbers, Slot};
+use super::slot::{FAR, Fingerprint, Slot, SlotMask};
 use crate::env::prefetch;
 use crate::env::sync::atomic::{AtomicU64, Ordering};
 use crate::format::address::Address;
@@ -56,7 +56,7 @@ pub(super) struct Page([Line; LINES]);
 
 /// The position of a slot in a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Spot {
+pub(super) struct SlotPosition {
     pub(super) line: usize,
     pub(super) slot: usize,
 }
@@ -115,7 +115,7 @@ impl Page {
     pub(super) fn fill(&self, words: &[Words; LINES]) {
         for (line, words) in words.iter().enumerate() {
             for (slot, word) in words.iter().enumerate() {
-                self.store(Spot { line, slot }, *word);
+                self.store(SlotPosition { line, slot }, *word);
             }
         }
     }
@@ -129,32 +129,32 @@ impl Page {
     /// The lines that a lookup reads, each with its distance from home, up to and including the first open
     /// line.
     pub(super) fn probe(&self, home: usize) -> impl Iterator<Item = (usize, Words)> + use<'_> {
-        let mut goes_on = true;
+        let mut continues = true;
         (0..LINES).map_while(move |distance| {
-            if !goes_on {
+            if !continues {
                 return None;
             }
             let words = self.line(behind(home, distance));
-            goes_on = is_closed(&words);
+            continues = is_closed(&words);
             Some((distance, words))
         })
     }
 
     /// The first slot without an entry from a home line on, and its distance.
     #[inline]
-    pub(super) fn free_spot(&self, home: usize) -> Option<(Spot, usize)> {
+    pub(super) fn free_position(&self, home: usize) -> Option<(SlotPosition, usize)> {
         (0..LINES).find_map(|distance| {
             let line = behind(home, distance);
-            Some((Spot { line, slot: first_free(&self.line(line))? }, distance))
+            Some((SlotPosition { line, slot: first_free(&self.line(line))? }, distance))
         })
     }
 
     /// The address of the first entry from a home line on that matches a fingerprint.
     #[inline(always)]
-    pub(super) fn first(&self, home: usize, field: Field) -> Option<Address> {
+    pub(super) fn first(&self, home: usize, fingerprint: Fingerprint) -> Option<Address> {
         for distance in 0..LINES {
             let words = self.line(behind(home, distance));
-            if let Some(slot) = field.among(&words).next() {
+            if let Some(slot) = fingerprint.among(&words).next() {
                 return Some(words[slot % LINE_SLOTS].address());
             }
             if !is_closed(&words) {
@@ -164,20 +164,20 @@ impl Page {
         None
     }
 
-    /// The address of the first entry from a home line on that `is_it` accepts. `matching` selects the
+    /// The address of the first entry from a home line on that `is_match` accepts. `matching` selects the
     /// candidates in a line.
     #[inline]
     pub(super) fn find(
         &self,
         home: usize,
-        matching: impl Fn(&Words) -> Numbers,
-        mut is_it: impl FnMut(Address) -> bool,
+        matching: impl Fn(&Words) -> SlotMask,
+        mut is_match: impl FnMut(Address) -> bool,
     ) -> Option<Address> {
         for distance in 0..LINES {
             let words = self.line(behind(home, distance));
             for slot in matching(&words) {
                 let address = words[slot % LINE_SLOTS].address();
-                if is_it(address) {
+                if is_match(address) {
                     return Some(address);
                 }
             }
@@ -189,26 +189,26 @@ impl Page {
     }
 
     #[inline]
-    pub(super) fn store(&self, spot: Spot, slot: Slot) {
-        self.0[spot.line].0[spot.slot].store(slot.0, Ordering::Release);
+    pub(super) fn store(&self, position: SlotPosition, slot: Slot) {
+        self.0[position.line].0[position.slot].store(slot.0, Ordering::Release);
     }
 
     /// Removes an entry, and opens all lines that were closed only because of it.
-    pub(super) fn erase(&self, spot: Spot) {
-        let words = self.line(spot.line);
-        let was_at_home = words[spot.slot].distance() == 0;
-        if spot.slot < LAST && words[LAST].is_entry() {
-            self.store(spot, words[LAST]);
-        } else if spot.slot < LAST {
-            self.store(spot, Slot::EMPTY);
+    pub(super) fn erase(&self, position: SlotPosition) {
+        let words = self.line(position.line);
+        let was_at_home = words[position.slot].distance() == 0;
+        if position.slot < LAST && words[LAST].is_entry() {
+            self.store(position, words[LAST]);
+        } else if position.slot < LAST {
+            self.store(position, Slot::EMPTY);
         }
-        let was_opened = (spot.slot == LAST || words[LAST].is_entry()) && self.vacate(spot.line);
+        let was_opened = (position.slot == LAST || words[LAST].is_entry()) && self.vacate(position.line);
         if was_at_home && !was_opened {
             return;
         }
         // Try to open the preceding lines: the entry passed them, or the line just opened kept them closed.
         for distance in 1..LINES {
-            let line = before(spot.line, distance);
+            let line = before(position.line, distance);
             let last = self.line(line)[LAST];
             if last.is_empty() {
                 break;
@@ -222,7 +222,7 @@ impl Page {
     /// Clears the last slot of a line. Returns whether that opens the line.
     fn vacate(&self, line: usize) -> bool {
         let is_passed = self.is_passed(line);
-        self.store(Spot { line, slot: LAST }, if is_passed { Slot::DELETED } else { Slot::EMPTY });
+        self.store(SlotPosition { line, slot: LAST }, if is_passed { Slot::DELETED } else { Slot::EMPTY });
         !is_passed
     }
 

@@ -18,9 +18,9 @@ use super::secret::Mixed;
 use crate::env::matching_fields;
 use crate::format::address::Address;
 
-const FIELD_SHIFT: u32 = 51;
-const FIELD_BITS: u32 = 64 - FIELD_SHIFT;
-const FIELD_MASK: u64 = ((1 << FIELD_BITS) - 1) << FIELD_SHIFT;
+const FINGERPRINT_SHIFT: u32 = 51;
+const FINGERPRINT_BITS: u32 = 64 - FINGERPRINT_SHIFT;
+const FINGERPRINT_MASK: u64 = ((1 << FINGERPRINT_BITS) - 1) << FINGERPRINT_SHIFT;
 const DISTANCE_MASK: u64 = 7 << Address::BITS;
 const ADDRESS_MASK: u64 = (1 << Address::BITS) - 1;
 
@@ -28,7 +28,7 @@ const ADDRESS_MASK: u64 = (1 << Address::BITS) - 1;
 const FILTER_BITS: u32 = 6;
 
 /// The number of hash bits in the fingerprint of a new entry.
-pub(super) const KNOWN_MAX: u32 = FIELD_BITS - 1;
+pub(super) const KNOWN_MAX: u32 = FINGERPRINT_BITS - 1;
 /// The next split refills a fingerprint with fewer bits than this from the log. Only about one entry in
 /// 2^`KNOWN_MAX` goes through that many splits. Short fingerprints cost lookups little: with each split, an
 /// entry is a candidate twice as often, but half as many entries are that old.
@@ -43,57 +43,57 @@ pub(super) struct Slot(pub(super) u64);
 
 /// The full fingerprint of a hash. Lookups compare it with the stored fingerprints, which may be shorter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Field(u64);
+pub(super) struct Fingerprint(u64);
 
-impl Field {
+impl Fingerprint {
     /// The fingerprint of a hash in a page that consumes `consumed` bits.
     #[inline]
     pub(super) fn new(mixed: Mixed, consumed: u32) -> Self {
-        Self(((mixed.0 << consumed) >> FIELD_SHIFT) | 1)
+        Self(((mixed.0 << consumed) >> FINGERPRINT_SHIFT) | 1)
     }
 
     /// Its bit in a word of the filter.
     #[inline]
     pub(super) fn filter_bit(self) -> u64 {
-        1 << (self.0 >> (FIELD_BITS - FILTER_BITS))
+        1 << (self.0 >> (FINGERPRINT_BITS - FILTER_BITS))
     }
 
     /// Whether a slot holds an entry that matches this fingerprint.
     #[inline]
     pub(super) fn matches(self, slot: Slot) -> bool {
-        let field = slot.0 >> FIELD_SHIFT;
-        (field ^ self.0) < 2 * (field & field.wrapping_neg())
+        let fingerprint = slot.0 >> FINGERPRINT_SHIFT;
+        (fingerprint ^ self.0) < 2 * (fingerprint & fingerprint.wrapping_neg())
     }
 
     /// The slots of a line that match this fingerprint.
     #[inline]
-    pub(super) fn among(self, slots: &[Slot; LINE_SLOTS]) -> Numbers {
+    pub(super) fn among(self, slots: &[Slot; LINE_SLOTS]) -> SlotMask {
         #[cfg(not(loom))]
         {
-            let wanted = u16::try_from(self.0).expect("a field has 13 bits");
+            let wanted = u16::try_from(self.0).expect("a fingerprint has 13 bits");
             // The mask has two bits for each slot, and one is enough.
-            Numbers(u32::from(agreeing(&slots.map(|slot| slot.0), wanted)) & 0x5555)
+            SlotMask(u32::from(matching_fields(&slots.map(|slot| slot.0), wanted)) & 0x5555)
         }
         #[cfg(loom)]
         {
             let matching = slots.iter().enumerate().filter(|(_, slot)| self.matches(**slot));
-            Numbers(matching.fold(0, |bits, (number, _)| bits | 1 << (2 * number)))
+            SlotMask(matching.fold(0, |bits, (number, _)| bits | 1 << (2 * number)))
         }
     }
 }
 
 /// A set of slots of a line. Every second bit stands for a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Numbers(u32);
+pub(super) struct SlotMask(u32);
 
-impl Numbers {
+impl SlotMask {
     #[inline]
     pub(super) fn or(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 }
 
-impl Iterator for Numbers {
+impl Iterator for SlotMask {
     type Item = usize;
 
     #[inline]
@@ -113,13 +113,13 @@ impl Slot {
 
     /// Decodes an entry. Returns `None` if the word is not one.
     pub(super) fn of_entry(word: u64) -> Option<Self> {
-        let is_entry = word & FIELD_MASK != 0 && word & ADDRESS_MASK != 0;
+        let is_entry = word & FINGERPRINT_MASK != 0 && word & ADDRESS_MASK != 0;
         is_entry.then_some(Self(word))
     }
 
-    pub(super) fn new(field: Field, distance: usize, address: Address) -> Self {
+    pub(super) fn new(fingerprint: Fingerprint, distance: usize, address: Address) -> Self {
         let distance = u64::try_from(distance.min(FAR)).expect("a distance is small");
-        Self((field.0 << FIELD_SHIFT) | (distance << Address::BITS) | address.get())
+        Self((fingerprint.0 << FINGERPRINT_SHIFT) | (distance << Address::BITS) | address.get())
     }
 
     #[inline]
@@ -129,7 +129,7 @@ impl Slot {
 
     #[inline]
     pub(super) fn is_entry(self) -> bool {
-        self.0 & FIELD_MASK != 0
+        self.0 & FINGERPRINT_MASK != 0
     }
 
     /// The address of an entry.
@@ -145,16 +145,17 @@ impl Slot {
 
     /// The number of hash bits in the fingerprint.
     pub(super) fn known(self) -> u32 {
-        KNOWN_MAX - (self.0 >> FIELD_SHIFT).trailing_zeros()
+        KNOWN_MAX - (self.0 >> FINGERPRINT_SHIFT).trailing_zeros()
     }
 
     /// The filter bits of all fingerprints that match this slot; 0 if it holds no entry.
     #[inline]
     pub(super) fn filter_bits(self) -> u64 {
-        let field = self.0 >> FIELD_SHIFT;
+        let fingerprint = self.0 >> FINGERPRINT_SHIFT;
         // An entry with fewer hash bits than the filter uses sets several neighbouring bits.
-        let first = (field & field.wrapping_sub(1)) >> (FIELD_BITS - FILTER_BITS);
-        let count = (2 * (field & field.wrapping_neg())).div_ceil(1 << (FIELD_BITS - FILTER_BITS));
+        let first = (fingerprint & fingerprint.wrapping_sub(1)) >> (FINGERPRINT_BITS - FILTER_BITS);
+        let count =
+            (2 * (fingerprint & fingerprint.wrapping_neg())).div_ceil(1 << (FINGERPRINT_BITS - FILTER_BITS));
         u32::try_from(count).map_or(u64::MAX, |count| !u64::MAX.unbounded_shl(count)) << first
     }
 
@@ -165,58 +166,59 @@ impl Slot {
 
     /// The entry after the split of its page: without the first bit of its fingerprint.
     pub(super) fn shifted(self) -> Self {
-        debug_assert!(self.known() > 1, "an entry keeps a bit to be compared by");
-        Self(((self.0 & FIELD_MASK) << 1) | (self.0 & !FIELD_MASK))
+        debug_assert!(self.known() > 1, "a fingerprint keeps at least one bit");
+        Self(((self.0 & FINGERPRINT_MASK) << 1) | (self.0 & !FINGERPRINT_MASK))
     }
 
     /// The same entry with another fingerprint.
-    pub(super) fn with_field(self, field: Field) -> Self {
-        Self((field.0 << FIELD_SHIFT) | (self.0 & !FIELD_MASK))
+    pub(super) fn with_fingerprint(self, fingerprint: Fingerprint) -> Self {
+        Self((fingerprint.0 << FINGERPRINT_SHIFT) | (self.0 & !FINGERPRINT_MASK))
     }
 
     /// The same entry at another distance from its home.
     pub(super) fn at_distance(self, distance: usize) -> Self {
-        Self::new(Field(self.0 >> FIELD_SHIFT), distance, self.address())
+        Self::new(Fingerprint(self.0 >> FINGERPRINT_SHIFT), distance, self.address())
     }
 }
 
 #[cfg(all(test, not(loom)))]
 mod tests {
-    use super::{Field, KNOWN_MAX, Slot};
+    use super::{Fingerprint, KNOWN_MAX, Slot};
     use crate::format::address::Address;
     use crate::index::hash::secret::Mixed;
     use crate::index::hash::tests::dice::{Dice, spread};
 
     #[test]
-    fn a_slot_has_the_filter_bits_of_exactly_the_fields_that_match_it() {
-        for slot in (0..1 << 13).map(|field| Slot(field << 51 | 1)) {
-            let matching = (1..1 << 13).step_by(2).map(Field).filter(|field| field.matches(slot));
+    fn a_slot_has_the_filter_bits_of_exactly_the_matching_fingerprints() {
+        for slot in (0..1 << 13).map(|fingerprint| Slot(fingerprint << 51 | 1)) {
+            let matching =
+                (1..1 << 13).step_by(2).map(Fingerprint).filter(|fingerprint| fingerprint.matches(slot));
             assert_eq!(
                 slot.filter_bits(),
-                matching.fold(0, |bits, field| bits | field.filter_bit()),
+                matching.fold(0, |bits, fingerprint| bits | fingerprint.filter_bit()),
                 "{slot:x?}"
             );
         }
     }
 
     #[test]
-    fn slots_looked_at_together_are_those_that_match_one_by_one() {
+    fn matching_a_whole_line_agrees_with_matching_each_slot() {
         let mut dice = Dice(7);
         for number in 0..20_000 {
-            let wanted = Field::new(Mixed(spread(number)), 3);
+            let wanted = Fingerprint::new(Mixed(spread(number)), 3);
             let slots: [Slot; 8] = std::array::from_fn(|_| match dice.roll(5) {
                 0 => Slot::EMPTY,
                 1 => Slot::DELETED,
                 2 => Slot::new(
-                    Field::new(Mixed(dice.roll(u64::MAX)), 3),
+                    Fingerprint::new(Mixed(dice.roll(u64::MAX)), 3),
                     9,
                     Address::new(1 + dice.roll(1 << 40)),
                 ),
                 _ => {
                     // An entry with a shorter fingerprint that matches.
                     let dropped = u32::try_from(dice.roll(u64::from(KNOWN_MAX))).unwrap();
-                    let field = Field((wanted.0 >> 1 >> dropped << 1 | 1) << dropped);
-                    Slot::new(field, 0, Address::new(1 + dice.roll(1 << 47)))
+                    let fingerprint = Fingerprint((wanted.0 >> 1 >> dropped << 1 | 1) << dropped);
+                    Slot::new(fingerprint, 0, Address::new(1 + dice.roll(1 << 47)))
                 }
             });
             let one_by_one: Vec<usize> = (0..8).filter(|at| wanted.matches(slots[*at])).collect();

@@ -10,7 +10,7 @@ use std::hint::select_unpredictable;
 use super::filter::Filter;
 use super::page::{LAST, LINE_SLOTS, LINES, Page, Words, before, behind, first_free, home, is_closed};
 use super::secret::Mixed;
-use super::slot::{FAR, Field, KNOWN_MIN, Slot};
+use super::slot::{FAR, Fingerprint, KNOWN_MIN, Slot};
 use crate::format::address::Address;
 
 type Plan = [Words; LINES];
@@ -42,7 +42,11 @@ impl Split {
                 let (moves, next, home) =
                     if slot.known() < KNOWN_MIN || (slot.distance() == FAR && slot.moves()) {
                         let mixed = hash_of(slot.address())?;
-                        (mixed.bit(consumed), slot.with_field(Field::new(mixed, consumed + 1)), home(mixed))
+                        (
+                            mixed.bit(consumed),
+                            slot.with_fingerprint(Fingerprint::new(mixed, consumed + 1)),
+                            home(mixed),
+                        )
                     } else {
                         (slot.moves(), slot.shifted(), before(line, slot.distance()))
                     };

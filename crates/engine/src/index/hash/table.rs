@@ -8,16 +8,16 @@ mod checkpoint;
 use super::directory::{Directory, PAGES_MAX};
 use super::filter::Filter;
 use super::freeze::Freeze;
-use super::page::{LINE_SLOTS, PAGE_SLOTS, Page, Spot, behind, home};
+use super::page::{LINE_SLOTS, PAGE_SLOTS, Page, SlotPosition, behind, home};
 use super::secret::{Mixed, Secret};
-use super::slot::{Field, Slot};
+use super::slot::{Fingerprint, Slot};
 use super::split::Split;
 use super::state::{Place, State};
 use crate::env::sync::atomic::{AtomicU64, Ordering};
 use crate::format::address::Address;
 
 /// The table holds at most this many keys of one hash. That bounds the entries that a lookup reads.
-pub(crate) const CROWD: usize = 16;
+pub(crate) const COLLISIONS_MAX: usize = 16;
 
 /// One insertion into a full page causes at most this many splits, which take about half a millisecond.
 const FORCED_SPLITS_MAX: u32 = 256;
@@ -36,7 +36,7 @@ pub(crate) enum Set {
     Inserted,
     /// The key was not inserted: too many keys have its hash, or its page is full and the table may not grow.
     /// The caller must move all keys of this hash to a collision bucket.
-    Crowded,
+    Overflow,
 }
 
 /// Maps the hash of a key to the address of its newest entry. The parent module describes the design.
@@ -52,18 +52,18 @@ pub(crate) struct SlotTable {
 
 /// The result of a probe on the fast path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum First {
+pub(crate) enum Probe {
     /// The first candidate. It may belong to another key.
     At(Address),
     /// The table has no entry with this hash.
-    Nowhere,
+    Absent,
     /// The caller must use [`SlotTable::find`].
     Unsure,
 }
 
 /// A probe whose page is known but not read yet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Started<'t> {
+pub(crate) struct PendingProbe<'t> {
     mixed: Mixed,
     state: State,
     place: Place,
@@ -90,15 +90,15 @@ impl SlotTable {
         }
     }
 
-    /// The address of the first entry that `is_it` accepts. `is_it` is called for the entries whose
+    /// The address of the first entry that `is_match` accepts. `is_match` is called for the entries whose
     /// fingerprints match the hash, usually none or the right one. It may be called twice for one address.
     #[inline]
-    pub(crate) fn find(&self, hash: u64, mut is_it: impl FnMut(Address) -> bool) -> Option<Address> {
+    pub(crate) fn find(&self, hash: u64, mut is_match: impl FnMut(Address) -> bool) -> Option<Address> {
         let mixed = self.secret.mix(hash);
         let mut state = self.state();
         loop {
             let place = state.place(mixed);
-            let found = self.look(mixed, place, &mut is_it);
+            let found = self.search_page(mixed, place, &mut is_match);
             if found.is_some() {
                 return found;
             }
@@ -120,13 +120,13 @@ impl SlotTable {
         debug_assert!(all.is_none(), "none is accepted");
     }
 
-    /// Sets the address of the key that the hash and `is_it` identify. `is_it` may be called twice for one
+    /// Sets the address of the key that the hash and `is_match` identify. `is_match` may be called twice for one
     /// address. `hash_of` reads the hash of an entry from the log, if it is readable.
     pub(crate) fn set<H: Into<Option<u64>>>(
         &self,
         hash: u64,
         address: Address,
-        mut is_it: impl FnMut(Address) -> bool,
+        mut is_match: impl FnMut(Address) -> bool,
         mut hash_of: impl FnMut(Address) -> H,
     ) -> Set {
         let mixed = self.secret.mix(hash);
@@ -138,33 +138,33 @@ impl SlotTable {
         loop {
             let place = state.place(mixed);
             let (page, filter) = self.directory.filtered(place.page);
-            let field = Field::new(mixed, place.consumed);
-            let found = if filter.may_have(home(mixed), field) {
-                search(page, home(mixed), field, &mut is_it)
+            let fingerprint = Fingerprint::new(mixed, place.consumed);
+            let found = if filter.may_have(home(mixed), fingerprint) {
+                search(page, home(mixed), fingerprint, &mut is_match)
             } else {
-                Search::IsNot { refused: 0, free: page.free_spot(home(mixed)) }
+                Search::IsNot { refused: 0, free: page.free_position(home(mixed)) }
             };
             let (refused, free) = match found {
-                Search::Is { spot, distance, address: old } => {
-                    self.store((place.page, page), spot, Slot::new(field, distance, address));
+                Search::Is { position, distance, address: old } => {
+                    self.store((place.page, page), position, Slot::new(fingerprint, distance, address));
                     return Set::Replaced(old);
                 }
                 Search::IsNot { refused, free } => (refused, free),
             };
-            if refused >= CROWD && self.is_crowded(page, hash, place, &mut hash_of) {
-                return Set::Crowded;
+            if refused >= COLLISIONS_MAX && self.has_too_many_collisions(page, hash, place, &mut hash_of) {
+                return Set::Overflow;
             }
-            if let Some((spot, distance)) = free {
-                filter.insert(home(mixed), field);
-                self.store((place.page, page), spot, Slot::new(field, distance, address));
+            if let Some((position, distance)) = free {
+                filter.insert(home(mixed), fingerprint);
+                self.store((place.page, page), position, Slot::new(fingerprint, distance, address));
                 self.count(self.len() + 1);
                 return Set::Inserted;
             }
             while state.place(mixed) == place {
                 if forced_splits_left == 0 || !self.may_be_forced(state) {
-                    return Set::Crowded;
+                    return Set::Overflow;
                 }
-                let Some(next) = self.split(state, &mut hash_of) else { return Set::Crowded };
+                let Some(next) = self.split(state, &mut hash_of) else { return Set::Overflow };
                 state = next;
                 forced_splits_left -= 1;
             }
@@ -174,21 +174,21 @@ impl SlotTable {
     /// Changes the address of an entry. Returns whether it was found. Does not read the log.
     pub(crate) fn replace(&self, hash: u64, from: Address, to: Address) -> bool {
         let mixed = self.secret.mix(hash);
-        let (number, page, field) = self.page_to_write(mixed);
-        let search = search(page, home(mixed), field, &mut |address| address == from);
-        let Search::Is { spot, distance, .. } = search else { return false };
-        self.store((number, page), spot, Slot::new(field, distance, to));
+        let (number, page, fingerprint) = self.page_to_write(mixed);
+        let search = search(page, home(mixed), fingerprint, &mut |address| address == from);
+        let Search::Is { position, distance, .. } = search else { return false };
+        self.store((number, page), position, Slot::new(fingerprint, distance, to));
         true
     }
 
     /// Removes the entry at an address. Returns whether it was found. Does not read the log.
     pub(crate) fn remove(&self, hash: u64, address: Address) -> bool {
         let mixed = self.secret.mix(hash);
-        let (number, page, field) = self.page_to_write(mixed);
-        let search = search(page, home(mixed), field, &mut |candidate| candidate == address);
-        let Search::Is { spot, .. } = search else { return false };
+        let (number, page, fingerprint) = self.page_to_write(mixed);
+        let search = search(page, home(mixed), fingerprint, &mut |candidate| candidate == address);
+        let Search::Is { position, .. } = search else { return false };
         self.freeze.before_change(number, page);
-        page.erase(spot);
+        page.erase(position);
         self.directory.filtered(number).1.renew(home(mixed), page);
         self.count(self.len() - 1);
         true
@@ -203,10 +203,10 @@ impl SlotTable {
     ) -> Option<Address> {
         let mixed = self.secret.mix(hash);
         let place = self.state().place(mixed);
-        let field = Field::new(mixed, place.consumed);
+        let fingerprint = Fingerprint::new(mixed, place.consumed);
         let page = self.directory.page(place.page);
         let slots = page.probe(home(mixed)).flat_map(|(_, words)| words);
-        let wrong = slots.filter(|slot| field.matches(*slot)).find(|slot| {
+        let wrong = slots.filter(|slot| fingerprint.matches(*slot)).find(|slot| {
             hash_of(slot.address()).is_some_and(|other| !self.may_share(mixed, place, *slot, other))
         })?;
         // While a split rewrites the page, the bits of a fingerprint are ambiguous.
@@ -226,28 +226,28 @@ impl SlotTable {
         &self,
         hash: u64,
         mut hash_of_another: impl FnMut(Address) -> Option<u64>,
-    ) -> First {
-        let Started { mixed, state, place, page, .. } = self.start(hash);
+    ) -> Probe {
+        let PendingProbe { mixed, state, place, page, .. } = self.start(hash);
         if place.is_rewritten {
-            return First::Unsure;
+            return Probe::Unsure;
         }
-        let field = Field::new(mixed, place.consumed);
+        let fingerprint = Fingerprint::new(mixed, place.consumed);
         for (_, words) in page.probe(home(mixed)) {
-            for slot in field.among(&words).map(|number| words[number % LINE_SLOTS]) {
+            for slot in fingerprint.among(&words).map(|number| words[number % LINE_SLOTS]) {
                 match hash_of_another(slot.address()) {
-                    None => return First::At(slot.address()),
+                    None => return Probe::At(slot.address()),
                     Some(other) if self.may_share(mixed, place, slot, other) => {}
                     // The key does not fit its slot, so it was corrupted.
-                    Some(_) => return First::Unsure,
+                    Some(_) => return Probe::Unsure,
                 }
             }
         }
-        if self.state() == state { First::Nowhere } else { First::Unsure }
+        if self.state() == state { Probe::Absent } else { Probe::Unsure }
     }
 
     /// The fast path: the first address whose fingerprint matches the hash.
     #[inline(always)]
-    pub(crate) fn first(&self, hash: u64) -> First {
+    pub(crate) fn first(&self, hash: u64) -> Probe {
         self.first_from(&self.start(hash))
     }
 
@@ -260,7 +260,7 @@ impl SlotTable {
 
     /// Starts [`Self::first`], and prefetches the memory that it will read.
     #[inline(always)]
-    pub(crate) fn start_ahead(&self, hash: u64) -> Started<'_> {
+    pub(crate) fn start_ahead(&self, hash: u64) -> PendingProbe<'_> {
         let started = self.start(hash);
         started.filter.prefetch(home(started.mixed));
         started.page.prefetch(home(started.mixed));
@@ -268,27 +268,27 @@ impl SlotTable {
     }
 
     #[inline(always)]
-    fn start(&self, hash: u64) -> Started<'_> {
+    fn start(&self, hash: u64) -> PendingProbe<'_> {
         let mixed = self.secret.mix(hash);
         let state = self.state();
         let place = state.place(mixed);
         let (page, filter) = self.directory.filtered(place.page);
-        Started { mixed, state, place, page, filter }
+        PendingProbe { mixed, state, place, page, filter }
     }
 
     /// Finishes a started [`Self::first`].
     #[inline(always)]
-    pub(crate) fn first_from(&self, started: &Started<'_>) -> First {
-        let Started { mixed, state, place, page, filter } = *started;
+    pub(crate) fn first_from(&self, started: &PendingProbe<'_>) -> Probe {
+        let PendingProbe { mixed, state, place, page, filter } = *started;
         if place.is_rewritten {
-            return First::Unsure;
+            return Probe::Unsure;
         }
-        let (home, field) = (home(mixed), Field::new(mixed, place.consumed));
-        match if filter.may_have(home, field) { page.first(home, field) } else { None } {
-            Some(address) => First::At(address),
+        let (home, fingerprint) = (home(mixed), Fingerprint::new(mixed, place.consumed));
+        match if filter.may_have(home, fingerprint) { page.first(home, fingerprint) } else { None } {
+            Some(address) => Probe::At(address),
             // A miss counts only if no split happened meanwhile.
-            None if self.state() == state => First::Nowhere,
-            None => First::Unsure,
+            None if self.state() == state => Probe::Absent,
+            None => Probe::Unsure,
         }
     }
 
@@ -312,40 +312,46 @@ impl SlotTable {
     }
 
     #[inline]
-    fn look(&self, mixed: Mixed, place: Place, mut is_it: impl FnMut(Address) -> bool) -> Option<Address> {
+    fn search_page(
+        &self,
+        mixed: Mixed,
+        place: Place,
+        mut is_match: impl FnMut(Address) -> bool,
+    ) -> Option<Address> {
         let page = self.directory.page(place.page);
-        let field = Field::new(mixed, place.consumed);
+        let fingerprint = Fingerprint::new(mixed, place.consumed);
         if place.is_rewritten {
-            Self::look_under_split(page, mixed, place, &mut is_it)
+            Self::search_under_split(page, mixed, place, &mut is_match)
         } else {
-            page.find(home(mixed), |words| field.among(words), is_it)
+            page.find(home(mixed), |words| fingerprint.among(words), is_match)
         }
     }
 
     /// A separate function, to keep the code of a normal lookup small.
     #[cold]
-    fn look_under_split(
+    fn search_under_split(
         page: &Page,
         mixed: Mixed,
         place: Place,
-        is_it: &mut dyn FnMut(Address) -> bool,
+        is_match: &mut dyn FnMut(Address) -> bool,
     ) -> Option<Address> {
-        let (field, next) = (Field::new(mixed, place.consumed), Field::new(mixed, place.consumed + 1));
-        page.find(home(mixed), |words| field.among(words).or(next.among(words)), is_it)
+        let (fingerprint, next) =
+            (Fingerprint::new(mixed, place.consumed), Fingerprint::new(mixed, place.consumed + 1));
+        page.find(home(mixed), |words| fingerprint.among(words).or(next.among(words)), is_match)
     }
 
     /// Only for the writer, which never sees a split in progress.
     #[inline]
-    fn page_to_write(&self, mixed: Mixed) -> (u64, &Page, Field) {
+    fn page_to_write(&self, mixed: Mixed) -> (u64, &Page, Fingerprint) {
         let place = self.state().place(mixed);
         let page = self.directory.page(place.page);
-        (place.page, page, Field::new(mixed, place.consumed))
+        (place.page, page, Fingerprint::new(mixed, place.consumed))
     }
 
     #[inline]
-    fn store(&self, (number, page): (u64, &Page), spot: Spot, slot: Slot) {
-        self.freeze.before_store(number, page, spot);
-        page.store(spot, slot);
+    fn store(&self, (number, page): (u64, &Page), position: SlotPosition, slot: Slot) {
+        self.freeze.before_store(number, page, position);
+        page.store(position, slot);
     }
 
     /// Whether the table may grow because one page is full.
@@ -378,7 +384,7 @@ impl SlotTable {
 
     /// Whether the table has the largest allowed number of keys with this hash. Entries that match only
     /// because their fingerprints are short get full ones, so that they do not match again.
-    fn is_crowded<H: Into<Option<u64>>>(
+    fn has_too_many_collisions<H: Into<Option<u64>>>(
         &self,
         page: &Page,
         hash: u64,
@@ -386,22 +392,26 @@ impl SlotTable {
         mut hash_of: impl FnMut(Address) -> H,
     ) -> bool {
         let mixed = self.secret.mix(hash);
-        let field = Field::new(mixed, place.consumed);
+        let fingerprint = Fingerprint::new(mixed, place.consumed);
         let mut same = 0;
         for (distance, words) in page.probe(home(mixed)) {
             let line = behind(home(mixed), distance);
-            for slot in field.among(&words) {
+            for slot in fingerprint.among(&words) {
                 let word = words[slot];
                 let Some(own) = hash_of(word.address()).into() else { continue };
                 if own == hash {
                     same += 1;
                 } else {
-                    let field = Field::new(self.secret.mix(own), place.consumed);
-                    self.store((place.page, page), Spot { line, slot }, word.with_field(field));
+                    let fingerprint = Fingerprint::new(self.secret.mix(own), place.consumed);
+                    self.store(
+                        (place.page, page),
+                        SlotPosition { line, slot },
+                        word.with_fingerprint(fingerprint),
+                    );
                 }
             }
         }
-        same >= CROWD
+        same >= COLLISIONS_MAX
     }
 }
 
@@ -419,8 +429,8 @@ impl SlotTable {
 
     /// Whether a lookup of this hash gets past the filter.
     pub(super) fn passes_filter(&self, hash: u64) -> bool {
-        let Started { mixed, place, filter, .. } = self.start(hash);
-        filter.may_have(home(mixed), Field::new(mixed, place.consumed))
+        let PendingProbe { mixed, place, filter, .. } = self.start(hash);
+        filter.may_have(home(mixed), Fingerprint::new(mixed, place.consumed))
     }
 
     pub(super) fn mixed(&self, hash: u64) -> Mixed {
@@ -431,7 +441,7 @@ impl SlotTable {
 /// The result of the writer's search.
 enum Search {
     Is {
-        spot: Spot,
+        position: SlotPosition,
         distance: usize,
         address: Address,
     },
@@ -439,21 +449,26 @@ enum Search {
         /// The number of candidates that belonged to other keys.
         refused: usize,
         /// The first free slot, and how far it is from home.
-        free: Option<(Spot, usize)>,
+        free: Option<(SlotPosition, usize)>,
     },
 }
 
-fn search(page: &Page, home: usize, field: Field, is_it: &mut impl FnMut(Address) -> bool) -> Search {
+fn search(
+    page: &Page,
+    home: usize,
+    fingerprint: Fingerprint,
+    is_match: &mut impl FnMut(Address) -> bool,
+) -> Search {
     let mut refused = 0;
     for (distance, words) in page.probe(home) {
         let line = behind(home, distance);
-        for slot in field.among(&words) {
+        for slot in fingerprint.among(&words) {
             let address = words[slot % LINE_SLOTS].address();
-            if is_it(address) {
-                return Search::Is { spot: Spot { line, slot }, distance, address };
+            if is_match(address) {
+                return Search::Is { position: SlotPosition { line, slot }, distance, address };
             }
             refused += 1;
         }
     }
-    Search::IsNot { refused, free: page.free_spot(home) }
+    Search::IsNot { refused, free: page.free_position(home) }
 }

@@ -12,15 +12,15 @@ use std::sync::Arc;
 
 use arc_swap::Guard;
 
-use super::list::{List, Runs, contains};
-use super::merge::{Contest, Direction, Lost, Taken};
-use super::run::{Cell, Certainty, Keys, Mark, Missing, Reading};
+use super::list::{List, RunList, contains};
+use super::merge::{Direction, MergingIterator, RunVersions, UnreadableHead};
+use super::run::{Certainty, EntryPointer, Keys, Missing, RecordKind, SeekReader};
 use crate::env::prefetch_all;
 use crate::format::address::Address;
 use crate::index::version::View;
 
 /// The number of entry pointers that are prefetched for the next call of [`Cursor::fill`].
-const CELLS_AHEAD: usize = 40;
+const POINTERS_AHEAD: usize = 40;
 
 /// The runs of the cursor were merged, and a needed entry has moved. Open a new cursor after the last key
 /// read.
@@ -31,18 +31,18 @@ pub(crate) struct Stale;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) address: Address,
-    pub(crate) mark: Mark,
+    pub(crate) record_kind: RecordKind,
     /// Whether the previous row is a newer version of the same key.
     pub(crate) same_key_as_before: bool,
     /// The key of the row is unreadable, and may or may not be this key. The record kind is then meaningless.
-    pub(crate) is_guess: bool,
+    pub(crate) is_uncertain: bool,
     run: u32,
     record: usize,
 }
 
 /// The state of a row whose address led to no entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Again {
+pub(crate) enum Recheck {
     /// Compaction moved the entry, and the row now has its new address.
     Moved,
     /// The entry was removed because no view needs it. Skip the row.
@@ -67,11 +67,11 @@ pub(crate) struct Cursor {
     direction: Direction,
     streak: Streak,
     /// Yields the records after the streak, if the range lies in several runs.
-    contest: Option<Contest>,
+    iterator: Option<MergingIterator>,
     /// The length of the largest run in the merging iterator.
     largest: usize,
     /// The versions of the current key that were not returned yet.
-    versions: Vec<Taken>,
+    versions: Vec<RunVersions>,
     /// The number of items of `versions` that were returned completely.
     given: usize,
     is_new_key: bool,
@@ -87,7 +87,7 @@ struct Streak {
     is_first: bool,
 }
 
-impl Runs {
+impl RunList {
     /// Opens a cursor over all runs.
     #[cfg(test)]
     pub(crate) fn cursor<K: Keys>(
@@ -111,34 +111,35 @@ impl Runs {
     ) -> Cursor {
         loop {
             let list = self.list();
-            let reading = Reading::new(keys);
+            let reader = SeekReader::new(keys);
             // Most ranges lie in one run, and then this allocates nothing.
             let (mut first, mut ranges) = (None, Vec::new());
             for (number, run) in list.iter().enumerate().filter(|(_, run)| run.is_seen_at(view)) {
-                let range = run.range(lower, upper, &reading);
+                let range = run.range(lower, upper, &reader);
                 match (&first, range.is_empty()) {
                     (_, true) => {}
                     (None, false) => first = Some((number, range)),
                     (Some(_), false) => ranges.push((number, range)),
                 }
             }
-            if reading.met_gone() && !self.are_current(&list) {
+            if reader.take_gone() && !self.are_current(&list) {
                 continue;
             }
-            let (streak, contest) = match first {
+            let (streak, iterator) = match first {
                 None => (Streak::default(), None),
                 Some(only) if ranges.is_empty() => (Streak::of(only), None),
-                Some(first) => {
-                    (Streak::default(), Some(Contest::new(direction, std::iter::once(first).chain(ranges))))
-                }
+                Some(first) => (
+                    Streak::default(),
+                    Some(MergingIterator::new(direction, std::iter::once(first).chain(ranges))),
+                ),
             };
-            let lengths = contest.iter().flat_map(Contest::rests).map(|(run, _)| list[run].len());
+            let lengths = iterator.iter().flat_map(MergingIterator::rests).map(|(run, _)| list[run].len());
             let (largest, versions) = (lengths.max().unwrap_or(0), Vec::new());
             return Cursor {
                 list,
                 direction,
                 streak,
-                contest,
+                iterator,
                 largest,
                 versions,
                 given: 0,
@@ -148,19 +149,19 @@ impl Runs {
     }
 
     /// All versions of a key, newest first, including unreadable versions that may belong to it.
-    pub(crate) fn find<K: Keys>(&self, key: &[u8], keys: &K) -> Vec<(Address, Mark)> {
+    pub(crate) fn find<K: Keys>(&self, key: &[u8], keys: &K) -> Vec<(Address, RecordKind)> {
         loop {
             let list = self.list();
-            let reading = Reading::new(keys);
+            let reader = SeekReader::new(keys);
             let mut found = Vec::new();
             for run in list.iter() {
-                let (records, sure) = run.of_key(key, &reading);
+                let (records, sure) = run.of_key(key, &reader);
                 let records =
                     records.filter(|record| sure == Certainty::Surely || run.is_damaged(*record, keys));
-                let cells = records.map(|record| run.cell(record));
-                found.extend(cells.map(|cell| (cell.address(), cell.mark())));
+                let pointers = records.map(|record| run.pointer(record));
+                found.extend(pointers.map(|pointer| (pointer.address(), pointer.record_kind())));
             }
-            if !reading.met_gone() || self.are_current(&list) {
+            if !reader.take_gone() || self.are_current(&list) {
                 return found;
             }
         }
@@ -179,16 +180,19 @@ impl Streak {
             return;
         }
         let (run, before) = (&*list[self.run], out.len());
-        let newest = |record| Some(run.cell(record)).filter(|cell| !cell.same_as_before()).map(Cell::address);
+        let newest = |record| {
+            Some(run.pointer(record)).filter(|pointer| !pointer.same_as_before()).map(EntryPointer::address)
+        };
         if direction == Direction::Forward {
             out.extend(self.left.clone().take(count).map_while(newest));
             self.left.start += out.len() - before;
-            prefetch_all(&run.cells[self.left.start..self.left.end.min(self.left.start + CELLS_AHEAD)]);
+            prefetch_all(&run.pointers[self.left.start..self.left.end.min(self.left.start + POINTERS_AHEAD)]);
         } else {
             out.extend(self.left.clone().rev().take(count).map_while(newest));
             self.left.end -= out.len() - before;
             prefetch_all(
-                &run.cells[self.left.start.max(self.left.end.saturating_sub(CELLS_AHEAD))..self.left.end],
+                &run.pointers
+                    [self.left.start.max(self.left.end.saturating_sub(POINTERS_AHEAD))..self.left.end],
             );
         }
         #[cfg(any(test, feature = "sim"))]
@@ -212,7 +216,7 @@ impl Cursor {
     /// [`Stale`], now and on all later calls, if the next key is unknown because the runs were merged and
     /// their entries have moved since.
     #[inline(always)]
-    pub(crate) fn next<K: Keys>(&mut self, runs: &Runs, keys: &K) -> Result<Option<Row>, Stale> {
+    pub(crate) fn next<K: Keys>(&mut self, runs: &RunList, keys: &K) -> Result<Option<Row>, Stale> {
         match self.streak.next(&self.list, self.direction) {
             Some(row) => Ok(Some(row)),
             None => self.next_of_many(runs, keys),
@@ -227,7 +231,7 @@ impl Cursor {
     /// Appends the newest version of each of the next `count` keys.
     pub(crate) fn fill<K: Keys>(
         &mut self,
-        runs: &Runs,
+        runs: &RunList,
         keys: &K,
         count: usize,
         out: &mut Vec<Address>,
@@ -242,7 +246,7 @@ impl Cursor {
             crate::env::sim::steps::count();
             match self.next(runs, keys) {
                 Ok(None) => return Filled::End,
-                Ok(Some(row)) if !row.is_guess => {
+                Ok(Some(row)) if !row.is_uncertain => {
                     out.extend((!row.same_key_as_before).then_some(row.address))
                 }
                 Ok(Some(_)) | Err(Stale) => return Filled::Unsure,
@@ -251,24 +255,24 @@ impl Cursor {
     }
 
     #[inline(never)]
-    fn next_of_many<K: Keys>(&mut self, runs: &Runs, keys: &K) -> Result<Option<Row>, Stale> {
+    fn next_of_many<K: Keys>(&mut self, runs: &RunList, keys: &K) -> Result<Option<Row>, Stale> {
         if self.given == self.versions.len() {
             self.versions.clear();
             self.given = 0;
-            let Some(contest) = &mut self.contest else { return Ok(None) };
-            if let Some(streak) = contest.streak(&self.list) {
+            let Some(iterator) = &mut self.iterator else { return Ok(None) };
+            if let Some(streak) = iterator.streak(&self.list) {
                 self.streak = Streak::of(streak);
                 return Ok(self.streak.next(&self.list, self.direction));
             }
-            while let Err(lost) = contest.next(&self.list, keys, &mut self.versions) {
-                pass(contest, lost, &self.list, runs)?;
+            while let Err(unreadable) = iterator.next(&self.list, keys, &mut self.versions) {
+                pass(iterator, unreadable, &self.list, runs)?;
             }
             self.is_new_key = true;
         }
-        let Some(Taken { run, records, is_guess }) = self.versions.get_mut(self.given) else {
+        let Some(RunVersions { run, records, is_uncertain }) = self.versions.get_mut(self.given) else {
             return Ok(None);
         };
-        let row = row(&self.list, *run, records.start, !self.is_new_key, *is_guess);
+        let row = row(&self.list, *run, records.start, !self.is_new_key, *is_uncertain);
         records.start += 1;
         if records.start == records.end {
             self.given += 1;
@@ -280,16 +284,18 @@ impl Cursor {
     /// The addresses of about the next `count` versions, for prefetching. Does not advance the cursor.
     pub(crate) fn ahead(&self, count: usize) -> impl Iterator<Item = Address> {
         let only = Some((self.streak.run, self.streak.left.clone())).filter(|(_, left)| !left.is_empty());
-        only.into_iter().chain(self.contest.iter().flat_map(Contest::rests)).flat_map(move |(run, left)| {
-            (0..self.share(run, count).min(left.len())).map(move |step| {
-                let record = if self.direction == Direction::Forward {
-                    left.start + step
-                } else {
-                    left.end - 1 - step
-                };
-                self.list[run].cell(record).address()
-            })
-        })
+        only.into_iter().chain(self.iterator.iter().flat_map(MergingIterator::rests)).flat_map(
+            move |(run, left)| {
+                (0..self.share(run, count).min(left.len())).map(move |step| {
+                    let record = if self.direction == Direction::Forward {
+                        left.start + step
+                    } else {
+                        left.end - 1 - step
+                    };
+                    self.list[run].pointer(record).address()
+                })
+            },
+        )
     }
 
     /// The prefetch distance for a run, if it is `count` for the largest run. A small run supplies few keys.
@@ -307,7 +313,7 @@ impl Cursor {
     #[inline]
     pub(crate) fn at_distance(&self, distance: usize) -> Option<Address> {
         let (run, left) = self.leading();
-        let distance = if self.contest.is_some() { self.share(run, distance) } else { distance };
+        let distance = if self.iterator.is_some() { self.share(run, distance) } else { distance };
         if distance >= left.len() {
             return None;
         }
@@ -315,48 +321,48 @@ impl Cursor {
             Direction::Forward => left.start + distance,
             Direction::Backward => left.end - 1 - distance,
         };
-        Some(self.list[run].cell(record).address())
+        Some(self.list[run].pointer(record).address())
     }
 
     /// How many runs it merges; 0 if the range lies in one run.
     pub(crate) fn merged_runs(&self) -> usize {
-        self.contest.iter().flat_map(Contest::rests).count()
+        self.iterator.iter().flat_map(MergingIterator::rests).count()
     }
 
     /// Whether no new run that `view` needs has a record in `start..end`. A run is new if the cursor does not
     /// have it.
     pub(crate) fn is_all_between<K: Keys>(
         &self,
-        runs: &Runs,
+        runs: &RunList,
         view: &View,
         keys: &K,
         (start, end): (&[u8], &[u8]),
     ) -> bool {
-        let reading = Reading::new(keys);
+        let reader = SeekReader::new(keys);
         let bounds = (Bound::Included(start), Bound::Excluded(end));
         let list = runs.list();
-        let mut news = list.iter().filter(|run| run.is_seen_at(Some(view)) && !contains(&self.list, run));
-        news.all(|run| run.range(bounds.0, bounds.1, &reading).is_empty()) && !reading.met_gone()
+        let mut new_runs = list.iter().filter(|run| run.is_seen_at(Some(view)) && !contains(&self.list, run));
+        new_runs.all(|run| run.range(bounds.0, bounds.1, &reader).is_empty()) && !reader.take_gone()
     }
 
     /// Rechecks a row of this cursor whose segment is gone. Updates its address, so that the caller's retry
     /// loop ends.
-    pub(crate) fn again(&self, runs: &Runs, row: &mut Row) -> Again {
+    pub(crate) fn recheck(&self, runs: &RunList, row: &mut Row) -> Recheck {
         let Some(run) = usize::try_from(row.run).ok().and_then(|run| self.list.get(run)) else {
-            return Again::Stale;
+            return Recheck::Stale;
         };
-        let address = run.cell(row.record).address();
+        let address = run.pointer(row.record).address();
         if address != row.address {
             row.address = address;
-            return Again::Moved;
+            return Recheck::Moved;
         }
-        if runs.is_current(run) { Again::Dead } else { Again::Stale }
+        if runs.is_current(run) { Recheck::Dead } else { Recheck::Stale }
     }
 
     #[inline]
     fn leading(&self) -> (usize, Range<usize>) {
         let Streak { run, left, .. } = &self.streak;
-        match self.contest.as_ref().and_then(Contest::leading) {
+        match self.iterator.as_ref().and_then(MergingIterator::leading) {
             None => (*run, left.clone()),
             Some(rest) if left.is_empty() => rest,
             Some((_, rest)) => (*run, left.start.min(rest.start)..left.end.max(rest.end)),
@@ -375,7 +381,7 @@ fn next_of_one(
 ) -> Option<(usize, bool)> {
     if direction == Direction::Forward {
         let record = left.next()?;
-        return Some((record, !list[run].cell(record).same_as_before()));
+        return Some((record, !list[run].pointer(record).same_as_before()));
     }
     if let Some(record) = key.next() {
         return Some((record, false));
@@ -389,14 +395,14 @@ fn next_of_one(
 }
 
 #[inline]
-fn row(list: &List, run: usize, record: usize, same_key_as_before: bool, is_guess: bool) -> Row {
-    let cell = list[run].cell(record);
+fn row(list: &List, run: usize, record: usize, same_key_as_before: bool, is_uncertain: bool) -> Row {
+    let pointer = list[run].pointer(record);
     Row {
-        address: cell.address(),
+        address: pointer.address(),
         // A tombstone with an uncertain key must not delete this key.
-        mark: if is_guess { Mark::Value } else { cell.mark() },
+        record_kind: if is_uncertain { RecordKind::Value } else { pointer.record_kind() },
         same_key_as_before,
-        is_guess,
+        is_uncertain,
         run: u32::try_from(run).expect("a list is short"),
         record,
     }
@@ -404,11 +410,16 @@ fn row(list: &List, run: usize, record: usize, same_key_as_before: bool, is_gues
 
 /// Handles a record that cannot be compared: skips it if it is known to be dead, and defers it if it is
 /// damaged.
-fn pass(contest: &mut Contest, lost: Lost, list: &List, runs: &Runs) -> Result<(), Stale> {
-    match lost.missing {
-        Missing::Damaged => contest.set_aside(list, lost),
-        Missing::Gone if !runs.is_current(&list[contest.run_of(lost)]) => return Err(Stale),
-        Missing::Gone => contest.skip(list, lost),
+fn pass(
+    iterator: &mut MergingIterator,
+    unreadable: UnreadableHead,
+    list: &List,
+    runs: &RunList,
+) -> Result<(), Stale> {
+    match unreadable.missing {
+        Missing::Damaged => iterator.defer(list, unreadable),
+        Missing::Gone if !runs.is_current(&list[iterator.run_of(unreadable)]) => return Err(Stale),
+        Missing::Gone => iterator.skip(list, unreadable),
     }
     Ok(())
 }

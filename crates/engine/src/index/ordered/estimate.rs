@@ -7,18 +7,18 @@
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use super::list::{List, Runs};
-use super::run::{Keys, Reading, Run};
+use super::list::{List, RunList};
+use super::run::{Keys, Run, SeekReader};
 use crate::format::address::Address;
 
-impl Runs {
+impl RunList {
     /// Calls `show` with the addresses of `length` adjacent records out of every `step` in the current runs.
     pub(crate) fn sample(&self, step: usize, length: usize, show: &mut dyn FnMut(&[Address])) {
         let mut addresses = Vec::with_capacity(length);
-        for run in self.all().iter().filter(|run| !run.is_past()) {
+        for run in self.all().iter().filter(|run| !run.is_history()) {
             for end in (step.midpoint(length)..=run.len()).step_by(step) {
                 addresses.clear();
-                addresses.extend((end - length..end).map(|record| run.cell(record).address()));
+                addresses.extend((end - length..end).map(|record| run.pointer(record).address()));
                 show(&addresses);
             }
         }
@@ -63,6 +63,6 @@ fn ranges<'l, K: Keys>(
     upper: Bound<&[u8]>,
     keys: &K,
 ) -> impl Iterator<Item = (&'l Arc<Run>, Range<usize>)> {
-    let present = list.iter().filter(|run| !run.is_past());
-    present.map(move |run| (run, run.range(lower, upper, &Reading::new(keys))))
+    let current = list.iter().filter(|run| !run.is_history());
+    current.map(move |run| (run, run.range(lower, upper, &SeekReader::new(keys))))
 }

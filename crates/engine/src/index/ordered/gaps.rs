@@ -65,7 +65,7 @@ impl Gaps {
 
     /// Records that no key in `start..end` is live at the view `since`. The scan met `dead` keys there.
     /// `is_sound` is called under the lock, and must confirm that no record entered the range since the scan.
-    pub(crate) fn note(
+    pub(crate) fn record_gap(
         &self,
         (start, end): (&[u8], &[u8]),
         dead: usize,
@@ -181,7 +181,7 @@ mod tests {
                 if roll(3) > 0 {
                     let end = (start + length).min(40);
                     let is_sound = roll(4) > 0;
-                    gaps.note((&[start], &[end]), 1, view(now), || is_sound);
+                    gaps.record_gap((&[start], &[end]), 1, view(now), || is_sound);
                     dead[usize::from(start)..usize::from(end)].iter_mut().for_each(|dead| *dead |= is_sound);
                 } else {
                     gaps.cut([start, end_of(start)].iter().map(std::slice::from_ref));
@@ -201,19 +201,19 @@ mod tests {
                             (0..40_u8).filter(|other| start[..] <= [*other][..] && end[..] > [*other][..]);
                         assert!({ inside }.all(|other| dead[usize::from(other)]));
                     }
-                    assert_eq!(gaps.around(&[key], &view(0)), None, "an older view knows nothing of it");
+                    assert_eq!(gaps.around(&[key], &view(0)), None, "an older view cannot use the gap");
                 }
             }
         }
     }
 
     #[test]
-    fn where_gaps_are_too_many_the_longest_stay() {
+    fn the_longest_gaps_stay_if_there_are_too_many() {
         let gaps = Gaps::default();
-        gaps.note((b"long", b"longer"), 5000, view(1), || true);
+        gaps.record_gap((b"long", b"longer"), 5000, view(1), || true);
         for number in 0..5 * GAPS_MAX {
             let start = number.to_be_bytes();
-            gaps.note((&start, &[&start[..], b"\0"].concat()), 1 + number % 5, view(1), || true);
+            gaps.record_gap((&start, &[&start[..], b"\0"].concat()), 1 + number % 5, view(1), || true);
             assert!(gaps.held().gaps.len() <= GAPS_MAX);
         }
         assert!(gaps.around(b"longe", &view(1)).is_some());

@@ -21,13 +21,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 
-use super::merge::{Halt, Keep, Merged, Scope, merge, schedule};
-use super::run::{Keys, Mark, Run, build};
+use super::merge::{Abort, MergeFilter, Merged, Scope, merge, schedule};
+use super::run::{Keys, RecordKind, Run, build};
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::format::address::Address;
 use crate::index::version::View;
 
-const WHOLE: &str = "the list is whole: no thread panicked while changing it";
+const POISONED: &str = "no thread panicked while changing the list of runs";
 
 /// A push merges at most this many records itself, unless the list grows too long. This bounds the delay of a
 /// commit.
@@ -37,63 +37,63 @@ const INLINE_MAX: usize = 2048;
 const RUNS_MAX: usize = 48;
 
 /// At most this many logged relocations are replayed under the `writer` lock.
-const NOTED_AT_END_MAX: usize = 64;
+const REPLAYED_UNDER_LOCK_MAX: usize = 64;
 
 /// The runs of a list, newest first.
 pub(crate) type List = Vec<Arc<Run>>;
 
-/// How much [`Runs::maintain`] merges.
+/// How much [`RunList::maintain`] merges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effort {
     /// Merges the runs that are due by size.
     Due,
     /// Also merges new runs with at most this many records in total, because scans pay for each run.
-    Within(usize),
+    Budget(usize),
     /// Also merges until one current run is left.
-    Settle,
+    Full,
     /// Merges all current runs, even a single one, to move the versions that only older views see to a
     /// history run.
-    Part,
+    MoveHistory,
     /// Rewrites all runs once, including the history runs, to drop the versions that no view sees.
     Rewrite,
 }
 
 /// The runs of one space, and the state of their merges.
 #[derive(Debug, Default)]
-pub(crate) struct Runs {
+pub(crate) struct RunList {
     list: ArcSwap<List>,
     writer: Mutex<Writer>,
     merger: Mutex<()>,
-    /// The number of records that left the current runs in merges of [`Effort::Part`].
-    left_out: AtomicUsize,
+    /// The number of records that left the current runs in merges of [`Effort::MoveHistory`].
+    removed: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
 struct Writer {
     merging: Option<Merging>,
     /// The runs that cannot be merged, because their order depends on a damaged entry.
-    rotten: List,
+    damaged: List,
 }
 
 /// A merge in the background.
 #[derive(Debug)]
 struct Merging {
     runs: List,
-    moved: VecDeque<Moved>,
+    moved: VecDeque<Relocation>,
     /// The number of relocations logged so far. It is limited, or the merge might never catch up.
-    noted: usize,
-    noted_max: usize,
+    logged: usize,
+    logged_max: usize,
 }
 
 /// A relocation that must be replayed in the output of a merge.
 #[derive(Debug)]
-struct Moved {
+struct Relocation {
     key: Box<[u8]>,
     from: Address,
     to: Address,
 }
 
-impl Runs {
+impl RunList {
     /// A list of the runs from a rebuild or a checkpoint, newest first.
     pub(crate) fn of(runs: impl IntoIterator<Item = Run>) -> Self {
         let list: List = runs.into_iter().filter(|run| run.len() > 0).map(Arc::new).collect();
@@ -104,7 +104,7 @@ impl Runs {
     pub(crate) fn clear(&self) {
         let _merger = self.merger();
         let mut writer = self.writer();
-        writer.rotten.clear();
+        writer.damaged.clear();
         self.list.store(Arc::default());
     }
 
@@ -117,9 +117,9 @@ impl Runs {
     /// sorted by key, with the versions of a key newest first. They must be newer than all earlier records.
     pub(crate) fn push<K: AsRef<[u8]>>(
         &self,
-        records: &[(K, Address, Mark)],
+        records: &[(K, Address, RecordKind)],
         keys: &impl Keys,
-        keep: &impl Keep,
+        filter: &impl MergeFilter,
     ) {
         if records.is_empty() {
             return;
@@ -130,12 +130,12 @@ impl Runs {
         let mut list = Vec::with_capacity(old.len() + 1);
         list.push(run);
         list.extend(old.iter().cloned());
-        writer.let_go(&mut list, keep);
+        writer.drop_history(&mut list, filter);
         while let Some(range) = writer.range_to_merge_at_once(&list) {
             let scope = scope(&list, &range);
-            match merge(&list[range.clone()], keys, keep, scope) {
-                Ok(merged) => replace(&mut list, range, merged, keep),
-                Err(Halt::Rotten(number)) => writer.rotten.push(Arc::clone(&list[range.start + number])),
+            match merge(&list[range.clone()], keys, filter, scope) {
+                Ok(merged) => replace(&mut list, range, merged, filter),
+                Err(Abort::Damaged(number)) => writer.damaged.push(Arc::clone(&list[range.start + number])),
                 Err(_) => break,
             }
         }
@@ -149,7 +149,7 @@ impl Runs {
         let mut writer = self.writer();
         // This guard is held to the end, so that no new merge can begin and fill its log.
         let mut _pause = None;
-        if writer.merging.as_ref().is_some_and(|merging| merging.noted >= merging.noted_max) {
+        if writer.merging.as_ref().is_some_and(|merging| merging.logged >= merging.logged_max) {
             drop(writer);
             _pause = Some(self.merger());
             writer = self.writer();
@@ -162,20 +162,20 @@ impl Runs {
         if writer.is_merging(run)
             && let Some(merging) = &mut writer.merging
         {
-            merging.noted += 1;
-            merging.moved.push_back(Moved { key: key.into(), from, to });
+            merging.logged += 1;
+            merging.moved.push_back(Relocation { key: key.into(), from, to });
         }
         true
     }
 
     /// Runs one merge in the calling thread, concurrently with pushes, relocations and reads. Returns `true`
     /// if it merged runs or found a damaged one, so that another call may find more work.
-    pub(crate) fn maintain(&self, keys: &impl Keys, keep: &impl Keep, effort: Effort) -> bool {
+    pub(crate) fn maintain(&self, keys: &impl Keys, filter: &impl MergeFilter, effort: Effort) -> bool {
         let _merger = self.merger();
         let (runs, scope) = {
             let mut writer = self.writer();
             let mut list = List::clone(&self.list.load());
-            if writer.let_go(&mut list, keep) {
+            if writer.drop_history(&mut list, filter) {
                 self.list.store(Arc::new(list.clone()));
             }
             let Some(range) = writer.range_to_merge(&list, effort) else { return false };
@@ -183,39 +183,39 @@ impl Runs {
             writer.merging = Some(Merging {
                 runs: runs.clone(),
                 moved: VecDeque::new(),
-                noted: 0,
-                noted_max: keys.tuning().relocations_max,
+                logged: 0,
+                logged_max: keys.tuning().relocations_max,
             });
             (runs, scope(&list, &range))
         };
-        let merged = match merge(&runs, keys, keep, scope) {
+        let merged = match merge(&runs, keys, filter, scope) {
             Ok(merged) => merged,
-            Err(halt) => {
+            Err(abort) => {
                 let mut writer = self.writer();
                 writer.merging = None;
-                let Halt::Rotten(number) = halt else { return false };
-                writer.rotten.push(Arc::clone(&runs[number]));
+                let Abort::Damaged(number) = abort else { return false };
+                writer.damaged.push(Arc::clone(&runs[number]));
                 return true;
             }
         };
         loop {
             let mut writer = self.writer();
-            let merging = writer.merging.as_mut().expect("it ends below, under the same lock");
+            let merging = writer.merging.as_mut().expect("only this function ends the merge");
             let moved = std::mem::take(&mut merging.moved);
-            if moved.len() > NOTED_AT_END_MAX {
+            if moved.len() > REPLAYED_UNDER_LOCK_MAX {
                 drop(writer);
-                make_again(&merged, moved);
+                replay(&merged, moved);
                 continue;
             }
-            make_again(&merged, moved);
+            replay(&merged, moved);
             let mut list = List::clone(&self.list.load());
             let start = list.iter().position(|run| Arc::ptr_eq(run, &runs[0]));
             let start = start.expect("runs that are being merged stay in the list");
-            if effort == Effort::Part {
+            if effort == Effort::MoveHistory {
                 let before = runs.iter().map(|run| run.len()).sum::<usize>();
-                self.left_out.fetch_add(before - merged.present.len(), Ordering::Relaxed);
+                self.removed.fetch_add(before - merged.current.len(), Ordering::Relaxed);
             }
-            replace(&mut list, start..start + runs.len(), merged, keep);
+            replace(&mut list, start..start + runs.len(), merged, filter);
             self.list.store(Arc::new(list));
             writer.merging = None;
             return true;
@@ -227,19 +227,19 @@ impl Runs {
         let writer = self.writer();
         let mut list = List::clone(&self.list.load());
         if let Some(place) = list.iter_mut().find(|held| Arc::ptr_eq(held, run) && !writer.is_fixed(held)) {
-            *place = Arc::new(Run { lasts: run.lasts, ..copy });
+            *place = Arc::new(Run { is_permanent: run.is_permanent, ..copy });
             self.list.store(Arc::new(list));
         }
     }
 
-    /// The number of records that left the current runs in merges of [`Effort::Part`] since the last call.
-    pub(crate) fn take_left_out(&self) -> usize {
-        self.left_out.swap(0, Ordering::Relaxed)
+    /// The number of records that left the current runs in merges of [`Effort::MoveHistory`] since the last call.
+    pub(crate) fn take_removed(&self) -> usize {
+        self.removed.swap(0, Ordering::Relaxed)
     }
 
     /// Whether a damaged entry prevents the merge of some run.
-    pub(crate) fn are_rotten(&self) -> bool {
-        !self.writer().rotten.is_empty()
+    pub(crate) fn has_damaged_runs(&self) -> bool {
+        !self.writer().damaged.is_empty()
     }
 
     /// A snapshot of the list.
@@ -261,14 +261,14 @@ impl Runs {
     /// The memory that relocations can take in the runs of a checkpoint.
     pub(crate) fn copy_on_write_bytes(&self) -> u64 {
         let list = self.list.load();
-        list.iter().filter(|run| run.cells.is_copy_on_write()).map(|run| 8 * run.shape().records).sum()
+        list.iter().filter(|run| run.pointers.is_copy_on_write()).map(|run| 8 * run.layout().records).sum()
     }
 
     /// The size of the current runs.
-    pub(crate) fn present(&self) -> Present {
+    pub(crate) fn current(&self) -> CurrentSize {
         let list = self.list.load();
-        let runs = || list.iter().filter(|run| !run.is_past()).map(|run| run.len());
-        Present { records: runs().sum(), runs: runs().count(), largest: runs().max().unwrap_or(0) }
+        let runs = || list.iter().filter(|run| !run.is_history()).map(|run| run.len());
+        CurrentSize { records: runs().sum(), runs: runs().count(), largest: runs().max().unwrap_or(0) }
     }
 
     /// Records, runs, and bytes of memory.
@@ -282,11 +282,11 @@ impl Runs {
     }
 
     fn writer(&self) -> MutexGuard<'_, Writer> {
-        self.writer.lock().expect(WHOLE)
+        self.writer.lock().expect(POISONED)
     }
 
     fn merger(&self) -> MutexGuard<'_, ()> {
-        self.merger.lock().expect(WHOLE)
+        self.merger.lock().expect(POISONED)
     }
 }
 
@@ -302,7 +302,7 @@ pub(crate) struct Size {
 
 /// The size of the current runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Present {
+pub(crate) struct CurrentSize {
     /// The number of records. Each version counts.
     pub(crate) records: usize,
     pub(crate) runs: usize,
@@ -317,14 +317,14 @@ impl Writer {
 
     /// Whether a run is unavailable for a new merge.
     fn is_fixed(&self, run: &Arc<Run>) -> bool {
-        self.is_merging(run) || contains(&self.rotten, run)
+        self.is_merging(run) || contains(&self.damaged, run)
     }
 
     /// Drops the history runs that no view needs. Returns whether there were any.
-    fn let_go(&self, list: &mut List, keep: &impl Keep) -> bool {
+    fn drop_history(&self, list: &mut List, filter: &impl MergeFilter) -> bool {
         let before = list.len();
         while let Some(oldest) = list.last()
-            && oldest.hidden_from.is_some_and(|from| !keep.is_read_below(from))
+            && oldest.cutoff_view.is_some_and(|from| !filter.is_read_below(from))
             && !self.is_merging(oldest)
         {
             list.pop();
@@ -334,8 +334,8 @@ impl Writer {
 
     /// The runs that a push merges inline: a few records, or more if the list has grown too long.
     fn range_to_merge_at_once(&self, list: &List) -> Option<Range<usize>> {
-        let present = count_of_present(list);
-        [0..present, present..list.len()].into_iter().find_map(|part| {
+        let current = count_of_current(list);
+        [0..current, current..list.len()].into_iter().find_map(|part| {
             let (first, runs) = (part.start, &list[part]);
             if runs.len() <= RUNS_MAX
                 && schedule::due(runs.iter().map(|run| run.len()).take_while(|length| *length <= INLINE_MAX))
@@ -357,7 +357,7 @@ impl Writer {
 
     /// The runs to merge next: adjacent runs, none of them fixed.
     fn range_to_merge(&self, list: &List, effort: Effort) -> Option<Range<usize>> {
-        let present = count_of_present(list);
+        let current = count_of_current(list);
         let lengths =
             |part: &Range<usize>| list[part.clone()].iter().map(|run| run.len()).collect::<Vec<_>>();
         let due = |part: Range<usize>| {
@@ -366,16 +366,16 @@ impl Writer {
         };
         match effort {
             Effort::Rewrite => self.free(list, 0..list.len()).find(|part| !part.is_empty()),
-            Effort::Part => self.free(list, 0..present).last().filter(|part| !part.is_empty()),
-            Effort::Within(budget) => self
+            Effort::MoveHistory => self.free(list, 0..current).last().filter(|part| !part.is_empty()),
+            Effort::Budget(budget) => self
                 .range_to_merge(list, Effort::Due)
-                .or_else(|| schedule::within(&lengths(&self.free(list, 0..present).next()?), budget)),
-            Effort::Settle | Effort::Due => {
+                .or_else(|| schedule::within_budget(&lengths(&self.free(list, 0..current).next()?), budget)),
+            Effort::Full | Effort::Due => {
                 let is_settled = |part: &Range<usize>| effort == Effort::Due || part.len() < 2;
                 let merged =
                     |part: Range<usize>| due(part.clone()).or_else(|| (!is_settled(&part)).then_some(part));
-                let past = || self.free(list, present..list.len()).find_map(due);
-                self.free(list, 0..present).find_map(merged).or_else(past)
+                let history = || self.free(list, current..list.len()).find_map(due);
+                self.free(list, 0..current).find_map(merged).or_else(history)
             }
         }
     }
@@ -392,24 +392,27 @@ impl Writer {
 }
 
 /// The number of current runs. They come first in the list.
-fn count_of_present(list: &List) -> usize {
-    list.iter().take_while(|run| !run.is_past()).count()
+fn count_of_current(list: &List) -> usize {
+    list.iter().take_while(|run| !run.is_history()).count()
 }
 
 /// The scope of a merge of these runs.
 fn scope(list: &List, range: &Range<usize>) -> Scope {
-    let present = count_of_present(list);
-    Scope { parts: range.start < present && range.end >= present, has_oldest: range.end == list.len() }
+    let current = count_of_current(list);
+    Scope {
+        moves_history: range.start < current && range.end >= current,
+        has_oldest: range.end == list.len(),
+    }
 }
 
 /// Replaces the inputs of a merge by its outputs.
-fn replace(list: &mut List, range: Range<usize>, merged: Merged, keep: &impl Keep) {
-    let Merged { present, mut past } = merged;
+fn replace(list: &mut List, range: Range<usize>, merged: Merged, filter: &impl MergeFilter) {
+    let Merged { current, mut history } = merged;
     // While this merge waited for its turn, another merge may have used a later cutoff view.
-    let parting = (!list[range.start].is_past()).then(|| keep.parting());
-    past.hidden_from =
-        list[range.start..].iter().filter_map(|run| run.hidden_from).chain(parting).reduce(View::max);
-    let runs = [present, past].into_iter().filter(|run| run.len() > 0).map(Arc::new);
+    let cutoff = (!list[range.start].is_history()).then(|| filter.cutoff());
+    history.cutoff_view =
+        list[range.start..].iter().filter_map(|run| run.cutoff_view).chain(cutoff).reduce(View::max);
+    let runs = [current, history].into_iter().filter(|run| run.len() > 0).map(Arc::new);
     list.splice(range, runs);
 }
 
@@ -419,8 +422,8 @@ pub(super) fn contains(list: &List, run: &Arc<Run>) -> bool {
 
 /// Replays relocations in the outputs of a merge. A record may have been dropped, or have its new address
 /// already.
-fn make_again(merged: &Merged, moved: VecDeque<Moved>) {
-    for Moved { key, from, to } in moved {
-        let _ = merged.present.relocate(&key, from, to) || merged.past.relocate(&key, from, to);
+fn replay(merged: &Merged, moved: VecDeque<Relocation>) {
+    for Relocation { key, from, to } in moved {
+        let _ = merged.current.relocate(&key, from, to) || merged.history.relocate(&key, from, to);
     }
 }

@@ -58,7 +58,7 @@
 //! # Where things are
 //!
 //! From the bottom: [`run`] is one run, [`sort`](mod@sort) sorts by keys, and [`merge`] merges runs. The files
-//! of this folder build on them, and [`Ordered`] is the entry point.
+//! of this folder build on them, and [`OrderedIndex`] is the entry point.
 
 mod cursor;
 mod estimate;
@@ -76,8 +76,8 @@ mod walk;
 pub(crate) use cursor::{Cursor, Filled};
 pub(crate) use list::List;
 pub(crate) use merge::Direction;
-pub(crate) use ordered_index::{Ordered, Toll, mark};
-pub(crate) use run::{Keys, Mark, Run, RunBuilder, RunShape, SpaceKeys};
-pub(crate) use sort::{Item, KeyPiece, Sorter, distribution, sort};
-pub(crate) use visibility_filter::Drops;
-pub(crate) use walk::{Seen, Visitor};
+pub(crate) use ordered_index::{DeadShare, OrderedIndex, record_kind};
+pub(crate) use run::{Keys, RecordKind, Run, RunBuilder, RunLayout, SpaceKeys};
+pub(crate) use sort::{Item, KeyWord, Sorter, distribution, sort};
+pub(crate) use visibility_filter::VisibilityFilter;
+pub(crate) use walk::{Visited, Visitor};

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use super::cursor::{Cursor, Filled};
 use super::gaps::Gaps;
-use super::list::{Effort, List, Present, Runs};
-use super::merge::{Direction, Keep};
-use super::run::{Keys, Mark, Run, SpaceKeys};
-use super::visibility_filter::Drops;
+use super::list::{CurrentSize, Effort, List, RunList};
+use super::merge::{Direction, MergeFilter};
+use super::run::{Keys, RecordKind, Run, SpaceKeys};
+use super::visibility_filter::VisibilityFilter;
 use crate::format::address::Address;
 use crate::index::entries::Entries;
 use crate::index::version::{VersionKind, View};
@@ -40,16 +40,16 @@ const IDLE_NS: u128 = 400;
 
 /// All versions of one space that a view can still see, in key order.
 #[derive(Debug, Default)]
-pub(crate) struct Ordered {
-    pub(super) runs: Runs,
+pub(crate) struct OrderedIndex {
+    pub(super) runs: RunList,
     pub(super) gaps: Gaps,
     /// Set when a long scan would be faster after a merge.
-    pub(super) is_asked: AtomicBool,
+    pub(super) is_merge_requested: AtomicBool,
     /// The work that scans have spent on reading several runs, in records that a merge could have written
     /// instead.
-    wasted: AtomicUsize,
-    /// The value of `wasted` at the last call of [`Ordered::maintain`].
-    wasted_before: AtomicUsize,
+    scan_overhead: AtomicUsize,
+    /// The value of `scan_overhead` at the last call of [`OrderedIndex::maintain`].
+    scan_overhead_before: AtomicUsize,
 }
 
 /// The lower and the upper bound of a range.
@@ -57,39 +57,39 @@ pub(super) type Bounds<'b> = (Bound<&'b [u8]>, Bound<&'b [u8]>);
 
 /// The share of dead records that current views must skip.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Toll {
+pub(crate) struct DeadShare {
     /// The records in the current runs that are not the live version of their key.
     pub(crate) dead: usize,
     /// All records in the current runs.
     pub(crate) records: usize,
 }
 
-impl Toll {
+impl DeadShare {
     /// Whether the share justifies a merge even during writes.
     pub(crate) fn is_high(&self) -> bool {
         self.dead > 0 && self.dead * DEAD >= self.records
     }
 }
 
-/// The result of [`Ordered::maintain`].
+/// The result of [`OrderedIndex::maintain`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Done {
+pub(crate) struct MergeOutcome {
     /// There may be more to do.
     pub(crate) is_more: bool,
     /// The number of records that left the current runs, if that was the purpose of the merge.
-    pub(crate) left_out: Option<usize>,
+    pub(crate) removed: Option<usize>,
 }
 
 /// The record kind of a version.
-pub(crate) fn mark(kind: VersionKind) -> Mark {
+pub(crate) fn record_kind(kind: VersionKind) -> RecordKind {
     match kind {
-        VersionKind::Value { deadline: None } => Mark::Value,
-        VersionKind::Value { .. } => Mark::Ending,
-        VersionKind::Tombstone => Mark::Tombstone,
+        VersionKind::Value { deadline: None } => RecordKind::Value,
+        VersionKind::Value { .. } => RecordKind::Expiring,
+        VersionKind::Tombstone => RecordKind::Tombstone,
     }
 }
 
-impl Ordered {
+impl OrderedIndex {
     /// Drops all versions.
     pub(crate) fn clear(&self) {
         self.runs.clear();
@@ -97,7 +97,7 @@ impl Ordered {
 
     /// The index of these runs, newest first, when a store opens.
     pub(crate) fn of_runs(runs: Vec<Run>) -> Self {
-        Self { runs: Runs::of(runs), ..Self::default() }
+        Self { runs: RunList::of(runs), ..Self::default() }
     }
 
     /// All runs, newest first.
@@ -106,29 +106,29 @@ impl Ordered {
     }
 
     /// The current runs, newest first.
-    pub(crate) fn present(&self) -> List {
-        self.runs.all().iter().filter(|run| !run.is_past()).cloned().collect()
+    pub(crate) fn current(&self) -> List {
+        self.runs.all().iter().filter(|run| !run.is_history()).cloned().collect()
     }
 
-    /// See [`Runs::exchange`].
+    /// See [`RunList::exchange`].
     pub(crate) fn exchange(&self, run: &Arc<Run>, copy: Run) {
         self.runs.exchange(run, copy);
     }
 
     /// The number of records in the current runs.
-    pub(crate) fn present_records(&self) -> usize {
-        self.runs.present().records
+    pub(crate) fn current_records(&self) -> usize {
+        self.runs.current().records
     }
 
     /// Adds the versions of one or more commits. They must be sorted by key, and the versions of a key newest
     /// first.
     pub(crate) fn push<E: Entries>(
         &self,
-        records: &[(&[u8], Address, Mark)],
+        records: &[(&[u8], Address, RecordKind)],
         keys: &SpaceKeys<'_, E>,
-        drops: &Drops<'_, E>,
+        merge_filter: &VisibilityFilter<'_, E>,
     ) {
-        self.runs.push(records, keys, drops);
+        self.runs.push(records, keys, merge_filter);
         self.gaps.cut(records.iter().map(|(key, ..)| *key));
     }
 
@@ -139,59 +139,68 @@ impl Ordered {
 
     /// Runs at most one merge. It merges all current runs if many records are dead, or if the store is idle,
     /// so that scans read a single run.
-    pub(crate) fn maintain(&self, keys: &impl Keys, keep: &impl Keep, idle: Duration, toll: Toll) -> Done {
-        let Present { records, runs, largest } = self.runs.present();
-        let is_asked = self.is_asked.swap(false, Ordering::Relaxed);
-        let is_quiet = is_asked || idle >= IDLE_MIN;
+    pub(crate) fn maintain(
+        &self,
+        keys: &impl Keys,
+        filter: &impl MergeFilter,
+        idle: Duration,
+        dead_share: DeadShare,
+    ) -> MergeOutcome {
+        let CurrentSize { records, runs, largest } = self.runs.current();
+        let is_merge_requested = self.is_merge_requested.swap(false, Ordering::Relaxed);
+        let is_quiet = is_merge_requested || idle >= IDLE_MIN;
         let is_long = |records: usize| is_quiet && idle.as_nanos() >= IDLE_NS * records as u128;
-        let is_due = is_quiet && (toll.dead * SETTLED >= toll.records || is_long(toll.records));
-        if toll.is_high() || (toll.dead > 0 && is_due) {
-            let is_more = self.runs.maintain(keys, keep, Effort::Part);
-            if keep.is_stopped() {
-                return Done { is_more: false, left_out: None };
+        let is_due =
+            is_quiet && (dead_share.dead * SETTLED >= dead_share.records || is_long(dead_share.records));
+        if dead_share.is_high() || (dead_share.dead > 0 && is_due) {
+            let is_more = self.runs.maintain(keys, filter, Effort::MoveHistory);
+            if filter.is_stopped() {
+                return MergeOutcome { is_more: false, removed: None };
             }
             // The records in the gaps have left the current runs.
             self.gaps.clear();
-            return Done { is_more, left_out: Some(self.runs.take_left_out()) };
+            return MergeOutcome { is_more, removed: Some(self.runs.take_removed()) };
         }
         let settles = runs > 1 && is_quiet && ((records - largest) * SETTLED >= largest || is_long(records));
-        let effort = if settles { Effort::Settle } else { self.budget().map_or(Effort::Due, Effort::Within) };
-        Done { is_more: self.runs.maintain(keys, keep, effort), left_out: None }
+        let effort = if settles { Effort::Full } else { self.budget().map_or(Effort::Due, Effort::Budget) };
+        MergeOutcome { is_more: self.runs.maintain(keys, filter, effort), removed: None }
     }
 
-    pub(super) fn waste(&self, records: usize) {
-        self.wasted.fetch_add(records, Ordering::Relaxed);
+    pub(super) fn add_scan_overhead(&self, records: usize) {
+        self.scan_overhead.fetch_add(records, Ordering::Relaxed);
     }
 
-    /// The number of records that a merge may write to speed up scans: the highest bit of `wasted` that has
+    /// The number of records that a merge may write to speed up scans: the highest bit of `scan_overhead` that has
     /// changed. So a budget of `n` comes once for every `n` units of overhead, and merges cost about as much
     /// as they save.
     fn budget(&self) -> Option<usize> {
-        let wasted = self.wasted.load(Ordering::Relaxed);
-        (self.wasted_before.swap(wasted, Ordering::Relaxed) ^ wasted).checked_ilog2().map(|bit| 1 << bit)
+        let scan_overhead = self.scan_overhead.load(Ordering::Relaxed);
+        (self.scan_overhead_before.swap(scan_overhead, Ordering::Relaxed) ^ scan_overhead)
+            .checked_ilog2()
+            .map(|bit| 1 << bit)
     }
 
     /// Whether a scan has requested a merge since the last one.
     #[inline]
-    pub(crate) fn is_asked(&self) -> bool {
-        self.is_asked.load(Ordering::Relaxed)
+    pub(crate) fn is_merge_requested(&self) -> bool {
+        self.is_merge_requested.load(Ordering::Relaxed)
     }
 
     /// Rewrites the runs without the versions that no view can see. Returns `false` if damaged runs were
     /// skipped.
-    pub(crate) fn rewrite(&self, keys: &impl Keys, keep: &impl Keep) -> bool {
-        self.runs.maintain(keys, keep, Effort::Rewrite);
-        !self.runs.are_rotten()
+    pub(crate) fn rewrite(&self, keys: &impl Keys, filter: &impl MergeFilter) -> bool {
+        self.runs.maintain(keys, filter, Effort::Rewrite);
+        !self.runs.has_damaged_runs()
     }
 
     /// Rewrites the runs of a checkpoint if relocations in them could take more memory than is left.
-    pub(crate) fn prepare_moves(&self, keys: &impl Keys, keep: &impl Keep) {
+    pub(crate) fn prepare_moves(&self, keys: &impl Keys, filter: &impl MergeFilter) {
         if !keys.scratch().has_memory_for(self.runs.copy_on_write_bytes()) {
-            self.runs.maintain(keys, keep, Effort::Rewrite);
+            self.runs.maintain(keys, filter, Effort::Rewrite);
         }
     }
 
-    /// See [`Runs::sample`].
+    /// See [`RunList::sample`].
     pub(crate) fn sample(&self, step: usize, length: usize, show: &mut dyn FnMut(&[Address])) {
         self.runs.sample(step, length, show);
     }
@@ -201,12 +210,12 @@ impl Ordered {
         self.runs.find(key, keys).into_iter().map(|(address, _)| address).collect()
     }
 
-    /// The number of versions between the bounds; see [`Runs::count_between`].
+    /// The number of versions between the bounds; see [`RunList::count_between`].
     pub(crate) fn count_between(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>, keys: &impl Keys) -> usize {
         self.runs.count_between(lower, upper, keys)
     }
 
-    /// Keys that divide a range into parts; see [`Runs::dividers`].
+    /// Keys that divide a range into parts; see [`RunList::dividers`].
     pub(crate) fn dividers(
         &self,
         lower: Bound<&[u8]>,
@@ -217,7 +226,7 @@ impl Ordered {
         self.runs.dividers(lower, upper, parts, keys)
     }
 
-    /// A cursor for [`Ordered::fill`]; `None` if the range begins in a known gap.
+    /// A cursor for [`OrderedIndex::fill`]; `None` if the range begins in a known gap.
     pub(crate) fn cursor(
         &self,
         view: &View,
@@ -234,7 +243,7 @@ impl Ordered {
         }
         let cursor = self.runs.cursor_at(Some(view), keys, bounds, direction).detached();
         if cursor.merged_runs() > 0 {
-            self.waste(SEEK_RECORDS * cursor.merged_runs());
+            self.add_scan_overhead(SEEK_RECORDS * cursor.merged_runs());
         }
         Some(cursor)
     }
@@ -248,9 +257,9 @@ impl Ordered {
         out: &mut Vec<Address>,
     ) -> Filled {
         if cursor.merged_runs() > 0 {
-            self.waste(rows.len());
+            self.add_scan_overhead(rows.len());
             if rows.contains(&SCATTERED) {
-                self.is_asked.store(true, Ordering::Relaxed);
+                self.is_merge_requested.store(true, Ordering::Relaxed);
             }
         }
         cursor.fill(&self.runs, keys, rows.len(), out)

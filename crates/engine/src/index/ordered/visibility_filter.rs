@@ -6,72 +6,79 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::merge::{Keep, Sight};
+use super::merge::{MergeFilter, SeenBy};
 use crate::format::address::Address;
 use crate::format::space::Space;
 use crate::index::entries::{Entries, Entry};
-use crate::index::gc::Hidden;
-use crate::index::version::{Born, VersionKind, View};
+use crate::index::gc::RangeTombstoneSet;
+use crate::index::version::{CommitPosition, VersionKind, View};
 use crate::planted::{Bug, planted};
 
 /// A merge filter that reads the commit positions and deadlines of versions from the log.
 #[derive(Debug)]
-pub(crate) struct Drops<'a, E> {
+pub(crate) struct VisibilityFilter<'a, E> {
     pub(crate) entries: &'a E,
     /// The oldest view in use.
-    pub(crate) horizon: View,
+    pub(crate) oldest_snapshot: View,
     /// A view of the newest commit, at or after the oldest snapshot. It is the cutoff view.
-    pub(crate) present: View,
+    pub(crate) current: View,
     /// The range tombstones that every view in use includes. Empty if the merge ignores range deletes.
-    pub(crate) hidden: Hidden,
+    pub(crate) hidden: RangeTombstoneSet,
     /// Ends the merge when it is set. Relaxed, because it protects no other memory.
     pub(crate) stop: Option<&'a AtomicBool>,
 }
 
-impl<E> Drops<'_, E> {
-    /// The views that can see a version. The version is gone for a view that includes `born` and satisfies
+impl<E> VisibilityFilter<'_, E> {
+    /// The views that can see a version. The version is gone for a view that includes `commit_position` and satisfies
     /// `is_over`.
-    fn sight(&self, space: Space, born: Born, is_over: impl Fn(&View) -> bool) -> Sight {
-        let is_gone = |view: &View| (!space.is_versioned() || view.includes(born)) && is_over(view);
-        if is_gone(&self.horizon) {
-            Sight::Nobody
-        } else if is_gone(&self.present) {
-            Sight::Older
+    fn seen_by(
+        &self,
+        space: Space,
+        commit_position: CommitPosition,
+        is_over: impl Fn(&View) -> bool,
+    ) -> SeenBy {
+        let is_gone =
+            |view: &View| (!space.is_versioned() || view.includes(commit_position)) && is_over(view);
+        if is_gone(&self.oldest_snapshot) {
+            SeenBy::Nobody
+        } else if is_gone(&self.current) {
+            SeenBy::Older
         } else {
-            Sight::Present
+            SeenBy::Current
         }
     }
 }
 
-impl<E: Entries> Keep for Drops<'_, E> {
-    fn superseded(&self, newer: Address, _older: Address) -> Sight {
+impl<E: Entries> MergeFilter for VisibilityFilter<'_, E> {
+    fn superseded(&self, newer: Address, _older: Address) -> SeenBy {
         // Compaction may just have moved an entry that cannot be found, so it hides nothing.
-        self.replaces(newer).unwrap_or(Sight::Present)
+        self.replaces(newer).unwrap_or(SeenBy::Current)
     }
 
-    fn replaces(&self, newer: Address) -> Option<Sight> {
+    fn replaces(&self, newer: Address) -> Option<SeenBy> {
         if planted(Bug::MergeDropsPinned) {
-            return Some(Sight::Nobody);
+            return Some(SeenBy::Nobody);
         }
-        self.entries.show(newer, |entry| self.sight(entry.space, entry.born, |_| true))
+        self.entries.show(newer, |entry| self.seen_by(entry.space, entry.commit_position, |_| true))
     }
 
-    fn ended(&self, address: Address) -> Option<(Sight, bool)> {
+    fn ended(&self, address: Address) -> Option<(SeenBy, bool)> {
         self.entries.show(address, |entry: &Entry<'_>| {
             if entry.is_damaged {
-                return (Sight::Present, false);
+                return (SeenBy::Current, false);
             }
-            let sight = self.sight(entry.space, entry.born, |view| !entry.is_live_at(view.time));
-            (sight, entry.kind == VersionKind::Value { deadline: None })
+            let seen_by =
+                self.seen_by(entry.space, entry.commit_position, |view| !entry.is_live_at(view.time));
+            (seen_by, entry.kind == VersionKind::Value { deadline: None })
         })
     }
 
-    fn parting(&self) -> View {
-        self.present
+    fn cutoff(&self) -> View {
+        self.current
     }
 
     fn is_read_below(&self, view: View) -> bool {
-        !self.horizon.is_at_or_above(&view)
+        !self.oldest_snapshot.is_at_or_above(&view)
     }
 
     fn deleted_ranges(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
@@ -80,7 +87,8 @@ impl<E: Entries> Keep for Drops<'_, E> {
 
     fn is_deleted(&self, address: Address) -> bool {
         let deleted = self.entries.show(address, |entry| {
-            !entry.is_damaged && self.hidden.hides(entry.space, entry.key, entry.born, self.horizon)
+            !entry.is_damaged
+                && self.hidden.hides(entry.space, entry.key, entry.commit_position, self.oldest_snapshot)
         });
         // Compaction may just have moved an entry that cannot be found.
         deleted.unwrap_or(false)

@@ -6,17 +6,17 @@
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
-use super::cursor::{Again, Cursor, Stale};
+use super::cursor::{Cursor, Recheck, Stale};
 use super::merge::Direction;
-use super::ordered_index::{Bounds, Ordered, SCATTERED, SEEK_RECORDS};
-use super::run::{Keys, Mark};
+use super::ordered_index::{Bounds, OrderedIndex, SCATTERED, SEEK_RECORDS};
+use super::run::{Keys, RecordKind};
 use crate::env::BURST;
 use crate::format::UNIT;
 use crate::format::address::Address;
 use crate::index::version::View;
 
 /// This many dead keys in a row are recorded as a gap.
-const NOTED: usize = 4;
+const GAP_KEYS_MIN: usize = 4;
 /// A row from several runs costs about as much as merging it. Scans report this overhead for this many rows
 /// at a time.
 const COUNTED_ROWS: usize = 32;
@@ -25,9 +25,9 @@ const AHEAD: usize = 16;
 
 /// The consumer of a walk.
 pub(crate) trait Visitor {
-    /// Visits the newest version of the next key, or an older version of the same key. `mark` gives its kind
+    /// Visits the newest version of the next key, or an older version of the same key. `record_kind` gives its kind
     /// in case the entry is unreadable.
-    fn version(&mut self, address: Address, mark: Mark, is_new_key: bool) -> Seen;
+    fn version(&mut self, address: Address, record_kind: RecordKind, is_new_key: bool) -> Visited;
 
     /// The last key that the visitor found to be live or dead.
     fn key(&mut self) -> Option<&[u8]>;
@@ -42,17 +42,17 @@ pub(crate) trait Visitor {
 
 /// The answer of a visitor for one version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Seen {
+pub(crate) enum Visited {
     /// Continue with the next version.
-    Yes,
+    Continue,
     /// A newer version has already decided this key.
     Older,
     /// The key is dead for the view of the scan, and for all later views.
     Dead,
     /// There is no entry at this address.
-    No,
+    Missing,
     /// End the walk.
-    Enough,
+    Stop,
 }
 
 /// The dead keys in a row that a walk has just passed.
@@ -115,18 +115,18 @@ fn edge((lower, upper): Bounds<'_>, direction: Direction) -> Option<Vec<u8>> {
             Some(key.to_vec())
         }
         (Direction::Forward, Bound::Excluded(key), _) | (Direction::Backward, _, Bound::Included(key)) => {
-            Some(behind(key))
+            Some(successor(key))
         }
         (Direction::Backward, _, Bound::Unbounded) => None,
     }
 }
 
 /// The immediate successor of a key.
-fn behind(key: &[u8]) -> Vec<u8> {
+fn successor(key: &[u8]) -> Vec<u8> {
     [key, b"\0"].concat()
 }
 
-impl Ordered {
+impl OrderedIndex {
     /// Passes the versions between the bounds to `visitor`. The versions of a key are adjacent, newest first.
     /// If compaction moves an entry before the visitor reads it, the visitor gets the new address. With a
     /// `view`, the walk skips the runs that the view does not need.
@@ -165,14 +165,14 @@ impl Ordered {
     ) -> Result<(), Stop> {
         let mut cursor = self.runs.cursor_at(view, keys, bounds, direction);
         cursor.ahead(AHEAD).for_each(|address| visitor.fetch(address));
-        let (mut burst, mut noted) = ([Address::at(0, UNIT); BURST], 0);
+        let (mut burst, mut buffered) = ([Address::at(0, UNIT); BURST], 0);
         let mut is_new_key = true;
         let mut is_hidden = false;
         let has_no_edge = direction == Direction::Backward && bounds.1 == Bound::Unbounded;
         let mut stretch = Stretch { dead: 0, edge: if has_no_edge { Edge::Unknown } else { Edge::Bound } };
         let (merged_runs, mut scattered) = (cursor.merged_runs(), 0_usize);
         if merged_runs > 0 {
-            self.waste(SEEK_RECORDS * merged_runs);
+            self.add_scan_overhead(SEEK_RECORDS * merged_runs);
         }
         while let Some(mut row) = cursor.next(&self.runs, keys)? {
             #[cfg(any(test, feature = "sim"))]
@@ -180,37 +180,43 @@ impl Ordered {
             if merged_runs > 0 {
                 scattered += 1;
                 if scattered.is_multiple_of(COUNTED_ROWS) {
-                    self.waste(COUNTED_ROWS);
+                    self.add_scan_overhead(COUNTED_ROWS);
                 }
                 if scattered == SCATTERED {
-                    self.is_asked.store(true, Ordering::Relaxed);
+                    self.is_merge_requested.store(true, Ordering::Relaxed);
                 }
             }
             if let Some(address) = cursor.at_distance(AHEAD - 1) {
-                burst[noted] = address;
-                noted = (noted + 1) % BURST;
-                if noted == 0 {
+                burst[buffered] = address;
+                buffered = (buffered + 1) % BURST;
+                if buffered == 0 {
                     burst.iter().for_each(|address| visitor.fetch(*address));
                 }
             }
             is_new_key |= !row.same_key_as_before;
             is_hidden &= row.same_key_as_before;
             while !is_hidden {
-                let seen = visitor.version(row.address, row.mark, is_new_key);
-                is_new_key &= seen == Seen::No;
+                let seen = visitor.version(row.address, row.record_kind, is_new_key);
+                is_new_key &= seen == Visited::Missing;
                 match seen {
-                    Seen::Older => break,
-                    Seen::Yes | Seen::Enough => {
-                        if stretch.dead >= NOTED {
-                            self.note(&stretch, visitor.key(), &cursor, view, (bounds, direction, keys));
+                    Visited::Older => break,
+                    Visited::Continue | Visited::Stop => {
+                        if stretch.dead >= GAP_KEYS_MIN {
+                            self.record_gap(
+                                &stretch,
+                                visitor.key(),
+                                &cursor,
+                                view,
+                                (bounds, direction, keys),
+                            );
                         }
                         stretch.end();
-                        if seen == Seen::Enough {
+                        if seen == Visited::Stop {
                             return Ok(());
                         }
                         break;
                     }
-                    Seen::Dead => {
+                    Visited::Dead => {
                         if let Some(view) = view
                             && stretch.grows()
                             && let Some(key) = visitor.key()
@@ -218,36 +224,36 @@ impl Ordered {
                             if matches!(stretch.edge, Edge::Unknown) {
                                 stretch.edge = Edge::Key(key.to_vec());
                             }
-                            if let Some(to) = self.behind_gap(key, view, direction) {
+                            if let Some(to) = self.after_gap(key, view, direction) {
                                 return Err(Stop::Gap(to));
                             }
                         }
                         break;
                     }
-                    Seen::No => match cursor.again(&self.runs, &mut row) {
-                        Again::Moved => {}
+                    Visited::Missing => match cursor.recheck(&self.runs, &mut row) {
+                        Recheck::Moved => {}
                         // The record may belong to another key, so it hides nothing.
-                        Again::Dead if row.is_guess => break,
+                        Recheck::Dead if row.is_uncertain => break,
                         // No view needs this version, or the older versions that it hides.
-                        Again::Dead => {
+                        Recheck::Dead => {
                             is_hidden = true;
                             stretch.dead += 1;
                         }
-                        Again::Stale => return Err(Stop::Stale),
+                        Recheck::Stale => return Err(Stop::Stale),
                     },
                 }
             }
         }
-        if stretch.dead >= NOTED {
+        if stretch.dead >= GAP_KEYS_MIN {
             let end = edge(bounds, direction.reversed());
             let until = end.as_deref().or_else(|| visitor.key());
-            self.note(&stretch, until, &cursor, view, (bounds, direction, keys));
+            self.record_gap(&stretch, until, &cursor, view, (bounds, direction, keys));
         }
         Ok(())
     }
 
     /// The bound at which to resume, if `key` lies in a gap that is valid for `view`.
-    fn behind_gap(&self, key: &[u8], view: &View, direction: Direction) -> Option<Bound<Vec<u8>>> {
+    fn after_gap(&self, key: &[u8], view: &View, direction: Direction) -> Option<Bound<Vec<u8>>> {
         let (start, end) = self.gaps.around(key, view)?;
         Some(match direction {
             Direction::Forward => Bound::Included(end),
@@ -256,7 +262,7 @@ impl Ordered {
     }
 
     /// Records a gap from the start of `stretch` to the key `until`.
-    fn note<K: Keys>(
+    fn record_gap<K: Keys>(
         &self,
         stretch: &Stretch,
         until: Option<&[u8]>,
@@ -272,9 +278,9 @@ impl Ordered {
         let (Some(from), Some(until), Some(view)) = (from, until, view) else { return };
         let (start, end) = match direction {
             Direction::Forward => (from, until.to_vec()),
-            Direction::Backward => (behind(until), from),
+            Direction::Backward => (successor(until), from),
         };
         let is_sound = || cursor.is_all_between(&self.runs, view, keys, (&start, &end));
-        self.gaps.note((&start, &end), stretch.dead, *view, is_sound);
+        self.gaps.record_gap((&start, &end), stretch.dead, *view, is_sound);
     }
 }

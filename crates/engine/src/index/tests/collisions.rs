@@ -1,6 +1,6 @@
 //! Keys with equal hashes: a few, and a crafted flood.
 
-use super::store::{DELETE, NOTHING, PLAIN, Store, crowded_hash, crowded_keys, hash_of, keyed, until};
+use super::store::{DELETE, NOTHING, PLAIN, Store, flooded_hash, flooded_keys, hash_of, keyed, until};
 use crate::format::space::Space;
 use crate::index::Direction;
 use crate::numbers::Timestamp;
@@ -8,7 +8,7 @@ use crate::numbers::Timestamp;
 #[test]
 fn f15_two_keys_with_one_hash_and_the_entry_stored_under_it_stay_apart() {
     let mut store = Store::default();
-    let (keys, hash) = (crowded_keys(3), crowded_hash());
+    let (keys, hash) = (flooded_keys(3), flooded_hash());
     // The eight bytes of the hash are an ordinary key as well, with a hash of its own.
     let spelled = hash.to_be_bytes();
     store.write(&[keyed(&keys[0], PLAIN)]);
@@ -39,7 +39,7 @@ fn f15_two_keys_with_one_hash_and_the_entry_stored_under_it_stay_apart() {
 fn f15_a_flood_of_one_hash_is_found_key_by_key_and_leaves_again() {
     const KEYS: u32 = 20_000;
     let mut store = Store::default();
-    let (keys, hash) = (crowded_keys(KEYS), crowded_hash());
+    let (keys, hash) = (flooded_keys(KEYS), flooded_hash());
     let count = u64::from(KEYS);
     let put = |kind, keys: &'_ [Vec<u8>], store: &mut Store| {
         store.write(&keys.iter().map(|key| keyed(key, kind)).collect::<Vec<_>>());
@@ -49,7 +49,7 @@ fn f15_a_flood_of_one_hash_is_found_key_by_key_and_leaves_again() {
     for (key, name) in keys.iter().zip(1..) {
         assert_eq!(store.get(key, 2, 0), Some(name));
     }
-    assert_eq!(store.get(&crowded_keys(KEYS + 1)[keys.len()], 2, 0), None);
+    assert_eq!(store.get(&flooded_keys(KEYS + 1)[keys.len()], 2, 0), None);
     let newest = |store: &Store, sequence, time| {
         let found = store.index.newest_with_hash(hash, store.view(sequence, time));
         found.map(|(_, _, found)| found.bytes)
@@ -70,9 +70,9 @@ fn f15_a_flood_of_one_hash_is_found_key_by_key_and_leaves_again() {
 }
 
 #[test]
-fn f11_f15_a_crowd_is_found_where_compaction_took_it() {
+fn f11_f15_a_collision_bucket_follows_a_compaction() {
     let mut store = Store::default();
-    let keys = crowded_keys(40);
+    let keys = flooded_keys(40);
     let versions = store.write(&keys.iter().map(|key| keyed(key, PLAIN)).collect::<Vec<_>>());
     let output = store.log.compacted_segment();
     for (key, version) in keys.iter().zip(&versions) {
@@ -85,6 +85,6 @@ fn f11_f15_a_crowd_is_found_where_compaction_took_it() {
     for (key, name) in keys.iter().zip(1..) {
         assert_eq!(store.get(key, 1, 0), Some(name));
     }
-    let found = store.index.newest_with_hash(crowded_hash(), store.view(1, 0));
+    let found = store.index.newest_with_hash(flooded_hash(), store.view(1, 0));
     assert_eq!(found.map(|(_, key, _)| key.to_vec()), keys.last().cloned());
 }

@@ -25,7 +25,7 @@ pub(super) fn copy_held(log: &FakeLog, index: &Index<FakeLog>, inputs: &BTreeSet
     for space in [Space::Keys, Space::Hashes] {
         let mut after: Option<Arc<[u8]>> = None;
         loop {
-            let page = index.versions_page(space, after.as_deref(), 7, index.horizon());
+            let page = index.versions_page(space, after.as_deref(), 7, index.oldest_snapshot());
             let Some((last, _)) = page.last() else { break };
             after = Some(Arc::clone(last));
             for (key, versions) in page {
@@ -58,9 +58,9 @@ pub(super) fn compact(
     dropped: &mut dyn FnMut(&Extent),
 ) -> Vec<Moved> {
     let moved = relocate(index, copy_held(log, index, inputs));
-    index.collect(index.horizon(), dropped);
+    index.collect(index.oldest_snapshot(), dropped);
     // Histories compact arbitrary segments, so a tombstone may be removed before the version that it hides.
-    index.leave_out_hidden();
+    index.drop_invisible();
     inputs.iter().for_each(|&slot| log.remove(slot));
     moved
 }

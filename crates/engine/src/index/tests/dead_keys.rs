@@ -129,10 +129,10 @@ fn sessions_that_come_and_expire_take_as_much_after_an_hour_as_after_a_minute() 
     let (mut steps, mut bytes) = (Vec::new(), Vec::new());
     for now in 0..60 * LIVE {
         let session = now.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_be_bytes();
-        let horizon = store.view(now.saturating_sub(LIVE), now.saturating_sub(LIVE));
-        store.commit(horizon, &[keyed(&session, until(now + LIVE))]);
+        let oldest_snapshot = store.view(now.saturating_sub(LIVE), now.saturating_sub(LIVE));
+        store.commit(oldest_snapshot, &[keyed(&session, until(now + LIVE))]);
         if now % 50 == 0 {
-            store.index.collect(horizon, &mut |_| ());
+            store.index.collect(oldest_snapshot, &mut |_| ());
             maintain(&store, now);
         }
         if now % LIVE == LIVE - 1 {
@@ -157,7 +157,7 @@ fn sessions_that_come_and_expire_take_as_much_after_an_hour_as_after_a_minute() 
 }
 
 #[test]
-fn what_nobody_sees_any_more_leaves_the_memory_of_a_store_in_which_nothing_is_written() {
+fn an_idle_store_frees_the_memory_of_invisible_versions() {
     for kind in [DELETE, until(100)] {
         let mut store = Store::default();
         let keys: Vec<_> = (0..50_000).map(key).collect();
@@ -167,7 +167,7 @@ fn what_nobody_sees_any_more_leaves_the_memory_of_a_store_in_which_nothing_is_wr
             write_all(&mut store, &keys, DELETE);
         }
         maintain(&store, 100);
-        assert_eq!(store.index.freeze().keys.len(), 0, "a checkpoint has nothing of the past");
+        assert_eq!(store.index.freeze().keys.len(), 0, "a checkpoint has no history runs");
         store.index.thaw();
         store.index.collect(store.newest(100), &mut |_| ());
         maintain(&store, 100);
@@ -180,16 +180,16 @@ fn what_nobody_sees_any_more_leaves_the_memory_of_a_store_in_which_nothing_is_wr
 /// A merge took its view just before the last commit. It could not move the keys that this commit had deleted
 /// to a history run, and the idle store never tried again.
 #[test]
-fn an_idle_store_sets_apart_the_deletes_that_came_too_late_for_a_merge() {
+fn an_idle_store_merges_the_deletes_that_came_too_late_for_a_merge() {
     let mut store = Store::default();
     let keys: Vec<_> = (0..1000).map(key).collect();
     write_all(&mut store, &keys, PLAIN);
     write_all(&mut store, &keys[1..], DELETE);
     while store.index.maintain(store.view(1, 0), Duration::ZERO) {}
     maintain(&store, 0);
-    assert_eq!(store.index.present_records(), 1999, "a busy store does not try again");
+    assert_eq!(store.index.current_records(), 1999, "a busy store does not try again");
     while store.index.maintain(store.newest(0), Duration::from_secs(1)) {}
-    assert_eq!(store.index.present_records(), 1);
+    assert_eq!(store.index.current_records(), 1);
 }
 
 /// Paths in random order, of which many are overwritten, deleted or expiring. Returns the store and its
@@ -221,7 +221,7 @@ fn a_merge_over_a_cold_log_reads_it_in_order_and_keeps_the_same_versions() {
         while store.index.maintain(store.newest(100), Duration::MAX) {}
         let jumps = store.log.jumps() - before;
         let rows = [commits / 2, commits - 3, commits].map(|at| store.rows(at, 100, Direction::Forward));
-        (jumps, (store.index.present_records(), store.held(Space::Keys), rows))
+        (jumps, (store.index.current_records(), store.held(Space::Keys), rows))
     };
     let ((warm_jumps, warm), (cold_jumps, cold)) = (merge(false), merge(true));
     assert!(cold_jumps * 5 < warm_jumps, "{cold_jumps} jumps, against {warm_jumps}");
@@ -231,7 +231,7 @@ fn a_merge_over_a_cold_log_reads_it_in_order_and_keeps_the_same_versions() {
 #[test]
 fn closing_ends_the_merges_of_the_merger_and_no_others() {
     let (store, commits) = store_of_paths();
-    let (records, rows) = (store.index.present_records(), store.rows(commits, 0, Direction::Forward));
+    let (records, rows) = (store.index.current_records(), store.rows(commits, 0, Direction::Forward));
     store.index.stop_merger();
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -239,8 +239,8 @@ fn closing_ends_the_merges_of_the_merger_and_no_others() {
             assert!(!store.index.maintain(store.newest(0), Duration::MAX));
         });
     });
-    assert_eq!(store.index.present_records(), records);
-    store.index.set_past_apart(store.newest(0));
-    assert_eq!(store.index.present_records(), rows.len() as u64);
+    assert_eq!(store.index.current_records(), records);
+    store.index.move_history(store.newest(0));
+    assert_eq!(store.index.current_records(), rows.len() as u64);
     assert_eq!(store.rows(commits, 0, Direction::Forward), rows);
 }

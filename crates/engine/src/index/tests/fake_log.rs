@@ -11,7 +11,7 @@ use std::sync::{Arc, RwLock};
 use crate::format::address::Address;
 use crate::format::entry::KeyRevision;
 use crate::format::space::Space;
-use crate::index::{Born, Entries, Entry, Look, Met, Rank, Version, VersionKind};
+use crate::index::{CommitPosition, Entries, Entry, LogReader, Rank, ScannedEntry, Version, VersionKind};
 use crate::numbers::{LogOffset, Sequence};
 
 /// The log space of every entry, regardless of its declared size.
@@ -27,15 +27,19 @@ pub(super) struct Stored {
     pub(super) kind: VersionKind,
     /// Its declared size. Tests give each entry a different size, which identifies it after a move.
     pub(super) bytes: u64,
-    pub(super) born: Born,
+    pub(super) commit_position: CommitPosition,
     pub(super) rank: Rank,
 }
 
 impl Stored {
     /// The entry as the scan of an open finds it.
-    pub(super) fn met(&self, address: Address) -> (Space, &[u8], Met) {
+    pub(super) fn scanned(&self, address: Address) -> (Space, &[u8], ScannedEntry) {
         let (sequence, ordinal) = self.rank;
-        (self.space, &self.key, Met { address, sequence, ordinal, bytes: self.bytes, kind: self.kind })
+        (
+            self.space,
+            &self.key,
+            ScannedEntry { address, sequence, ordinal, bytes: self.bytes, kind: self.kind },
+        )
     }
 }
 
@@ -96,9 +100,9 @@ impl FakeLog {
             None => state.begin(),
         };
         state.active = Some(active);
-        let born = Born::At(LogOffset(state.tail));
+        let commit_position = CommitPosition::Offset(LogOffset(state.tail));
         state.tail += ENTRY_BYTES;
-        let stored = Stored { space, key: key.to_vec(), kind, bytes, born, rank: state.last };
+        let stored = Stored { space, key: key.to_vec(), kind, bytes, commit_position, rank: state.last };
         state.push(active, stored)
     }
 
@@ -119,7 +123,7 @@ impl FakeLog {
     pub(super) fn copy(&self, from: Address, to: usize) -> Version {
         let mut state = self.0.write().unwrap();
         let mut stored = Stored::clone(&state.at(from).expect("compaction copies what is there"));
-        stored.born = Born::In(stored.rank.0);
+        stored.commit_position = CommitPosition::Sequence(stored.rank.0);
         state.push(to, stored)
     }
 
@@ -175,7 +179,12 @@ impl State {
     fn push(&mut self, slot: usize, stored: Stored) -> Version {
         let segment = self.segments[slot].as_mut().expect("written to a segment that is there");
         let address = address(slot, segment.len());
-        let version = Version { address, bytes: stored.bytes, kind: stored.kind, born: stored.born };
+        let version = Version {
+            address,
+            bytes: stored.bytes,
+            kind: stored.kind,
+            commit_position: stored.commit_position,
+        };
         segment.push(Arc::new(stored));
         self.changes += 1;
         version
@@ -205,13 +214,13 @@ const KEPT: usize = 64;
 
 /// A log reader that caches the entries that it has returned.
 #[derive(Debug)]
-struct FakeLook {
+struct FakeReader {
     log: FakeLog,
     kept: [OnceCell<(Address, Arc<Stored>)>; KEPT],
     changes: u64,
 }
 
-impl Look for FakeLook {
+impl LogReader for FakeReader {
     fn plain(&self, address: Address) -> Option<Entry<'_>> {
         let kept = &self.kept[usize::try_from(address.get() / ENTRY_BYTES).unwrap() % KEPT];
         if kept.get().is_none() {
@@ -219,7 +228,7 @@ impl Look for FakeLook {
             kept.get_or_init(|| (address, stored));
         }
         let (of, stored) = kept.get()?;
-        let Stored { space, ref key, kind, bytes, born, .. } = **stored;
+        let Stored { space, ref key, kind, bytes, commit_position, .. } = **stored;
         let is_plain =
             *of == address && space == Space::Keys && kind == VersionKind::Value { deadline: None };
         is_plain.then_some(Entry {
@@ -227,7 +236,7 @@ impl Look for FakeLook {
             key,
             kind,
             bytes,
-            born,
+            commit_position,
             revision: None,
             value: None,
             is_damaged: false,
@@ -252,9 +261,9 @@ impl Look for FakeLook {
 }
 
 impl FakeLog {
-    fn held(&self) -> FakeLook {
+    fn held(&self) -> FakeReader {
         let changes = self.0.read().unwrap().changes;
-        FakeLook { log: self.clone(), kept: [const { OnceCell::new() }; KEPT], changes }
+        FakeReader { log: self.clone(), kept: [const { OnceCell::new() }; KEPT], changes }
     }
 }
 
@@ -262,15 +271,24 @@ impl FakeLog {
 impl Entries for FakeLog {
     fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
         let stored = self.at(address)?;
-        let Stored { space, ref key, kind, bytes, born, .. } = *stored;
-        Some(read(&Entry { space, key, kind, bytes, born, revision: None, value: None, is_damaged: false }))
+        let Stored { space, ref key, kind, bytes, commit_position, .. } = *stored;
+        Some(read(&Entry {
+            space,
+            key,
+            kind,
+            bytes,
+            commit_position,
+            revision: None,
+            value: None,
+            is_damaged: false,
+        }))
     }
 
     fn disk_bytes(&self) -> u64 {
         if self.0.read().unwrap().is_cold { 4096 * self.jumps() as u64 } else { 0 }
     }
 
-    fn look(&self) -> impl Look {
+    fn reader(&self) -> impl LogReader {
         self.held()
     }
 

@@ -71,26 +71,26 @@ impl Model {
 
     /// The versions of a key, newest first, that a view at or after the oldest snapshot can distinguish from
     /// absence.
-    pub(super) fn needed(&self, name: &Name, horizon: View) -> Vec<Version> {
-        let mut needed = self.above(name, horizon);
-        needed.extend(self.get(name, horizon));
+    pub(super) fn needed(&self, name: &Name, oldest_snapshot: View) -> Vec<Version> {
+        let mut needed = self.above(name, oldest_snapshot);
+        needed.extend(self.get(name, oldest_snapshot));
         needed
     }
 
     /// A version that has expired at the oldest snapshot and that a newer version replaces. No view can
     /// distinguish it from absence. It is dropped at the latest when the oldest snapshot includes the newer
     /// version.
-    pub(super) fn lingers(&self, name: &Name, horizon: View) -> Option<Version> {
-        let (_, standing) = self.newest_until(name, horizon.sequence)?;
-        let is_expired = standing.deadline().is_some() && !standing.is_live_at(horizon.time);
-        (is_expired && !self.above(name, horizon).is_empty()).then_some(standing)
+    pub(super) fn lingers(&self, name: &Name, oldest_snapshot: View) -> Option<Version> {
+        let (_, standing) = self.newest_until(name, oldest_snapshot.sequence)?;
+        let is_expired = standing.deadline().is_some() && !standing.is_live_at(oldest_snapshot.time);
+        (is_expired && !self.above(name, oldest_snapshot).is_empty()).then_some(standing)
     }
 
     /// The versions that are newer than the oldest snapshot, newest first. Only the last version of each
     /// commit counts.
-    fn above(&self, name: &Name, horizon: View) -> Vec<Version> {
+    fn above(&self, name: &Name, oldest_snapshot: View) -> Vec<Version> {
         let mut above: Vec<(Rank, Version)> = Vec::new();
-        let lower = (horizon.sequence.next(), 0);
+        let lower = (oldest_snapshot.sequence.next(), 0);
         for (&rank, &version) in
             self.keys.get(name).into_iter().flat_map(|versions| versions.range(lower..)).rev()
         {

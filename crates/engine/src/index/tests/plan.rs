@@ -8,7 +8,7 @@ use crate::index::{VersionKind, View};
 
 pub(super) const KEYS: u64 = 3000;
 /// The number of keys that share one hash.
-pub(super) const CROWDED: u64 = 40;
+pub(super) const COLLIDING: u64 = 40;
 /// The distance between the names of versions of consecutive commits.
 const NAMES: u64 = 10_000;
 
@@ -27,15 +27,15 @@ impl Dice {
 }
 
 pub(super) fn key(number: u64) -> Vec<u8> {
-    if number < CROWDED {
+    if number < COLLIDING {
         colliding_key(0, u32::try_from(number).unwrap())
     } else {
         format!("key {number:06}").into_bytes()
     }
 }
 
-/// The hash that the first [`CROWDED`] keys share.
-pub(super) fn crowded_hash() -> u64 {
+/// The hash that the first [`COLLIDING`] keys share.
+pub(super) fn flooded_hash() -> u64 {
     colliding_hash(0)
 }
 

@@ -1,16 +1,16 @@
 //! Rebuilding the index at open.
 
 use super::fake_log::FakeLog;
-use super::store::{DELETE, NOTHING, PLAIN, Store, crowded_keys, keyed, names, until};
+use super::store::{DELETE, NOTHING, PLAIN, Store, flooded_keys, keyed, names, until};
 use crate::format::space::Space;
-use crate::index::{Index, MetEntries};
+use crate::index::{Index, ScannedEntries};
 use crate::numbers::{Sequence, Timestamp};
 
 /// The entries of the log, starting at entry `first`.
-fn met(log: &FakeLog, first: usize) -> MetEntries {
+fn scanned(log: &FakeLog, first: usize) -> ScannedEntries {
     let mut all = log.all();
     all.rotate_left(first);
-    all.iter().map(|(address, stored)| stored.met(*address)).collect()
+    all.iter().map(|(address, stored)| stored.scanned(*address)).collect()
 }
 
 /// Reopens the store, and returns the names of the kept versions.
@@ -20,9 +20,9 @@ fn reopen(store: &mut Store, first: usize, now: u64) -> Vec<u64> {
 
 /// The same, for views at a commit and later.
 fn reopen_to(store: &mut Store, first: usize, (oldest, now): (u64, u64)) -> Vec<u64> {
-    let (log, met) = (store.log.clone(), met(&store.log, first));
+    let (log, scanned) = (store.log.clone(), scanned(&store.log, first));
     let until = (Sequence(oldest), Timestamp(now));
-    names(|kept| store.index = Index::rebuild(7, log, (met, Some), until, kept))
+    names(|kept| store.index = Index::rebuild(7, log, (scanned, Some), until, kept))
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn a_rebuild_keeps_the_newest_of_each_key_whatever_the_order() {
     store.log.copy(kept.address, store.log.compacted_segment());
     for first in 0..9 {
         assert_eq!(reopen(&mut store, first, 100), [3, 6, 7, 8]);
-        assert_eq!(store.index.len(Timestamp(100)), 3, "what has expired is not counted");
+        assert_eq!(store.index.len(Timestamp(100)), 3, "expired keys are not counted");
         let rows = store.rows(5, 100, crate::index::Direction::Forward);
         assert_eq!(rows, [&b"kept"[..], b"twice in a commit"]);
         let found =
@@ -58,9 +58,9 @@ fn a_rebuild_reads_next_to_nothing_of_the_log_again() {
     for kind in [PLAIN, until(100)] {
         store.write(&Vec::from_iter(keys.iter().map(|key| keyed(key.as_bytes(), kind))));
     }
-    let (log, met) = (store.log.clone(), met(&store.log, KEYS / 2));
+    let (log, scanned) = (store.log.clone(), scanned(&store.log, KEYS / 2));
     let before = log.reads();
-    store.index = Index::rebuild(7, log, (met, Some), (Sequence(2), Timestamp(0)), &mut |_| {});
+    store.index = Index::rebuild(7, log, (scanned, Some), (Sequence(2), Timestamp(0)), &mut |_| {});
     let reads = store.log.reads() - before;
     assert!(reads < KEYS / 50, "{reads} reads");
     assert_eq!(store.rows(2, 0, crate::index::Direction::Forward).len(), KEYS);
@@ -92,15 +92,15 @@ fn a_rebuild_keeps_what_views_at_an_older_commit_see() {
 }
 
 #[test]
-fn f15_a_rebuild_finds_a_crowd_and_the_newest_of_it() {
+fn f15_a_rebuild_restores_a_collision_bucket_and_its_newest_key() {
     let mut store = Store::default();
-    let keys = crowded_keys(100);
+    let keys = flooded_keys(100);
     // Written in this order, the newest is neither the first nor the last in key order.
     for key in keys[50..].iter().chain(&keys[..50]) {
         store.write(&[keyed(key, PLAIN)]);
     }
     let newest = |store: &Store| {
-        let found = store.index.newest_with_hash(super::store::crowded_hash(), store.view(100, 0));
+        let found = store.index.newest_with_hash(super::store::flooded_hash(), store.view(100, 0));
         found.map(|(_, key, _)| key.to_vec())
     };
     let before = newest(&store);

@@ -5,7 +5,7 @@ use super::store::{DELETE, PLAIN, Store, hash_of, key, keyed};
 use crate::format::address::Address;
 use crate::format::entry::KeyRevision;
 use crate::format::space::Space;
-use crate::index::{Name, Version};
+use crate::index::{IndexKey, Version};
 use crate::numbers::Sequence;
 
 fn move_it(store: &Store, space: Space, key: &[u8], version: Version) -> Option<Version> {
@@ -17,14 +17,14 @@ fn move_it(store: &Store, space: Space, key: &[u8], version: Version) -> Option<
 
 /// A writer resolves the previous versions first, and asks for their key revisions later.
 #[test]
-fn f11_the_lineage_of_what_is_moved_between_lookup_and_question_is_still_known() {
+fn f11_the_key_revision_of_a_version_that_moved_after_its_lookup_is_known() {
     let mut store = Store::default();
     let keys: Vec<_> = (0..9).map(key).collect();
     store.write(&keys.iter().map(|key| keyed(key, PLAIN)).collect::<Vec<_>>());
-    let name = Name { space: Space::Keys, key: &keys[0], hash: hash_of(Space::Keys, &keys[0]) };
+    let name = IndexKey { space: Space::Keys, key: &keys[0], hash: hash_of(Space::Keys, &keys[0]) };
     let before = store.index.resolve(&[name])[0].expect("it was written");
-    let (look, first) = (store.index.look(), KeyRevision::first(Sequence(1)));
-    assert_eq!(store.index.revision(&name, &before, &look), first);
+    let (reader, first) = (store.index.reader(), KeyRevision::first(Sequence(1)));
+    assert_eq!(store.index.revision(&name, &before, &reader), first);
 
     let inputs = store.log.oldest(1, 1);
     compaction::compact(&store.log, &store.index, &inputs, &mut |_| ());
@@ -35,12 +35,12 @@ fn f11_the_lineage_of_what_is_moved_between_lookup_and_question_is_still_known()
         "it is gone from there"
     );
     // With the old log reader, and with one that knows the new segment.
-    assert_eq!(store.index.revision(&name, &before, &look), first);
-    assert_eq!(store.index.revision(&name, &before, &store.index.look()), first);
+    assert_eq!(store.index.revision(&name, &before, &reader), first);
+    assert_eq!(store.index.revision(&name, &before, &store.index.reader()), first);
 }
 
 #[test]
-fn f11_a_relocation_moves_only_the_version_that_stands_there() {
+fn f11_a_relocation_moves_only_the_version_at_its_address() {
     let mut store = Store::default();
     let hash = hash_of(Space::Keys, b"k");
     let [first] = store.write(&[keyed(b"k", PLAIN)])[..] else { panic!("one entry, one version") };
@@ -60,7 +60,7 @@ fn f11_a_relocation_moves_only_the_version_that_stands_there() {
 /// collected before the compaction ends. The index never reports its copy as dropped, so the copy must not be
 /// counted.
 #[test]
-fn f11_what_is_dropped_while_it_is_copied_is_not_wanted_any_more() {
+fn f11_a_version_that_is_dropped_while_it_is_copied_is_not_relocated() {
     let mut store = Store::default();
     let keys: Vec<_> = (0..20).map(key).collect();
     store.write(&keys.iter().map(|key| keyed(key, PLAIN)).collect::<Vec<_>>());
@@ -86,7 +86,7 @@ fn f11_what_is_dropped_while_it_is_copied_is_not_wanted_any_more() {
 }
 
 #[test]
-fn f11_what_waits_for_a_snapshot_is_dropped_where_it_was_moved() {
+fn f11_a_queued_version_is_dropped_at_its_new_address() {
     let mut store = Store::default();
     let mut versions = store.write(&[keyed(b"k", PLAIN), keyed(b"gone", PLAIN)]);
     versions.extend(store.write(&[keyed(b"k", PLAIN), keyed(b"gone", DELETE)]));

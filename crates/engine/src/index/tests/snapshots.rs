@@ -25,9 +25,9 @@ fn a_snapshot_reads_its_version_until_it_is_released() {
 #[test]
 fn the_last_change_of_a_commit_wins_and_the_others_are_dropped_at_once() {
     let mut store = Store::default();
-    let horizon = store.view(0, 0);
+    let oldest_snapshot = store.view(0, 0);
     let (_, dropped) =
-        store.commit(horizon, &[keyed(b"k", until(50)), keyed(b"k", DELETE), keyed(b"k", PLAIN)]);
+        store.commit(oldest_snapshot, &[keyed(b"k", until(50)), keyed(b"k", DELETE), keyed(b"k", PLAIN)]);
     assert_eq!(dropped, [1, 2]);
     assert_eq!(store.get(b"k", 1, 60), Some(3));
     assert_eq!(store.index.len(Timestamp(60)), 1);
@@ -35,19 +35,19 @@ fn the_last_change_of_a_commit_wins_and_the_others_are_dropped_at_once() {
 }
 
 #[test]
-fn a_horizon_given_late_does_not_lead_back() {
+fn the_oldest_snapshot_never_moves_back() {
     let mut store = Store::default();
     store.write(&[keyed(b"k", until(5))]);
     store.collect(1, 4);
     store.collect(0, 9);
-    assert_eq!(store.index.horizon(), store.view(1, 9));
+    assert_eq!(store.index.oldest_snapshot(), store.view(1, 9));
     assert_eq!(store.held(Space::Keys), [], "expired at 9, and every view is at 1 or above");
 }
 
 /// A reader with an unregistered view may stall while its key is overwritten, and its version is collected
 /// and compacted away. An even older version may still be in the log, but it is not a valid answer.
 #[test]
-fn f12_a_view_that_the_horizon_has_passed_gets_nothing_older_than_what_it_should_see() {
+fn f12_a_view_before_the_oldest_snapshot_gets_no_outdated_version() {
     for is_removed in [false, true] {
         let mut store = Store::default();
         // Eight entries fill a segment: each version of the key begins another one.
@@ -62,7 +62,7 @@ fn f12_a_view_that_the_horizon_has_passed_gets_nothing_older_than_what_it_should
             store.log.remove(1);
         }
         let found = store.index.get(b"k", hash_of(Space::Keys, b"k"), late);
-        assert_eq!(found, None, "the horizon is {:?}", store.index.horizon());
+        assert_eq!(found, None, "the horizon is {:?}", store.index.oldest_snapshot());
         assert_eq!(store.get(b"k", 3, 0), Some(17));
     }
 }
@@ -82,7 +82,7 @@ fn commits_of_one_group_that_write_the_same_keys_come_one_after_the_other() {
             &[keyed(b"new", PLAIN)],
         ],
     );
-    assert_eq!(dropped, [3], "what its own commit replaced, nobody ever saw");
+    assert_eq!(dropped, [3], "no view saw a version that its own commit replaced");
     let seen = |sequence| [&b"old"[..], b"new", b"twice"].map(|key| store.get(key, sequence, 1));
     assert_eq!(seen(1), [Some(1), None, Some(2)]);
     assert_eq!(seen(2), [None, Some(6), Some(4)]);

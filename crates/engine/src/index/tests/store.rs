@@ -7,7 +7,7 @@ use super::colliding_keys::{colliding_hash, colliding_key};
 use super::fake_log::FakeLog;
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::space::Space;
-use crate::index::{Change, Direction, Entries, Extent, Index, Name, Version, VersionKind, View};
+use crate::index::{Change, Direction, Entries, Extent, Index, IndexKey, Version, VersionKind, View};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 
 pub(super) const PLAIN: VersionKind = VersionKind::Value { deadline: None };
@@ -35,12 +35,12 @@ pub(super) fn key(number: usize) -> Vec<u8> {
     format!("user:{number:08}").into_bytes()
 }
 
-pub(super) fn crowded_keys(count: u32) -> Vec<Vec<u8>> {
+pub(super) fn flooded_keys(count: u32) -> Vec<Vec<u8>> {
     (0..count).map(|number| colliding_key(0, number)).collect()
 }
 
-/// The hash of [`crowded_keys`].
-pub(super) fn crowded_hash() -> u64 {
+/// The hash of [`flooded_keys`].
+pub(super) fn flooded_hash() -> u64 {
     colliding_hash(0)
 }
 
@@ -70,16 +70,16 @@ impl Default for Store {
 }
 
 impl Store {
-    /// Commits, and returns the new versions and the names of the dropped ones. `horizon` is an earlier
+    /// Commits, and returns the new versions and the names of the dropped ones. `oldest_snapshot` is an earlier
     /// commit.
-    pub(super) fn commit(&mut self, horizon: View, writes: &[Write<'_>]) -> (Vec<Version>, Vec<u64>) {
-        self.commit_together(horizon, &[writes])
+    pub(super) fn commit(&mut self, oldest_snapshot: View, writes: &[Write<'_>]) -> (Vec<Version>, Vec<u64>) {
+        self.commit_together(oldest_snapshot, &[writes])
     }
 
     /// Several commits, applied as one group.
     pub(super) fn commit_together(
         &mut self,
-        horizon: View,
+        oldest_snapshot: View,
         commits: &[&[Write<'_>]],
     ) -> (Vec<Version>, Vec<u64>) {
         let mut versions = Vec::new();
@@ -92,7 +92,7 @@ impl Store {
             self.tails.push(self.log.tail());
         }
         let writes = || commits.iter().flat_map(|writes| writes.iter());
-        let named = writes().map(|&(space, key, _)| Name { space, key, hash: hash_of(space, key) });
+        let named = writes().map(|&(space, key, _)| IndexKey { space, key, hash: hash_of(space, key) });
         let before = self.index.resolve(&Vec::from_iter(named));
         let changes: Vec<Change<'_>> = writes()
             .zip(versions.iter().zip(&before))
@@ -108,7 +108,7 @@ impl Store {
                 }
             })
             .collect();
-        let dropped = names(|dropped| self.index.apply(&changes, horizon, dropped));
+        let dropped = names(|dropped| self.index.apply(&changes, oldest_snapshot, dropped));
         (versions, dropped)
     }
 
@@ -129,8 +129,8 @@ impl Store {
     }
 
     pub(super) fn collect(&self, sequence: u64, time: u64) -> Vec<u64> {
-        let horizon = self.view(sequence, time);
-        names(|dropped| self.index.collect(horizon, dropped))
+        let oldest_snapshot = self.view(sequence, time);
+        names(|dropped| self.index.collect(oldest_snapshot, dropped))
     }
 
     /// The name of the version of a key that a view sees.
@@ -148,7 +148,7 @@ impl Store {
     /// The names of the versions that compaction would keep of each key, newest first.
     pub(super) fn held(&self, space: Space) -> Vec<(Vec<u8>, Vec<u64>)> {
         let name = |versions: Vec<Version>| versions.iter().map(|version| version.bytes).collect();
-        let page = self.index.versions_page(space, None, usize::MAX, self.index.horizon());
+        let page = self.index.versions_page(space, None, usize::MAX, self.index.oldest_snapshot());
         page.into_iter().map(|(key, versions)| (key.to_vec(), name(versions))).collect()
     }
 }

@@ -9,9 +9,9 @@ fn write_all(store: &mut Store, keys: &[Vec<u8>], kind: VersionKind) {
 }
 
 /// The memory that is left when all background work is done.
-fn settled(store: &Store) -> u64 {
+fn with_versions(store: &Store) -> u64 {
     for _ in 0..100 {
-        if !store.index.maintain(store.index.horizon(), std::time::Duration::MAX) {
+        if !store.index.maintain(store.index.oldest_snapshot(), std::time::Duration::MAX) {
             break;
         }
     }
@@ -30,7 +30,7 @@ fn f15_a_tombstone_storm_gives_its_memory_back() {
     assert!(full > written + 100_000 * (24 + 32), "{full} bytes do not hold what waits behind {written}");
     assert_eq!(store.collect(1, 0), NOTHING, "a view at 1 holds everything");
     assert_eq!(store.collect(2, 0).len(), 200_000);
-    let left = settled(&store) - empty;
+    let left = with_versions(&store) - empty;
     assert!(left < full / 4, "{left} of {full} bytes are still held");
     assert_eq!(store.index.len(Timestamp(0)), 0);
 }
@@ -48,7 +48,7 @@ fn f15_an_expiry_storm_gives_its_memory_back() {
     assert_eq!(store.collect(1, 999), NOTHING, "counted out, but a view of an earlier time still reads them");
     assert_eq!(store.get(&keys[7], 1, 999), Some(8));
     assert_eq!(store.collect(1, 1000).len(), 50_000);
-    let left = settled(&store) - empty;
+    let left = with_versions(&store) - empty;
     assert!(left < full / 2, "{left} of {full} bytes are still held");
 }
 
@@ -66,7 +66,7 @@ fn f15_a_hot_key_under_a_long_snapshot_shrinks_to_one_version() {
     assert_eq!(store.collect(VERSIONS - 10, 0).len() as u64, VERSIONS - 11);
     assert_eq!(store.get(b"hot", VERSIONS - 10, 0), Some(VERSIONS - 10));
     assert_eq!(store.collect(VERSIONS, 0).len(), 10);
-    let left = settled(&store) - empty;
+    let left = with_versions(&store) - empty;
     assert!(left < full / 20, "{left} of {full} bytes are still held");
     assert_eq!(store.get(b"hot", VERSIONS, 0), Some(VERSIONS));
 }

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use super::compaction;
 use super::fake_log::FakeLog;
-use super::plan::{CROWDED, Dice, KEYS, Plan, crowded_hash, key, name, sequence_of};
+use super::plan::{COLLIDING, Dice, KEYS, Plan, flooded_hash, key, name, sequence_of};
 use super::store::{DELETE, PLAIN, hash_of, until};
 use super::views::Views;
 use crate::format::space::Space;
-use crate::index::{Change, Direction, Extent, Index, Name, Version, VersionKind, View};
+use crate::index::{Change, Direction, Extent, Index, IndexKey, Version, VersionKind, View};
 use crate::numbers::Timestamp;
 
 /// The index, and the parts of a store around it.
@@ -44,7 +44,7 @@ impl World {
             (hash_of(Space::Keys, &key), key, version)
         };
         let written: Vec<_> = changes.iter().map(append).collect();
-        let names = written.iter().map(|(hash, key, _)| Name { space: Space::Keys, key, hash: *hash });
+        let names = written.iter().map(|(hash, key, _)| IndexKey { space: Space::Keys, key, hash: *hash });
         let before = self.index.resolve(&Vec::from_iter(names));
         let changes: Vec<_> = written
             .iter()
@@ -61,7 +61,7 @@ impl World {
                 }
             })
             .collect();
-        self.index.apply(&changes, self.views.horizon(), &mut |version| self.drop_one(version));
+        self.index.apply(&changes, self.views.oldest_snapshot(), &mut |version| self.drop_one(version));
         self.views.publish(sequence, self.log.tail());
     }
 
@@ -75,7 +75,7 @@ impl World {
     }
 
     fn collect(&self) {
-        self.index.collect(self.views.horizon(), &mut |version| self.drop_one(version));
+        self.index.collect(self.views.oldest_snapshot(), &mut |version| self.drop_one(version));
     }
 
     fn compact(&self, segments: u64) {
@@ -88,21 +88,21 @@ impl World {
 
     fn check_keys(&self, plan: &Plan, view: View, dice: &mut Dice) {
         for _ in 0..20 {
-            let number = if dice.roll(4) == 0 { dice.roll(CROWDED) } else { dice.roll(KEYS) };
+            let number = if dice.roll(4) == 0 { dice.roll(COLLIDING) } else { dice.roll(KEYS) };
             let key = key(number);
             let found = self.index.get(&key, hash_of(Space::Keys, &key), view);
             let found = found.map(|found| sequence_of(found.bytes));
             assert_eq!(found, plan.expected(number, view), "key {number} at {view:?}");
         }
-        let crowd = (0..CROWDED).filter_map(|number| plan.expected(number, view));
-        let found = self.index.newest_with_hash(crowded_hash(), view);
+        let bucket = (0..COLLIDING).filter_map(|number| plan.expected(number, view));
+        let found = self.index.newest_with_hash(flooded_hash(), view);
         let found = found.map(|(_, _, found)| sequence_of(found.bytes));
-        assert_eq!(found, crowd.max(), "the newest of the crowd at {view:?}");
-        let crowd = (0..CROWDED).filter(|number| plan.expected(*number, view).is_some());
+        assert_eq!(found, bucket.max(), "the newest of the bucket at {view:?}");
+        let bucket = (0..COLLIDING).filter(|number| plan.expected(*number, view).is_some());
         assert_eq!(
-            self.index.all_with_hash(crowded_hash(), view).len(),
-            crowd.count(),
-            "the crowd at {view:?}"
+            self.index.all_with_hash(flooded_hash(), view).len(),
+            bucket.count(),
+            "the bucket at {view:?}"
         );
     }
 
@@ -187,8 +187,10 @@ fn f12_f13_every_reader_sees_exactly_its_view_while_all_else_moves() {
                 let key = key(number);
                 let found = world.index.get(&key, hash_of(Space::Keys, &key), view);
                 let found = found.map(|found| sequence_of(found.bytes));
-                let horizon = world.index.horizon();
-                if found.is_some() || (horizon.sequence <= view.sequence && horizon.time <= view.time) {
+                let oldest_snapshot = world.index.oldest_snapshot();
+                if found.is_some()
+                    || (oldest_snapshot.sequence <= view.sequence && oldest_snapshot.time <= view.time)
+                {
                     assert_eq!(found, plan.expected(number, view), "key {number} at {view:?}");
                     unpinned.fetch_add(1, Ordering::Relaxed);
                 }
@@ -210,7 +212,7 @@ fn f12_f13_every_reader_sees_exactly_its_view_while_all_else_moves() {
         });
     });
     for counter in [pinned, unpinned, moved] {
-        assert!(counter.into_inner() > 0, "a thread did nothing: the run proves nothing");
+        assert!(counter.into_inner() > 0, "a thread did nothing: the test proves nothing");
     }
     check_the_end(&plan, &world);
 }
@@ -223,7 +225,7 @@ fn check_the_end(plan: &Plan, world: &World) {
     let expected: Vec<_> =
         in_order.filter_map(|(key, number)| Some((key.clone(), plan.expected(*number, last)?))).collect();
     assert_eq!(world.index.len(last.time), u64::try_from(expected.len()).unwrap());
-    let held = world.index.versions_page(Space::Keys, None, usize::MAX, world.index.horizon());
+    let held = world.index.versions_page(Space::Keys, None, usize::MAX, world.index.oldest_snapshot());
     let versions =
         |versions: &[Version]| versions.iter().map(|version| sequence_of(version.bytes)).collect::<Vec<_>>();
     let rows: Vec<_> = held.iter().map(|(key, held)| (key.to_vec(), versions(held))).collect();
@@ -242,7 +244,7 @@ fn check_the_end(plan: &Plan, world: &World) {
 }
 
 #[test]
-fn f13_nobody_counts_half_a_commit() {
+fn f13_the_count_never_includes_half_a_commit() {
     const HALF: u64 = KEYS / 2;
     let world = World::new();
     let done = AtomicBool::new(false);
@@ -270,7 +272,7 @@ fn f13_nobody_counts_half_a_commit() {
             }
         });
     });
-    assert!(counted.into_inner() > 0, "nothing was counted: the run proves nothing");
+    assert!(counted.into_inner() > 0, "nothing was counted: the test proves nothing");
 }
 
 #[test]
@@ -279,7 +281,7 @@ fn a_key_written_again_while_its_tombstone_is_collected_is_not_lost() {
     const ROUNDS: u64 = 100;
     let world = World::new();
     let done = AtomicBool::new(false);
-    let numbers: Vec<u64> = (CROWDED..CROWDED + TOGETHER).collect();
+    let numbers: Vec<u64> = (COLLIDING..COLLIDING + TOGETHER).collect();
     let freed = || world.dropped.lock().unwrap().len();
     let (mut rounds, mut sequence) = (0, 0);
     let mut commit = |numbers: &[u64], kind: VersionKind| {
@@ -311,5 +313,5 @@ fn a_key_written_again_while_its_tombstone_is_collected_is_not_lost() {
         lost.flatten()
     });
     assert_eq!(lost, None, "this key is lost in round {rounds}");
-    assert!(rounds > 0, "nothing was collected: the run proves nothing");
+    assert!(rounds > 0, "nothing was collected: the test proves nothing");
 }

@@ -43,7 +43,7 @@ impl Views {
         }
     }
 
-    pub(super) fn horizon(&self) -> View {
+    pub(super) fn oldest_snapshot(&self) -> View {
         let state = self.0.lock().unwrap();
         state.pins.values().next().map_or(state.published, |(oldest, _)| *oldest)
     }

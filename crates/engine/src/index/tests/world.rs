@@ -61,7 +61,7 @@ impl World {
         }
     }
 
-    pub(super) fn horizon(&self) -> View {
+    pub(super) fn oldest_snapshot(&self) -> View {
         self.pins.first().copied().unwrap_or(self.current)
     }
 
@@ -80,7 +80,7 @@ impl World {
         let name = |(space, key): &'_ Name| (*space, hash_of(*space, key));
         let names = changes.iter().map(|(of, _)| {
             let (space, hash) = name(of);
-            index::Name { space, key: &of.1, hash }
+            index::IndexKey { space, key: &of.1, hash }
         });
         let before = self.index.resolve(&Vec::from_iter(names));
         let commit: Vec<Change<'_>> = changes
@@ -98,8 +98,8 @@ impl World {
                 }
             })
             .collect();
-        let (horizon, dropped) = (self.horizon(), &mut self.dropped);
-        self.index.apply(&commit, horizon, &mut |version| {
+        let (oldest_snapshot, dropped) = (self.oldest_snapshot(), &mut self.dropped);
+        self.index.apply(&commit, oldest_snapshot, &mut |version| {
             assert!(dropped.insert(version.bytes), "twice: {version:?}")
         });
         for ((name, version), ordinal) in changes.iter().zip(0..) {
@@ -138,18 +138,24 @@ impl World {
 
     /// Collects garbage, and checks that only invisible versions are dropped.
     pub(super) fn collect(&mut self) {
-        let (horizon, dropped) = (self.horizon(), &mut self.dropped);
-        self.index
-            .collect(horizon, &mut |version| assert!(dropped.insert(version.bytes), "twice: {version:?}"));
+        let (oldest_snapshot, dropped) = (self.oldest_snapshot(), &mut self.dropped);
+        self.index.collect(oldest_snapshot, &mut |version| {
+            assert!(dropped.insert(version.bytes), "twice: {version:?}")
+        });
         let kept: BTreeSet<u64> = self.applied.difference(&self.dropped).copied().collect();
         let names =
             |versions: Vec<Version>| versions.into_iter().map(|version| version.bytes).collect::<Vec<_>>();
-        let needed = |name| names(self.model.needed(name, horizon));
+        let needed = |name| names(self.model.needed(name, oldest_snapshot));
         let mut needed: BTreeSet<u64> = self.model.keys.keys().flat_map(needed).collect();
-        assert_eq!(needed.difference(&kept).next(), None, "dropped at {horizon:?}, and needed");
-        needed
-            .extend(self.model.keys.keys().filter_map(|name| Some(self.model.lingers(name, horizon)?.bytes)));
-        assert_eq!(kept.difference(&needed).next(), None, "kept at {horizon:?} for nobody");
+        assert_eq!(needed.difference(&kept).next(), None, "dropped at {oldest_snapshot:?}, and needed");
+        needed.extend(
+            self.model.keys.keys().filter_map(|name| Some(self.model.lingers(name, oldest_snapshot)?.bytes)),
+        );
+        assert_eq!(
+            kept.difference(&needed).next(),
+            None,
+            "kept at {oldest_snapshot:?} although no view needs it"
+        );
     }
 
     /// Merges runs, once.
@@ -204,13 +210,14 @@ impl World {
         let mut log = self.log.all();
         let middle = rotation % log.len().max(1);
         log.rotate_left(middle);
-        let met = log.iter().map(|(address, stored)| stored.met(*address));
-        let oldest = if back { self.horizon() } else { self.current };
+        let scanned = log.iter().map(|(address, stored)| stored.scanned(*address));
+        let oldest = if back { self.oldest_snapshot() } else { self.current };
         let until = (oldest.sequence, self.current.time);
         let mut kept = BTreeMap::new();
-        self.index = Index::rebuild(SECRET, self.log.clone(), (met.collect(), Some), until, &mut |version| {
-            assert!(kept.insert(version.bytes, version.address).is_none(), "twice: {version:?}");
-        });
+        self.index =
+            Index::rebuild(SECRET, self.log.clone(), (scanned.collect(), Some), until, &mut |version| {
+                assert!(kept.insert(version.bytes, version.address).is_none(), "twice: {version:?}");
+            });
         let mut model = Model::default();
         for (name, versions) in &self.model.keys {
             let needed: Vec<u64> =
@@ -222,8 +229,8 @@ impl World {
                 assert!(address.is_some() || !is_needed, "{version:?} of {name:?} is lost");
                 assert!(address.is_none() || is_needed || lingers, "{version:?} of {name:?} is kept");
                 if let Some(address) = address {
-                    let born = self.log.at(address).expect("it was met").born;
-                    model.set(name, *rank, Version { address, born, ..*version });
+                    let commit_position = self.log.at(address).expect("it was met").commit_position;
+                    model.set(name, *rank, Version { address, commit_position, ..*version });
                 }
             }
         }
@@ -297,7 +304,7 @@ impl World {
         };
         let bounds = (bound(&keys[0][..], kinds % 3), bound(&keys[1][..], kinds / 3));
         self.check_range(bounds, self.current, limit);
-        self.check_range(bounds, self.horizon(), limit);
+        self.check_range(bounds, self.oldest_snapshot(), limit);
     }
 
     fn check_range(&self, bounds: (Bound<&[u8]>, Bound<&[u8]>), view: View, limit: usize) {
@@ -311,23 +318,23 @@ impl World {
 
     /// Checks that compaction would keep the versions that views need, and that none was reported as dropped.
     fn check_held(&self) {
-        let horizon = self.index.horizon();
+        let oldest_snapshot = self.index.oldest_snapshot();
         let mut held: BTreeMap<Name, Vec<Version>> = BTreeMap::new();
         for space in [Space::Keys, Space::Hashes] {
             let mut after: Option<Vec<u8>> = None;
             loop {
-                let page = self.index.versions_page(space, after.as_deref(), 7, self.index.horizon());
+                let page = self.index.versions_page(space, after.as_deref(), 7, self.index.oldest_snapshot());
                 let Some((last, _)) = page.last() else { break };
                 after = Some(last.to_vec());
                 held.extend(page.into_iter().map(|(key, versions)| ((space, key.to_vec()), versions)));
             }
         }
         for name in self.model.keys.keys() {
-            let needed = self.model.needed(name, horizon);
+            let needed = self.model.needed(name, oldest_snapshot);
             for version in &needed {
                 assert!(!self.dropped.contains(&version.bytes), "{version:?} of {name:?} was dropped");
             }
-            assert_eq!(held.remove(name).unwrap_or_default(), needed, "{name:?} held at {horizon:?}");
+            assert_eq!(held.remove(name).unwrap_or_default(), needed, "{name:?} held at {oldest_snapshot:?}");
         }
         assert_eq!(held, BTreeMap::new(), "keys that nobody wrote");
     }

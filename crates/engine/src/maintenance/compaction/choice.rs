@@ -135,7 +135,7 @@ impl Maintenance {
     /// left the window, entries that have expired, what snapshots alone held that were dropped.
     pub(super) fn let_go(&self) {
         self.state.apply_retention(self.state.published.tail());
-        self.state.index.collect(self.state.horizon(), &mut |version| self.state.count_dead(version));
+        self.state.index.collect(self.state.oldest_snapshot(), &mut |version| self.state.count_dead(version));
     }
 
     /// How much garbage there is in what could be compacted, the active segment included.

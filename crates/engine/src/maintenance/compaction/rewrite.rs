@@ -21,7 +21,7 @@ use crate::format::address::Address;
 use crate::format::entry::Moved;
 use crate::format::segment_header;
 use crate::format::space::Space;
-use crate::index::{Look, Name, Spelled, Version};
+use crate::index::{IndexKey, KeyBuffer, LogReader, Version};
 use crate::log::frame_writer::OwnedEntry;
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::Pace;
@@ -228,7 +228,8 @@ impl Maintenance {
         let hides = self.is_outside(inputs);
         let failed = |error: &Error, segment: &Segment| note_damage(error, segment.id, damaged);
         self.expect_work(inputs);
-        let scan = Scan::read(&self.state, inputs, (hides, self.state.index.horizon()), pace, failed)?;
+        let scan =
+            Scan::read(&self.state, inputs, (hides, self.state.index.oldest_snapshot()), pace, failed)?;
         self.write(inputs, damaged, pace, |output, damaged| self.write_kept(&scan, output, damaged, pace))
     }
 
@@ -241,7 +242,7 @@ impl Maintenance {
         pace: &Pace<'_>,
     ) -> Result<()> {
         output.expect_entries(scan.len());
-        let (mut ahead, look) = (scan.kept().skip(2 * BURST), self.state.index.look());
+        let (mut ahead, look) = (scan.kept().skip(2 * BURST), self.state.index.reader());
         for (at, kept) in scan.kept().enumerate() {
             if at.is_multiple_of(BURST) {
                 for Kept { address, .. } in ahead.by_ref().take(BURST) {
@@ -309,11 +310,11 @@ impl Maintenance {
         pace: &Pace<'_>,
     ) -> Result<()> {
         // One for all pages: the oldest view in use when the dead were last collected.
-        let horizon = self.state.index.horizon();
+        let oldest_snapshot = self.state.index.oldest_snapshot();
         for space in Space::ALL {
             let mut after: Option<Arc<[u8]>> = None;
             loop {
-                let page = self.state.index.versions_page(space, after.as_deref(), PAGE, horizon);
+                let page = self.state.index.versions_page(space, after.as_deref(), PAGE, oldest_snapshot);
                 let Some((last, versions)) = page.last() else { break };
                 let is_last = !versions.iter().any(Version::is_readable);
                 after = Some(Arc::clone(last));
@@ -321,7 +322,7 @@ impl Maintenance {
                 versions.for_each(|version| prefetch_birth(version.address, inputs));
                 for (key, versions) in page {
                     self.write_tombstones_before(Some((space, &key)), tombstones, output, pace)?;
-                    if self.state.namespaces.is_unreachable(space.keyspace(&key), horizon.sequence) {
+                    if self.state.namespaces.is_unreachable(space.keyspace(&key), oldest_snapshot.sequence) {
                         continue;
                     }
                     let kept = if planted(Bug::CompactionDropsPinned) { 1 } else { versions.len() };
@@ -376,7 +377,7 @@ impl Maintenance {
         }
         // Where the oldest view in use sees something of the key, that version is kept, and hides what is
         // older from it and from all others.
-        let view = self.state.index.horizon();
+        let view = self.state.index.oldest_snapshot();
         tombstones.retain(|(space, key), (hash, _)| match space {
             Space::System => self.state.index.get_system(key, *hash).is_none(),
             space if self.state.namespaces.is_unreachable(space.keyspace(key), view.sequence) => false,
@@ -395,8 +396,8 @@ impl Maintenance {
             let header = header_at(&mut frames, segment, offset)?;
             frames
                 .entries(offset, &header, &mut |head, _| {
-                    let mut spelled = Spelled::default();
-                    let Name { space, key, hash } = Name::of(head.subject, &mut spelled);
+                    let mut key_buffer = KeyBuffer::default();
+                    let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut key_buffer);
                     let moved = head.moved.unwrap_or(Moved {
                         sequence: header.rank_of(head.subject),
                         time: Some(header.time),

@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::entry::{EntryHead, Layout};
 use crate::format::space::Space;
-use crate::index::{Born, KeyPiece, Name, Spelled, View};
+use crate::index::{CommitPosition, IndexKey, KeyBuffer, KeyWord, View};
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::Pace;
 use crate::numbers::Sequence;
@@ -27,7 +27,7 @@ const TOGETHER: usize = 32;
 /// An entry to be kept.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Kept {
-    piece: KeyPiece,
+    piece: KeyWord,
     pub(super) address: Address,
     /// The index does not hold it: it stays as a tombstone because of what it hides.
     pub(super) hides: bool,
@@ -51,7 +51,7 @@ struct Reading<'a> {
     state: &'a StoreState,
     /// Whether older entries may stand elsewhere.
     hides: bool,
-    horizon: View,
+    oldest_snapshot: View,
     segment: Arc<Segment>,
     /// Entries that are not known to be the newest of their keys.
     others: Vec<(Space, Kept)>,
@@ -68,7 +68,7 @@ impl Reading<'_> {
     /// Keeps those of the others that some view may still see, or that hide older entries.
     fn judge_others(&mut self) {
         let mut others = self.others.drain(..);
-        self.state.index.tell_wanted(&self.places, |is_wanted| {
+        self.state.index.check_needed(&self.places, |is_wanted| {
             if let Some((space, kept)) = others.next()
                 && (is_wanted || kept.hides)
             {
@@ -81,10 +81,10 @@ impl Reading<'_> {
 
 impl Visit for Reading<'_> {
     fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout) {
-        let mut spelled = Spelled::default();
-        let Name { space, key, hash } = Name::of(head.subject, &mut spelled);
+        let mut key_buffer = KeyBuffer::default();
+        let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut key_buffer);
         let kept =
-            Kept { piece: KeyPiece::of(key), address: self.segment.address(layout.start), hides: false };
+            Kept { piece: KeyWord::of(key), address: self.segment.address(layout.start), hides: false };
         let index = &self.state.index;
         // Values without a deadline hide nothing, so they are looked up together later.
         let may_hide = head.is_tombstone() || head.deadline.is_some();
@@ -98,13 +98,14 @@ impl Visit for Reading<'_> {
         // all views.
         let is_bare = || match space {
             Space::System => index.get_system(key, hash).is_none(),
-            space => index.find(space, key, hash, self.horizon).is_none(),
+            space => index.find(space, key, hash, self.oldest_snapshot).is_none(),
         };
         // An older version may have been kept for a view that has ended since the scan began.
-        let born = head
-            .moved
-            .map_or(Born::At(self.segment.log_offset(layout.start)), |moved| Born::In(moved.sequence));
-        let is_recent = space.is_versioned() && !self.horizon.includes(born);
+        let commit_position =
+            head.moved.map_or(CommitPosition::Offset(self.segment.log_offset(layout.start)), |moved| {
+                CommitPosition::Sequence(moved.sequence)
+            });
+        let is_recent = space.is_versioned() && !self.oldest_snapshot.includes(commit_position);
         let hides = is_void && (is_recent || (self.hides && is_bare())) && !planted(Bug::PartLosesTombstones);
         self.others.push((space, Kept { hides, ..kept }));
         self.places.push((hash, kept.address));
@@ -116,21 +117,21 @@ impl Visit for Reading<'_> {
 
 impl Scan {
     /// Reads inputs. `hides` says whether an older entry may stand in a segment that the compaction leaves,
-    /// and `horizon` is that of the index at its beginning. `failed` is told which input could not be read.
+    /// and `oldest_snapshot` is that of the index at its beginning. `failed` is told which input could not be read.
     pub(super) fn read(
         state: &StoreState,
         inputs: &[Arc<Segment>],
-        (hides, horizon): (bool, View),
+        (hides, oldest_snapshot): (bool, View),
         pace: &Pace<'_>,
         mut failed: impl FnMut(&Error, &Segment),
     ) -> Result<Self> {
         let Some(first) = inputs.first() else { return Err(state.lifecycle.closed_error()) };
-        state.index.collect(horizon, &mut |version| state.count_dead(version));
+        state.index.collect(oldest_snapshot, &mut |version| state.count_dead(version));
         state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
         let mut reading = Reading {
             state,
             hides,
-            horizon,
+            oldest_snapshot,
             segment: Arc::clone(first),
             others: Vec::new(),
             places: Vec::new(),

@@ -150,14 +150,17 @@ impl Maintenance {
         // index leaves. Otherwise each entry costs a read of the disk.
         let is_tight = !self.state.log.segments.now().fits_in_memory();
         // One for all runs: a tombstone must stay if an earlier run has kept an older version of its key.
-        let horizon = self.state.index.horizon();
+        let oldest_snapshot = self.state.index.oldest_snapshot();
         self.state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
         for input in inputs {
             let part = std::slice::from_ref(input);
-            let scan =
-                Scan::read(&self.state, part, (hides, horizon), pace, |error: &Error, segment: &Segment| {
-                    note_damage(error, segment.id, damaged)
-                })?;
+            let scan = Scan::read(
+                &self.state,
+                part,
+                (hides, oldest_snapshot),
+                pace,
+                |error: &Error, segment: &Segment| note_damage(error, segment.id, damaged),
+            )?;
             let map = input.kept_map().filter(|_| is_tight);
             // The scan may have displaced its own first pages.
             map.inspect(|map| map.fetch(0, input.end()));

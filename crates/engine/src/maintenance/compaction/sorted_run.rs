@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::format::entry::{EntryHead, HEAD_BYTES_MAX, Layout};
 use crate::format::frame;
 use crate::format::space::Space;
-use crate::index::{Name, Spelled};
+use crate::index::{IndexKey, KeyBuffer};
 use crate::log::frame_reader::{FrameStatus, VerifyDepth};
 use crate::log::frame_writer::OwnedEntry;
 use crate::log::recovery::resume::owned_entry_of;
@@ -70,8 +70,8 @@ impl<'a> SortedRun<'a> {
             .slice(offset - *base, HEAD_BYTES_MAX.min(*end - offset))
             .and_then(|head| EntryHead::decode(head, offset, self.state.log.identity.alignment.bytes()).ok())
             .ok_or_else(|| damaged(segment, offset))?;
-        let mut spelled = Spelled::default();
-        let (space, name) = Name::spell(head.subject, &mut spelled);
+        let mut key_buffer = KeyBuffer::default();
+        let (space, name) = IndexKey::encode(head.subject, &mut key_buffer);
         name.clone_into(key);
         let origin = if entry.hides() { Origin::Hiding(entry.from()) } else { Origin::Held(entry.from()) };
         let layout = Layout { payload: layout.payload - *base, ..layout };

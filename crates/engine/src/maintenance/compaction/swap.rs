@@ -95,10 +95,12 @@ impl Maintenance {
         self.state.index.moves_are_done();
         // The index must forget the omitted versions below the horizon before their segment is removed.
         // Afterwards it cannot read their keys.
-        self.state.index.collect(self.state.index.horizon(), &mut |version| self.state.count_dead(version));
+        self.state
+            .index
+            .collect(self.state.index.oldest_snapshot(), &mut |version| self.state.count_dead(version));
         if !damaged.is_empty() {
             // A segment that is left alone may hold what something in the inputs hides.
-            self.state.index.leave_out_hidden();
+            self.state.index.drop_invisible();
         }
         self.state.log.segments.change([], &removed_ids);
         for segment in removed {

@@ -4,7 +4,7 @@
 
 use crate::format::address::Address;
 use crate::format::entry::Subject;
-use crate::index::{Hidden, NewestVersions, Visibility};
+use crate::index::{NewestVersions, RangeTombstoneSet, Visibility};
 use crate::log::payload::MappedValue;
 use crate::log::segment_table::Table;
 use crate::read::snapshot::PinnedView;
@@ -57,7 +57,7 @@ fn any_row<'t>(
     let (head, layout) = any_head(segment, address, pinned.state.log.identity.alignment.bytes())?;
     let (Subject::Key(key) | Subject::Named(key)) = head.subject else { return None };
     let entry = entry_of(segment, (pinned.keyspace.keys(), key), &head, &layout);
-    match entry.visibility(pinned.view, &Hidden::default()) {
+    match entry.visibility(pinned.view, &RangeTombstoneSet::default()) {
         Visibility::Live => Some(Some((key, entry.value?))),
         Visibility::Dead => Some(None),
         Visibility::TooNew => None,

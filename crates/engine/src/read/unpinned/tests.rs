@@ -19,7 +19,7 @@ fn at(sequence: Sequence) -> View {
 /// One key that is overwritten repeatedly. Each commit adds a version and then drops the previous one.
 struct Overwritten {
     published: Published,
-    horizon: AtomicU64,
+    oldest_snapshot: AtomicU64,
     /// The oldest and the newest version, under one lock as in the index.
     versions: Mutex<(u64, u64)>,
 }
@@ -28,7 +28,7 @@ impl Overwritten {
     fn new() -> Self {
         Self {
             published: Published::new(Sequence(1), LogOffset(0)),
-            horizon: AtomicU64::new(0),
+            oldest_snapshot: AtomicU64::new(0),
             versions: Mutex::new((1, 1)),
         }
     }
@@ -37,7 +37,7 @@ impl Overwritten {
     fn overwrite(&self, sequence: u64) {
         self.versions.lock().unwrap().1 = sequence;
         self.published.publish(Sequence(sequence), LogOffset(0));
-        self.horizon.fetch_max(sequence, Ordering::AcqRel);
+        self.oldest_snapshot.fetch_max(sequence, Ordering::AcqRel);
         self.versions.lock().unwrap().0 = sequence;
     }
 
@@ -64,7 +64,7 @@ fn loom_a_key_that_is_overwritten_is_never_taken_for_absent() {
             || at(key.published.sequence()),
             |view| key.look_up(view),
             |_| false,
-            || at(Sequence(key.horizon.load(Ordering::Acquire))),
+            || at(Sequence(key.oldest_snapshot.load(Ordering::Acquire))),
         );
         assert!(found.is_some(), "a key that was there all the time was not found");
         writer.join().unwrap();

@@ -68,8 +68,8 @@ impl Watch {
         (keyspace, filter): (Keyspace, WatchFilter),
         from: Option<Sequence>,
     ) -> Self {
-        let number = state.wakeups.add_watch(|| state.index.tell_expiries(true));
-        let expiries = state.index.expiries_told();
+        let number = state.wakeups.add_watch(|| state.index.log_expiries(true));
+        let expiries = state.index.expiry_log_end();
         let next = from.unwrap_or_else(|| state.published.sequence().next());
         Self {
             state,
@@ -107,7 +107,7 @@ impl Watch {
         let begin = if self.with_previous { self.state.pins.history_begin() } else { Sequence(0) };
         self.next = self.next.max(self.state.batches.oldest_or_next()).max(begin);
         self.told = 0;
-        self.expiries = self.state.index.expiries_told();
+        self.expiries = self.state.index.expiry_log_end();
         self.is_over = false;
         self.next
     }
@@ -170,7 +170,7 @@ impl Watch {
     /// Whether there may be an event.
     fn is_due(&self) -> bool {
         self.state.published.sequence() >= self.next
-            || self.state.index.expiries_told() != self.expiries
+            || self.state.index.expiry_log_end() != self.expiries
             || self.state.lifecycle.check_open().is_err()
     }
 
@@ -217,8 +217,8 @@ impl Watch {
 
     /// The next expiry of a watched key after the reported commits.
     fn take_expired(&mut self) -> Result<Option<WatchEvent>> {
-        while self.state.index.expiries_told() != self.expiries {
-            let Ok(expiry) = self.state.index.told_expiry(self.expiries) else {
+        while self.state.index.expiry_log_end() != self.expiries {
+            let Ok(expiry) = self.state.index.logged_expiry(self.expiries) else {
                 let text =
                     format!("this watch was too slow for the keys that expire; resume at {}", self.next);
                 return Err(Error::new(ErrorKind::NotRetained, text));
@@ -251,7 +251,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.state.wakeups.remove_watch(self.number, || self.state.index.tell_expiries(false));
+        self.state.wakeups.remove_watch(self.number, || self.state.index.log_expiries(false));
     }
 }
 

@@ -35,8 +35,8 @@ impl Overwritten {
     /// leader.
     fn commit(&self, sequence: u64) {
         self.published.publish(Sequence(sequence), LogOffset(0));
-        let horizon = self.pins.horizon(|| self.view());
-        self.oldest.fetch_max(horizon.sequence.0, Ordering::Relaxed);
+        let oldest_snapshot = self.pins.oldest_snapshot(|| self.view());
+        self.oldest.fetch_max(oldest_snapshot.sequence.0, Ordering::Relaxed);
     }
 
     fn assert_sees(&self, view: View) {

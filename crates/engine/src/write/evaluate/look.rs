@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::Evaluation;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::entry::Subject;
-use crate::index::{Name, Spelled, Version};
+use crate::index::{IndexKey, KeyBuffer, Version};
 use crate::log::frame_writer::OwnedSubject;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 use crate::value::Value;
@@ -65,8 +65,8 @@ impl<'g> Evaluation<'g> {
             }
             _ => None,
         });
-        let mut look = index.look();
-        Vec::from_iter(begun).iter_mut().for_each(|begun| index.go_on(begun, &mut look));
+        let mut look = index.reader();
+        Vec::from_iter(begun).iter_mut().for_each(|begun| index.prefetch_entry(begun, &mut look));
     }
 
     /// The live entry of a key in the current keyspace.
@@ -86,8 +86,8 @@ impl<'g> Evaluation<'g> {
                 }
             };
         }
-        let mut spelled = Spelled::default();
-        let (space, key) = Name::spell(subject, &mut spelled);
+        let mut key_buffer = KeyBuffer::default();
+        let (space, key) = IndexKey::encode(subject, &mut key_buffer);
         if self.ranges.iter().any(|range| range.holds(space, key)) {
             return None;
         }

@@ -10,7 +10,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
 use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use crate::format::range::{KeyList, KeySpan, RangeId, RangeKey};
-use crate::index::{Direction, Entry, Losses, Version};
+use crate::index::{DeletedTotals, Direction, Entry, Version};
 use crate::planted::{Bug, planted};
 use crate::write::batch::{RangeCondition, Reads};
 use crate::write::item::ItemKey;
@@ -23,7 +23,7 @@ pub(crate) struct RangeDelete {
     /// The encoded list of the deleted keys.
     pub(super) keys: Vec<u8>,
     /// The changes to the accounts of the index, which the index takes over.
-    pub(crate) losses: RefCell<Losses>,
+    pub(crate) losses: RefCell<DeletedTotals>,
 }
 
 impl<'g> Evaluation<'g> {
@@ -68,7 +68,7 @@ impl<'g> Evaluation<'g> {
     /// are deleted key by key.
     fn delete_large_range(&mut self, plan: &mut Plan<'g>, span: KeySpan) -> Result<()> {
         let (space, keyspace) = (span.space, self.keyspace);
-        let (mut list, mut losses) = (KeyList::default(), Losses::default());
+        let (mut list, mut losses) = (KeyList::default(), DeletedTotals::default());
         let position = u32::try_from(plan.items.len()).expect("a commit has fewer entries");
         let mut own: Vec<Bytes> = self.own_between(&span).collect();
         own.sort_unstable();

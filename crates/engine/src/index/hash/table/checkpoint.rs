@@ -9,24 +9,24 @@ use crate::env::sync::atomic::AtomicU64;
 use crate::env::{Helpers, Scratch};
 use crate::index::hash::directory::{BLOCK_PAGES, Directory};
 use crate::index::hash::encoding;
-use crate::index::hash::encoding::{Groups, Origin, SlotImage};
+use crate::index::hash::encoding::{Groups, PageSource, TableHeader};
 use crate::index::hash::freeze::Freeze;
 use crate::index::hash::secret::Secret;
 
 impl SlotTable {
     /// The table of a checkpoint, or `None` if the checkpoint is inconsistent.
-    pub(crate) fn of_image(
+    pub(crate) fn of_checkpoint(
         secret: u64,
-        image: SlotImage,
+        header: TableHeader,
         groups: Arc<dyn Groups>,
         helpers: Helpers,
     ) -> Option<Self> {
-        let directory = Directory::of(Origin::new(image.pages()?, groups, helpers)?);
+        let directory = Directory::of(PageSource::new(header.pages()?, groups, helpers)?);
         Some(Self {
             secret: Secret::new(secret),
-            state: AtomicU64::new(image.state),
+            state: AtomicU64::new(header.state),
             directory,
-            len: Len(AtomicU64::new(image.len)),
+            len: Len(AtomicU64::new(header.len)),
             freeze: Freeze::new(),
         })
     }
@@ -36,9 +36,9 @@ impl SlotTable {
         self.directory.expect_changes(count);
     }
 
-    /// See [`Directory::origin_bytes`].
-    pub(crate) fn origin_bytes(&self) -> u64 {
-        self.directory.origin_bytes()
+    /// See [`Directory::source_bytes`].
+    pub(crate) fn source_bytes(&self) -> u64 {
+        self.directory.source_bytes()
     }
 
     /// See [`Directory::release`].
@@ -47,20 +47,20 @@ impl SlotTable {
     }
 
     /// See [`Directory::preload`].
-    pub(crate) fn preload(&self, park: &dyn Fn() -> bool, goes_on: &dyn Fn() -> bool) {
-        self.directory.preload(park, goes_on);
+    pub(crate) fn preload(&self, park: &dyn Fn() -> bool, continues: &dyn Fn() -> bool) {
+        self.directory.preload(park, continues);
     }
 
     /// Preserves the current contents until [`SlotTable::thaw`].
-    pub(crate) fn freeze(&self, scratch: &Scratch) -> SlotImage {
-        let image = SlotImage { state: self.state().0, len: self.len() };
-        self.freeze.begin(image, self.state().pages(), scratch);
-        image
+    pub(crate) fn freeze(&self, scratch: &Scratch) -> TableHeader {
+        let header = TableHeader { state: self.state().0, len: self.len() };
+        self.freeze.begin(header, self.state().pages(), scratch);
+        header
     }
 
     /// Appends the next group of the frozen table to `out`. Take each group once, in order.
     pub(crate) fn take_group(&self, group: u64, out: &mut Vec<u8>) {
-        let Some(pages) = self.freeze.image().and_then(SlotImage::pages) else { return };
+        let Some(pages) = self.freeze.header().and_then(TableHeader::pages) else { return };
         let first = group * BLOCK_PAGES as u64;
         let end = first + encoding::pages_of(group, pages) as u64;
         if !self.freeze.has_kept(first..end)

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use super::checks::check;
 use super::dice::{Dice, spread};
 use crate::format::address::Address;
-use crate::index::hash::table::CROWD;
-use crate::index::hash::{First, Set, SlotTable};
+use crate::index::hash::table::COLLISIONS_MAX;
+use crate::index::hash::{Probe, Set, SlotTable};
 
 /// A table, its expected contents, and a log that maps each address to the number of its key.
 struct Pair {
@@ -16,12 +16,12 @@ struct Pair {
     map: HashMap<u64, Address>,
     /// The key at each address, entries that were replaced included.
     log: Vec<u64>,
-    crowded: u64,
+    in_bucket: u64,
 }
 
 impl Pair {
     fn new(secret: u64, hash: fn(u64) -> u64) -> Self {
-        Self { table: SlotTable::new(secret), hash, map: HashMap::new(), log: vec![u64::MAX], crowded: 0 }
+        Self { table: SlotTable::new(secret), hash, map: HashMap::new(), log: vec![u64::MAX], in_bucket: 0 }
     }
 
     fn write(&mut self, key: u64) -> Address {
@@ -45,11 +45,11 @@ impl Pair {
         match set {
             Set::Replaced(old) => assert_eq!(self.map.insert(key, address), Some(old), "key {key}"),
             Set::Inserted => assert_eq!(self.map.insert(key, address), None, "key {key}"),
-            Set::Crowded => {
+            Set::Overflow => {
                 let same = self.map.keys().filter(|other| hash(**other) == hash(key)).count();
-                assert_eq!(same, CROWD, "key {key} is not in a crowd");
+                assert_eq!(same, COLLISIONS_MAX, "key {key} has too few collisions to overflow");
                 assert!(!self.map.contains_key(&key));
-                self.crowded += 1;
+                self.in_bucket += 1;
             }
         }
     }
@@ -82,12 +82,12 @@ impl Pair {
         for key in 0..keys {
             assert_eq!(self.find(key), self.map.get(&key).copied(), "key {key}");
             match self.table.first((self.hash)(key)) {
-                First::At(address) => {
+                Probe::At(address) => {
                     let is_newest = self.map.get(&Self::key_at(&self.log, address)) == Some(&address);
                     assert!(is_newest, "{address:?} for key {key} is in the table no more");
                 }
-                First::Nowhere => assert!(!self.map.contains_key(&key), "key {key} in a quick look"),
-                First::Unsure => panic!("nothing is being split"),
+                Probe::Absent => assert!(!self.map.contains_key(&key), "key {key} on the fast path"),
+                Probe::Unsure => panic!("nothing is being split"),
             }
             let mut found = 0;
             self.table.candidates((self.hash)(key), |address| {
@@ -125,7 +125,7 @@ fn run(secret: u64, hash: fn(u64) -> u64, keys: u64, steps: u64) -> Pair {
 fn random_sets_moves_and_removals_agree_with_a_map() {
     for secret in 0..20 {
         let pair = run(secret, spread, 300 << (secret % 6), 3000);
-        assert_eq!(pair.crowded, 0, "different hashes crowd nothing");
+        assert_eq!(pair.in_bucket, 0, "different hashes never overflow");
     }
     run(100, spread, 200_000, 300_000);
 }
@@ -133,7 +133,7 @@ fn random_sets_moves_and_removals_agree_with_a_map() {
 #[test]
 fn f15_keys_that_share_few_hashes_agree_with_a_map_and_the_rest_is_refused() {
     let pair = run(7, |key| key % 300, 20_000, 30_000);
-    assert!(pair.crowded > 0, "no hash was crowded: the run proves nothing");
+    assert!(pair.in_bucket > 0, "no hash overflowed: the test proves nothing");
     // Hashes that differ in one bit each, as of numbers used as hashes.
     run(8, |key| 1 << (key % 64), 500, 5000);
     run(9, |key| key / 2, 20_000, 30_000);

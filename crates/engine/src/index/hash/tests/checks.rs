@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use crate::index::hash::SlotTable;
 use crate::index::hash::page::{LAST, LINES, Page, behind, home, is_closed};
-use crate::index::hash::slot::{FAR, Field, Slot};
+use crate::index::hash::slot::{FAR, Fingerprint, Slot};
 
 /// Checks every slot of a table that holds these addresses, each with its hash.
 pub(super) fn check(table: &SlotTable, hashes: &HashMap<u64, u64>) {
@@ -22,16 +22,16 @@ pub(super) fn check(table: &SlotTable, hashes: &HashMap<u64, u64>) {
             }
             let words = page.line(line);
             let has_room = words[..LAST].iter().any(|slot| slot.is_empty());
-            assert!(
-                !has_room || !words[LAST].is_entry(),
-                "a line is closed by an entry that has room elsewhere"
-            );
+            assert!(!has_room || !words[LAST].is_entry(), "a line is closed although it has a free slot");
         }
         // A far entry need not have passed all lines that it may have passed.
         let is_far = (0..LINES).any(|line| page.line(line).iter().any(|slot| slot.distance() == FAR));
         for (line, passed) in passed.into_iter().enumerate() {
             let is_deleted = page.line(line)[LAST] == Slot::DELETED;
-            assert!(!is_deleted || passed || is_far, "line {line} of page {number} is closed for nobody");
+            assert!(
+                !is_deleted || passed || is_far,
+                "line {line} of page {number} is closed although no entry passed it"
+            );
         }
     }
     assert!(hashes.values().all(|hash| table.passes_filter(*hash)), "the filter hides an entry");
@@ -52,8 +52,8 @@ fn check_entry(
     let place = table.state().place(mixed);
     assert_eq!(place.page, number, "an entry in the wrong page");
     assert!(!place.is_rewritten, "a split has not ended");
-    assert!(Field::new(mixed, place.consumed).matches(slot), "an entry with wrong bits");
-    assert!((1..=12).contains(&slot.known()), "an entry that knows {} bits", slot.known());
+    assert!(Fingerprint::new(mixed, place.consumed).matches(slot), "an entry with wrong bits");
+    assert!((1..=12).contains(&slot.known()), "a fingerprint of {} bits", slot.known());
     let mut distance = 0;
     while behind(home(mixed), distance) != line {
         let on_the_way = behind(home(mixed), distance);
@@ -61,5 +61,5 @@ fn check_entry(
         passed[on_the_way] = true;
         distance += 1;
     }
-    assert_eq!(slot.distance(), distance.min(FAR), "an entry that does not know how far it is from home");
+    assert_eq!(slot.distance(), distance.min(FAR), "an entry with a wrong distance");
 }

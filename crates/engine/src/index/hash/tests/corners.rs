@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::checks::check;
 use super::dice::spread;
-use super::hashes::that_fall;
+use super::hashes::hashes_for;
 use crate::format::address::Address;
 use crate::index::hash::page::PAGE_SLOTS;
 use crate::index::hash::{Set, SlotTable};
@@ -37,7 +37,7 @@ fn assert_all_found(table: &SlotTable, hashes: &[u64]) {
 }
 
 #[test]
-fn entries_that_run_out_of_known_bits_are_asked_for_their_hash_again() {
+fn a_split_refills_short_fingerprints_from_the_log() {
     let table = SlotTable::new(1);
     let hashes: Vec<u64> = (0..300).map(spread).collect();
     insert(&table, &hashes);
@@ -50,7 +50,7 @@ fn entries_that_run_out_of_known_bits_are_asked_for_their_hash_again() {
         assert_all_found(&table, &hashes);
         check(&table, &by_address(&hashes));
         if level <= 11 {
-            assert!(asked < 10, "{asked} entries were asked for that still knew enough");
+            assert!(asked < 10, "{asked} entries were read although their fingerprints were long enough");
         }
     }
     assert!((300..320).contains(&asked), "{asked} entries were asked for, and each has to be once");
@@ -59,7 +59,7 @@ fn entries_that_run_out_of_known_bits_are_asked_for_their_hash_again() {
 #[test]
 fn a_page_that_is_full_is_split_before_its_turn() {
     let table = SlotTable::new(2);
-    let hashes: Vec<u64> = that_fall(2, None, 17, 5).take(700).collect();
+    let hashes: Vec<u64> = hashes_for(2, None, 17, 5).take(700).collect();
     assert!(insert(&table, &hashes).iter().all(|set| *set == Set::Inserted));
     assert!(table.state().pages() > 32, "there is no need for a page that overflows");
     assert_all_found(&table, &hashes);
@@ -69,11 +69,11 @@ fn a_page_that_is_full_is_split_before_its_turn() {
 #[test]
 fn f15_keys_made_for_one_page_are_refused_and_do_not_make_the_table_large() {
     let table = SlotTable::new(3);
-    let hashes: Vec<u64> = that_fall(3, None, 999, 14).take(600).collect();
+    let hashes: Vec<u64> = hashes_for(3, None, 999, 14).take(600).collect();
     let room = usize::try_from(PAGE_SLOTS).unwrap();
     let sets = insert(&table, &hashes);
     assert!(sets[..room].iter().all(|set| *set == Set::Inserted));
-    assert!(sets[room..].iter().all(|set| *set == Set::Crowded));
+    assert!(sets[room..].iter().all(|set| *set == Set::Overflow));
     assert!(table.state().pages() < 100, "{} pages for one that is full", table.state().pages());
     assert_all_found(&table, &hashes[..room]);
     check(&table, &by_address(&hashes[..room]));
@@ -86,10 +86,10 @@ fn f15_keys_made_for_one_page_are_refused_and_do_not_make_the_table_large() {
 }
 
 #[test]
-fn keys_that_only_look_alike_crowd_no_hash() {
+fn keys_that_share_only_a_fingerprint_do_not_overflow() {
     // The oldest entries have fingerprints of one bit, and all are equal.
     let table = SlotTable::new(4);
-    let mut hashes: Vec<u64> = that_fall(4, Some(9), 5, 12).take(42).collect();
+    let mut hashes: Vec<u64> = hashes_for(4, Some(9), 5, 12).take(42).collect();
     let (first, second) = (hashes.pop().unwrap(), hashes.pop().unwrap());
     insert(&table, &hashes);
     let mut asked = 0;
@@ -100,7 +100,7 @@ fn keys_that_only_look_alike_crowd_no_hash() {
     grow_to(&table, 1 << 11, &mut hash_of);
     let mut candidates = 0;
     table.candidates(first, |_| candidates += 1);
-    assert_eq!(candidates, 40, "they are not alike: the run proves nothing");
+    assert_eq!(candidates, 40, "they are not alike: the test proves nothing");
     assert_eq!(table.set(first, Address::new(41), |_| false, &mut hash_of), Set::Inserted);
     let mut candidates = 0;
     table.candidates(second, |_| candidates += 1);
@@ -123,7 +123,7 @@ fn f04_a_split_that_would_lose_an_entry_that_cannot_be_read_is_not_made() {
     while table.split(table.state(), rotten).is_some() {
         pages += 1;
     }
-    assert!((1 << 9..1 << 13).contains(&pages), "{pages} splits: the run proves nothing");
+    assert!((1 << 9..1 << 13).contains(&pages), "{pages} splits: the test proves nothing");
     assert_all_found(&table, &hashes);
     check(&table, &by_address(&hashes));
     grow_to(&table, 1 << 13, whole);
@@ -141,7 +141,7 @@ fn f25_a_caller_that_panics_in_a_split_leaves_the_table_as_it_was() {
     while catch_unwind(AssertUnwindSafe(|| table.split(table.state(), panic))).is_ok() {
         splits += 1;
     }
-    assert!(splits < 1000, "nothing panicked: the run proves nothing");
+    assert!(splits < 1000, "nothing panicked: the test proves nothing");
     check(&table, &by_address(&hashes));
     grow_to(&table, 1 << 12, |address| hashes[usize::try_from(address.get()).unwrap() - 1]);
     assert_all_found(&table, &hashes);

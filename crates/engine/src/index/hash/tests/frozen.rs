@@ -19,7 +19,7 @@ fn table_of(keys: u64) -> SlotTable {
 }
 
 /// The bytes of a checkpoint. `between` runs before each group of pages is taken.
-fn image(table: &SlotTable, mut between: impl FnMut()) -> Vec<u8> {
+fn header(table: &SlotTable, mut between: impl FnMut()) -> Vec<u8> {
     let mut bytes = Vec::new();
     for group in 0..table.freeze(Scratch::unbounded()).groups().unwrap() {
         between();
@@ -35,7 +35,7 @@ fn a_checkpoint_has_the_table_of_its_beginning_whatever_is_changed_meanwhile() {
     for (changes, kinds) in [(10, 3), (1000, 100), (10_000, 2), (10_000, 1000)] {
         let (mut keys, mut dice) = (23_000, Dice(changes));
         let table = table_of(keys);
-        let expected = image(&table, || ());
+        let expected = header(&table, || ());
         let mut change = || {
             // Few keys, so that a slot changes several times.
             let key = 1 + dice.roll(500);
@@ -49,8 +49,8 @@ fn a_checkpoint_has_the_table_of_its_beginning_whatever_is_changed_meanwhile() {
                 _ => _ = table.replace(spread(key), here, there) || table.replace(spread(key), there, here),
             }
         };
-        assert!(image(&table, || (0..changes).for_each(|_| change())) == expected, "{changes} changes");
-        assert!(image(&table, || ()) != expected, "nothing has changed");
+        assert!(header(&table, || (0..changes).for_each(|_| change())) == expected, "{changes} changes");
+        assert!(header(&table, || ()) != expected, "nothing has changed");
     }
 }
 

@@ -5,7 +5,7 @@ use crate::index::hash::secret::Secret;
 
 /// Distinct hashes whose leading bits after mixing are `begins`, read from its lowest bit. They have the
 /// given home line, if there is one.
-pub(super) fn that_fall(
+pub(super) fn hashes_for(
     secret: u64,
     line: Option<usize>,
     begins: u64,

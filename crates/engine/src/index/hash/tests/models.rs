@@ -8,9 +8,9 @@ use loom::sync::Arc;
 use loom::sync::atomic::{AtomicBool, Ordering};
 use loom::thread;
 
-use super::hashes::that_fall;
+use super::hashes::hashes_for;
 use crate::format::address::Address;
-use crate::index::hash::{First, Set, SlotTable};
+use crate::index::hash::{Probe, Set, SlotTable};
 
 const SECRET: u64 = 1;
 
@@ -34,7 +34,7 @@ impl World {
     fn new(keys: &[(usize, u64)], set: usize) -> Self {
         let mut hashes: Vec<u64> = Vec::new();
         for (home, low) in keys {
-            let hash = that_fall(SECRET, Some(*home), *low, 3).find(|hash| !hashes.contains(hash));
+            let hash = hashes_for(SECRET, Some(*home), *low, 3).find(|hash| !hashes.contains(hash));
             hashes.extend(hash);
         }
         let world = Self { table: SlotTable::new(SECRET), hashes };
@@ -111,8 +111,8 @@ fn loom_a_key_is_found_while_its_page_is_split_again_and_others_come() {
 }
 
 #[test]
-fn loom_a_quick_look_never_says_that_a_key_is_nowhere() {
-    let is_found = |world: &World, key: usize| world.table.first(world.hashes[key]) != First::Nowhere;
+fn loom_the_fast_path_never_reports_a_present_key_as_absent() {
+    let is_found = |world: &World, key: usize| world.table.first(world.hashes[key]) != Probe::Absent;
     looked_up_during(&FULL, 4, &[0, 1, 2, 3], World::split, is_found);
     looked_up_during(
         &FULL,
@@ -169,7 +169,7 @@ fn loom_a_key_that_moves_in_the_log_is_found_at_one_of_its_places() {
 }
 
 #[test]
-fn loom_whoever_knows_that_a_key_was_set_finds_it_whatever_was_split_for_it() {
+fn loom_a_key_is_found_after_an_insertion_that_split_pages() {
     loom::model(|| {
         let world = Arc::new(World::new(&FULL, 4));
         let is_set = Arc::new(AtomicBool::new(false));
@@ -186,6 +186,6 @@ fn loom_whoever_knows_that_a_key_was_set_finds_it_whatever_was_split_for_it() {
         writer.join().unwrap();
         reader.join().unwrap();
         assert_eq!(world.find(4), Some(place(4)));
-        assert_eq!(world.table.state().pages(), 2, "nothing was split: the run proves nothing");
+        assert_eq!(world.table.state().pages(), 2, "nothing was split: the test proves nothing");
     });
 }

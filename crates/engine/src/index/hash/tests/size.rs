@@ -2,10 +2,10 @@
 
 use super::dice::spread;
 use crate::format::address::Address;
-use crate::index::hash::{First, Set, SlotTable};
+use crate::index::hash::{Probe, Set, SlotTable};
 
 #[test]
-fn memory_and_looks_at_the_log_stay_small_while_a_million_keys_come() {
+fn a_million_insertions_need_little_memory_and_few_reads_of_the_log() {
     const KEYS: u64 = 1_000_000;
     let table = SlotTable::new(6);
     let (mut asked, mut asked_at_once, mut looked) = (0_u64, 0, 0_u64);
@@ -37,7 +37,7 @@ fn memory_and_looks_at_the_log_stay_small_while_a_million_keys_come() {
     // In the two passes in which many keys are read at once.
     for number in (1..=KEYS).step_by(7) {
         let first = table.first_from(&table.start_ahead(spread(number)));
-        assert!(first != First::Nowhere && first != First::Unsure);
+        assert!(first != Probe::Absent && first != Probe::Unsure);
     }
 }
 
@@ -49,7 +49,7 @@ fn no_insertion_splits_more_than_one_page() {
         table.set(spread(number), Address::new(number), |_| false, |address| spread(address.get()));
         assert!(table.state().pages() <= before + 1, "at {number}");
     }
-    assert!(table.state().pages() > 500, "nothing was split: the run proves nothing");
+    assert!(table.state().pages() > 500, "nothing was split: the test proves nothing");
 }
 
 #[test]

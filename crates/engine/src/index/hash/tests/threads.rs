@@ -8,7 +8,7 @@ use std::thread;
 
 use super::dice::{Dice, spread};
 use crate::format::address::Address;
-use crate::index::hash::{First, Set, SlotTable};
+use crate::index::hash::{Probe, Set, SlotTable};
 
 const KEYS: u64 = 60_000;
 
@@ -27,9 +27,9 @@ fn version_at(address: Address) -> u64 {
 /// Looks up a key on the fast path, and on the general path if that is unsure.
 fn find(table: &SlotTable, key: u64) -> Option<Address> {
     match table.first(spread(key)) {
-        First::At(address) if key_at(address) == key => Some(address),
-        First::Nowhere => None,
-        First::At(_) | First::Unsure => table.find(spread(key), |candidate| key_at(candidate) == key),
+        Probe::At(address) if key_at(address) == key => Some(address),
+        Probe::Absent => None,
+        Probe::At(_) | Probe::Unsure => table.find(spread(key), |candidate| key_at(candidate) == key),
     }
 }
 
@@ -37,7 +37,7 @@ fn find(table: &SlotTable, key: u64) -> Option<Address> {
 /// absent.
 struct Versions {
     done: Vec<AtomicU64>,
-    begun: Vec<AtomicU64>,
+    pending: Vec<AtomicU64>,
 }
 
 fn at(versions: &[AtomicU64], key: u64) -> &AtomicU64 {
@@ -47,12 +47,12 @@ fn at(versions: &[AtomicU64], key: u64) -> &AtomicU64 {
 impl Versions {
     fn new() -> Self {
         let none = || (0..KEYS).map(|_| AtomicU64::new(0)).collect();
-        Self { done: none(), begun: none() }
+        Self { done: none(), pending: none() }
     }
 
     fn write(&self, key: u64, write: impl FnOnce(u64, u64)) {
         let old = at(&self.done, key).load(Ordering::Relaxed);
-        at(&self.begun, key).store(old + 1, Ordering::SeqCst);
+        at(&self.pending, key).store(old + 1, Ordering::SeqCst);
         write(old, old + 1);
         at(&self.done, key).store(old + 1, Ordering::SeqCst);
     }
@@ -60,7 +60,7 @@ impl Versions {
     fn read(&self, key: u64, find: impl FnOnce() -> Option<Address>) -> bool {
         let from = at(&self.done, key).load(Ordering::SeqCst);
         let found = find();
-        let to = at(&self.begun, key).load(Ordering::SeqCst);
+        let to = at(&self.pending, key).load(Ordering::SeqCst);
         let version = found.map_or(0, version_at);
         assert!((from..=to).contains(&version), "key {key}: {version} is not in {from}..={to}");
         found.is_some()
@@ -94,7 +94,7 @@ fn no_reader_misses_a_key_or_finds_another_while_the_table_grows() {
                         let absent = KEYS + key;
                         let found = table.find(spread(absent), |candidate| key_at(candidate) == absent);
                         assert_eq!(found, None, "a key that nobody set");
-                        assert_eq!(find(table, absent), None, "a key that nobody set, in a quick look");
+                        assert_eq!(find(table, absent), None, "a key that nobody set, on the fast path");
                     }
                 });
             }
@@ -143,7 +143,7 @@ fn keys_that_stay_are_found_while_others_come_and_go_around_them() {
                     let key = dice.roll(STAY) * 4;
                     let found = table.find(spread(key), |candidate| key_at(candidate) == key);
                     assert_eq!(found, Some(address(key, 1)), "key {key}");
-                    assert_eq!(find(table, key), Some(address(key, 1)), "key {key} in a quick look");
+                    assert_eq!(find(table, key), Some(address(key, 1)), "key {key} on the fast path");
                     looked.fetch_add(1, Ordering::Relaxed);
                 }
             });

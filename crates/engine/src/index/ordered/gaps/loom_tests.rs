@@ -24,7 +24,7 @@ fn loom_a_key_that_is_published_lies_in_no_gap() {
         let reader = {
             let (gaps, pushed) = (Arc::clone(&gaps), Arc::clone(&pushed));
             thread::spawn(move || {
-                gaps.note((b"a", b"z"), 1, View::default(), || !pushed.load(Ordering::Relaxed));
+                gaps.record_gap((b"a", b"z"), 1, View::default(), || !pushed.load(Ordering::Relaxed));
             })
         };
         if published.load(Ordering::Acquire) {

@@ -10,34 +10,34 @@ use crate::index::version::View;
 
 /// The views that can distinguish a version from absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sight {
+pub(crate) enum SeenBy {
     /// No view in use.
     Nobody,
-    /// Only views before the [cutoff view](Keep::parting).
+    /// Only views before the [cutoff view](MergeFilter::cutoff).
     Older,
     /// Also the cutoff view, or a later view.
-    Present,
+    Current,
 }
 
 /// Decides which versions a merge drops, and which it moves to a history run. Each call concerns versions of
 /// one key.
-pub(crate) trait Keep {
+pub(crate) trait MergeFilter {
     /// The views that still see `older`. `newer` is the next newer version in the list, and may itself be
     /// dropped.
-    fn superseded(&self, newer: Address, older: Address) -> Sight;
+    fn superseded(&self, newer: Address, older: Address) -> SeenBy;
 
-    /// The answer of [`Keep::superseded`] for every older version, if `newer` alone decides it.
-    fn replaces(&self, _newer: Address) -> Option<Sight> {
+    /// The answer of [`MergeFilter::superseded`] for every older version, if `newer` alone decides it.
+    fn replaces(&self, _newer: Address) -> Option<SeenBy> {
         None
     }
 
     /// The views that can distinguish the version at `address` from absence, if its key has no older version.
     /// The version is a tombstone or a value that may have a deadline. The flag is true for a value without a
     /// deadline. Returns `None` if the segment is gone.
-    fn ended(&self, address: Address) -> Option<(Sight, bool)>;
+    fn ended(&self, address: Address) -> Option<(SeenBy, bool)>;
 
     /// The cutoff view: no view at or after it needs the versions that move to a history run.
-    fn parting(&self) -> View {
+    fn cutoff(&self) -> View {
         View::default()
     }
 
@@ -46,7 +46,7 @@ pub(crate) trait Keep {
         true
     }
 
-    /// The deleted ranges, each as its first key and its exclusive end. The merge calls [`Keep::is_deleted`]
+    /// The deleted ranges, each as its first key and its exclusive end. The merge calls [`MergeFilter::is_deleted`]
     /// for every version in them.
     fn deleted_ranges(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         std::iter::empty()
@@ -70,12 +70,12 @@ pub(crate) trait Keep {
 pub(crate) struct KeepAll;
 
 #[cfg(test)]
-impl Keep for KeepAll {
-    fn superseded(&self, _newer: Address, _older: Address) -> Sight {
-        Sight::Present
+impl MergeFilter for KeepAll {
+    fn superseded(&self, _newer: Address, _older: Address) -> SeenBy {
+        SeenBy::Current
     }
 
-    fn ended(&self, _address: Address) -> Option<(Sight, bool)> {
-        Some((Sight::Present, false))
+    fn ended(&self, _address: Address) -> Option<(SeenBy, bool)> {
+        Some((SeenBy::Current, false))
     }
 }

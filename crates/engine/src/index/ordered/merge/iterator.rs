@@ -18,7 +18,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use crate::env::BURST;
-use crate::index::ordered::run::{BLOCK, Keys, Lens, Missing, Run, Window, partition};
+use crate::index::ordered::run::{BLOCK, Keys, Missing, PartialKey, Realigner, Run, partition};
 
 /// The direction of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,89 +46,89 @@ const AHEAD: usize = 12;
 
 /// The head of this input can only be ordered by its key in the log, and that key is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Lost {
-    lane: usize,
+pub(crate) struct UnreadableHead {
+    input: usize,
     pub(crate) missing: Missing,
 }
 
 /// The versions of one key in one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Taken {
+pub(crate) struct RunVersions {
     pub(crate) run: usize,
     pub(crate) records: Range<usize>,
     /// Their key is unreadable, and may or may not be this key.
-    pub(crate) is_guess: bool,
+    pub(crate) is_uncertain: bool,
 }
 
 /// The versions of a damaged key that only the log could order.
 #[derive(Debug)]
-struct Aside {
-    lane: usize,
+struct Deferred {
+    input: usize,
     records: Range<usize>,
 }
 
 /// One run of the merge.
 #[derive(Debug)]
-struct Lane {
+struct Input {
     /// The number of the run among those that the caller passes.
     run: usize,
     /// Records not yet taken.
     left: Range<usize>,
     /// The block of the head, and the realigner that moves its partial keys to the common depth.
     block: usize,
-    lens: Lens,
+    realigner: Realigner,
     /// The partial key of the head at the common depth.
-    window: Window,
+    partial_key: PartialKey,
     /// The key of the record `key_of`, once read.
     key: Vec<u8>,
     key_of: Option<usize>,
     /// The records that were prefetched with the last key read.
-    touched: Range<usize>,
+    prefetched: Range<usize>,
 }
 
 /// The state of a merge. Every call must pass the same runs.
 #[derive(Debug)]
-pub(crate) struct Contest {
+pub(crate) struct MergingIterator {
     direction: Direction,
     /// In the order of their runs, including the exhausted ones.
-    lanes: Vec<Lane>,
+    inputs: Vec<Input>,
     queue: Vec<usize>,
     /// The inputs that have records left but are not in the queue.
     waiting: Vec<usize>,
-    aside: Vec<Aside>,
+    deferred: Vec<Deferred>,
     /// The input that supplied the last record.
     last: usize,
     /// The offset in the keys at which all partial keys are compared.
-    place: usize,
+    depth: usize,
     /// Whether the common depth must be recomputed for the current blocks.
-    is_dislocated: bool,
+    is_depth_stale: bool,
     /// The number of ties since the depth was computed.
     ties: usize,
 }
 
-impl Contest {
+impl MergingIterator {
     /// Merges a range of records of each run, given newest run first.
     pub(crate) fn new(direction: Direction, ranges: impl IntoIterator<Item = (usize, Range<usize>)>) -> Self {
-        let lanes = ranges.into_iter().filter(|(_, left)| !left.is_empty()).map(|(run, left)| Lane {
+        let inputs = ranges.into_iter().filter(|(_, left)| !left.is_empty()).map(|(run, left)| Input {
             run,
             left,
             block: usize::MAX,
-            lens: Lens::default(),
-            window: Window::of(&[]),
+            realigner: Realigner::default(),
+            partial_key: PartialKey::of(&[]),
             key: Vec::new(),
             key_of: None,
-            touched: 0..0,
+            prefetched: 0..0,
         });
-        let lanes = lanes.collect::<Vec<_>>();
+        let inputs = inputs.collect::<Vec<_>>();
         Self {
             direction,
-            queue: Vec::with_capacity(lanes.len()),
-            waiting: (0..lanes.len()).collect(),
-            lanes,
-            aside: Vec::new(),
+            queue: Vec::with_capacity(inputs.len()),
+            waiting: (0..inputs.len()).collect(),
+            inputs,
+            deferred: Vec::new(),
             last: 0,
-            place: 0,
-            is_dislocated: true,
+            depth: 0,
+            is_depth_stale: true,
             ties: 0,
         }
     }
@@ -139,18 +139,18 @@ impl Contest {
         &mut self,
         runs: &[impl Borrow<Run>],
         keys: &K,
-        versions: &mut Vec<Taken>,
-    ) -> Result<(), Lost> {
-        if self.is_dislocated {
-            self.relocate(runs);
+        versions: &mut Vec<RunVersions>,
+    ) -> Result<(), UnreadableHead> {
+        if self.is_depth_stale {
+            self.realign(runs);
         }
-        while let Some(lane) = self.waiting.last().copied() {
-            let at = self.find_place(runs, keys, lane)?;
-            self.queue.insert(at, lane);
+        while let Some(input) = self.waiting.last().copied() {
+            let at = self.queue_position(runs, keys, input)?;
+            self.queue.insert(at, input);
             self.waiting.pop();
         }
         let Some(best) = self.queue.last().copied() else {
-            self.leave_aside(versions, |_| true);
+            self.release_deferred(versions, |_| true);
             return Ok(());
         };
         let mut count = 1;
@@ -160,12 +160,12 @@ impl Contest {
             }
             count += 1;
         }
-        if !self.aside.is_empty() && self.guess(runs, count, versions) {
+        if !self.deferred.is_empty() && self.add_uncertain(runs, count, versions) {
             return Ok(());
         }
         for _ in 0..count {
-            let lane = self.queue.pop().expect("it was counted");
-            self.take(runs, lane, versions);
+            let input = self.queue.pop().expect("it was counted");
+            self.take(runs, input, versions);
         }
         // The uncertain versions were added first. All others are already in the order of their runs.
         if versions.len() > count {
@@ -177,163 +177,175 @@ impl Contest {
     /// Takes more records from the run that supplied the last key: all of its block that the partial keys
     /// place before the heads of the other runs. Most keys of a range come from its largest run in this way.
     pub(crate) fn streak(&mut self, runs: &[impl Borrow<Run>]) -> Option<(usize, Range<usize>)> {
-        if self.is_dislocated || !self.aside.is_empty() || self.waiting != [self.last] {
+        if self.is_depth_stale || !self.deferred.is_empty() || self.waiting != [self.last] {
             return None;
         }
-        let rival = self.queue.last().map(|rival| self.lanes[*rival].window);
-        let lane = &mut self.lanes[self.last];
-        let (number, records) = (lane.run, lane.take_before(rival, runs[lane.run].borrow(), self.direction));
+        let rival = self.queue.last().map(|rival| self.inputs[*rival].partial_key);
+        let input = &mut self.inputs[self.last];
+        let (number, records) =
+            (input.run, input.take_before(rival, runs[input.run].borrow(), self.direction));
         if records.is_empty() {
             return None;
         }
         self.waiting.clear();
-        self.arrive(runs, self.last);
+        self.requeue(runs, self.last);
         Some((number, records))
     }
 
     /// Adds to `versions` the deferred records that may have the key of the next `count` inputs. A record
     /// that can have neither this key nor a later one comes before the key; the function then returns true.
-    fn guess(&mut self, runs: &[impl Borrow<Run>], count: usize, versions: &mut Vec<Taken>) -> bool {
+    fn add_uncertain(
+        &mut self,
+        runs: &[impl Borrow<Run>],
+        count: usize,
+        versions: &mut Vec<RunVersions>,
+    ) -> bool {
         let next = &self.queue[self.queue.len() - count..];
         let best = next[count - 1];
-        let order = |aside: &Aside| {
+        let order = |deferred: &Deferred| {
             // In its own run, a deferred record precedes all remaining records.
-            if next.contains(&aside.lane) {
+            if next.contains(&deferred.input) {
                 return Some(Ordering::Less);
             }
-            let (ours, theirs) = (&self.lanes[aside.lane], &self.lanes[best]);
+            let (ours, theirs) = (&self.inputs[deferred.input], &self.inputs[best]);
             let (our_run, their_run) = (runs[ours.run].borrow(), runs[theirs.run].borrow());
-            let order = known_order((our_run, aside.records.start), (their_run, theirs.head(self.direction)));
+            let order =
+                known_order((our_run, deferred.records.start), (their_run, theirs.head(self.direction)));
             order.map(|order| if self.direction == Direction::Backward { order.reverse() } else { order })
         };
-        let orders: Vec<_> = self.aside.iter().map(order).collect();
+        let orders: Vec<_> = self.deferred.iter().map(order).collect();
         let mut passed = orders.iter().map(|order| *order == Some(Ordering::Less));
-        if self.leave_aside(versions, |_| passed.next().unwrap_or(false)) {
+        if self.release_deferred(versions, |_| passed.next().unwrap_or(false)) {
             return true;
         }
-        for (aside, _) in self.aside.iter().zip(orders).filter(|(_, order)| order.is_none()) {
-            let (run, records) = (self.lanes[aside.lane].run, aside.records.clone());
-            versions.push(Taken { run, records, is_guess: true });
+        for (deferred, _) in self.deferred.iter().zip(orders).filter(|(_, order)| order.is_none()) {
+            let (run, records) = (self.inputs[deferred.input].run, deferred.records.clone());
+            versions.push(RunVersions { run, records, is_uncertain: true });
         }
         false
     }
 
     /// Moves the first deferred versions that the iterator has passed to `versions`. Returns whether there
     /// were any.
-    fn leave_aside(&mut self, versions: &mut Vec<Taken>, is_passed: impl FnMut(&Aside) -> bool) -> bool {
-        let Some(passed) = self.aside.iter().position(is_passed) else { return false };
-        let Aside { lane, records } = self.aside.remove(passed);
-        versions.push(Taken { run: self.lanes[lane].run, records, is_guess: false });
+    fn release_deferred(
+        &mut self,
+        versions: &mut Vec<RunVersions>,
+        is_passed: impl FnMut(&Deferred) -> bool,
+    ) -> bool {
+        let Some(passed) = self.deferred.iter().position(is_passed) else { return false };
+        let Deferred { input, records } = self.deferred.remove(passed);
+        versions.push(RunVersions { run: self.inputs[input].run, records, is_uncertain: false });
         true
     }
 
     /// Defers the versions of the damaged key at the head of an input.
-    pub(crate) fn set_aside(&mut self, runs: &[impl Borrow<Run>], lost: Lost) {
-        let lane = &mut self.lanes[lost.lane];
-        let records = lane.take_head(runs[lane.run].borrow(), self.direction);
-        self.aside.push(Aside { lane: lost.lane, records });
-        self.queue.retain(|lane| *lane != lost.lane);
-        self.waiting.retain(|lane| *lane != lost.lane);
-        self.arrive(runs, lost.lane);
+    pub(crate) fn defer(&mut self, runs: &[impl Borrow<Run>], unreadable: UnreadableHead) {
+        let input = &mut self.inputs[unreadable.input];
+        let records = input.take_head(runs[input.run].borrow(), self.direction);
+        self.deferred.push(Deferred { input: unreadable.input, records });
+        self.queue.retain(|input| *input != unreadable.input);
+        self.waiting.retain(|input| *input != unreadable.input);
+        self.requeue(runs, unreadable.input);
     }
 
     /// The run whose record could not be compared.
-    pub(crate) fn run_of(&self, lost: Lost) -> usize {
-        self.lanes[lost.lane].run
+    pub(crate) fn run_of(&self, unreadable: UnreadableHead) -> usize {
+        self.inputs[unreadable.input].run
     }
 
     /// Skips the record that could not be compared.
-    pub(crate) fn skip(&mut self, runs: &[impl Borrow<Run>], lost: Lost) {
-        let lane = &mut self.lanes[lost.lane];
+    pub(crate) fn skip(&mut self, runs: &[impl Borrow<Run>], unreadable: UnreadableHead) {
+        let input = &mut self.inputs[unreadable.input];
         match self.direction {
-            Direction::Forward => lane.left.start += 1,
-            Direction::Backward => lane.left.end -= 1,
+            Direction::Forward => input.left.start += 1,
+            Direction::Backward => input.left.end -= 1,
         }
-        self.queue.retain(|lane| *lane != lost.lane);
-        self.waiting.retain(|lane| *lane != lost.lane);
-        self.arrive(runs, lost.lane);
+        self.queue.retain(|input| *input != unreadable.input);
+        self.waiting.retain(|input| *input != unreadable.input);
+        self.requeue(runs, unreadable.input);
     }
 
     /// The remaining records of the run that supplied the last record.
     #[inline]
     pub(crate) fn leading(&self) -> Option<(usize, Range<usize>)> {
-        self.lanes.get(self.last).map(|lane| (lane.run, lane.left.clone()))
+        self.inputs.get(self.last).map(|input| (input.run, input.left.clone()))
     }
 
     /// The remaining records of each run.
     pub(crate) fn rests(&self) -> impl Iterator<Item = (usize, Range<usize>)> {
-        self.lanes.iter().map(|lane| (lane.run, lane.left.clone()))
+        self.inputs.iter().map(|input| (input.run, input.left.clone()))
     }
 
     /// Takes the versions of the key at the head of an input, and advances the input.
-    fn take(&mut self, runs: &[impl Borrow<Run>], number: usize, versions: &mut Vec<Taken>) {
-        let lane = &mut self.lanes[number];
-        let records = lane.take_head(runs[lane.run].borrow(), self.direction);
-        versions.push(Taken { run: lane.run, records, is_guess: false });
+    fn take(&mut self, runs: &[impl Borrow<Run>], number: usize, versions: &mut Vec<RunVersions>) {
+        let input = &mut self.inputs[number];
+        let records = input.take_head(runs[input.run].borrow(), self.direction);
+        versions.push(RunVersions { run: input.run, records, is_uncertain: false });
         self.last = number;
-        self.arrive(runs, number);
+        self.requeue(runs, number);
     }
 
     /// Updates the partial key of an input that has advanced, and adds it to `waiting` unless it is
     /// exhausted.
-    fn arrive(&mut self, runs: &[impl Borrow<Run>], number: usize) {
-        if self.lanes[number].left.is_empty() {
+    fn requeue(&mut self, runs: &[impl Borrow<Run>], number: usize) {
+        if self.inputs[number].left.is_empty() {
             return;
         }
         self.waiting.push(number);
-        let other = self.queue.last().map(|other| (self.lanes[*other].run, self.lanes[*other].block));
-        let lane = &mut self.lanes[number];
-        let run = runs[lane.run].borrow();
-        let head = lane.head(self.direction);
-        if head / BLOCK != lane.block {
-            lane.block = head / BLOCK;
-            let stem = run.stem(lane.block);
+        let other = self.queue.last().map(|other| (self.inputs[*other].run, self.inputs[*other].block));
+        let input = &mut self.inputs[number];
+        let run = runs[input.run].borrow();
+        let head = input.head(self.direction);
+        if head / BLOCK != input.block {
+            input.block = head / BLOCK;
+            let block_prefix = run.block_prefix(input.block);
             // If the depth is valid for the new block, the other inputs stay unchanged. After many ties, a
             // greater depth may be worth finding.
-            let shared = other.map_or(0, |(run, block)| stem.shared(runs[run].borrow().stem(block)));
-            if shared < self.place || other.is_none() || self.ties >= TIES_MAX {
-                self.is_dislocated = true;
+            let shared =
+                other.map_or(0, |(run, block)| block_prefix.shared(runs[run].borrow().block_prefix(block)));
+            if shared < self.depth || other.is_none() || self.ties >= TIES_MAX {
+                self.is_depth_stale = true;
                 return;
             }
-            lane.lens = Lens::new(stem, self.place);
+            input.realigner = Realigner::new(block_prefix, self.depth);
         }
-        lane.window = lane.lens.apply(run.window(head));
+        input.partial_key = input.realigner.apply(run.partial_key(head));
     }
 
     /// Sets the depth to the longest prefix that all current blocks share, and realigns all heads.
-    fn relocate(&mut self, runs: &[impl Borrow<Run>]) {
-        self.is_dislocated = false;
+    fn realign(&mut self, runs: &[impl Borrow<Run>]) {
+        self.is_depth_stale = false;
         self.ties = 0;
         let direction = self.direction;
-        let mut live = self.lanes.iter_mut().filter(|lane| lane.left.start < lane.left.end);
+        let mut live = self.inputs.iter_mut().filter(|input| input.left.start < input.left.end);
         let Some(first) = live.next() else { return };
         first.block = first.head(direction) / BLOCK;
-        let stem = runs[first.run].borrow().stem(first.block);
-        let mut place = stem.len();
-        for lane in live {
-            lane.block = lane.head(direction) / BLOCK;
-            place = place.min(stem.shared(runs[lane.run].borrow().stem(lane.block)));
+        let block_prefix = runs[first.run].borrow().block_prefix(first.block);
+        let mut depth = block_prefix.len();
+        for input in live {
+            input.block = input.head(direction) / BLOCK;
+            depth = depth.min(block_prefix.shared(runs[input.run].borrow().block_prefix(input.block)));
         }
-        self.place = place;
-        for lane in self.lanes.iter_mut().filter(|lane| lane.left.start < lane.left.end) {
-            let run = runs[lane.run].borrow();
-            lane.lens = Lens::new(run.stem(lane.block), place);
-            lane.window = lane.lens.apply(run.window(lane.head(direction)));
+        self.depth = depth;
+        for input in self.inputs.iter_mut().filter(|input| input.left.start < input.left.end) {
+            let run = runs[input.run].borrow();
+            input.realigner = Realigner::new(run.block_prefix(input.block), depth);
+            input.partial_key = input.realigner.apply(run.partial_key(input.head(direction)));
         }
     }
 
     /// The position in the queue at which an input belongs.
-    fn find_place<K: Keys>(
+    fn queue_position<K: Keys>(
         &mut self,
         runs: &[impl Borrow<Run>],
         keys: &K,
-        lane: usize,
-    ) -> Result<usize, Lost> {
+        input: usize,
+    ) -> Result<usize, UnreadableHead> {
         let mut at = self.queue.len();
         while let Some(next) = at.checked_sub(1) {
             let other = self.queue[next];
-            let order = self.compare(runs, keys, lane, other)?;
-            if order.then(lane.cmp(&other)) == Ordering::Less {
+            let order = self.compare(runs, keys, input, other)?;
+            if order.then(input.cmp(&other)) == Ordering::Less {
                 break;
             }
             at = next;
@@ -349,8 +361,8 @@ impl Contest {
         keys: &K,
         left: usize,
         right: usize,
-    ) -> Result<Ordering, Lost> {
-        let (ours, theirs) = (self.lanes[left].window, self.lanes[right].window);
+    ) -> Result<Ordering, UnreadableHead> {
+        let (ours, theirs) = (self.inputs[left].partial_key, self.inputs[right].partial_key);
         let order = match ours.cmp(&theirs) {
             Ordering::Equal if !ours.is_whole() => self.compare_further(runs, keys, left, right)?,
             order => order,
@@ -368,10 +380,10 @@ impl Contest {
         keys: &K,
         left: usize,
         right: usize,
-    ) -> Result<Ordering, Lost> {
+    ) -> Result<Ordering, UnreadableHead> {
         self.ties += 1;
-        let (ours, theirs) = (&self.lanes[left], &self.lanes[right]);
-        if [ours, theirs].iter().all(|lane| lane.key_of == Some(lane.head(self.direction))) {
+        let (ours, theirs) = (&self.inputs[left], &self.inputs[right]);
+        if [ours, theirs].iter().all(|input| input.key_of == Some(input.head(self.direction))) {
             return Ok(ours.key.cmp(&theirs.key));
         }
         let (our_run, their_run) = (runs[ours.run].borrow(), runs[theirs.run].borrow());
@@ -382,46 +394,55 @@ impl Contest {
         }
         self.read(runs, keys, left)?;
         self.read(runs, keys, right)?;
-        Ok(self.lanes[left].key.cmp(&self.lanes[right].key))
+        Ok(self.inputs[left].key.cmp(&self.inputs[right].key))
     }
 
     /// Reads the key at the head of an input, unless it is cached.
-    fn read<K: Keys>(&mut self, runs: &[impl Borrow<Run>], keys: &K, lane: usize) -> Result<(), Lost> {
-        let number = lane;
-        let lane = &mut self.lanes[lane];
-        let head = lane.head(self.direction);
-        if lane.key_of == Some(head) {
+    fn read<K: Keys>(
+        &mut self,
+        runs: &[impl Borrow<Run>],
+        keys: &K,
+        input: usize,
+    ) -> Result<(), UnreadableHead> {
+        let number = input;
+        let input = &mut self.inputs[input];
+        let head = input.head(self.direction);
+        if input.key_of == Some(head) {
             return Ok(());
         }
-        lane.key_of = None;
-        lane.touch_ahead(runs[lane.run].borrow(), keys, self.direction);
-        let key = &mut lane.key;
+        input.key_of = None;
+        input.prefetch_ahead(runs[input.run].borrow(), keys, self.direction);
+        let key = &mut input.key;
         let copy = |bytes: &[u8]| {
             key.clear();
             key.extend_from_slice(bytes);
         };
-        runs[lane.run].borrow().key(head, keys, copy).map_err(|missing| Lost { lane: number, missing })?;
-        lane.key_of = Some(head);
+        runs[input.run]
+            .borrow()
+            .key(head, keys, copy)
+            .map_err(|missing| UnreadableHead { input: number, missing })?;
+        input.key_of = Some(head);
         Ok(())
     }
 }
 
 /// Compares two records without reading the log. Returns `None` if their blocks store too little.
 fn known_order((run, record): (&Run, usize), (other_run, other): (&Run, usize)) -> Option<Ordering> {
-    let (stem, other_stem) = (run.stem(record / BLOCK), other_run.stem(other / BLOCK));
-    let place = stem.shared(other_stem);
-    if place < stem.len().min(other_stem.len()) {
-        return Some(stem.byte(place).cmp(&other_stem.byte(place)));
+    let (block_prefix, other_prefix) =
+        (run.block_prefix(record / BLOCK), other_run.block_prefix(other / BLOCK));
+    let depth = block_prefix.shared(other_prefix);
+    if depth < block_prefix.len().min(other_prefix.len()) {
+        return Some(block_prefix.byte(depth).cmp(&other_prefix.byte(depth)));
     }
-    let window = Lens::new(stem, place).apply(run.window(record));
-    let other_window = Lens::new(other_stem, place).apply(other_run.window(other));
-    match window.cmp(&other_window) {
-        Ordering::Equal if !window.is_whole() => None,
+    let partial_key = Realigner::new(block_prefix, depth).apply(run.partial_key(record));
+    let other_partial_key = Realigner::new(other_prefix, depth).apply(other_run.partial_key(other));
+    match partial_key.cmp(&other_partial_key) {
+        Ordering::Equal if !partial_key.is_whole() => None,
         order => Some(order),
     }
 }
 
-impl Lane {
+impl Input {
     /// Takes the head and the other versions of its key.
     fn take_head(&mut self, run: &Run, direction: Direction) -> Range<usize> {
         let taken = run.versions(self.head(direction), &self.left);
@@ -434,19 +455,19 @@ impl Lane {
 
     /// Takes the next records of the block whose partial keys come before `rival`. The versions of a key stay
     /// together.
-    fn take_before(&mut self, rival: Option<Window>, run: &Run, direction: Direction) -> Range<usize> {
+    fn take_before(&mut self, rival: Option<PartialKey>, run: &Run, direction: Direction) -> Range<usize> {
         let (Range { start, end }, block) = (self.left.clone(), run.records(self.block));
         let block = block.start.max(start)..block.end.min(end);
         let is_before = |record: usize| {
-            let window = self.lens.apply(run.window(record));
-            rival.is_none_or(
-                |rival| if direction == Direction::Forward { window < rival } else { window > rival },
-            )
+            let partial_key = self.realigner.apply(run.partial_key(record));
+            rival.is_none_or(|rival| {
+                if direction == Direction::Forward { partial_key < rival } else { partial_key > rival }
+            })
         };
         if block.is_empty() || !is_before(self.head(direction)) {
             return start..start;
         }
-        let splits_key = |cut: usize| start < cut && cut < end && run.cell(cut).same_as_before();
+        let splits_key = |cut: usize| start < cut && cut < end && run.pointer(cut).same_as_before();
         match direction {
             Direction::Forward => {
                 let mut cut = partition(block, is_before);
@@ -477,19 +498,19 @@ impl Lane {
     }
 
     /// Prefetches the next entries if keys are being read from the log in a row.
-    fn touch_ahead(&mut self, run: &Run, keys: &impl Keys, direction: Direction) {
-        let window = match direction {
+    fn prefetch_ahead(&mut self, run: &Run, keys: &impl Keys, direction: Direction) {
+        let partial_key = match direction {
             Direction::Forward => self.left.start..self.left.end.min(self.left.start + AHEAD),
             Direction::Backward => self.left.start.max(self.left.end.saturating_sub(AHEAD))..self.left.end,
         };
-        let is_near = self.touched.contains(&self.head(direction));
-        if is_near && window.start.abs_diff(self.touched.start) < BURST {
+        let is_near = self.prefetched.contains(&self.head(direction));
+        if is_near && partial_key.start.abs_diff(self.prefetched.start) < BURST {
             return;
         }
-        let touched = std::mem::replace(&mut self.touched, window.clone());
+        let prefetched = std::mem::replace(&mut self.prefetched, partial_key.clone());
         if is_near {
-            let ahead = window.filter(|record| !touched.contains(record));
-            ahead.map(|record| run.cell(record).address()).for_each(keys.toucher());
+            let ahead = partial_key.filter(|record| !prefetched.contains(record));
+            ahead.map(|record| run.pointer(record).address()).for_each(keys.prefetcher());
         }
     }
 }

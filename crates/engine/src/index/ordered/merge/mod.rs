@@ -19,7 +19,7 @@ mod strategy;
 
 #[cfg(test)]
 pub(crate) use filter::KeepAll;
-pub(crate) use filter::{Keep, Sight};
-pub(crate) use iterator::{Contest, Direction, Lost, Taken};
+pub(crate) use filter::{MergeFilter, SeenBy};
+pub(crate) use iterator::{Direction, MergingIterator, RunVersions, UnreadableHead};
 pub(crate) use placement::{Merged, Scope};
-pub(crate) use strategy::{Halt, merge};
+pub(crate) use strategy::{Abort, merge};

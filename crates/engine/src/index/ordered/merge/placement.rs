@@ -11,34 +11,34 @@
 
 use std::sync::Arc;
 
-use super::filter::{Keep, Sight};
-use crate::index::ordered::run::{Mark, Run};
+use super::filter::{MergeFilter, SeenBy};
+use crate::index::ordered::run::{RecordKind, Run};
 
 /// The part of the list that a merge covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Scope {
     /// The merge includes the oldest current run.
-    pub(crate) parts: bool,
+    pub(crate) moves_history: bool,
     /// The merge includes the oldest run of the whole list.
     pub(crate) has_oldest: bool,
 }
 
 /// Where a version goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Goes {
-    Present,
-    Past,
+pub(crate) enum Destination {
+    Current,
+    History,
     Nowhere,
 }
 
 /// The decision for one version.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fate {
+pub(crate) struct Placement {
     pub(crate) run: usize,
     pub(crate) record: usize,
-    pub(crate) goes: Goes,
+    pub(crate) destination: Destination,
     /// It is a value without a deadline.
-    pub(crate) lasts: bool,
+    pub(crate) is_permanent: bool,
     /// A newer version hides it from some views.
     is_replaced: bool,
 }
@@ -46,105 +46,107 @@ pub(crate) struct Fate {
 /// The two output runs of a merge.
 #[derive(Debug, Default)]
 pub(crate) struct Merged {
-    pub(crate) present: Run,
-    pub(crate) past: Run,
+    pub(crate) current: Run,
+    pub(crate) history: Run,
 }
 
 /// Places the versions of one key at a time.
 #[derive(Debug)]
-pub(crate) struct Parting<'a> {
+pub(crate) struct Placer<'a> {
     runs: &'a [Arc<Run>],
     scope: Scope,
-    fates: Vec<Fate>,
+    placements: Vec<Placement>,
 }
 
-impl<'a> Parting<'a> {
+impl<'a> Placer<'a> {
     pub(crate) fn new(runs: &'a [Arc<Run>], scope: Scope) -> Self {
-        Self { runs, scope, fates: Vec::new() }
+        Self { runs, scope, placements: Vec::new() }
     }
 
     /// The placement of the only version of a key, if it does not depend on the entry in the log.
     #[inline]
-    pub(super) fn at_once(&self, run: usize, record: usize) -> Option<Fate> {
+    pub(super) fn place_without_read(&self, run: usize, record: usize) -> Option<Placement> {
         let source = &self.runs[run];
-        let lasts = source.mark(record) == Mark::Value;
-        let goes = if source.is_past() { Goes::Past } else { Goes::Present };
-        let is_sure = lasts || !self.looks();
-        is_sure.then_some(Fate { run, record, goes, lasts, is_replaced: false })
+        let is_permanent = source.record_kind(record) == RecordKind::Value;
+        let destination = if source.is_history() { Destination::History } else { Destination::Current };
+        let is_sure = is_permanent || !self.reads_entries();
+        is_sure.then_some(Placement { run, record, destination, is_permanent, is_replaced: false })
     }
 
     /// Whether the merge reads the entries of tombstones and of values that may have expired.
     #[inline]
-    pub(super) fn looks(&self) -> bool {
-        self.scope.parts || self.scope.has_oldest
+    pub(super) fn reads_entries(&self) -> bool {
+        self.scope.moves_history || self.scope.has_oldest
     }
 
     /// Places the versions of a key, given as pairs of a run and a record, newest first.
-    pub(crate) fn judge(
+    pub(crate) fn place_versions(
         &mut self,
         versions: impl Iterator<Item = (usize, usize)>,
-        keep: &impl Keep,
-    ) -> &[Fate] {
-        self.fates.clear();
+        filter: &impl MergeFilter,
+    ) -> &[Placement] {
+        self.placements.clear();
         let (mut newer, mut is_replaced) = (None, false);
         for (run, record) in versions {
             let source = &self.runs[run];
-            let address = source.cell(record).address();
-            let sight = newer.map_or(Sight::Present, |newer| keep.superseded(newer, address));
+            let address = source.pointer(record).address();
+            let seen_by = newer.map_or(SeenBy::Current, |newer| filter.superseded(newer, address));
             // A version that hides another also hides all older ones, even if the version between them is
             // dropped.
-            is_replaced |= sight != Sight::Present;
-            let goes = match sight {
-                Sight::Nobody => Goes::Nowhere,
-                _ if is_replaced && self.scope.parts => Goes::Past,
-                _ if source.is_past() => Goes::Past,
-                Sight::Older | Sight::Present => Goes::Present,
+            is_replaced |= seen_by != SeenBy::Current;
+            let destination = match seen_by {
+                SeenBy::Nobody => Destination::Nowhere,
+                _ if is_replaced && self.scope.moves_history => Destination::History,
+                _ if source.is_history() => Destination::History,
+                SeenBy::Older | SeenBy::Current => Destination::Current,
             };
-            let lasts = source.mark(record) == Mark::Value;
-            self.fates.push(Fate { run, record, goes, lasts, is_replaced });
+            let is_permanent = source.record_kind(record) == RecordKind::Value;
+            self.placements.push(Placement { run, record, destination, is_permanent, is_replaced });
             newer = Some(address);
         }
-        if self.looks() {
-            self.judge_ends(keep);
+        if self.reads_entries() {
+            self.place_ends(filter);
         }
-        &self.fates
+        &self.placements
     }
 
     /// Drops or moves the tombstones and expired values that hide nothing, starting with the oldest version.
-    fn judge_ends(&mut self, keep: &impl Keep) {
+    fn place_ends(&mut self, filter: &impl MergeFilter) {
         // Runs outside the merge may have older versions, which these must continue to hide.
         let mut hides = !self.scope.has_oldest;
-        for fate in self.fates.iter_mut().rev().filter(|fate| fate.goes != Goes::Nowhere) {
-            if fate.goes == Goes::Past && fate.is_replaced {
+        for placement in
+            self.placements.iter_mut().rev().filter(|placement| placement.destination != Destination::Nowhere)
+        {
+            if placement.destination == Destination::History && placement.is_replaced {
                 hides = true;
                 continue;
             }
-            if fate.lasts {
+            if placement.is_permanent {
                 break;
             }
-            let (sight, lasts) = look(&self.runs[fate.run], fate.record, keep);
-            fate.lasts = lasts;
-            fate.goes = match sight {
-                Sight::Nobody if !hides => Goes::Nowhere,
-                Sight::Nobody | Sight::Older if self.scope.parts => Goes::Past,
+            let (seen_by, is_permanent) = read_end(&self.runs[placement.run], placement.record, filter);
+            placement.is_permanent = is_permanent;
+            placement.destination = match seen_by {
+                SeenBy::Nobody if !hides => Destination::Nowhere,
+                SeenBy::Nobody | SeenBy::Older if self.scope.moves_history => Destination::History,
                 _ => break,
             };
-            hides |= fate.goes == Goes::Past;
+            hides |= placement.destination == Destination::History;
         }
     }
 }
 
 /// The views that can distinguish a version from absence, and whether it is a value without a deadline. No
 /// view needs a version whose segment is gone, unless compaction has moved the version.
-fn look(run: &Run, record: usize, keep: &impl Keep) -> (Sight, bool) {
-    let mut address = run.cell(record).address();
+fn read_end(run: &Run, record: usize, filter: &impl MergeFilter) -> (SeenBy, bool) {
+    let mut address = run.pointer(record).address();
     loop {
-        if let Some(answer) = keep.ended(address) {
+        if let Some(answer) = filter.ended(address) {
             return answer;
         }
-        let again = run.cell(record).address();
+        let again = run.pointer(record).address();
         if again == address {
-            return (Sight::Nobody, false);
+            return (SeenBy::Nobody, false);
         }
         address = again;
     }

@@ -42,7 +42,7 @@ pub(crate) fn due(lengths: impl IntoIterator<Item = usize>) -> Option<Range<usiz
 
 /// The new runs to merge to speed up scans, with at most `budget` records in total. A large run is not
 /// rewritten for a few new records, because those cost a scan little.
-pub(crate) fn within(lengths: &[usize], budget: usize) -> Option<Range<usize>> {
+pub(crate) fn within_budget(lengths: &[usize], budget: usize) -> Option<Range<usize>> {
     const SMALL: usize = 4096;
     const GROWTH: usize = 32;
     let (mut younger, mut end) = (0, 0);
@@ -68,7 +68,7 @@ pub(crate) fn forced(lengths: &[usize]) -> Option<Range<usize>> {
     if width < 2 {
         return None;
     }
-    let costs = lengths.windows(width).map(|window| window.iter().sum::<usize>());
+    let costs = lengths.windows(width).map(|group| group.iter().sum::<usize>());
     let (start, _) = costs.enumerate().min_by_key(|(_, cost)| *cost)?;
     Some(start..start + width)
 }
@@ -80,15 +80,15 @@ fn level_of(length: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::{due, forced, within};
+    use super::{due, forced, within_budget};
 
     #[test]
     fn ranges_get_a_merge_within_their_budget_but_no_rewrite_for_a_few_records() {
-        assert_eq!(within(&[1, 8, 600, 10_000], 8), None);
-        assert_eq!(within(&[1, 8, 600, 10_000], 10_000), Some(0..3));
-        assert_eq!(within(&[1, 8, 600, 10_000], 20_000), Some(0..4));
-        assert_eq!(within(&[1, 8, 1_000_000], usize::MAX), Some(0..2));
-        assert_eq!(within(&[1, 100_000, 1_000_000], usize::MAX), Some(0..3));
+        assert_eq!(within_budget(&[1, 8, 600, 10_000], 8), None);
+        assert_eq!(within_budget(&[1, 8, 600, 10_000], 10_000), Some(0..3));
+        assert_eq!(within_budget(&[1, 8, 600, 10_000], 20_000), Some(0..4));
+        assert_eq!(within_budget(&[1, 8, 1_000_000], usize::MAX), Some(0..2));
+        assert_eq!(within_budget(&[1, 100_000, 1_000_000], usize::MAX), Some(0..3));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! the offset of its fence in the lowest bits. Key words and entry pointers stay in the file and are mapped.
 //! The rest, less than a byte for each record, is read into memory.
 //!
-//! Invariant: [`RunShape`] locates every array, and the loader reads no array outside the run. The loader
+//! Invariant: [`RunLayout`] locates every array, and the loader reads no array outside the run. The loader
 //! also checks the arrays against each other, so a run from a file cannot point outside itself.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,15 +23,15 @@ const WORDS_AT_ONCE: usize = 4096;
 
 /// The lengths of the arrays of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RunShape {
+pub(crate) struct RunLayout {
     pub(crate) records: u64,
     pub(crate) arena_bytes: u64,
     pub(crate) prefix_bytes: u64,
 }
 
 /// The offsets of the arrays from the start of the run.
-struct Places {
-    cells: u64,
+struct Offsets {
+    pointers: u64,
     fences: u64,
     blocks: u64,
     samples: u64,
@@ -40,38 +40,38 @@ struct Places {
     end: u64,
 }
 
-impl RunShape {
+impl RunLayout {
     fn blocks(self) -> u64 {
         self.records.div_ceil(BLOCK as u64)
     }
 
-    fn places(self) -> Places {
+    fn offsets(self) -> Offsets {
         let behind = |start: u64, bytes: u64| align_up(start + bytes, ALIGN);
-        let cells = behind(0, 8 * self.records);
-        let fences = behind(cells, 8 * self.records);
+        let pointers = behind(0, 8 * self.records);
+        let fences = behind(pointers, 8 * self.records);
         let blocks = behind(fences, 8 * self.blocks());
         let samples = behind(blocks, 8 * self.blocks());
         let arena = behind(samples, 8 * self.blocks().div_ceil(BLOCK as u64));
         let prefix = behind(arena, self.arena_bytes);
-        Places { cells, fences, blocks, samples, arena, prefix, end: behind(prefix, self.prefix_bytes) }
+        Offsets { pointers, fences, blocks, samples, arena, prefix, end: behind(prefix, self.prefix_bytes) }
     }
 
     /// The size of the whole run, a multiple of 64. Returns `None` if the lengths are impossible.
     pub(crate) fn bytes(self) -> Option<u64> {
         let is_possible =
             self.records <= 1 << 40 && self.arena_bytes <= 1 << 32 && self.prefix_bytes <= 1 << 16;
-        is_possible.then(|| self.places().end)
+        is_possible.then(|| self.offsets().end)
     }
 
     /// The offset from which the run is read into memory. The bytes before it are mapped.
     pub(crate) fn read_from(self) -> u64 {
-        self.places().fences
+        self.offsets().fences
     }
 }
 
 impl Run {
-    pub(crate) fn shape(&self) -> RunShape {
-        RunShape {
+    pub(crate) fn layout(&self) -> RunLayout {
+        RunLayout {
             records: length_u64(self.len()),
             arena_bytes: length_u64(self.arena.len()),
             prefix_bytes: length_u64(self.prefix.len()),
@@ -82,20 +82,22 @@ impl Run {
     /// memory limit stay where they are, because relocations would turn their maps into memory.
     pub(crate) fn is_worth_mapping(&self, scratch: &Scratch) -> bool {
         let bytes = 8 * length_u64(self.len());
-        let is_mapped = self.cells.is_copy_on_write();
-        scratch.counts(bytes) && (self.cells.heap_bytes() > 0 || is_mapped && scratch.has_memory_for(bytes))
+        let is_mapped = self.pointers.is_copy_on_write();
+        scratch.counts(bytes)
+            && (self.pointers.heap_bytes() > 0 || is_mapped && scratch.has_memory_for(bytes))
     }
 
     /// Whether both runs have the same key words and entry pointers.
     pub(crate) fn has_records_of(&self, other: &Self) -> bool {
-        *self.pieces == *other.pieces && (0..self.len()).all(|record| self.cell(record) == other.cell(record))
+        *self.key_words == *other.key_words
+            && (0..self.len()).all(|record| self.pointer(record) == other.pointer(record))
     }
 
     /// Passes the bytes of the run to `out`, in chunks.
     pub(crate) fn write<E>(&self, mut out: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let mut done = 0;
-        words(self.pieces.iter().copied(), &mut done, &mut out)?;
-        words(self.cells.iter().map(|cell| cell.load(Ordering::Acquire)), &mut done, &mut out)?;
+        words(self.key_words.iter().copied(), &mut done, &mut out)?;
+        words(self.pointers.iter().map(|pointer| pointer.load(Ordering::Acquire)), &mut done, &mut out)?;
         words(self.fences.iter().copied(), &mut done, &mut out)?;
         words(self.blocks.iter().map(|block| block.word()), &mut done, &mut out)?;
         words(self.samples.iter().copied(), &mut done, &mut out)?;
@@ -107,34 +109,39 @@ impl Run {
         Ok(())
     }
 
-    /// Loads the run that starts at `offset` of `map`. `rest` has its bytes from [`RunShape::read_from`] on.
+    /// Loads the run that starts at `offset` of `map`. `rest` has its bytes from [`RunLayout::read_from`] on.
     /// Returns `None` if the arrays are inconsistent.
-    pub(crate) fn of_image(shape: RunShape, map: &PrivateMap, offset: u64, rest: &[u8]) -> Option<Self> {
-        let records = usize::try_from(shape.records).ok()?;
-        let places = shape.places();
+    pub(crate) fn of_checkpoint(
+        layout: RunLayout,
+        map: &PrivateMap,
+        offset: u64,
+        rest: &[u8],
+    ) -> Option<Self> {
+        let records = usize::try_from(layout.records).ok()?;
+        let offsets = layout.offsets();
         let part = |from: u64, bytes: u64| {
-            let from = usize::try_from(from.checked_sub(places.fences)?).ok()?;
+            let from = usize::try_from(from.checked_sub(offsets.fences)?).ok()?;
             rest.get(from..)?.get(..usize::try_from(bytes).ok()?)
         };
         let words = |from, count: u64| {
             Some(part(from, 8 * count)?.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)))
         };
         let run = Self {
-            pieces: Slab::<u64>::in_map(map, offset, records)?,
-            cells: Slab::<AtomicU64>::in_map(map, offset.checked_add(places.cells)?, records)?,
-            fences: words(places.fences, shape.blocks())?.collect(),
-            blocks: words(places.blocks, shape.blocks())?.map(Block::of_word).collect(),
-            samples: words(places.samples, shape.blocks().div_ceil(BLOCK as u64))?.collect(),
-            arena: part(places.arena, shape.arena_bytes)?.into(),
-            prefix: part(places.prefix, shape.prefix_bytes)?.into(),
-            hidden_from: None,
-            lasts: false,
+            key_words: Slab::<u64>::in_map(map, offset, records)?,
+            pointers: Slab::<AtomicU64>::in_map(map, offset.checked_add(offsets.pointers)?, records)?,
+            fences: words(offsets.fences, layout.blocks())?.collect(),
+            blocks: words(offsets.blocks, layout.blocks())?.map(Block::of_word).collect(),
+            samples: words(offsets.samples, layout.blocks().div_ceil(BLOCK as u64))?.collect(),
+            arena: part(offsets.arena, layout.arena_bytes)?.into(),
+            prefix: part(offsets.prefix, layout.prefix_bytes)?.into(),
+            cutoff_view: None,
+            is_permanent: false,
         };
         let arena = run.arena.len();
         let holds = |block: &Block| {
             let fence = usize::from(block.fence_len);
             let end = usize::try_from(block.fence_at).ok().and_then(|at| at.checked_add(fence));
-            block.stem_len() <= fence && end.is_some_and(|end| end <= arena)
+            block.block_prefix_len() <= fence && end.is_some_and(|end| end <= arena)
         };
         run.blocks.iter().all(holds).then_some(run)
     }

@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use crate::env::Scratch;
 use crate::format::address::Address;
 use crate::format::space::Space;
-use crate::index::entries::{Entries, Look};
+use crate::index::entries::{Entries, LogReader};
 
 /// Why the key at an address is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(crate) enum Missing {
 pub(crate) trait Keys {
     /// The parameters for merges of these keys.
     fn tuning(&self) -> Tuning {
-        Tuning { slice_records: 16_384, relocations_max: 65_536, tries_flat: |_| true }
+        Tuning { slice_records: 16_384, relocations_max: 65_536, tries_sorting: |_| true }
     }
 
     /// Calls `read` with the key of the entry at `address`. A moved entry is readable at its new address
@@ -46,7 +46,7 @@ pub(crate) trait Keys {
     }
 
     /// Returns a function that may prefetch the key at an address.
-    fn toucher(&self) -> impl FnMut(Address) {
+    fn prefetcher(&self) -> impl FnMut(Address) {
         |_| {}
     }
 }
@@ -60,7 +60,7 @@ pub(crate) struct Tuning {
     /// The number of relocations that a merge logs. Further relocations wait for the merge.
     pub(crate) relocations_max: usize,
     /// Whether a merge of this many records first tries to sort them as numbers.
-    pub(crate) tries_flat: fn(usize) -> bool,
+    pub(crate) tries_sorting: fn(usize) -> bool,
 }
 
 /// Reads the keys of one space from the log.
@@ -76,7 +76,7 @@ impl<E: Entries> Keys for SpaceKeys<'_, E> {
             if entry.is_damaged {
                 return Err(Missing::Damaged);
             }
-            debug_assert!(entry.space == self.space, "{address:?} is of the other space");
+            debug_assert!(entry.space == self.space, "{address:?} belongs to another space");
             Ok(read(entry.key))
         });
         shown.unwrap_or(Err(Missing::Gone))
@@ -90,13 +90,13 @@ impl<E: Entries> Keys for SpaceKeys<'_, E> {
         self.entries.disk_bytes()
     }
 
-    fn toucher(&self) -> impl FnMut(Address) {
-        let mut look = self.entries.look();
+    fn prefetcher(&self) -> impl FnMut(Address) {
+        let mut reader = self.entries.reader();
         move |address| {
-            if !look.is_current() {
-                look.renew();
+            if !reader.is_current() {
+                reader.renew();
             }
-            look.fetch(address);
+            reader.fetch(address);
         }
     }
 }

@@ -19,12 +19,12 @@ mod sorted_run;
 mod writer;
 
 pub(crate) use builder::{RunBuilder, build};
-pub(crate) use checkpoint::RunShape;
+pub(crate) use checkpoint::RunLayout;
 #[cfg(test)]
 pub(crate) use key_source::Tuning;
 pub(crate) use key_source::{Keys, Missing, SpaceKeys};
-pub(crate) use partial_key::{Lens, Window, shared};
-pub(crate) use pointer::{Cell, Mark};
-pub(crate) use seek::{Certainty, Reading, partition};
+pub(crate) use partial_key::{PartialKey, Realigner, shared};
+pub(crate) use pointer::{EntryPointer, RecordKind};
+pub(crate) use seek::{Certainty, SeekReader, partition};
 pub(crate) use sorted_run::{BLOCK, Run};
-pub(crate) use writer::{Assembly, Separator};
+pub(crate) use writer::{RunWriter, Separator};

@@ -1,40 +1,40 @@
 //! Searches a run for a key, and relocates records.
 //!
 //! A seek searches the samples, the fences, and then the key words of one block. It reads the log where
-//! partial keys tie, and for blocks with inexact fences. [`Reading`] records whether a needed entry was gone
+//! partial keys tie, and for blocks with inexact fences. [`SeekReader`] records whether a needed entry was gone
 //! or damaged.
 //!
 //! Invariant: exactly the records before the position that [`Run::seek`] returns have keys below the sought
 //! key. A record that is damaged, or whose segment was removed, may fall on either side; [`Run::doubtful`]
 //! identifies these records.
 
-use std::cell::Cell as Noted;
+use std::cell::Cell as Flag;
 use std::cmp::Ordering;
 use std::ops::{Bound, Range};
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 
 use super::key_source::{Keys, Missing};
-use super::partial_key::Window;
+use super::partial_key::PartialKey;
 use super::sorted_run::{BLOCK, Run};
 use crate::env::{prefetch_all, will_read};
 use crate::format::address::Address;
 
 /// Reads keys for a seek, and remembers the failures.
-pub(crate) struct Reading<'k, K> {
+pub(crate) struct SeekReader<'k, K> {
     pub(crate) keys: &'k K,
     /// Whether the segment of a requested key was removed.
-    gone: Noted<bool>,
+    gone: Flag<bool>,
     /// Whether a requested key was damaged.
-    damaged: Noted<bool>,
+    damaged: Flag<bool>,
 }
 
-impl<'k, K: Keys> Reading<'k, K> {
+impl<'k, K: Keys> SeekReader<'k, K> {
     pub(crate) fn new(keys: &'k K) -> Self {
-        Self { keys, gone: Noted::new(false), damaged: Noted::new(false) }
+        Self { keys, gone: Flag::new(false), damaged: Flag::new(false) }
     }
 
     /// Whether the segment of a requested key was removed, since the last call.
-    pub(crate) fn met_gone(&self) -> bool {
+    pub(crate) fn take_gone(&self) -> bool {
         self.gone.replace(false)
     }
 
@@ -60,7 +60,7 @@ pub(crate) enum Certainty {
 
 /// The result of a seek.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     /// The first record that is not below the key; the length of the run if there is none.
     pub(crate) record: usize,
     /// Whether that record has the key.
@@ -69,21 +69,21 @@ pub(crate) struct Place {
 
 impl Run {
     /// Finds the first record that is not below `key`.
-    pub(crate) fn seek<K: Keys>(&self, key: &[u8], reading: &Reading<'_, K>) -> Place {
+    pub(crate) fn seek<K: Keys>(&self, key: &[u8], reader: &SeekReader<'_, K>) -> Position {
         let Some(rest) = key.strip_prefix(&*self.prefix) else {
             let record = if key < &*self.prefix { 0 } else { self.len() };
-            return Place { record, is_found: false };
+            return Position { record, is_found: false };
         };
-        let Some(block) = self.blocks_below(key, rest, reading).checked_sub(1) else {
-            return self.settle(0, key, rest, reading);
+        let Some(block) = self.blocks_below(key, rest, reader).checked_sub(1) else {
+            return self.scan_from(0, key, rest, reader);
         };
-        if self.pieces.heap_bytes() == 0 || self.cells.heap_bytes() == 0 {
+        if self.key_words.heap_bytes() == 0 || self.pointers.heap_bytes() == 0 {
             let around = block.saturating_sub(2) * BLOCK..self.len().min((block + 3) * BLOCK);
-            will_read(&self.pieces[around.clone()]);
-            will_read(&self.cells[around]);
+            will_read(&self.key_words[around.clone()]);
+            will_read(&self.pointers[around]);
         }
-        let (place, is_sure) = self.first_in_block(block, key, rest, reading);
-        if is_sure { place } else { self.settle(place.record, key, rest, reading) }
+        let (position, is_sure) = self.first_in_block(block, key, rest, reader);
+        if is_sure { position } else { self.scan_from(position.record, key, rest, reader) }
     }
 
     /// After a seek that found nothing: the records at `from` that are unreadable and may have the key.
@@ -92,12 +92,12 @@ impl Run {
         &self,
         from: usize,
         key: &[u8],
-        reading: &Reading<'_, K>,
+        reader: &SeekReader<'_, K>,
     ) -> Range<usize> {
         let mut end = from;
         let Some(rest) = key.strip_prefix(&*self.prefix) else { return from..end };
         for record in from..self.len() {
-            match self.compare(record, key, rest, reading) {
+            match self.compare(record, key, rest, reader) {
                 None => end = record + 1,
                 Some(Ordering::Less) => {}
                 Some(Ordering::Equal | Ordering::Greater) => break,
@@ -107,13 +107,17 @@ impl Run {
     }
 
     /// The records that have a key, or else the unreadable records that may have it.
-    pub(crate) fn of_key<K: Keys>(&self, key: &[u8], reading: &Reading<'_, K>) -> (Range<usize>, Certainty) {
-        reading.damaged.set(false);
-        let Place { record, is_found } = self.seek(key, reading);
+    pub(crate) fn of_key<K: Keys>(
+        &self,
+        key: &[u8],
+        reader: &SeekReader<'_, K>,
+    ) -> (Range<usize>, Certainty) {
+        reader.damaged.set(false);
+        let Position { record, is_found } = self.seek(key, reader);
         if is_found {
             (self.versions(record, &(record..self.len())), Certainty::Surely)
-        } else if reading.damaged.get() {
-            (self.doubtful(record, key, reading), Certainty::Perhaps)
+        } else if reader.damaged.get() {
+            (self.doubtful(record, key, reader), Certainty::Perhaps)
         } else {
             (record..record, Certainty::Surely)
         }
@@ -129,20 +133,20 @@ impl Run {
         &self,
         lower: Bound<&[u8]>,
         upper: Bound<&[u8]>,
-        reading: &Reading<'_, K>,
+        reader: &SeekReader<'_, K>,
     ) -> Range<usize> {
         let start = match lower {
             Bound::Unbounded => 0,
-            Bound::Included(key) => self.seek(key, reading).record,
+            Bound::Included(key) => self.seek(key, reader).record,
             Bound::Excluded(key) => {
-                let Place { record, is_found } = self.seek(key, reading);
+                let Position { record, is_found } = self.seek(key, reader);
                 if is_found { self.versions(record, &(record..self.len())).end } else { record }
             }
         };
         let end = match upper {
             Bound::Unbounded => self.len(),
-            Bound::Included(key) => self.of_key(key, reading).0.end,
-            Bound::Excluded(key) => match self.of_key(key, reading) {
+            Bound::Included(key) => self.of_key(key, reader).0.end,
+            Bound::Excluded(key) => match self.of_key(key, reader) {
                 (records, Certainty::Surely) => records.start,
                 (records, Certainty::Perhaps) => records.end,
             },
@@ -151,28 +155,28 @@ impl Run {
     }
 
     /// The number of blocks that begin below the key. All but the last of them lie wholly below it.
-    fn blocks_below<K: Keys>(&self, key: &[u8], rest: &[u8], reading: &Reading<'_, K>) -> usize {
+    fn blocks_below<K: Keys>(&self, key: &[u8], rest: &[u8], reader: &SeekReader<'_, K>) -> usize {
         let below = self.fences_below(rest);
         let records = self.records(below.saturating_sub(1));
-        prefetch_all(&self.pieces[records.clone()]);
-        prefetch_all(&self.cells[records]);
-        if below > 0 && self.blocks[below - 1].is_cut() {
-            return partition(0..below, |block| self.is_below(block, below, key, rest, reading));
+        prefetch_all(&self.key_words[records.clone()]);
+        prefetch_all(&self.pointers[records]);
+        if below > 0 && self.blocks[below - 1].is_inexact() {
+            return partition(0..below, |block| self.is_below(block, below, key, rest, reader));
         }
         below
     }
 
     /// The number of fences below `rest`, the key without the prefix of the run.
     pub(super) fn fences_below(&self, rest: &[u8]) -> usize {
-        let piece = Window::of(rest).piece;
-        let sampled = self.samples.partition_point(|sample| *sample < piece);
+        let key_word = PartialKey::of(rest).key_word;
+        let sampled = self.samples.partition_point(|sample| *sample < key_word);
         let from = sampled.saturating_sub(1) * BLOCK;
         let to = (sampled * BLOCK).min(self.fences.len());
-        let start = from + count_below(&self.fences[from..to], piece);
-        if self.fences.get(start) != Some(&piece) {
+        let start = from + count_below(&self.fences[from..to], key_word);
+        if self.fences.get(start) != Some(&key_word) {
             return start;
         }
-        let ties = self.fences[start..].partition_point(|fence| *fence == piece);
+        let ties = self.fences[start..].partition_point(|fence| *fence == key_word);
         partition(start..start + ties, |block| self.fence(block) < rest)
     }
 
@@ -184,15 +188,15 @@ impl Run {
         end: usize,
         key: &[u8],
         rest: &[u8],
-        reading: &Reading<'_, K>,
+        reader: &SeekReader<'_, K>,
     ) -> bool {
-        if !self.blocks[block].is_cut() {
+        if !self.blocks[block].is_inexact() {
             return self.fence(block) < rest;
         }
         // If the first record is unreadable, the next readable one stands for it. If there is none, all are
         // dead, and the key may fall on either side of them.
         let mut records = block * BLOCK..(end * BLOCK).min(self.len());
-        records.find_map(|record| reading.key(self, record, |first| first < key)).unwrap_or(false)
+        records.find_map(|record| reader.key(self, record, |first| first < key)).unwrap_or(false)
     }
 
     /// The first record of a block that is not below the key, or the end of the block. The flag is false if a
@@ -202,25 +206,28 @@ impl Run {
         block: usize,
         key: &[u8],
         rest: &[u8],
-        reading: &Reading<'_, K>,
-    ) -> (Place, bool) {
+        reader: &SeekReader<'_, K>,
+    ) -> (Position, bool) {
         let Range { start, end } = self.records(block);
-        let stem = self.stem_of_block(block);
-        let Some(rest) = rest.strip_prefix(stem) else {
-            let record = if rest < stem { start } else { end };
-            return (Place { record, is_found: false }, record < end);
+        let block_prefix = self.prefix_of_block(block);
+        let Some(rest) = rest.strip_prefix(block_prefix) else {
+            let record = if rest < block_prefix { start } else { end };
+            return (Position { record, is_found: false }, record < end);
         };
-        let window = Window::of(rest);
-        let first = start + count_below(&self.pieces[start..end], window.piece);
-        let ties = self.pieces[first..end].iter().take_while(|piece| **piece == window.piece).count();
+        let partial_key = PartialKey::of(rest);
+        let first = start + count_below(&self.key_words[start..end], partial_key.key_word);
+        let ties = self.key_words[first..end]
+            .iter()
+            .take_while(|key_word| **key_word == partial_key.key_word)
+            .count();
         let ties = first..first + ties;
-        let from = partition(ties.clone(), |record| self.window(record) < window);
-        if window.is_whole() || from == ties.end {
-            let is_found = from < ties.end && self.window(from) == window;
-            return (Place { record: from, is_found }, from < end);
+        let from = partition(ties.clone(), |record| self.partial_key(record) < partial_key);
+        if partial_key.is_whole() || from == ties.end {
+            let is_found = from < ties.end && self.partial_key(from) == partial_key;
+            return (Position { record: from, is_found }, from < end);
         }
-        let (place, is_sure) = self.first_of_ties(from..ties.end, key, reading);
-        (place, is_sure && place.record < end)
+        let (position, is_sure) = self.first_of_ties(from..ties.end, key, reader);
+        (position, is_sure && position.record < end)
     }
 
     /// Reads the keys of tied records to find the first that is not below the key, or else their end. The
@@ -229,14 +236,14 @@ impl Run {
         &self,
         ties: Range<usize>,
         key: &[u8],
-        reading: &Reading<'_, K>,
-    ) -> (Place, bool) {
+        reader: &SeekReader<'_, K>,
+    ) -> (Position, bool) {
         let mut equal = None;
         let mut all_gone_from = ties.end;
         let record = partition(ties.clone(), |tie| {
             // As for blocks, the next readable record stands for an unreadable one.
             let mut records = tie..ties.end;
-            let read = |record| Some((record, reading.key(self, record, |this| this.cmp(key))?));
+            let read = |record| Some((record, reader.key(self, record, |this| this.cmp(key))?));
             let Some((record, order)) = records.find_map(read) else {
                 all_gone_from = tie;
                 return false;
@@ -248,25 +255,31 @@ impl Run {
         });
         // The binary search finds the first of the equal records last.
         match equal {
-            Some(record) => (Place { record, is_found: true }, true),
-            None => (Place { record, is_found: false }, record == ties.end || record < all_gone_from),
+            Some(record) => (Position { record, is_found: true }, true),
+            None => (Position { record, is_found: false }, record == ties.end || record < all_gone_from),
         }
     }
 
     /// Compares records from `record` on, until it knows whether the key is present. It skips the records
     /// that would need an unavailable key.
-    fn settle<K: Keys>(&self, record: usize, key: &[u8], rest: &[u8], reading: &Reading<'_, K>) -> Place {
+    fn scan_from<K: Keys>(
+        &self,
+        record: usize,
+        key: &[u8],
+        rest: &[u8],
+        reader: &SeekReader<'_, K>,
+    ) -> Position {
         let mut record = record;
         for candidate in record..self.len() {
-            match self.compare(candidate, key, rest, reading) {
-                Some(Ordering::Equal) => return Place { record: candidate, is_found: true },
+            match self.compare(candidate, key, rest, reader) {
+                Some(Ordering::Equal) => return Position { record: candidate, is_found: true },
                 // Unavailable keys can make the initial position too early.
                 Some(Ordering::Less) => record = candidate + 1,
                 Some(Ordering::Greater) => break,
                 None => {}
             }
         }
-        Place { record, is_found: false }
+        Position { record, is_found: false }
     }
 
     /// Compares a record with a key that has the prefix of the run. Returns `None` if that needs an
@@ -276,15 +289,15 @@ impl Run {
         record: usize,
         key: &[u8],
         rest: &[u8],
-        reading: &Reading<'_, K>,
+        reader: &SeekReader<'_, K>,
     ) -> Option<Ordering> {
-        let stem = self.stem_of_block(record / BLOCK);
-        let Some(rest) = rest.strip_prefix(stem) else {
-            return Some(stem.cmp(rest));
+        let block_prefix = self.prefix_of_block(record / BLOCK);
+        let Some(rest) = rest.strip_prefix(block_prefix) else {
+            return Some(block_prefix.cmp(rest));
         };
-        let (ours, sought) = (self.window(record), Window::of(rest));
+        let (ours, sought) = (self.partial_key(record), PartialKey::of(rest));
         match ours.cmp(&sought) {
-            Ordering::Equal if !ours.is_whole() => reading.key(self, record, |this| this.cmp(key)),
+            Ordering::Equal if !ours.is_whole() => reader.key(self, record, |this| this.cmp(key)),
             order => Some(order),
         }
     }
@@ -292,9 +305,9 @@ impl Run {
 
 /// Searches a few sorted key words. It prefetches all their cache lines, so that the steps of the binary
 /// search do not wait one after the other.
-fn count_below(pieces: &[u64], piece: u64) -> usize {
-    prefetch_all(pieces);
-    pieces.partition_point(|other| *other < piece)
+fn count_below(key_words: &[u64], key_word: u64) -> usize {
+    prefetch_all(key_words);
+    key_words.partition_point(|other| *other < key_word)
 }
 
 /// The first index in `range` for which `is_below` is false. It must be true for all earlier indices.
@@ -321,7 +334,7 @@ impl Run {
         let Some(rest) = key.strip_prefix(&*self.prefix) else { return false };
         // An inexact fence may lie below the keys of the previous block, so the key may be in either block.
         let below = self.fences_below(rest);
-        let start = (0..below).rev().find(|block| !self.blocks[*block].is_cut()).unwrap_or(0);
+        let start = (0..below).rev().find(|block| !self.blocks[*block].is_inexact()).unwrap_or(0);
         let blocks = start..self.blocks.len();
         blocks
             .take_while(|block| *block < below || self.fence(*block) == rest || *block == 0)
@@ -331,22 +344,26 @@ impl Run {
     /// The records of a block whose key words match the key.
     fn candidates(&self, block: usize, rest: &[u8]) -> Range<usize> {
         let Range { start, end } = self.records(block);
-        let Some(rest) = rest.strip_prefix(self.stem_of_block(block)) else { return start..start };
-        let window = Window::of(rest);
-        let first = start + self.pieces[start..end].partition_point(|piece| *piece < window.piece);
-        let ties = self.pieces[first..end].iter().take_while(|piece| **piece == window.piece).count();
+        let Some(rest) = rest.strip_prefix(self.prefix_of_block(block)) else { return start..start };
+        let partial_key = PartialKey::of(rest);
+        let first =
+            start + self.key_words[start..end].partition_point(|key_word| *key_word < partial_key.key_word);
+        let ties = self.key_words[first..end]
+            .iter()
+            .take_while(|key_word| **key_word == partial_key.key_word)
+            .count();
         first..first + ties
     }
 
     fn exchange(&self, candidates: Range<usize>, from: Address, to: Address) -> bool {
         debug_assert!(candidates.len() <= BLOCK, "within one block");
         candidates.into_iter().any(|record| {
-            let cell = self.cell(record);
+            let pointer = self.pointer(record);
             // Relocations hold the lock of the list, so the pointer cannot change in between. The
             // compare-exchange would fail if it did.
-            cell.address() == from
-                && self.cells[record]
-                    .compare_exchange(cell.bits(), cell.moved(to).bits(), AcqRel, Acquire)
+            pointer.address() == from
+                && self.pointers[record]
+                    .compare_exchange(pointer.bits(), pointer.moved(to).bits(), AcqRel, Acquire)
                     .is_ok()
         })
     }

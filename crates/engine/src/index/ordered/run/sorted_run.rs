@@ -13,9 +13,9 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::key_source::{Keys, Missing};
-use super::partial_key::Stem;
-use super::partial_key::Window;
-use super::pointer::{Cell, Mark};
+use super::partial_key::BlockPrefix;
+use super::partial_key::PartialKey;
+use super::pointer::{EntryPointer, RecordKind};
 use crate::env::Slab;
 use crate::format::address::Address;
 use crate::index::version::View;
@@ -32,19 +32,23 @@ pub(crate) struct Block {
     pub(super) fence_len: u16,
     /// How many leading bytes of the fence belong to the block prefix. The top bit is set if the fence is
     /// inexact.
-    pub(super) stem_and_cut: u16,
+    pub(super) prefix_len_and_flag: u16,
 }
 
-const CUT: u16 = 1 << 15;
+const INEXACT: u16 = 1 << 15;
 
 impl Block {
-    pub(crate) fn new(fence_at: u32, fence_len: u16, stem_len: u16, is_cut: bool) -> Self {
-        Self { fence_at, fence_len, stem_and_cut: stem_len | if is_cut { CUT } else { 0 } }
+    pub(crate) fn new(fence_at: u32, fence_len: u16, block_prefix_len: u16, is_inexact: bool) -> Self {
+        Self {
+            fence_at,
+            fence_len,
+            prefix_len_and_flag: block_prefix_len | if is_inexact { INEXACT } else { 0 },
+        }
     }
 
     /// Encodes the block, from the lowest bits: the offset of the fence, its length, and the last field.
     pub(crate) fn word(self) -> u64 {
-        u64::from(self.fence_at) | u64::from(self.fence_len) << 32 | u64::from(self.stem_and_cut) << 48
+        u64::from(self.fence_at) | u64::from(self.fence_len) << 32 | u64::from(self.prefix_len_and_flag) << 48
     }
 
     /// Decodes [`Self::word`].
@@ -53,18 +57,18 @@ impl Block {
         Self {
             fence_at: u32::from_le_bytes([a, b, c, d]),
             fence_len: u16::from_le_bytes([e, f]),
-            stem_and_cut: u16::from_le_bytes([g, h]),
+            prefix_len_and_flag: u16::from_le_bytes([g, h]),
         }
     }
 
     #[inline]
-    pub(super) fn stem_len(self) -> usize {
-        usize::from(self.stem_and_cut & !CUT)
+    pub(super) fn block_prefix_len(self) -> usize {
+        usize::from(self.prefix_len_and_flag & !INEXACT)
     }
 
     #[inline]
-    pub(super) fn is_cut(self) -> bool {
-        self.stem_and_cut & CUT != 0
+    pub(super) fn is_inexact(self) -> bool {
+        self.prefix_len_and_flag & INEXACT != 0
     }
 }
 
@@ -72,8 +76,8 @@ impl Block {
 #[derive(Debug, Default)]
 pub(crate) struct Run {
     pub(crate) prefix: Box<[u8]>,
-    pub(crate) pieces: Slab<u64>,
-    pub(crate) cells: Slab<AtomicU64>,
+    pub(crate) key_words: Slab<u64>,
+    pub(crate) pointers: Slab<AtomicU64>,
     pub(crate) blocks: Box<[Block]>,
     /// The first eight bytes of each fence, as a key word.
     pub(crate) fences: Box<[u64]>,
@@ -81,22 +85,22 @@ pub(crate) struct Run {
     pub(crate) samples: Box<[u64]>,
     pub(crate) arena: Box<[u8]>,
     /// The cutoff view of a history run: no view at or after it sees its versions. `None` for a current run.
-    pub(crate) hidden_from: Option<View>,
+    pub(crate) cutoff_view: Option<View>,
     /// The run comes from a checkpoint in which no key had a deadline, whatever its flags say.
-    pub(crate) lasts: bool,
+    pub(crate) is_permanent: bool,
 }
 
 impl Run {
     /// Whether it is a history run, which only older views need.
     #[inline]
-    pub(crate) fn is_past(&self) -> bool {
-        self.hidden_from.is_some()
+    pub(crate) fn is_history(&self) -> bool {
+        self.cutoff_view.is_some()
     }
 
     /// Whether a view needs this run. Always true without a view.
     #[inline]
     pub(crate) fn is_seen_at(&self, view: Option<&View>) -> bool {
-        match (&self.hidden_from, view) {
+        match (&self.cutoff_view, view) {
             (Some(from), Some(view)) => !view.is_at_or_above(from) && !planted(NewerBug::PastNotRead),
             _ => true,
         }
@@ -104,27 +108,27 @@ impl Run {
 
     /// The kind of version that a record holds.
     #[inline]
-    pub(crate) fn mark(&self, record: usize) -> Mark {
-        match self.cell(record).mark() {
-            Mark::Ending if self.lasts => Mark::Value,
-            mark => mark,
+    pub(crate) fn record_kind(&self, record: usize) -> RecordKind {
+        match self.pointer(record).record_kind() {
+            RecordKind::Expiring if self.is_permanent => RecordKind::Value,
+            record_kind => record_kind,
         }
     }
 
     /// The addresses of all records.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = Address> {
-        (0..self.len()).map(|record| self.cell(record).address())
+        (0..self.len()).map(|record| self.pointer(record).address())
     }
 
     /// Declares that no value in the run has a deadline.
     pub(crate) fn without_deadlines(self) -> Self {
-        Self { lasts: true, ..self }
+        Self { is_permanent: true, ..self }
     }
 
     /// The number of records. Each record is one version.
     #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.pieces.len()
+        self.key_words.len()
     }
 
     /// Bytes of memory held, without the parts in files.
@@ -132,8 +136,8 @@ impl Run {
         size_of::<Self>()
             + self.prefix.len()
             + self.arena.len()
-            + self.pieces.heap_bytes()
-            + self.cells.heap_bytes()
+            + self.key_words.heap_bytes()
+            + self.pointers.heap_bytes()
             + 8 * (self.fences.len() + self.samples.len())
             + size_of::<Block>() * self.blocks.len()
     }
@@ -147,13 +151,13 @@ impl Run {
 
     /// The common prefix of the keys of a block, after the prefix of the run.
     #[inline]
-    pub(super) fn stem_of_block(&self, block: usize) -> &[u8] {
-        &self.fence(block)[..self.blocks[block].stem_len()]
+    pub(super) fn prefix_of_block(&self, block: usize) -> &[u8] {
+        &self.fence(block)[..self.blocks[block].block_prefix_len()]
     }
 
     #[inline]
-    pub(crate) fn stem(&self, block: usize) -> Stem<'_> {
-        Stem { run: &self.prefix, block: self.stem_of_block(block) }
+    pub(crate) fn block_prefix(&self, block: usize) -> BlockPrefix<'_> {
+        BlockPrefix { run: &self.prefix, block: self.prefix_of_block(block) }
     }
 
     /// The records of a block.
@@ -163,25 +167,25 @@ impl Run {
     }
 
     #[inline]
-    pub(crate) fn cell(&self, record: usize) -> Cell {
+    pub(crate) fn pointer(&self, record: usize) -> EntryPointer {
         // Pairs with the store of a relocation: a thread that sees the new address also sees its segment.
-        Cell::of_bits(self.cells[record].load(Ordering::Acquire))
+        EntryPointer::of_bits(self.pointers[record].load(Ordering::Acquire))
     }
 
     #[inline]
-    pub(crate) fn window(&self, record: usize) -> Window {
-        Window::of_parts(self.pieces[record], self.cell(record).tail())
+    pub(crate) fn partial_key(&self, record: usize) -> PartialKey {
+        PartialKey::of_parts(self.key_words[record], self.pointer(record).length_code())
     }
 
     /// The records in `within` that have the same key as `record`.
     #[inline]
     pub(crate) fn versions(&self, record: usize, within: &Range<usize>) -> Range<usize> {
         let mut start = record;
-        while start > within.start && self.cell(start).same_as_before() {
+        while start > within.start && self.pointer(start).same_as_before() {
             start -= 1;
         }
         let mut end = record + 1;
-        while end < within.end && self.cell(end).same_as_before() {
+        while end < within.end && self.pointer(end).same_as_before() {
             end += 1;
         }
         start..end
@@ -216,7 +220,7 @@ impl Run {
         keys: &impl Keys,
         read: &mut Option<impl FnOnce(&[u8]) -> R>,
     ) -> Result<R, Missing> {
-        let mut address = self.cell(record).address();
+        let mut address = self.pointer(record).address();
         loop {
             let answer = keys.key(address, |key| read.take().map(|read| read(key)));
             match answer {
@@ -224,7 +228,7 @@ impl Run {
                 Err(Missing::Damaged) => return Err(Missing::Damaged),
                 Err(Missing::Gone) => {}
             }
-            let again = self.cell(record).address();
+            let again = self.pointer(record).address();
             if again == address {
                 return Err(Missing::Gone);
             }
@@ -239,11 +243,11 @@ impl Run {
         keys: &impl Keys,
         read: &mut Option<impl FnOnce(&[u8]) -> R>,
     ) -> Result<R, Missing> {
-        let window = self.window(record);
-        if window.is_whole() {
+        let partial_key = self.partial_key(record);
+        if partial_key.is_whole() {
             let mut key = Vec::new();
-            self.stem(record / BLOCK).write_from(0, &mut key);
-            key.extend_from_slice(&window.piece.to_be_bytes()[..window.len()]);
+            self.block_prefix(record / BLOCK).write_from(0, &mut key);
+            key.extend_from_slice(&partial_key.key_word.to_be_bytes()[..partial_key.len()]);
             return read.take().map(|read| read(&key)).ok_or(Missing::Damaged);
         }
         let others = self.versions(record, &(0..self.len())).filter(|other| *other != record);

@@ -3,9 +3,9 @@
 //! Invariant: fences and block prefixes follow the rules of [`Run`]. The caller supplies the partial keys.
 //! The builder takes them from whole keys, and a merge takes them from other runs.
 
-use super::partial_key::STEM_MAX;
-use super::partial_key::Window;
-use super::pointer::Cell;
+use super::partial_key::BLOCK_PREFIX_MAX;
+use super::partial_key::PartialKey;
+use super::pointer::EntryPointer;
 use super::sorted_run::{BLOCK, Block, Run};
 use crate::env::{Scratch, SpillVec};
 
@@ -25,10 +25,10 @@ pub(crate) enum Separator {
 
 /// A run under construction.
 #[derive(Debug)]
-pub(crate) struct Assembly {
+pub(crate) struct RunWriter {
     prefix: Box<[u8]>,
-    pieces: SpillVec,
-    cells: SpillVec,
+    key_words: SpillVec,
+    pointers: SpillVec,
     blocks: Vec<Block>,
     fences: Vec<u64>,
     arena: Vec<u8>,
@@ -36,14 +36,14 @@ pub(crate) struct Assembly {
     arena_max: usize,
 }
 
-impl Assembly {
+impl RunWriter {
     /// A run of about `records` records whose keys all begin with `prefix`.
     pub(crate) fn new(prefix: Box<[u8]>, records: usize, scratch: &Scratch) -> Self {
         let blocks = records.div_ceil(BLOCK);
         Self {
             prefix,
-            pieces: SpillVec::with_capacity(records, scratch),
-            cells: SpillVec::with_capacity(records, scratch),
+            key_words: SpillVec::with_capacity(records, scratch),
+            pointers: SpillVec::with_capacity(records, scratch),
             blocks: Vec::with_capacity(blocks),
             fences: Vec::with_capacity(blocks),
             arena: Vec::new(),
@@ -62,92 +62,93 @@ impl Assembly {
     }
 
     /// The longest prefix that the next block may add to the prefix of the run; 0 if the arena is full.
-    pub(crate) fn stem_max(&self) -> usize {
-        if self.has_room() { STEM_MAX } else { 0 }
+    pub(crate) fn block_prefix_max(&self) -> usize {
+        if self.has_space() { BLOCK_PREFIX_MAX } else { 0 }
     }
 
-    fn has_room(&self) -> bool {
-        self.arena.len() + STEM_MAX <= self.arena_max
+    fn has_space(&self) -> bool {
+        self.arena.len() + BLOCK_PREFIX_MAX <= self.arena_max
     }
 
     /// Starts a block; call this before every [`BLOCK`] records. `first` is the known part of its first key,
-    /// after the prefix of the run. All keys of the block share `stem_len` of those bytes, at most
-    /// [`Assembly::stem_max`].
-    pub(crate) fn open_block(&mut self, first: &[u8], stem_len: usize, separator: Separator) {
+    /// after the prefix of the run. All keys of the block share `block_prefix_len` of those bytes, at most
+    /// [`RunWriter::block_prefix_max`].
+    pub(crate) fn open_block(&mut self, first: &[u8], block_prefix_len: usize, separator: Separator) {
         let (wanted, is_known) = match separator {
-            Separator::Length(length) => (length.max(stem_len), true),
-            Separator::Unknown => (stem_len, false),
+            Separator::Length(length) => (length.max(block_prefix_len), true),
+            Separator::Unknown => (block_prefix_len, false),
         };
-        let length = wanted.min(STEM_MAX);
-        let is_cut = !is_known || length < wanted || !self.has_room();
+        let length = wanted.min(BLOCK_PREFIX_MAX);
+        let is_inexact = !is_known || length < wanted || !self.has_space();
         let fence = &first[..length];
-        let stem = u16::try_from(stem_len).expect("at most STEM_MAX");
-        if let Some((last, piece)) = self.blocks.last().zip(self.fences.last()) {
+        let block_prefix = u16::try_from(block_prefix_len).expect("at most BLOCK_PREFIX_MAX");
+        if let Some((last, key_word)) = self.blocks.last().zip(self.fences.last()) {
             let last_at = usize::try_from(last.fence_at).expect("an offset of 32 bits");
             let before = &self.arena[last_at..last_at + usize::from(last.fence_len)];
-            if is_cut && (*fence < *before || !self.has_room()) {
+            if is_inexact && (*fence < *before || !self.has_space()) {
                 // An inexact fence below the previous fence is a prefix of it, and the previous fence is at
                 // most the first key. So the previous fence serves both blocks, including their prefixes.
                 // With a full arena the block prefix is empty, and any fence serves.
-                let (last, piece) = (*last, *piece);
-                self.blocks.push(Block::new(last.fence_at, last.fence_len, stem, true));
-                self.fences.push(piece);
+                let (last, key_word) = (*last, *key_word);
+                self.blocks.push(Block::new(last.fence_at, last.fence_len, block_prefix, true));
+                self.fences.push(key_word);
                 return;
             }
         }
-        let fence_at = u32::try_from(self.arena.len()).expect("there is room, or this is the first block");
+        let fence_at =
+            u32::try_from(self.arena.len()).expect("the arena has space, or this is the first block");
         self.blocks.push(Block::new(
             fence_at,
-            u16::try_from(length).expect("at most STEM_MAX"),
-            stem,
-            is_cut,
+            u16::try_from(length).expect("at most BLOCK_PREFIX_MAX"),
+            block_prefix,
+            is_inexact,
         ));
-        self.fences.push(Window::of(fence).piece);
+        self.fences.push(PartialKey::of(fence).key_word);
         self.arena.extend_from_slice(fence);
     }
 
     /// Appends a record.
     #[inline]
-    pub(crate) fn push(&mut self, window: Window, cell: Cell) {
-        self.pieces.push(window.piece);
-        self.cells.push(cell.bits());
+    pub(crate) fn push(&mut self, partial_key: PartialKey, pointer: EntryPointer) {
+        self.key_words.push(partial_key.key_word);
+        self.pointers.push(pointer.bits());
     }
 
     /// Appends records, given as key words and the bits of their entry pointers.
-    pub(crate) fn extend(&mut self, pieces: &[u64], cells: &[u64]) {
-        self.pieces.extend_from_slice(pieces);
-        self.cells.extend_from_slice(cells);
+    pub(crate) fn extend(&mut self, key_words: &[u64], pointers: &[u64]) {
+        self.key_words.extend_from_slice(key_words);
+        self.pointers.extend_from_slice(pointers);
     }
 
     /// Frees the unused capacity.
     pub(super) fn shrink(&mut self) {
-        self.pieces.shrink();
-        self.cells.shrink();
+        self.key_words.shrink();
+        self.pointers.shrink();
     }
 
     pub(crate) fn finish(self) -> Run {
         Run {
             prefix: self.prefix,
-            pieces: self.pieces.into_words(),
-            cells: self.cells.into_cells(),
+            key_words: self.key_words.into_words(),
+            pointers: self.pointers.into_cells(),
             blocks: self.blocks.into_boxed_slice(),
             samples: self.fences.iter().step_by(BLOCK).copied().collect(),
             fences: self.fences.into_boxed_slice(),
             arena: self.arena.into_boxed_slice(),
-            hidden_from: None,
-            lasts: false,
+            cutoff_view: None,
+            is_permanent: false,
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Assembly, Cell, Separator, Window};
+    use super::{EntryPointer, PartialKey, RunWriter, Separator};
     use crate::format::address::Address;
     use crate::index::ordered::run::key_source::{Keys, Missing};
     use crate::index::ordered::run::partial_key::shared;
-    use crate::index::ordered::run::pointer::Mark;
-    use crate::index::ordered::run::seek::{Place, Reading};
+    use crate::index::ordered::run::pointer::RecordKind;
+    use crate::index::ordered::run::seek::{Position, SeekReader};
     use crate::index::ordered::run::sorted_run::BLOCK;
 
     struct Numbered;
@@ -163,30 +164,30 @@ mod tests {
     }
 
     #[test]
-    fn blocks_behind_a_full_arena_are_told_apart_by_the_log() {
-        let mut assembly =
-            Assembly { arena_max: 270, ..Assembly::new(Box::default(), 0, Numbered.scratch()) };
+    fn a_seek_reads_the_log_for_blocks_after_a_full_arena() {
+        let mut writer =
+            RunWriter { arena_max: 270, ..RunWriter::new(Box::default(), 0, Numbered.scratch()) };
         let count = 30 * BLOCK;
         for start in (0..count).step_by(BLOCK) {
             let numbers = start as u64 + 1..=(start + BLOCK) as u64;
             let (first, last) = (key_of(*numbers.start()), key_of(*numbers.end()));
-            let stem_len = shared(&first, &last).min(assembly.stem_max());
-            assembly.open_block(&first, stem_len, Separator::Length(6));
+            let block_prefix_len = shared(&first, &last).min(writer.block_prefix_max());
+            writer.open_block(&first, block_prefix_len, Separator::Length(6));
             for number in numbers {
-                let window = Window::of(&key_of(number)[stem_len..]);
-                let cell = Cell::new(Address::new(number), Mark::Value);
-                assembly.push(window, cell.placed(window, false));
+                let partial_key = PartialKey::of(&key_of(number)[block_prefix_len..]);
+                let pointer = EntryPointer::new(Address::new(number), RecordKind::Value);
+                writer.push(partial_key, pointer.placed(partial_key, false));
             }
         }
-        let run = assembly.finish();
-        assert!(run.arena.len() < 30 && run.blocks.iter().filter(|block| block.is_cut()).count() > 20);
+        let run = writer.finish();
+        assert!(run.arena.len() < 30 && run.blocks.iter().filter(|block| block.is_inexact()).count() > 20);
         for number in 1..=count as u64 {
             let record = usize::try_from(number).unwrap() - 1;
             let mut key = key_of(number);
-            let reading = Reading::new(&Numbered);
-            assert_eq!(run.seek(&key, &reading), Place { record, is_found: true });
+            let reader = SeekReader::new(&Numbered);
+            assert_eq!(run.seek(&key, &reader), Position { record, is_found: true });
             key.push(0);
-            assert_eq!(run.seek(&key, &reading), Place { record: record + 1, is_found: false });
+            assert_eq!(run.seek(&key, &reader), Position { record: record + 1, is_found: false });
         }
     }
 }

@@ -15,14 +15,14 @@ const WORD: usize = 8;
 /// Eight bytes of a key, padded with zeros, and their number: 9 if the key continues after them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, bytemuck::Pod, bytemuck::Zeroable)]
 #[repr(C)]
-pub(crate) struct KeyPiece {
+pub(crate) struct KeyWord {
     word: u64,
     length: u32,
     /// [`sort`] sets this to 1 if the previous entry has the same key.
     is_same: u32,
 }
 
-impl KeyPiece {
+impl KeyWord {
     /// The first eight bytes of a key.
     pub(crate) fn of(key: &[u8]) -> Self {
         Self::at(key, 0)
@@ -42,7 +42,7 @@ impl KeyPiece {
         self.is_same == 1
     }
 
-    fn goes_on(self) -> bool {
+    fn continues(self) -> bool {
         u64::from(self.length) > WORD as u64
     }
 
@@ -51,41 +51,44 @@ impl KeyPiece {
     }
 }
 
-/// Sorts by key. Each entry must start with [`KeyPiece::of`] its key. Entries with equal keys are in no
+/// Sorts by key. Each entry must start with [`KeyWord::of`] its key. Entries with equal keys are in no
 /// particular order.
 pub(crate) fn sort<T>(
     entries: &mut [T],
     keys: &impl Keys,
     address: impl Fn(&T) -> Address,
-    piece: impl Fn(&mut T) -> &mut KeyPiece,
+    key_word: impl Fn(&mut T) -> &mut KeyWord,
 ) where
     T: Copy,
 {
-    let mut touch = keys.toucher();
+    let mut prefetch = keys.prefetcher();
     let mut open = vec![(0, entries.len(), 0)];
     while let Some((start, end, depth)) = open.pop() {
         let part = &mut entries[start..end];
         if depth > 0 {
             for number in 0..part.len() {
                 if number.is_multiple_of(BURST) {
-                    part.iter().skip(number + 2 * BURST).take(BURST).for_each(|ahead| touch(address(ahead)));
+                    part.iter()
+                        .skip(number + 2 * BURST)
+                        .take(BURST)
+                        .for_each(|ahead| prefetch(address(ahead)));
                 }
                 let entry = &mut part[number];
                 let at = address(entry);
-                *piece(entry) = keys.key(at, |key| KeyPiece::at(key, depth)).unwrap_or(KeyPiece::of(b""));
+                *key_word(entry) = keys.key(at, |key| KeyWord::at(key, depth)).unwrap_or(KeyWord::of(b""));
             }
         }
-        let rank = |entry: &T| piece(&mut { *entry }).rank();
+        let rank = |entry: &T| key_word(&mut { *entry }).rank();
         part.sort_unstable_by_key(rank);
         let mut group = 0;
         while group < part.len() {
-            let first = *piece(&mut part[group]);
+            let first = *key_word(&mut part[group]);
             let length = part[group..].iter().take_while(|entry| rank(entry) == first.rank()).count();
-            if length > 1 && first.goes_on() {
+            if length > 1 && first.continues() {
                 open.push((start + group, start + group + length, depth + WORD));
             } else {
                 for entry in &mut part[group + 1..group + length] {
-                    piece(entry).is_same = 1;
+                    key_word(entry).is_same = 1;
                 }
             }
             group += length;

@@ -9,29 +9,29 @@
 /// Shorter inputs use a comparison sort.
 const LENGTH_MIN: usize = 64;
 /// The largest bin. It bounds the cost of the insertion sort.
-const CROWD_MAX: u32 = 12;
+const BIN_MAX: u32 = 12;
 
 /// Sorts by number. Items with equal numbers keep their order.
 pub(crate) fn sort<T: Copy>(items: &mut Vec<(u64, T)>) {
-    if items.len() < LENGTH_MIN || !deal_out(items) {
+    if items.len() < LENGTH_MIN || !distribute(items) {
         items.sort_by_key(|(number, _)| *number);
     }
 }
 
 /// Sorts by distribution. Returns `false` and changes nothing if a bin would be too large.
-fn deal_out<T: Copy>(items: &mut Vec<(u64, T)>) -> bool {
+fn distribute<T: Copy>(items: &mut Vec<(u64, T)>) -> bool {
     let numbers = || items.iter().map(|(number, _)| *number);
     let least = numbers().min().unwrap_or_default();
     let range = numbers().max().unwrap_or_default() - least;
     // Use enough bits for one or two bins for each item.
     let bits = items.len().ilog2() + 1;
     let shift = (u64::BITS - range.leading_zeros()).saturating_sub(bits);
-    let place = |number: u64| usize::try_from((number - least) >> shift).expect("so many places fit memory");
+    let bin = |number: u64| usize::try_from((number - least) >> shift).expect("the bins fit into memory");
     let mut starts = vec![0_u32; (1 << bits) + 1];
     for number in numbers() {
-        starts[place(number) + 1] += 1;
+        starts[bin(number) + 1] += 1;
     }
-    if starts.iter().any(|count| *count > CROWD_MAX) {
+    if starts.iter().any(|count| *count > BIN_MAX) {
         return false;
     }
     let mut start = 0;
@@ -39,23 +39,23 @@ fn deal_out<T: Copy>(items: &mut Vec<(u64, T)>) -> bool {
         start += *count;
         *count = start;
     }
-    let mut dealt = items.clone();
+    let mut sorted = items.clone();
     for item in &*items {
-        let next = &mut starts[place(item.0)];
-        dealt[usize::try_from(*next).expect("it is below the length")] = *item;
+        let next = &mut starts[bin(item.0)];
+        sorted[usize::try_from(*next).expect("it is below the length")] = *item;
         *next += 1;
     }
     // Each item is now within a few steps of its position.
-    for at in 1..dealt.len() {
-        let item = dealt[at];
+    for at in 1..sorted.len() {
+        let item = sorted[at];
         let mut to = at;
-        while to > 0 && dealt[to - 1].0 > item.0 {
-            dealt[to] = dealt[to - 1];
+        while to > 0 && sorted[to - 1].0 > item.0 {
+            sorted[to] = sorted[to - 1];
             to -= 1;
         }
-        dealt[to] = item;
+        sorted[to] = item;
     }
-    *items = dealt;
+    *items = sorted;
     true
 }
 

@@ -18,7 +18,7 @@ use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
 
-use super::by_key::{KeyPiece, sort};
+use super::by_key::{KeyWord, sort};
 use crate::env::{Scratch, SpillVec, will_read_now};
 use crate::format::address::Address;
 use crate::format::bytes::{length_u64, put_varint, take_varint};
@@ -121,7 +121,7 @@ impl<T: Item> Sorter<T> {
 impl<T: Item> Unsorted<T> {
     /// The memory that the items take while they are sorted.
     fn bytes(&self) -> usize {
-        self.items.len() * size_of::<(T, Range<usize>, Address, KeyPiece)>() + self.keys.len()
+        self.items.len() * size_of::<(T, Range<usize>, Address, KeyWord)>() + self.keys.len()
     }
 
     /// For the sort of a batch, the address of an item is its position, counted from 1.
@@ -132,7 +132,7 @@ impl<T: Item> Unsorted<T> {
 
     fn write_sorted(&self, records: &mut SpillVec<u8>) {
         let positions = (1..=length_u64(self.items.len())).map(Address::new);
-        let mut order: Vec<_> = positions.map(|at| (at, KeyPiece::of(self.at(at).1))).collect();
+        let mut order: Vec<_> = positions.map(|at| (at, KeyWord::of(self.at(at).1))).collect();
         sort(&mut order, self, |entry| entry.0, |entry| &mut entry.1);
         for same in order.chunk_by_mut(|_, next| next.1.is_same_key()) {
             same.sort_unstable_by_key(|(at, _)| self.at(*at).0.rank());
@@ -180,19 +180,21 @@ impl<T: Item> Sorted<T> {
         key_of: impl Fn(&T) -> Result<Option<Vec<u8>>, E>,
         mut show: impl FnMut(&[u8], T) -> Result<(), E>,
     ) -> Result<(), E> {
-        let piece =
-            |reader: &Reader<'_>| KeyPiece::of(reader.key().get(self.prefix.len()..).unwrap_or_default());
+        let key_word =
+            |reader: &Reader<'_>| KeyWord::of(reader.key().get(self.prefix.len()..).unwrap_or_default());
         let mut heads = BinaryHeap::with_capacity(self.batches.len());
         for batch in &self.batches {
             let mut reader = Reader::new(&self.records[batch.clone()]);
             heads.extend(
-                reader.next(&key_of)?.map(|item| Box::new(Head { piece: piece(&reader), item, reader })),
+                reader
+                    .next(&key_of)?
+                    .map(|item| Box::new(Head { key_word: key_word(&reader), item, reader })),
             );
         }
         while let Some(mut head) = heads.peek_mut() {
             show(head.reader.key(), head.item)?;
             match head.reader.next(&key_of)? {
-                Some(item) => (head.item, head.piece) = (item, piece(&head.reader)),
+                Some(item) => (head.item, head.key_word) = (item, key_word(&head.reader)),
                 None => drop(PeekMut::pop(head)),
             }
         }
@@ -275,7 +277,7 @@ impl<'r> Reader<'r> {
 #[derive(Debug)]
 struct Head<'r, T> {
     /// The first bytes of its key after the common prefix.
-    piece: KeyPiece,
+    key_word: KeyWord,
     item: T,
     reader: Reader<'r>,
 }
@@ -283,7 +285,8 @@ struct Head<'r, T> {
 impl<T: Item> Ord for Head<'_, T> {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        let by_key = other.piece.cmp(&self.piece).then_with(|| other.reader.key().cmp(self.reader.key()));
+        let by_key =
+            other.key_word.cmp(&self.key_word).then_with(|| other.reader.key().cmp(self.reader.key()));
         by_key.then_with(|| other.item.rank().cmp(&self.item.rank()))
     }
 }

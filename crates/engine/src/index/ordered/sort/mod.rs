@@ -7,5 +7,5 @@ mod external;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
-pub(crate) use by_key::{KeyPiece, sort};
+pub(crate) use by_key::{KeyWord, sort};
 pub(crate) use external::{Item, Sorted, Sorter};

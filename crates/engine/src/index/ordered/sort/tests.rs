@@ -10,7 +10,7 @@ use super::external::Sorter;
 use crate::env::Scratch;
 use crate::format::address::Address;
 use crate::index::ordered::run::{Keys, Missing};
-use crate::index::{KeyPiece, Met, VersionKind};
+use crate::index::{KeyWord, ScannedEntry, VersionKind};
 use crate::numbers::{Sequence, Timestamp};
 
 /// Keys by their position in a list, and the number of reads.
@@ -27,12 +27,12 @@ impl Keys for List {
 
 /// The sorted keys, each with the flag that says that it equals the previous key.
 fn sorted(keys: Vec<Vec<u8>>) -> Vec<(Vec<u8>, bool)> {
-    let mut entries: Vec<(Address, KeyPiece)> =
-        keys.iter().zip(1..).map(|(key, place)| (Address::new(place), KeyPiece::of(key))).collect();
+    let mut entries: Vec<(Address, KeyWord)> =
+        keys.iter().zip(1..).map(|(key, place)| (Address::new(place), KeyWord::of(key))).collect();
     let list = List(keys, Cell::new(0));
     sort(&mut entries, &list, |entry| entry.0, |entry| &mut entry.1);
     let key = |address| list.key(address, <[u8]>::to_vec).expect("it is in the list");
-    entries.into_iter().map(|(address, piece)| (key(address), piece.is_same_key())).collect()
+    entries.into_iter().map(|(address, key_word)| (key(address), key_word.is_same_key())).collect()
 }
 
 fn check(keys: Vec<Vec<u8>>) {
@@ -45,12 +45,12 @@ fn check(keys: Vec<Vec<u8>>) {
 }
 
 /// An entry with numbers of all lengths.
-fn met(place: u64) -> Met {
+fn met(place: u64) -> ScannedEntry {
     let wide = u64::MAX >> (place * 13 % 64);
     let deadline = place.is_multiple_of(2).then_some(Timestamp(wide));
     let kind = if place.is_multiple_of(3) { VersionKind::Tombstone } else { VersionKind::Value { deadline } };
     let ordinal = u32::MAX >> (place % 32);
-    Met {
+    ScannedEntry {
         address: Address::new(place),
         sequence: Sequence(u64::MAX >> (place % 4 * 21)),
         ordinal,
@@ -61,12 +61,12 @@ fn met(place: u64) -> Met {
 
 /// Sorts as a rebuild does, and drops every fifth entry. Returns the reads of the log.
 fn check_in_batches(keys: Vec<Vec<u8>>) -> usize {
-    let is_kept = |met: &Met| !met.address.get().is_multiple_of(5);
+    let is_kept = |met: &ScannedEntry| !met.address.get().is_multiple_of(5);
     let (list, mut sorter) = (List(keys, Cell::new(0)), Sorter::new(0, Scratch::unbounded()));
     let mut expected = Vec::from_iter(list.0.iter().cloned().zip((1..).map(met)));
     expected.iter().for_each(|(key, met)| sorter.push(key, *met));
     let (sorted, mut found) = (sorter.finish(), Vec::new());
-    let key_of = |met: &Met| is_kept(met).then(|| list.key(met.address, <[u8]>::to_vec)).transpose();
+    let key_of = |met: &ScannedEntry| is_kept(met).then(|| list.key(met.address, <[u8]>::to_vec)).transpose();
     let show = |key: &[u8], met| {
         found.extend(is_kept(&met).then(|| (key.to_vec(), met)));
         Ok(())
@@ -93,9 +93,9 @@ fn very_long_keys_stay_in_the_log_unless_they_begin_alike() {
 #[test]
 fn keys_that_are_others_with_zeros_behind_them_come_after_those() {
     let mut keys: Vec<Vec<u8>> = Vec::new();
-    for stem in [&b""[..], b"a", b"seven..", b"eight...", b"nine.....", b"sixteen bytes..."] {
+    for block_prefix in [&b""[..], b"a", b"seven..", b"eight...", b"nine.....", b"sixteen bytes..."] {
         for zeros in [0, 1, 2, 7, 8, 9, 16, 17] {
-            keys.push([stem, &vec![0; zeros]].concat());
+            keys.push([block_prefix, &vec![0; zeros]].concat());
         }
     }
     check(keys.iter().rev().chain(&keys).cloned().collect());
@@ -111,9 +111,10 @@ fn nothing_and_one_key_are_sorted() {
 /// Few bytes and many of the same, so that keys share prefixes of all lengths, are prefixes of each other and
 /// come twice.
 fn key() -> impl Strategy<Value = Vec<u8>> {
-    let stem = prop_oneof![Just(0), Just(1), Just(7), Just(8), Just(9), Just(16), Just(40), Just(300)];
+    let block_prefix =
+        prop_oneof![Just(0), Just(1), Just(7), Just(8), Just(9), Just(16), Just(40), Just(300)];
     let byte = prop_oneof![4 => Just(0u8), 2 => Just(1u8), 1 => any::<u8>()];
-    (stem, any::<bool>(), prop::collection::vec(byte, 0..20)).prop_map(|(length, is_zero, rest)| {
+    (block_prefix, any::<bool>(), prop::collection::vec(byte, 0..20)).prop_map(|(length, is_zero, rest)| {
         let mut key = vec![if is_zero { 0 } else { b's' }; length];
         key.extend(rest);
         key

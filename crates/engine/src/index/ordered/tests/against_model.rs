@@ -34,10 +34,10 @@ fn history(shape: Shape, seed: u64, is_cold: bool) {
             }
         }
         match dice.roll(6) {
-            0 => while pair.maintain(Effort::Settle) {},
+            0 => while pair.maintain(Effort::Full) {},
             1 => drop(pair.maintain(Effort::Rewrite)),
             2 => while pair.maintain(Effort::Due) {},
-            3 => while pair.maintain(Effort::Within(300)) {},
+            3 => while pair.maintain(Effort::Budget(300)) {},
             _ => {}
         }
         pair.check();

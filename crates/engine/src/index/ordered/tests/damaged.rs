@@ -6,24 +6,24 @@ use std::ops::Bound;
 
 use super::log::{Dice, Log, SHAPES, Shape};
 use crate::format::address::Address;
-use crate::index::ordered::list::{Effort, Runs};
+use crate::index::ordered::list::{Effort, RunList};
 use crate::index::ordered::merge::{Direction, KeepAll};
-use crate::index::ordered::run::Mark;
+use crate::index::ordered::run::RecordKind;
 
 /// Runs with a model: the versions of each key, newest first.
 #[derive(Default)]
-struct Rotting {
-    runs: Runs,
+struct Corrupted {
+    runs: RunList,
     log: Log,
     versions: BTreeMap<Vec<u8>, Vec<Address>>,
     keys: BTreeMap<Address, Vec<u8>>,
     damaged: BTreeSet<Address>,
 }
 
-impl Rotting {
+impl Corrupted {
     fn push(&mut self, keys: &BTreeSet<Vec<u8>>) {
         let records: Vec<_> =
-            keys.iter().map(|key| (key.clone(), self.log.append(key), Mark::Value)).collect();
+            keys.iter().map(|key| (key.clone(), self.log.append(key), RecordKind::Value)).collect();
         for (key, address, _) in &records {
             self.versions.entry(key.clone()).or_default().insert(0, *address);
             self.keys.insert(*address, key.clone());
@@ -116,21 +116,21 @@ fn nothing_old_shows_and_nothing_is_lost_where_entries_are_damaged() {
         // Comparing the longest keys takes most of the time.
         for seed in 0..if shape == Shape::Longest { 2 } else { 12 } {
             let mut dice = Dice(seed);
-            let mut rotting = Rotting::default();
+            let mut corrupted = Corrupted::default();
             let (variety, most) = if seed % 3 == 0 { (400, 150) } else { (12, 6) };
             for round in 0..9 {
                 let count = 1 + dice.roll(most);
                 let keys = (0..count).map(|_| shape.key(&mut dice, variety)).collect();
-                rotting.push(&keys);
+                corrupted.push(&keys);
                 if round > 2 {
-                    rotting.damage(&mut dice, 1 + count / 8);
-                    rotting.check_all(&mut dice);
+                    corrupted.damage(&mut dice, 1 + count / 8);
+                    corrupted.check_all(&mut dice);
                 }
                 // Ends although some runs cannot be merged.
-                while rotting.runs.maintain(&rotting.log, &KeepAll, Effort::Due) {}
+                while corrupted.runs.maintain(&corrupted.log, &KeepAll, Effort::Due) {}
             }
-            while rotting.runs.maintain(&rotting.log, &KeepAll, Effort::Settle) {}
-            rotting.check_all(&mut dice);
+            while corrupted.runs.maintain(&corrupted.log, &KeepAll, Effort::Full) {}
+            corrupted.check_all(&mut dice);
         }
     }
 }
@@ -138,18 +138,18 @@ fn nothing_old_shows_and_nothing_is_lost_where_entries_are_damaged() {
 #[test]
 fn a_list_with_damaged_runs_stays_short() {
     let mut dice = Dice(5);
-    let mut rotting = Rotting::default();
+    let mut corrupted = Corrupted::default();
     let keys: BTreeSet<Vec<u8>> = (0..40)
         .map(|number| format!("group {} of many keys, number {number}", number % 3).into_bytes())
         .collect();
     for round in 0..600 {
-        rotting.push(&keys.iter().filter(|_| dice.roll(3) == 0).cloned().collect());
+        corrupted.push(&keys.iter().filter(|_| dice.roll(3) == 0).cloned().collect());
         if round == 7 {
-            rotting.damage(&mut dice, 20);
+            corrupted.damage(&mut dice, 20);
         }
     }
-    while rotting.runs.maintain(&rotting.log, &KeepAll, Effort::Settle) {}
-    let runs = rotting.runs.size().runs;
+    while corrupted.runs.maintain(&corrupted.log, &KeepAll, Effort::Full) {}
+    let runs = corrupted.runs.size().runs;
     assert!((2..48).contains(&runs), "{runs} runs");
-    rotting.check_all(&mut dice);
+    corrupted.check_all(&mut dice);
 }

@@ -51,7 +51,7 @@ fn index(address: Address) -> usize {
 
 impl Keys for Log {
     fn tuning(&self) -> Tuning {
-        Tuning { slice_records: 200, relocations_max: 256, tries_flat: |records| records % 2 == 0 }
+        Tuning { slice_records: 200, relocations_max: 256, tries_sorting: |records| records % 2 == 0 }
     }
 
     /// In some logs nothing is cached, so that merges copy the keys.
@@ -147,8 +147,8 @@ impl Shape {
             }
             Self::Far => {
                 let (length, fork) = (dice.roll(4), dice.roll(3));
-                let stem = [vec![b'y'; 10 + fork], vec![b'z'; 600]].concat();
-                [stem, dice.bytes_of(length, &[0, 7, 9, 0xFF])].concat()
+                let block_prefix = [vec![b'y'; 10 + fork], vec![b'z'; 600]].concat();
+                [block_prefix, dice.bytes_of(length, &[0, 7, 9, 0xFF])].concat()
             }
             Self::Longest => {
                 let number = dice.roll(variety.min(9));

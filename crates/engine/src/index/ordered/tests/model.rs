@@ -5,15 +5,15 @@ use std::ops::Bound;
 
 use super::log::{Dice, Log, Shape};
 use crate::format::address::Address;
-use crate::index::ordered::list::{Effort, Runs};
-use crate::index::ordered::merge::{Direction, Keep, Sight};
-use crate::index::ordered::run::Mark;
+use crate::index::ordered::list::{Effort, RunList};
+use crate::index::ordered::merge::{Direction, MergeFilter, SeenBy};
+use crate::index::ordered::run::RecordKind;
 
-type Versions = Vec<(Address, Mark)>;
+type Versions = Vec<(Address, RecordKind)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Pair {
-    pub(super) runs: Runs,
+    pub(super) runs: RunList,
     pub(super) log: Log,
     pub(super) keys: BTreeMap<Vec<u8>, Versions>,
     pub(super) may_go: MayGo,
@@ -23,28 +23,30 @@ pub(super) struct Pair {
 #[derive(Debug, Default)]
 pub(super) struct MayGo(pub(super) HashSet<Address>);
 
-impl Keep for MayGo {
-    fn superseded(&self, _newer: Address, older: Address) -> Sight {
-        if self.0.contains(&older) { Sight::Nobody } else { Sight::Present }
+impl MergeFilter for MayGo {
+    fn superseded(&self, _newer: Address, older: Address) -> SeenBy {
+        if self.0.contains(&older) { SeenBy::Nobody } else { SeenBy::Current }
     }
 
-    fn ended(&self, address: Address) -> Option<(Sight, bool)> {
-        Some((if self.0.contains(&address) { Sight::Nobody } else { Sight::Present }, false))
+    fn ended(&self, address: Address) -> Option<(SeenBy, bool)> {
+        Some((if self.0.contains(&address) { SeenBy::Nobody } else { SeenBy::Current }, false))
     }
 }
 
 impl Pair {
     /// Pushes versions of these keys, in their order; a key may come several times.
-    pub(super) fn push(&mut self, keys: &[(Vec<u8>, Mark)]) {
+    pub(super) fn push(&mut self, keys: &[(Vec<u8>, RecordKind)]) {
         let mut commit: BTreeMap<Vec<u8>, Versions> = BTreeMap::new();
-        for (key, mark) in keys {
-            let version = (self.log.append(key), *mark);
+        for (key, record_kind) in keys {
+            let version = (self.log.append(key), *record_kind);
             commit.entry(key.clone()).or_default().insert(0, version);
             self.keys.entry(key.clone()).or_default().insert(0, version);
         }
         let records: Vec<_> = commit
             .iter()
-            .flat_map(|(key, versions)| versions.iter().map(move |(address, mark)| (key, *address, *mark)))
+            .flat_map(|(key, versions)| {
+                versions.iter().map(move |(address, record_kind)| (key, *address, *record_kind))
+            })
             .collect();
         self.runs.push(&records, &self.log, &self.may_go);
     }
@@ -53,8 +55,8 @@ impl Pair {
     pub(super) fn push_random(&mut self, dice: &mut Dice, shape: Shape, count: usize, variety: usize) {
         let keys: Vec<_> = (0..count)
             .map(|_| {
-                let mark = if dice.roll(5) == 0 { Mark::Tombstone } else { Mark::Value };
-                (shape.key(dice, variety), mark)
+                let record_kind = if dice.roll(5) == 0 { RecordKind::Tombstone } else { RecordKind::Value };
+                (shape.key(dice, variety), record_kind)
             })
             .collect();
         self.push(&keys);
@@ -153,19 +155,20 @@ impl Pair {
             match shown.last_mut() {
                 Some((last, versions)) if row.same_key_as_before => {
                     assert_eq!(*last, key, "said to be the same key");
-                    versions.push((row.address, row.mark));
+                    versions.push((row.address, row.record_kind));
                 }
-                _ => shown.push((key, vec![(row.address, row.mark)])),
+                _ => shown.push((key, vec![(row.address, row.record_kind)])),
             }
         }
         shown
     }
 
     /// Compares the returned versions with the model. Only versions that a merge may drop can be missing.
-    fn compare(&self, key: &[u8], shown: &[(Address, Mark)], expected: &[(Address, Mark)]) {
+    fn compare(&self, key: &[u8], shown: &[(Address, RecordKind)], expected: &[(Address, RecordKind)]) {
         let there: HashMap<_, _> = shown.iter().copied().collect();
-        let stays =
-            |(address, _): &&(Address, Mark)| there.contains_key(address) || !self.may_go.0.contains(address);
+        let stays = |(address, _): &&(Address, RecordKind)| {
+            there.contains_key(address) || !self.may_go.0.contains(address)
+        };
         let expected: Versions = expected.iter().filter(stays).copied().collect();
         let key = String::from_utf8_lossy(&key[..key.len().min(100)]);
         assert_eq!(shown, expected, "versions of {key:?}");

@@ -9,23 +9,23 @@ use super::log::{Dice, Log, SHAPES, Shape};
 use super::model::{MayGo, Pair};
 use crate::env::Scratch;
 use crate::format::address::Address;
-use crate::index::ordered::cursor::{Again, Cursor, Row, Stale};
-use crate::index::ordered::list::{Effort, Runs, Size};
+use crate::index::ordered::cursor::{Cursor, Recheck, Row, Stale};
+use crate::index::ordered::list::{Effort, RunList, Size};
 use crate::index::ordered::merge::schedule::TINY_FAN_IN;
-use crate::index::ordered::merge::{Direction, Keep, KeepAll, Sight};
-use crate::index::ordered::run::{Mark, RunBuilder, shared};
+use crate::index::ordered::merge::{Direction, KeepAll, MergeFilter, SeenBy};
+use crate::index::ordered::run::{RecordKind, RunBuilder, shared};
 
-fn settle(pair: &Pair) {
-    while pair.maintain(Effort::Settle) {}
+fn apply_deltas(pair: &Pair) {
+    while pair.maintain(Effort::Full) {}
 }
 
-fn records<'a>(log: &Log, keys: &[&'a [u8]]) -> Vec<(&'a [u8], Address, Mark)> {
-    keys.iter().map(|key| (*key, log.append(key), Mark::Value)).collect()
+fn records<'a>(log: &Log, keys: &[&'a [u8]]) -> Vec<(&'a [u8], Address, RecordKind)> {
+    keys.iter().map(|key| (*key, log.append(key), RecordKind::Value)).collect()
 }
 
 #[test]
 fn nothing_is_found_in_an_empty_list_and_an_empty_push_changes_nothing() {
-    let (runs, log) = (Runs::default(), Log::default());
+    let (runs, log) = (RunList::default(), Log::default());
     runs.push::<&[u8]>(&[], &log, &KeepAll);
     assert_eq!(runs.size().runs, 0);
     assert!(runs.find(b"", &log).is_empty());
@@ -45,8 +45,8 @@ fn versions_of_one_key_fill_many_blocks_and_stay_together() {
         let mut pair = Pair::default();
         let neighbours = [b"a".to_vec(), [&hot[..], b"\0"].concat(), [&hot[..], b"z"].concat()];
         for round in 0..4 {
-            let mut keys = vec![(hot.clone(), Mark::Value); 200 + round];
-            keys.extend(neighbours.iter().map(|key| (key.clone(), Mark::Tombstone)));
+            let mut keys = vec![(hot.clone(), RecordKind::Value); 200 + round];
+            keys.extend(neighbours.iter().map(|key| (key.clone(), RecordKind::Tombstone)));
             pair.push(&keys);
         }
         for _ in 0..2 {
@@ -61,22 +61,22 @@ fn versions_of_one_key_fill_many_blocks_and_stay_together() {
             }
             pair.relocate(&hot, 777);
             pair.relocate(&hot, 3);
-            settle(&pair);
+            apply_deltas(&pair);
         }
         assert_eq!(pair.runs.size().runs, 1);
     }
 }
 
 #[test]
-fn a_merge_leaves_out_what_is_superseded_and_tombstones_only_at_the_oldest_end() {
+fn a_merge_drops_replaced_versions_and_tombstones_only_with_the_oldest_run() {
     let mut pair = Pair::default();
     let key = b"key".to_vec();
-    for mark in [Mark::Value, Mark::Value, Mark::Tombstone] {
-        pair.push(&[(key.clone(), mark)]);
+    for record_kind in [RecordKind::Value, RecordKind::Value, RecordKind::Tombstone] {
+        pair.push(&[(key.clone(), record_kind)]);
     }
     let [tombstone, middle, oldest] = pair.keys[&key][..] else { panic!("three versions") };
     pair.may_go = MayGo(HashSet::from([tombstone.0, middle.0]));
-    settle(&pair);
+    apply_deltas(&pair);
     assert_eq!(pair.runs.find(&key, &pair.log), [tombstone, oldest], "it covers a version that stays");
 
     pair.may_go.0.insert(oldest.0);
@@ -85,26 +85,27 @@ fn a_merge_leaves_out_what_is_superseded_and_tombstones_only_at_the_oldest_end()
     assert_eq!(pair.runs.size().runs, 0, "a run without records is not kept");
 
     // The same tombstone, with a larger and older run that the merge does not include.
-    let many: Vec<_> = (0..100).map(|number| (format!("m{number}").into_bytes(), Mark::Value)).collect();
+    let many: Vec<_> =
+        (0..100).map(|number| (format!("m{number}").into_bytes(), RecordKind::Value)).collect();
     pair.push(&many);
     pair.may_go.0.extend((1..1000).map(Address::new));
     for _ in 0..TINY_FAN_IN {
-        pair.push(&[(key.clone(), Mark::Tombstone)]);
+        pair.push(&[(key.clone(), RecordKind::Tombstone)]);
     }
     let newest = pair.keys[&key][0];
     assert_eq!(pair.runs.find(&key, &pair.log), [newest], "an older run may hold what it covers");
-    settle(&pair);
+    apply_deltas(&pair);
     assert!(pair.runs.find(&key, &pair.log).is_empty());
     pair.check();
 }
 
 #[test]
-fn entries_whose_segments_have_gone_are_passed_over_and_dropped() {
+fn records_of_removed_segments_are_skipped_and_dropped() {
     // The keys differ only after their partial keys, so every comparison reads the log.
     let keys: Vec<Vec<u8>> = (0..300)
         .map(|number| format!("{}{}{number:04}", number / 150, "x".repeat(300)).into_bytes())
         .collect();
-    let (runs, log) = (Runs::default(), Log::default());
+    let (runs, log) = (RunList::default(), Log::default());
     let mut addresses = Vec::new();
     for part in 0..3 {
         let part: Vec<&[u8]> = keys.iter().skip(part).step_by(3).map(Vec::as_slice).collect();
@@ -129,7 +130,7 @@ fn entries_whose_segments_have_gone_are_passed_over_and_dropped() {
         while let Some(mut row) = cursor.next(&runs, &log).unwrap() {
             match log.key_at(row.address) {
                 Some(key) => rows.push((key, row.address)),
-                None => assert_eq!(cursor.again(&runs, &mut row), Again::Dead),
+                None => assert_eq!(cursor.recheck(&runs, &mut row), Recheck::Dead),
             }
         }
         rows
@@ -140,16 +141,16 @@ fn entries_whose_segments_have_gone_are_passed_over_and_dropped() {
         backward.reverse();
         assert!(backward == left);
         for (key, address) in &left {
-            assert!(runs.find(key, &log).contains(&(*address, Mark::Value)));
+            assert!(runs.find(key, &log).contains(&(*address, RecordKind::Value)));
         }
-        while runs.maintain(&log, &KeepAll, Effort::Settle) {}
+        while runs.maintain(&log, &KeepAll, Effort::Full) {}
     }
-    assert!(runs.size().records < 300, "a merge that has to look finds out: {:?}", runs.size());
+    assert!(runs.size().records < 300, "a merge that reads the entries notices: {:?}", runs.size());
 }
 
 #[test]
-fn a_cursor_that_is_overtaken_says_so_and_a_row_can_be_asked_again() {
-    let (runs, log) = (Runs::default(), Log::default());
+fn a_cursor_reports_that_it_is_stale_and_rechecks_a_row() {
+    let (runs, log) = (RunList::default(), Log::default());
     let keys: Vec<Vec<u8>> =
         (0..40).map(|number| format!("{number:02} {}", "x".repeat(20)).into_bytes()).collect();
     for part in 0..2 {
@@ -171,16 +172,16 @@ fn a_cursor_that_is_overtaken_says_so_and_a_row_can_be_asked_again() {
     let mut cursor = runs.cursor(&log, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
     let mut first: Row = cursor.next(&runs, &log).unwrap().unwrap();
     move_all();
-    assert_eq!(cursor.again(&runs, &mut first), Again::Moved);
+    assert_eq!(cursor.recheck(&runs, &mut first), Recheck::Moved);
     assert_eq!(log.key_at(first.address).as_ref(), Some(&keys[0]));
     assert!(cursor.next(&runs, &log).unwrap().unwrap().same_key_as_before, "the run shows relocations");
 
-    while runs.maintain(&log, &KeepAll, Effort::Settle) {}
+    while runs.maintain(&log, &KeepAll, Effort::Full) {}
     move_all();
     let mut outcome = Ok(());
     for _ in 0..keys.len() * 2 {
         match cursor.next(&runs, &log) {
-            Ok(Some(mut row)) => assert_eq!(cursor.again(&runs, &mut row), Again::Stale),
+            Ok(Some(mut row)) => assert_eq!(cursor.recheck(&runs, &mut row), Recheck::Stale),
             Ok(None) => panic!("rows are missing"),
             Err(stale) => {
                 outcome = Err(stale);
@@ -195,17 +196,17 @@ fn a_cursor_that_is_overtaken_says_so_and_a_row_can_be_asked_again() {
 }
 
 /// A merge filter that relocates entries in the middle of the merge.
-struct Restless<'a> {
+struct Relocating<'a> {
     /// The number of relocations at a time.
     moves: usize,
-    runs: &'a Runs,
+    runs: &'a RunList,
     log: &'a Log,
     keys: &'a [Vec<u8>],
     newest: RefCell<Vec<Address>>,
 }
 
-impl Keep for Restless<'_> {
-    fn superseded(&self, _newer: Address, _older: Address) -> Sight {
+impl MergeFilter for Relocating<'_> {
+    fn superseded(&self, _newer: Address, _older: Address) -> SeenBy {
         let mut newest = self.newest.borrow_mut();
         let moves = if newest.len() == self.keys.len() { self.moves } else { 0 };
         // Move some keys twice, in both the merged half and the unmerged half.
@@ -216,11 +217,11 @@ impl Keep for Restless<'_> {
             newest[number] = to;
         }
         newest.push(Address::new(1));
-        Sight::Present
+        SeenBy::Current
     }
 
-    fn ended(&self, _address: Address) -> Option<(Sight, bool)> {
-        Some((Sight::Present, false))
+    fn ended(&self, _address: Address) -> Option<(SeenBy, bool)> {
+        Some((SeenBy::Current, false))
     }
 }
 
@@ -230,7 +231,7 @@ fn relocations_in_the_middle_of_a_merge_reach_the_new_run() {
     for (shape, moves) in
         [(Shape::Random, 150), (Shape::User, 20), (Shape::Path, 20), (Shape::Path, 150), (Shape::Far, 20)]
     {
-        let (runs, log) = (Runs::default(), Log::default());
+        let (runs, log) = (RunList::default(), Log::default());
         let mut dice = Dice(3);
         let mut keys: Vec<_> = (0..6000).map(|_| shape.key(&mut dice, 100_000)).collect();
         keys.sort();
@@ -242,14 +243,15 @@ fn relocations_in_the_middle_of_a_merge_reach_the_new_run() {
         let older = records(&log, &[&keys[middle]]);
         runs.push(&older, &log, &KeepAll);
         runs.push(&versions, &log, &KeepAll);
-        let restless = Restless { moves, runs: &runs, log: &log, keys: &keys, newest: RefCell::new(newest) };
-        assert!(runs.maintain(&log, &restless, Effort::Settle));
+        let restless =
+            Relocating { moves, runs: &runs, log: &log, keys: &keys, newest: RefCell::new(newest) };
+        assert!(runs.maintain(&log, &restless, Effort::Full));
         let newest = restless.newest.into_inner();
         assert_eq!(newest.len(), keys.len() + 1, "it was asked once");
         for (number, key) in keys.iter().enumerate() {
-            let mut expected = vec![(newest[number], Mark::Value)];
+            let mut expected = vec![(newest[number], RecordKind::Value)];
             if number == middle {
-                expected.push((older[0].1, Mark::Value));
+                expected.push((older[0].1, RecordKind::Value));
             }
             assert_eq!(runs.find(key, &log), expected, "{shape:?} {number}");
         }
@@ -264,7 +266,7 @@ fn a_record_takes_eighteen_bytes_at_most_and_a_seek_few_reads() {
         for _ in 0..30 {
             pair.push_random(&mut dice, shape, 1000, 1 << 40);
         }
-        settle(&pair);
+        apply_deltas(&pair);
         let size: Size = pair.runs.size();
         assert!(size.bytes <= size.records * 18, "{shape:?} {size:?}");
         pair.log.take_reads();
@@ -282,7 +284,7 @@ fn a_record_takes_eighteen_bytes_at_most_and_a_seek_few_reads() {
 
 #[test]
 fn keys_that_share_very_much_do_not_fill_the_memory() {
-    let (runs, log) = (Runs::default(), Log::default());
+    let (runs, log) = (RunList::default(), Log::default());
     let mut keys: Vec<Vec<u8>> = (0..2000_u16)
         .map(|number| {
             let kind = u8::from(number % 2 == 1);
@@ -304,8 +306,8 @@ fn keys_that_share_very_much_do_not_fill_the_memory() {
 }
 
 #[test]
-fn a_look_ahead_gives_what_comes_and_consumes_nothing() {
-    let (runs, log) = (Runs::default(), Log::default());
+fn a_lookahead_returns_the_next_addresses_without_advancing() {
+    let (runs, log) = (RunList::default(), Log::default());
     let keys: Vec<Vec<u8>> = (0..200).map(|number| format!("{number:03}").into_bytes()).collect();
     let records = records(&log, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>());
     runs.push(&records, &log, &KeepAll);
@@ -337,11 +339,11 @@ fn entries_of_every_shape_are_built_into_a_run() {
         // The builder knows only a bound of the count.
         let prefix = &expected[0].0[..shared(&expected[0].0, &expected[count - 1].0)];
         let mut run = RunBuilder::new(prefix, 3 * count, Scratch::unbounded());
-        expected.iter().for_each(|(key, address)| run.push(key, address.0, Mark::Value));
-        let runs = Runs::of([run.finish()]);
+        expected.iter().for_each(|(key, address)| run.push(key, address.0, RecordKind::Value));
+        let runs = RunList::of([run.finish()]);
         let mut pair = Pair { runs, log, ..Pair::default() };
         for (key, address) in expected {
-            pair.keys.entry(key).or_default().push((address.0, Mark::Value));
+            pair.keys.entry(key).or_default().push((address.0, RecordKind::Value));
         }
         pair.check();
         pair.check_at_random(&mut dice, shape, 7000, 10);
@@ -354,26 +356,26 @@ struct Replaced<'a> {
     newest: Address,
 }
 
-impl Keep for Replaced<'_> {
-    fn superseded(&self, newer: Address, _older: Address) -> Sight {
+impl MergeFilter for Replaced<'_> {
+    fn superseded(&self, newer: Address, _older: Address) -> SeenBy {
         match self.log.key_at(newer) {
-            None => Sight::Present,
-            Some(_) if newer == self.newest => Sight::Older,
-            Some(_) => Sight::Nobody,
+            None => SeenBy::Current,
+            Some(_) if newer == self.newest => SeenBy::Older,
+            Some(_) => SeenBy::Nobody,
         }
     }
 
-    fn ended(&self, _address: Address) -> Option<(Sight, bool)> {
-        Some((Sight::Present, false))
+    fn ended(&self, _address: Address) -> Option<(SeenBy, bool)> {
+        Some((SeenBy::Current, false))
     }
 }
 
 /// A version whose segment was removed hid nothing, so an older version stayed in the current run. It then
 /// came before a newer version in the history run, which older views no longer found.
 #[test]
-fn versions_stay_in_their_order_when_some_are_set_apart_and_others_have_gone() {
+fn versions_stay_in_order_when_some_move_to_the_history_and_others_are_gone() {
     for key in [&b"key"[..], b"a key that is longer than eight bytes"] {
-        let (runs, log) = (Runs::default(), Log::default());
+        let (runs, log) = (RunList::default(), Log::default());
         let versions: Vec<Address> = (0..4)
             .map(|_| {
                 let record = records(&log, &[key]);
@@ -383,42 +385,42 @@ fn versions_stay_in_their_order_when_some_are_set_apart_and_others_have_gone() {
             .collect();
         versions[..2].iter().for_each(|gone| log.remove(*gone));
         let replaced = Replaced { log: &log, newest: versions[3] };
-        assert!(runs.maintain(&log, &replaced, Effort::Part));
+        assert!(runs.maintain(&log, &replaced, Effort::MoveHistory));
         let found: Vec<Address> = runs.find(key, &log).into_iter().map(|(address, _)| address).collect();
         assert_eq!(found[..2], [versions[3], versions[2]]);
-        assert_eq!(runs.present().records, 1, "the others are seen by older views alone, if by any");
+        assert_eq!(runs.current().records, 1, "the others are seen by older views alone, if by any");
     }
 }
 
 /// A rewrite waited for a merge with a later cutoff view than its own. It then hid the versions of that merge
 /// from its own cutoff on, and snapshots between the two views lost their keys.
 #[test]
-fn f12_a_rewrite_with_an_older_parting_view_hides_nothing_from_later_views() {
+fn f12_a_rewrite_with_an_older_cutoff_hides_nothing_from_later_views() {
     use crate::index::View;
 
-    struct PartingAt(View);
+    struct CutoffAt(View);
 
-    impl Keep for PartingAt {
-        fn superseded(&self, _newer: Address, _older: Address) -> Sight {
-            Sight::Older
+    impl MergeFilter for CutoffAt {
+        fn superseded(&self, _newer: Address, _older: Address) -> SeenBy {
+            SeenBy::Older
         }
 
-        fn ended(&self, address: Address) -> Option<(Sight, bool)> {
+        fn ended(&self, address: Address) -> Option<(SeenBy, bool)> {
             KeepAll.ended(address)
         }
 
-        fn parting(&self) -> View {
+        fn cutoff(&self) -> View {
             self.0
         }
     }
 
     let view = |sequence| View { sequence: crate::Sequence(sequence), ..View::default() };
-    let (log, runs) = (Log::default(), Runs::default());
+    let (log, runs) = (Log::default(), RunList::default());
     for _ in 0..2 {
-        runs.push(&[(b"key", log.append(b"key"), Mark::Value)], &log, &KeepAll);
+        runs.push(&[(b"key", log.append(b"key"), RecordKind::Value)], &log, &KeepAll);
     }
-    runs.maintain(&log, &PartingAt(view(2)), Effort::Part);
-    runs.maintain(&log, &PartingAt(view(1)), Effort::Rewrite);
+    runs.maintain(&log, &CutoffAt(view(2)), Effort::MoveHistory);
+    runs.maintain(&log, &CutoffAt(view(1)), Effort::Rewrite);
     let seen = |at| runs.all().iter().filter(|run| run.is_seen_at(Some(&view(at)))).count();
     assert_eq!((seen(1), seen(2)), (2, 1));
 }

@@ -8,28 +8,28 @@ use std::thread;
 
 use super::log::{Dice, Log, Shape};
 use crate::format::address::Address;
-use crate::index::ordered::cursor::Again;
-use crate::index::ordered::list::{Effort, Runs};
-use crate::index::ordered::merge::{Direction, Keep, KeepAll, Sight};
-use crate::index::ordered::run::Mark;
+use crate::index::ordered::cursor::Recheck;
+use crate::index::ordered::list::{Effort, RunList};
+use crate::index::ordered::merge::{Direction, KeepAll, MergeFilter, SeenBy};
+use crate::index::ordered::run::RecordKind;
 
 const KEYS: usize = 1500;
 
 /// Drops every version except the newest of each key.
 struct NewestOnly;
 
-impl Keep for NewestOnly {
-    fn superseded(&self, _newer: Address, _older: Address) -> Sight {
-        Sight::Nobody
+impl MergeFilter for NewestOnly {
+    fn superseded(&self, _newer: Address, _older: Address) -> SeenBy {
+        SeenBy::Nobody
     }
 
-    fn ended(&self, _address: Address) -> Option<(Sight, bool)> {
-        Some((Sight::Nobody, false))
+    fn ended(&self, _address: Address) -> Option<(SeenBy, bool)> {
+        Some((SeenBy::Nobody, false))
     }
 }
 
 struct World {
-    runs: Runs,
+    runs: RunList,
     log: Log,
     keys: Vec<Vec<u8>>,
     /// The newest address of each key. Held while a version is pushed or moved.
@@ -43,10 +43,10 @@ impl World {
         let mut keys: Vec<_> = (0..KEYS).map(|_| shape.key(&mut dice, 1 << 30)).collect();
         keys.sort();
         keys.dedup();
-        let (runs, mut log) = (Runs::default(), Log::default());
+        let (runs, mut log) = (RunList::default(), Log::default());
         // So entries also move while a merge copies their keys.
         log.is_cold = shape == Shape::Path;
-        let records: Vec<_> = keys.iter().map(|key| (key, log.append(key), Mark::Value)).collect();
+        let records: Vec<_> = keys.iter().map(|key| (key, log.append(key), RecordKind::Value)).collect();
         runs.push(&records, &log, &KeepAll);
         let newest = records.iter().map(|(_, address, _)| *address).collect();
         Self { runs, log, keys, newest: Mutex::new(newest), is_over: AtomicBool::new(false) }
@@ -64,7 +64,7 @@ impl World {
             let mut records = Vec::new();
             for number in numbers {
                 newest[number] = self.log.append(&self.keys[number]);
-                records.push((&self.keys[number], newest[number], Mark::Value));
+                records.push((&self.keys[number], newest[number], RecordKind::Value));
             }
             self.runs.push(&records, &self.log, &NewestOnly);
             drop(newest);
@@ -130,10 +130,10 @@ impl World {
                     if let Some(key) = self.log.key_at(row.address) {
                         break key;
                     }
-                    match cursor.again(&self.runs, &mut row) {
-                        Again::Moved => {}
-                        Again::Dead => panic!("nothing dies here"),
-                        Again::Stale => {
+                    match cursor.recheck(&self.runs, &mut row) {
+                        Recheck::Moved => {}
+                        Recheck::Dead => panic!("nothing dies here"),
+                        Recheck::Stale => {
                             stale += 1;
                             continue 'open;
                         }
@@ -165,18 +165,18 @@ fn scans_are_whole_while_runs_are_pushed_merged_and_their_entries_moved() {
                 })
             };
             let readers = [reader(Direction::Forward), reader(Direction::Backward)];
-            scope.spawn(|| world.maintain(Effort::Settle));
+            scope.spawn(|| world.maintain(Effort::Full));
             scope.spawn(|| world.maintain(Effort::Due));
             scope.spawn(|| world.compact());
             world.push(150);
             let scans = readers.map(|reader| reader.join().unwrap());
             eprintln!("{shape:?}: scans and stale cursors {scans:?}");
         });
-        while world.runs.maintain(&world.log, &NewestOnly, Effort::Settle) {}
+        while world.runs.maintain(&world.log, &NewestOnly, Effort::Full) {}
         world.runs.maintain(&world.log, &NewestOnly, Effort::Rewrite);
         let newest = world.newest.into_inner().unwrap();
         for (key, address) in world.keys.iter().zip(newest) {
-            assert_eq!(world.runs.find(key, &world.log), [(address, Mark::Value)]);
+            assert_eq!(world.runs.find(key, &world.log), [(address, RecordKind::Value)]);
         }
     }
 }

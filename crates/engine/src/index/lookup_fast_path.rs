@@ -1,0 +1,131 @@
+//! The fast path of lookups: finds the newest entry of a key in the common case.
+//!
+//! Invariant: every answer of the fast path is correct. It leaves uncertain cases to [`Index::see_newest`]:
+//! damage, entries with flags, a split in progress, and collision buckets.
+
+use super::entries::{Entries, Entry, LogReader};
+use super::hash::{PendingProbe, Probe};
+use super::state::Index;
+use crate::format::address::Address;
+use crate::format::keyspace::key_hash;
+
+/// The result of the fast path.
+#[derive(Debug)]
+pub(crate) enum Newest<'l> {
+    /// The newest entry, a plain value.
+    Plain(Address, Entry<'l>),
+    /// The key has no entry.
+    Absent,
+    /// The caller must use [`Index::see_newest`].
+    Unsure,
+}
+
+/// A lookup in progress.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingLookup<'i> {
+    pub(crate) hash: u64,
+    started: Option<PendingProbe<'i>>,
+    first: Probe,
+}
+
+impl Default for PendingLookup<'_> {
+    /// A placeholder that belongs to no key.
+    fn default() -> Self {
+        Self { hash: 0, started: None, first: Probe::Unsure }
+    }
+}
+
+impl<E: Entries> Index<E> {
+    /// A log reader for many reads in a row.
+    pub(crate) fn reader(&self) -> impl LogReader {
+        self.entries.reader()
+    }
+
+    /// A log reader for a single read.
+    #[inline]
+    pub(crate) fn one_shot_reader(&self) -> impl LogReader {
+        self.entries.one_shot_reader()
+    }
+
+    /// Looks up the newest entry of a user key on the fast path.
+    #[inline(always)]
+    pub(crate) fn newest_plain<'l>(&self, key: &[u8], hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
+        self.newest_plain_with(key, hash, reader, |_| ())
+    }
+
+    /// Like [`Self::newest_plain`], but calls `on_address` with the address before it reads the entry.
+    #[inline(always)]
+    pub(crate) fn newest_plain_with<'l>(
+        &self,
+        key: &[u8],
+        hash: u64,
+        reader: &'l impl LogReader,
+        on_address: impl FnOnce(Address),
+    ) -> Newest<'l> {
+        let first = self.slots.first(hash);
+        if let Probe::At(address) = first {
+            on_address(address);
+            reader.reach(address);
+        }
+        self.plain_at(first, key, hash, reader)
+    }
+
+    /// The first of three steps of [`Self::newest_plain`]: prefetches the slot. A batch runs each step for
+    /// many keys before the next step, so that their cache misses overlap.
+    #[inline]
+    pub(crate) fn begin(&self, hash: u64) -> PendingLookup<'_> {
+        PendingLookup { hash, started: Some(self.slots.start_ahead(hash)), first: Probe::Unsure }
+    }
+
+    /// The second step: prefetches the entry.
+    #[inline]
+    pub(crate) fn prefetch_entry(&self, pending: &mut PendingLookup<'_>, reader: &mut impl LogReader) {
+        pending.first = pending.started.map_or(Probe::Unsure, |started| self.slots.first_from(&started));
+        if let Probe::At(address) = pending.first {
+            reader.fetch(address);
+        }
+    }
+
+    /// The third step: compares the key.
+    #[inline(always)]
+    pub(crate) fn finish<'l>(
+        &self,
+        pending: &PendingLookup<'_>,
+        key: &[u8],
+        reader: &'l impl LogReader,
+    ) -> Newest<'l> {
+        self.plain_at(pending.first, key, pending.hash, reader)
+    }
+
+    #[inline(always)]
+    fn plain_at<'l>(&self, first: Probe, key: &[u8], hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
+        match first {
+            // It was the newest entry of its key when it was found.
+            Probe::At(address) => match reader.plain(address) {
+                Some(entry) if entry.key == key => Newest::Plain(address, entry),
+                Some(_) => self.plain_behind_others(key, hash, reader),
+                None => Newest::Unsure,
+            },
+            // Otherwise the key may be in a collision bucket.
+            Probe::Absent if !self.buckets.has_any() => Newest::Absent,
+            Probe::Absent | Probe::Unsure => Newest::Unsure,
+        }
+    }
+
+    /// Continues a lookup whose first candidate belongs to another key, about one lookup in seventy.
+    #[inline(never)]
+    fn plain_behind_others<'l>(&self, key: &[u8], hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
+        let hash_of_another = |address| {
+            let other = reader.plain(address).filter(|entry| entry.key != key)?;
+            Some(key_hash(other.key))
+        };
+        match self.slots.first_behind_others(hash, hash_of_another) {
+            Probe::At(address) => match reader.plain(address) {
+                Some(entry) if entry.key == key => Newest::Plain(address, entry),
+                _ => Newest::Unsure,
+            },
+            Probe::Absent if !self.buckets.has_any() => Newest::Absent,
+            Probe::Absent | Probe::Unsure => Newest::Unsure,
+        }
+    }
+}
