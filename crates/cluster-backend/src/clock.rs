@@ -6,7 +6,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustix::time::{ClockId, clock_gettime};
+use pentad_engine::env::Uptime;
 
 /// The readings of all clocks at one moment, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,22 +27,10 @@ impl Reading {
             return process.clock.read();
         }
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        #[cfg(target_os = "linux")]
-        let running = ClockId::Boottime;
-        #[cfg(not(target_os = "linux"))]
-        let running = ClockId::Monotonic;
-        Self {
-            wall_ns: u64::try_from(wall.as_nanos()).unwrap_or(u64::MAX),
-            running_ns: read(running),
-            awake_ns: read(ClockId::Monotonic),
-        }
+        let Uptime { total, awake } = Uptime::now();
+        let nanoseconds = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        Self { wall_ns: nanoseconds(wall), running_ns: nanoseconds(total), awake_ns: nanoseconds(awake) }
     }
-}
-
-fn read(clock: ClockId) -> u64 {
-    let time = clock_gettime(clock);
-    let (seconds, nanoseconds) = (u64::try_from(time.tv_sec), u64::try_from(time.tv_nsec));
-    seconds.unwrap_or(0).saturating_mul(1_000_000_000).saturating_add(nanoseconds.unwrap_or(0))
 }
 
 /// The largest difference that can come from reading the clocks one after the other.
