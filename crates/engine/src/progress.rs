@@ -39,5 +39,8 @@ pub struct Progress {
     pub total_bytes: u64,
 }
 
+/// Receives the progress, and can stop the work with `Break`.
+pub(crate) type OnProgress<'a> = dyn FnMut(Progress) -> ControlFlow<()> + 'a;
+
 /// Waits for this long. Returns `false` when it is time to stop.
 pub(crate) type Wait<'a> = dyn Fn(Duration) -> bool + 'a;

@@ -12,7 +12,6 @@ use bytes::Bytes;
 
 use crate::api::store::Store;
 use crate::check::report::Damage;
-use crate::check::verification::OnProgress;
 use crate::env::uninterrupted;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::address::Address;
@@ -27,8 +26,9 @@ use crate::log::create::remove_known;
 use crate::log::directory::free_parent;
 use crate::log::payload::PayloadRef;
 use crate::log::recovery::policy::Skipped;
+use crate::open::namespaces::load_namespaces;
 use crate::options::{Durability, Options, VerifyReads};
-use crate::progress::{Answer, Progress};
+use crate::progress::{Answer, OnProgress, Progress};
 use crate::read::system_entries::is_setting;
 use crate::state::store_state::StoreState;
 use crate::write::batch::{Batch, Expiry, Payload, StoreKeyspace};
@@ -138,9 +138,9 @@ fn fill(
         // The deadlines are in the time of the source.
         target.state().time.raise(source.now());
     }
-    let mut copy = Copy::new(source, &target, progress);
-    let copied = copy.run();
-    let report = copy.report;
+    let mut copier = Copier::new(source, &target, progress);
+    let copied = copier.run();
+    let report = copier.report;
     let closed = target.close();
     copied?;
     closed?;
@@ -148,7 +148,7 @@ fn fill(
 }
 
 /// A running copy.
-struct Copy<'a> {
+struct Copier<'a> {
     source: &'a Store,
     target: &'a Store,
     progress: &'a mut OnProgress<'a>,
@@ -169,12 +169,12 @@ struct Entry {
 
 /// The place of an entry of the damaged store.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct Location {
     space: Space,
     address: Address,
 }
 
-impl Item for Place {
+impl Item for Location {
     fn rank(&self) -> impl Ord + use<> {
         self.address
     }
@@ -193,17 +193,17 @@ impl Item for Place {
 /// Shows the entries at sorted places, with their reads of the disk overlapped.
 fn each_entry(
     state: &StoreState,
-    places: Sorter<Place>,
-    mut show: impl FnMut(Entry) -> Result<()>,
+    places: Sorter<Location>,
+    mut visit: impl FnMut(Entry) -> Result<()>,
 ) -> Result<()> {
     let mut look = state.index.reader();
-    let read = |Place { space, address }| {
+    let read = |Location { space, address }| {
         let entry = |entry: &index::Entry<'_>| Entry {
             space,
             key: entry.key.into(),
             version: Version::of(address, entry),
         };
-        state.index.show(address, entry).map_or(Ok(()), &mut show)
+        state.index.show(address, entry).map_or(Ok(()), &mut visit)
     };
     places.finish().merge_ahead(
         |_, place| {
@@ -214,7 +214,7 @@ fn each_entry(
     )
 }
 
-impl<'a> Copy<'a> {
+impl<'a> Copier<'a> {
     fn new(source: &'a Store, target: &'a Store, progress: &'a mut OnProgress<'a>) -> Self {
         let segments = source.state().log.segments.all();
         let streams = segments.iter().filter(|segment| segment.kind == SegmentKind::Stream);
@@ -229,7 +229,7 @@ impl<'a> Copy<'a> {
         each_entry(state, self.live_places()?, |entry| {
             if entry.space != Space::System && !std::mem::replace(&mut has_namespaces, true) {
                 self.commit()?;
-                self.target.state().load_namespaces()?;
+                load_namespaces(self.target.state())?;
             }
             self.entry(&entry)
         })?;
@@ -238,7 +238,7 @@ impl<'a> Copy<'a> {
 
     /// The places of all versions: first those that say which commit wrote them, then the log in its order.
     /// The lists may be larger than memory, and so may the log, which is therefore never read in key order.
-    fn all_places(&self) -> Sorter<Place> {
+    fn all_places(&self) -> Sorter<Location> {
         let state = self.source.state();
         let (table, mut places) = (state.log.segments.now(), Sorter::new(0, &state.scratch));
         for space in Space::ALL {
@@ -246,7 +246,7 @@ impl<'a> Copy<'a> {
                 let log =
                     table.in_slot(address.segment_slot()).filter(|segment| segment.kind == SegmentKind::Log);
                 let in_log = log.map(|segment| 1 << 63 | segment.log_offset(address.offset()).0);
-                places.push(&in_log.unwrap_or(address.get()).to_be_bytes(), Place { space, address });
+                places.push(&in_log.unwrap_or(address.get()).to_be_bytes(), Location { space, address });
             });
         }
         places
@@ -255,7 +255,7 @@ impl<'a> Copy<'a> {
     /// The places of the live entries. System entries come first, because they register the namespaces. Then
     /// the oldest comes first, so that the copy preserves which of two entries is newer. Reads by hash depend
     /// on it.
-    fn live_places(&self) -> Result<Sorter<Place>> {
+    fn live_places(&self) -> Result<Sorter<Location>> {
         let state = self.source.state();
         let (view, hidden, mut ranker) =
             (state.view(), state.index.range_tombstones(), state.index.entries.ranker());
@@ -279,7 +279,7 @@ impl<'a> Copy<'a> {
             count += 1;
             let key =
                 [u64::from(space != Space::System), rank.0.0, rank.1.into(), count].map(u64::to_be_bytes);
-            live.push(key.as_flattened(), Place { space, address: version.address });
+            live.push(key.as_flattened(), Location { space, address: version.address });
             Ok(())
         })?;
         Ok(live)
@@ -305,7 +305,7 @@ impl<'a> Copy<'a> {
         let value = if is_stream { self.stream(payload) } else { self.inline(payload, bytes) };
         self.done_bytes += bytes;
         let value = value?;
-        self.tell(self.done_bytes)?;
+        self.report_progress(self.done_bytes)?;
         let value = match value {
             Copied::Good(value) => value,
             Copied::Bad { at, error } => return self.leave_out(entry, file, start + at, error),
@@ -313,7 +313,7 @@ impl<'a> Copy<'a> {
         let keyspace = entry.space.keyspace(&entry.key);
         if entry.space != Space::System {
             if !self.target.state().namespaces.exists(keyspace) {
-                self.name_anew(keyspace, entry)?;
+                self.register_unnamed(keyspace, entry)?;
             }
             let incarnation = self.target.state().log.identity.incarnation;
             self.batch.contents.enter(StoreKeyspace { incarnation, keyspace });
@@ -338,7 +338,7 @@ impl<'a> Copy<'a> {
     }
 
     /// Registers a namespace whose name is lost under a new name, so that its keys are not lost too.
-    fn name_anew(&mut self, keyspace: Keyspace, entry: &Entry) -> Result<()> {
+    fn register_unnamed(&mut self, keyspace: Keyspace, entry: &Entry) -> Result<()> {
         let number = keyspace.number();
         let namespaces = &self.target.state().namespaces;
         let mut name = format!("{RECOVERED}{number}");
@@ -384,13 +384,13 @@ impl<'a> Copy<'a> {
             };
             writer.write_all(piece).map_err(|e| Error::io("write to", self.target.path(), &e))?;
             at += piece.len() as u64;
-            self.tell(self.done_bytes + at)?;
+            self.report_progress(self.done_bytes + at)?;
         }
         Ok(Copied::Good(writer.finish()?.into()))
     }
 
     /// Reports the progress. Fails if the callback stops the copy.
-    fn tell(&mut self, done_bytes: u64) -> Result<()> {
+    fn report_progress(&mut self, done_bytes: u64) -> Result<()> {
         let done_bytes = done_bytes.min(self.total_bytes);
         match (self.progress)(Progress { done_bytes, total_bytes: self.total_bytes }) {
             ControlFlow::Continue(()) => Ok(()),

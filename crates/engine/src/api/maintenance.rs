@@ -2,9 +2,10 @@
 
 use super::store::Store;
 use crate::check::report::VerifyReport;
+use crate::check::verify::verify_open;
 use crate::error::Result;
-use crate::maintenance::compaction::rewrite::CompactReport;
-use crate::maintenance::rate_limiter::Pace;
+use crate::maintenance::compaction::CompactReport;
+use crate::maintenance::rate_limiter::RateLimiter;
 use crate::progress::{Answer, Progress};
 
 impl Store {
@@ -28,8 +29,8 @@ impl Store {
     pub fn compact_with<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<CompactReport> {
         let maintenance = self.maintenance();
         let mut tell = |done| progress(done).flow();
-        let pace = Pace::told(self.state(), &mut tell);
-        maintenance.state.lifecycle.poison_on_panic("compacting", || maintenance.compact(&pace))
+        let limiter = RateLimiter::with_progress(self.state(), &mut tell);
+        maintenance.state.lifecycle.poison_on_panic("compacting", || maintenance.compact(&limiter))
     }
 
     /// Writes a checkpoint of the indexes now, so that the next open reads only later frames. The store also
@@ -52,7 +53,7 @@ impl Store {
     /// When a file cannot be read at all; damage that is found is in the report. [`ErrorKind::Cancelled`]
     /// when `progress` stopped the work.
     pub fn verify<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<VerifyReport> {
-        self.state().verify(&mut |done| progress(done).flow())
+        verify_open(self.state(), &mut |done| progress(done).flow())
     }
 
     /// Does the work of the background threads on the calling thread, for stores that run without threads:

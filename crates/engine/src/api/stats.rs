@@ -180,7 +180,7 @@ impl Store {
             compaction_progress: (running.total_bytes > 0).then_some(running),
             recovered_tail_bytes: maintenance.state.counters.torn_bytes.load(Ordering::Relaxed),
             upkeep_failures,
-            scrub: maintenance.scrub.scrub_stats(),
+            scrub: maintenance.scrub.stats(),
             namespaces_fault: maintenance.state.namespaces.fault().map(|fault| fault.to_string()),
             poisoned: maintenance.state.lifecycle.poisoned.get().is_some(),
         }

@@ -7,22 +7,22 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `moment` | the catalog that the store would have if it ended now |
+//! | `point` | the catalog that the store would have if it ended now |
 //! | `repository` | the directory: opens it, lists backups, removes old ones |
 //! | `take` | takes a backup of an open store |
 //! | `transfer` | links or copies one file |
 //! | `restore` | makes a store from a backup and verifies it |
-//! | `arrival` | receives a backup of a cluster's replica over a network |
+//! | `receive` | receives a backup of a cluster's replica over a network |
 //! | `report` | the public reports |
 
-mod arrival;
-mod moment;
+mod point;
+mod receive;
 mod report;
 mod repository;
 mod restore;
 mod take;
 mod transfer;
 
-pub use arrival::{ArrivingBackup, MissingPart};
+pub use receive::{ArrivingBackup, MissingPart};
 pub use report::{BackupInfo, BackupReport, RestoreReport};
 pub use repository::Backups;

@@ -46,7 +46,7 @@ pub struct Backups {
 }
 
 /// The contents of the path of a repository.
-enum Standing {
+enum Contents {
     Nothing,
     Empty,
     Repository(Owner),
@@ -64,12 +64,12 @@ impl Backups {
     }
 
     /// The same, with the environment of `options`.
-    pub(crate) fn open_with(dir: &Path, options: &Options) -> Result<Self> {
+    pub(super) fn open_with(dir: &Path, options: &Options) -> Result<Self> {
         let none =
             || Error::new(ErrorKind::StoreNotFound, format!("there are no backups at {}", dir.display()));
-        let Standing::Repository(_) = find(&*options.environment.disk, dir)? else { return Err(none()) };
+        let Contents::Repository(_) = identify(&*options.environment.disk, dir)? else { return Err(none()) };
         let (held, options) = options.hold(dir, names::REPOSITORY)?;
-        let Standing::Repository(owner) = find(&*options.environment.disk, &held)? else {
+        let Contents::Repository(owner) = identify(&*options.environment.disk, &held)? else {
             return Err(none());
         };
         Ok(Self { dir: held, owner, options })
@@ -77,24 +77,24 @@ impl Backups {
 
     /// Opens the backups of `owner` in the directory `dir`, which is created if it is missing.
     pub(super) fn open_or_create(dir: &Path, owner: Owner, options: &Options) -> Result<Self> {
-        if let Standing::Nothing = find(&*options.environment.disk, dir)? {
+        if let Contents::Nothing = identify(&*options.environment.disk, dir)? {
             options.environment.disk.create_dir(dir).map_err(|e| Error::io("create", dir, &e))?;
         }
         let (held, options) = options.hold(dir, names::REPOSITORY)?;
         let disk = &*options.environment.disk;
-        let found = match find(disk, &held)? {
-            Standing::Repository(found) => found,
-            Standing::Nothing | Standing::Empty => {
+        let found = match identify(disk, &held)? {
+            Contents::Repository(found) => found,
+            Contents::Nothing | Contents::Empty => {
                 create(disk, &held, owner)?;
                 owner
             }
         };
         if found != owner {
-            let whose = match found {
+            let other = match found {
                 Owner::Store(_) => "another store",
                 Owner::Cluster(_) => "another cluster",
             };
-            let text = format!("{} holds the backups of {whose}; name another directory", dir.display());
+            let text = format!("{} holds the backups of {other}; name another directory", dir.display());
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
         Ok(Self { dir: held, owner, options })
@@ -122,27 +122,27 @@ impl Backups {
     pub fn keep_newest(&self, count: usize) -> Result<usize> {
         let _lock = self.lock(LockMode::Exclusive)?;
         let mut kept: BTreeMap<[u8; 16], usize> = BTreeMap::new();
-        let mut given_up = Vec::new();
+        let mut removed = Vec::new();
         for number in self.numbers()?.into_iter().rev() {
-            let goes = match self.record(number) {
+            let is_removed = match self.record(number) {
                 Ok(record) => {
-                    let of_its_life = kept.entry(self.life_of(&record)).or_default();
-                    *of_its_life += 1;
-                    *of_its_life > count
+                    let of_its_history = kept.entry(self.history_id(&record)).or_default();
+                    *of_its_history += 1;
+                    *of_its_history > count
                 }
                 Err(error) if kept.values().sum::<usize>() < count => return Err(error),
                 Err(_) => true,
             };
-            given_up.extend(goes.then_some(number));
+            removed.extend(is_removed.then_some(number));
         }
-        for &number in given_up.iter().rev() {
+        for &number in removed.iter().rev() {
             let path = self.dir.join(names::backup(number));
             self.disk().remove_file(&path).map_err(|e| Error::io("remove", &path, &e))?;
         }
         // A power cut may restore the removed records, so the segments are removed only after this sync.
         self.sync(&self.dir)?;
         self.remove_unused()?;
-        Ok(given_up.len())
+        Ok(removed.len())
     }
 
     /// The newest backup. A restored copy diverges from the original, so if both have backups here, the
@@ -156,7 +156,7 @@ impl Backups {
         };
         // An unreadable record is reported when its backup is restored.
         for record in numbers.into_iter().filter_map(|number| self.record(number).ok()) {
-            newest.insert(self.life_of(&record), record);
+            newest.insert(self.history_id(&record), record);
         }
         if newest.len() < 2 {
             return Ok(last);
@@ -173,7 +173,7 @@ impl Backups {
     }
 
     /// Removes the files in `segments` to which no record refers.
-    pub(super) fn remove_unused(&self) -> Result<()> {
+    fn remove_unused(&self) -> Result<()> {
         let mut used = BTreeSet::new();
         for number in self.numbers()? {
             used.extend(self.record(number)?.catalog.segments.iter().map(names::backed_up));
@@ -190,7 +190,7 @@ impl Backups {
     }
 
     /// The numbers of the backups, ascending.
-    pub(super) fn numbers(&self) -> Result<Vec<u64>> {
+    fn numbers(&self) -> Result<Vec<u64>> {
         let names = self.disk().list(&self.dir).map_err(|e| Error::io("list", &self.dir, &e))?;
         let names = names.into_iter().filter_map(|name| name.into_string().ok());
         let mut numbers: Vec<u64> = names.filter_map(|name| names::parse_backup(&name)).collect();
@@ -236,7 +236,7 @@ impl Backups {
 
     /// The longest beginning of a segment in an earlier backup, and its length. `None` if there is none, or
     /// if a backup has more than this beginning, because that may be the same file.
-    pub(super) fn beginning_of(&self, record: &SegmentRecord) -> Result<Option<(PathBuf, u64)>> {
+    pub(super) fn prefix_of(&self, record: &SegmentRecord) -> Result<Option<(PathBuf, u64)>> {
         if record.kind == SegmentKind::Linked {
             // The earlier file may be the one that a record log writes to.
             return Ok(None);
@@ -256,7 +256,7 @@ impl Backups {
 
     /// Identifies the backups that continue each other. For a store it is the incarnation, which a restored
     /// copy has anew. The replicas of a cluster count as one.
-    fn life_of(&self, record: &BackupRecord) -> [u8; 16] {
+    fn history_id(&self, record: &BackupRecord) -> [u8; 16] {
         match self.owner {
             Owner::Store(_) => incarnation_of(record),
             Owner::Cluster(id) => id,
@@ -305,13 +305,13 @@ pub(super) fn info(record: &BackupRecord) -> BackupInfo {
 
 /// Identifies the contents of `dir`. Everything but a repository or an empty directory is an error that says
 /// what it is.
-fn find(disk: &dyn Disk, dir: &Path) -> Result<Standing> {
+fn identify(disk: &dyn Disk, dir: &Path) -> Result<Contents> {
     let refused = |what: &str| {
         let text = format!("{} is no directory of backups: {what}", dir.display());
         Err(Error::new(ErrorKind::NotAStore, text))
     };
     match disk.kind(dir).map_err(|e| Error::io("look at", dir, &e))? {
-        None => return Ok(Standing::Nothing),
+        None => return Ok(Contents::Nothing),
         Some(PathKind::Directory) => {}
         Some(PathKind::File | PathKind::Other) => return refused("it is a file"),
     }
@@ -324,12 +324,12 @@ fn find(disk: &dyn Disk, dir: &Path) -> Result<Standing> {
         // The leftovers of an interrupted creation.
         let is_ours = |name: &OsStr| name == names::BACKED_UP || name == names::REPOSITORY_NEW;
         return match listed.iter().find(|name| !is_ours(name) && !is_incidental(name)) {
-            None => Ok(Standing::Empty),
+            None => Ok(Contents::Empty),
             Some(_) => refused("it holds other things"),
         };
     };
     match decode_repository(&bytes) {
-        Ok(owner) => Ok(Standing::Repository(owner)),
+        Ok(owner) => Ok(Contents::Repository(owner)),
         Err(BackupFault::Foreign) => refused("its `repository` file was written by another program"),
         Err(BackupFault::Version(version)) => Err(newer(&path, version)),
         Err(BackupFault::Damaged) => {

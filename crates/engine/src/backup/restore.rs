@@ -4,7 +4,6 @@
 //! and are durable. Until then nothing is at its path. The repository is only read. File names are computed
 //! from numbers in the record, not taken from it.
 
-use std::ops::ControlFlow;
 use std::path::Path;
 
 use super::report::RestoreReport;
@@ -21,7 +20,7 @@ use crate::log::catalog_file::{self, write_file};
 use crate::log::create::{make_lock, remove_known};
 use crate::log::directory::free_parent;
 use crate::log::writer::WriteFailure;
-use crate::progress::{Answer, Progress};
+use crate::progress::{Answer, OnProgress, Progress};
 
 impl Backups {
     /// Makes a store at `to`, where nothing may exist yet, from backup `number`, or from the newest one. If a
@@ -38,7 +37,7 @@ impl Backups {
     /// - [`ErrorKind::InvalidInput`]: `to` exists.
     /// - [`ErrorKind::StoreNotFound`]: there is no such backup.
     /// - [`ErrorKind::Locked`]: a backup is being taken.
-    /// - [`ErrorKind::Cancelled`]: `progress` returned [`ControlFlow::Break`].
+    /// - [`ErrorKind::Cancelled`]: `progress` returned [`ControlFlow::Break`](std::ops::ControlFlow::Break).
     /// - Any error that prevents a read or write.
     ///
     /// Nothing is left at `to` then, unless only the last sync failed, that of the directory around `to`.
@@ -49,7 +48,7 @@ impl Backups {
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<RestoreReport> {
         let mut flow = |done| progress(done).flow();
-        Restoration { backups: self, accepts_damage: false }.run(number, to.as_ref(), &mut flow)
+        Restore { backups: self, accepts_damage: false }.run(number, to.as_ref(), &mut flow)
     }
 
     /// The same, but also accepts a damaged backup and lists the damage in the report. The resulting store
@@ -65,18 +64,16 @@ impl Backups {
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<RestoreReport> {
         let mut flow = |done| progress(done).flow();
-        Restoration { backups: self, accepts_damage: true }.run(number, to.as_ref(), &mut flow)
+        Restore { backups: self, accepts_damage: true }.run(number, to.as_ref(), &mut flow)
     }
 }
 
-type OnProgress<'a> = dyn FnMut(Progress) -> ControlFlow<()> + 'a;
-
-struct Restoration<'a> {
+struct Restore<'a> {
     backups: &'a Backups,
     accepts_damage: bool,
 }
 
-impl Restoration<'_> {
+impl Restore<'_> {
     fn run(&self, number: Option<u64>, to: &Path, progress: &mut OnProgress<'_>) -> Result<RestoreReport> {
         let _lock = self.backups.lock(LockMode::Shared)?;
         let number = match number {
@@ -128,7 +125,7 @@ impl Restoration<'_> {
             progress: &mut *progress,
             done_bytes: 0,
             total_bytes,
-            doing: format!("the restoration of backup {}", record.number),
+            activity: format!("the restoration of backup {}", record.number),
         };
         for segment in &record.catalog.segments {
             let to = dir.join(names::segment(segment.id, segment.kind));

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use super::moment::Moment;
+use super::point::BackupPoint;
 use super::report::BackupReport;
 use super::repository::{Backups, info};
 use super::transfer::{Linkable, Sharing, Transfer};
@@ -19,13 +19,14 @@ use crate::format::segment_header::SegmentKind;
 use crate::log::catalog_file::write_file;
 use crate::log::writer::WritePurpose;
 use crate::planted::{Bug, planted};
-use crate::progress::{Answer, Progress};
+use crate::progress::{Answer, OnProgress, Progress};
 use crate::state::store_state::StoreState;
 use crate::write::committer::Committer;
 
 /// [`Store::seal_segment`] ends only a longer segment.
 const SEALED_ABOVE_BYTES: u64 = 64 << 10;
 
+/// # Backups
 impl Store {
     /// Takes a backup into the directory `to`, which is created if it is missing. If it has earlier backups
     /// of the same store, only new data is added. The backup contains every commit that was visible at the
@@ -53,7 +54,10 @@ impl Store {
     ) -> Result<BackupReport> {
         self.backup_noting(to, || (), progress)
     }
+}
 
+/// # Snapshots for replicas
+impl Store {
     /// Ends the segment that is being written, so that a backup on the same file system can link it and need
     /// not copy it. A segment of at most 64 KiB goes on, so that repeated calls take no space. On a full disk
     /// this uses the reserve.
@@ -116,11 +120,11 @@ fn take(
     committer: &Committer,
     backups: &Backups,
     note: impl FnOnce(),
-    progress: &mut dyn FnMut(Progress) -> std::ops::ControlFlow<()>,
+    progress: &mut OnProgress<'_>,
 ) -> Result<BackupReport> {
     let _compacting = committer.state.exclude_compaction();
     let number = backups.next_number()?;
-    let Moment { catalog, active } = committer.moment(note)?;
+    let BackupPoint { catalog, active } = BackupPoint::capture(committer, note)?;
     let taken_ns = committer.state.environment.clock.wall_ns();
     let record = BackupRecord { number, taken_ns, catalog };
     let disk = backups.disk();
@@ -129,7 +133,7 @@ fn take(
         progress,
         done_bytes: 0,
         total_bytes: record.bytes(),
-        doing: format!("the backup of {}", committer.state.dir.display()),
+        activity: format!("the backup of {}", committer.state.dir.display()),
     };
     let mut report = BackupReport { backup: info(&record), copied: 0, copied_bytes: 0, linked: 0, reused: 0 };
     for segment in &record.catalog.segments {
@@ -160,7 +164,7 @@ fn take(
 /// Copies the parts of a segment that no backup has. Returns the number of copied bytes.
 fn copy(backups: &Backups, transfer: &mut Transfer<'_>, segment: &SegmentRecord, from: &Path) -> Result<u64> {
     let (to, length) = (backups.segment(segment), length_of(segment));
-    if let Some((earlier, known)) = backups.beginning_of(segment)?
+    if let Some((earlier, known)) = backups.prefix_of(segment)?
         && let Some(bytes) = transfer.continue_copy(from, (&earlier, known), &to, length)?
     {
         return Ok(bytes);

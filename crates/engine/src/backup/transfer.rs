@@ -13,7 +13,7 @@ use crate::format::names;
 use crate::progress::Progress;
 
 /// How many bytes to copy at a time.
-const PIECE: usize = 1 << 20;
+const COPY_BYTES: usize = 1 << 20;
 /// How many bytes to compare before an earlier copy is continued.
 pub(super) const COMPARED_BYTES: u64 = 64 << 10;
 
@@ -41,7 +41,7 @@ pub(super) struct Transfer<'a> {
     pub(super) done_bytes: u64,
     pub(super) total_bytes: u64,
     /// The current activity, for the error message after a cancellation.
-    pub(super) doing: String,
+    pub(super) activity: String,
 }
 
 impl Transfer<'_> {
@@ -138,9 +138,9 @@ impl Transfer<'_> {
     ) -> Result<()> {
         let reading = |e| Error::io("read", from, &e);
         let writing = |e| Error::io("write", to, &e);
-        let mut buffer = vec![0; PIECE];
+        let mut buffer = vec![0; COPY_BYTES];
         while at < length {
-            let wanted = usize::try_from(length - at).unwrap_or(PIECE).min(PIECE);
+            let wanted = usize::try_from(length - at).unwrap_or(COPY_BYTES).min(COPY_BYTES);
             let read = source.read_full_at(&mut buffer[..wanted], at).map_err(reading)?;
             if read < wanted {
                 let text = format!("the file ends here; {length} bytes were written");
@@ -166,13 +166,14 @@ impl Transfer<'_> {
     }
 
     /// Reports the progress. Fails if the callback stops the work.
-    pub(super) fn advance(&mut self, bytes: u64) -> Result<()> {
+    fn advance(&mut self, bytes: u64) -> Result<()> {
         self.done_bytes = self.done_bytes.saturating_add(bytes).min(self.total_bytes);
         match (self.progress)(Progress { done_bytes: self.done_bytes, total_bytes: self.total_bytes }) {
             ControlFlow::Continue(()) => Ok(()),
-            ControlFlow::Break(()) => {
-                Err(Error::new(ErrorKind::Cancelled, format!("{} was stopped; nothing was made", self.doing)))
-            }
+            ControlFlow::Break(()) => Err(Error::new(
+                ErrorKind::Cancelled,
+                format!("{} was stopped; nothing was made", self.activity),
+            )),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Checks stored bytes against their checksums.
 
-pub(crate) mod inspect;
+pub(crate) mod locked_store;
 pub(crate) mod report;
 pub(crate) mod scrub;
-pub(crate) mod verification;
+mod verifier;
 pub(crate) mod verify;

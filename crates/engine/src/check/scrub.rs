@@ -15,7 +15,8 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use super::report::Damage;
-use super::verification::{Subject, Verification};
+use super::verifier::{Verifier, VerifyInput};
+use super::verify::metadata_damage;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::format::catalog::SegmentRecord;
 use crate::log::frame_reader::ReadThrottle;
@@ -29,7 +30,7 @@ const FINDINGS_MAX: usize = 100;
 /// The least time between the beginnings of two passes.
 const PASS_INTERVAL: Duration = Duration::from_hours(1);
 /// The most bytes to read at a time.
-const PIECE_BYTES: u64 = 256 << 10;
+const READ_BYTES_MAX: u64 = 256 << 10;
 
 /// Progress and findings of the scrub; see [`Options::scrub`](crate::Options::scrub).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,10 +69,10 @@ struct Passes {
     /// The monotonic time at which the next pass is due.
     next_pass_ns: u64,
     total_bytes: u64,
-    passes: u64,
+    finished: u64,
     last_pass: Option<Timestamp>,
     /// Findings by segment; `None` stands for the identity and the catalog.
-    found: BTreeMap<Option<SegmentId>, PlaceDamage>,
+    found: BTreeMap<Option<SegmentId>, Findings>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -83,60 +84,50 @@ struct Pass {
 }
 
 #[derive(Debug)]
-struct PlaceDamage {
+struct Findings {
     count: u64,
     kept: Vec<Damage>,
 }
 
-impl Scrub {
-    pub(crate) fn new(state: Arc<StoreState>) -> Self {
-        Self { state, passes: Mutex::default(), done_bytes: AtomicU64::new(0), due_ns: AtomicU64::new(0) }
-    }
-
-    fn passes(&self) -> MutexGuard<'_, Passes> {
-        self.passes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Passes {
     /// Replaces the findings of one place.
-    fn replace(&mut self, place: Option<SegmentId>, mut damage: Vec<Damage>) {
-        self.found.remove(&place);
+    fn replace(&mut self, segment: Option<SegmentId>, mut damage: Vec<Damage>) {
+        self.found.remove(&segment);
         if damage.is_empty() {
             return;
         }
         let count = damage.len() as u64;
         let kept: usize = self.found.values().map(|found| found.kept.len()).sum();
         damage.truncate(FINDINGS_MAX - kept);
-        self.found.insert(place, PlaceDamage { count, kept: damage });
+        self.found.insert(segment, Findings { count, kept: damage });
     }
 }
 
 /// Delays reads to the configured speed.
-struct Pace<'a> {
+struct Throttle<'a> {
     scrub: &'a Scrub,
     wait: Option<&'a Wait<'a>>,
 }
 
-impl std::fmt::Debug for Pace<'_> {
+impl std::fmt::Debug for Throttle<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pace").field("waits", &self.wait.is_some()).finish_non_exhaustive()
+        f.debug_struct("Throttle").field("waits", &self.wait.is_some()).finish_non_exhaustive()
     }
 }
 
-impl Pace<'_> {
+impl Throttle<'_> {
     /// The time until the next read is due.
-    fn left(&self) -> Duration {
+    fn delay(&self) -> Duration {
         let due = self.scrub.due_ns.load(Ordering::Relaxed);
         Duration::from_nanos(due.saturating_sub(self.scrub.state.environment.clock.monotonic_ns()))
     }
 }
 
-impl ReadThrottle for Pace<'_> {
+impl ReadThrottle for Throttle<'_> {
     fn admit(&self, bytes: u64) -> io::Result<()> {
-        let left = self.left();
-        let goes_on = left.is_zero() || self.wait.is_none_or(|wait| wait(left));
-        if !goes_on || self.scrub.state.lifecycle.closing.load(Ordering::Acquire) {
+        let delay = self.delay();
+        let continues = delay.is_zero() || self.wait.is_none_or(|wait| wait(delay));
+        if !continues || self.scrub.state.lifecycle.closing.load(Ordering::Acquire) {
             return Err(io::Error::other("the store is being closed"));
         }
         let scrub = self.scrub;
@@ -152,20 +143,29 @@ impl ReadThrottle for Pace<'_> {
 
     fn piece_bytes(&self) -> u64 {
         // Small pieces at a low speed, so that the reads are spread evenly over time.
-        PIECE_BYTES.min(self.scrub.state.options.scrub_bytes_per_second / 4).max(4096)
+        READ_BYTES_MAX.min(self.scrub.state.options.scrub_bytes_per_second / 4).max(4096)
     }
 }
 
 impl Scrub {
+    pub(crate) fn new(state: Arc<StoreState>) -> Self {
+        Self { state, passes: Mutex::default(), done_bytes: AtomicU64::new(0), due_ns: AtomicU64::new(0) }
+    }
+
+    fn passes(&self) -> MutexGuard<'_, Passes> {
+        self.passes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Continues the scrub, if the option is set. With `wait`, it runs until the pass has finished or the
     /// store is closed; without, it reads one segment if a read is due.
-    pub(crate) fn scrub(&self, wait: Option<&Wait<'_>>) {
-        if self.state.options.scrub_bytes_per_second == 0 {
+    pub(crate) fn run(&self, wait: Option<&Wait<'_>>) {
+        let state = &self.state;
+        if state.options.scrub_bytes_per_second == 0 {
             return;
         }
-        let pace = Pace { scrub: self, wait };
-        while !self.state.lifecycle.closing.load(Ordering::Acquire) {
-            if !pace.left().is_zero() && wait.is_none() {
+        let throttle = Throttle { scrub: self, wait };
+        while !state.lifecycle.closing.load(Ordering::Acquire) {
+            if !throttle.delay().is_zero() && wait.is_none() {
                 return;
             }
             let pass = self.passes().pass;
@@ -177,20 +177,20 @@ impl Scrub {
             };
             match self.next_segment(pass) {
                 Some(segment) => {
-                    let damage = self.read_segment(&segment, &pace);
-                    let mut state = self.passes();
+                    let damage = self.read_segment(&segment, &throttle);
+                    let mut passes = self.passes();
                     // An interrupted read proves nothing, and neither does one of a removed file.
-                    if self.state.lifecycle.closing.load(Ordering::Acquire) {
+                    if state.lifecycle.closing.load(Ordering::Acquire) {
                         return;
                     }
-                    state.replace(Some(segment.id), damage.unwrap_or_default());
-                    state.pass = Some(Pass { next: segment.id.next(), ..pass });
+                    passes.replace(Some(segment.id), damage.unwrap_or_default());
+                    passes.pass = Some(Pass { next: segment.id.next(), ..pass });
                 }
                 None => {
-                    let mut state = self.passes();
-                    state.pass = None;
-                    state.passes += 1;
-                    state.last_pass = Some(self.state.time.now());
+                    let mut passes = self.passes();
+                    passes.pass = None;
+                    passes.finished += 1;
+                    passes.last_pass = Some(state.time.now());
                 }
             }
         }
@@ -198,21 +198,21 @@ impl Scrub {
 
     /// Begins a pass with the small files, if one is due.
     fn begin_pass(&self) -> bool {
-        let now = self.state.environment.clock.monotonic_ns();
+        let state = &self.state;
+        let now = state.environment.clock.monotonic_ns();
         if now < self.passes().next_pass_ns {
             return false;
         }
-        let segments = self.state.log.segments.all();
-        let damage =
-            self.state.metadata_damage().unwrap_or_else(|error| vec![unreadable(&self.state.dir, &error)]);
+        let segments = state.log.segments.all();
+        let damage = metadata_damage(state).unwrap_or_else(|error| vec![unreadable(&state.dir, &error)]);
         let end = segments.last().map_or(SegmentId(0), |last| last.id.next());
         self.done_bytes.store(0, Ordering::Relaxed);
-        let mut state = self.passes();
-        state.replace(None, damage);
-        state.pass = Some(Pass { next: SegmentId(0), end });
-        state.total_bytes = segments.iter().map(|segment| segment.end()).sum();
+        let mut passes = self.passes();
+        passes.replace(None, damage);
+        passes.pass = Some(Pass { next: SegmentId(0), end });
+        passes.total_bytes = segments.iter().map(|segment| segment.end()).sum();
         let interval = u64::try_from(PASS_INTERVAL.as_nanos()).unwrap_or(u64::MAX);
-        state.next_pass_ns = now.saturating_add(interval);
+        passes.next_pass_ns = now.saturating_add(interval);
         true
     }
 
@@ -222,43 +222,45 @@ impl Scrub {
     }
 
     /// The damage in a segment; `None` if the segment is gone.
-    fn read_segment(&self, segment: &Segment, pace: &Pace<'_>) -> Option<Vec<Damage>> {
+    fn read_segment(&self, segment: &Segment, throttle: &Throttle<'_>) -> Option<Vec<Damage>> {
+        let state = &self.state;
         let published = HashMap::from([(segment.id, segment.end())]);
         // Read after the end of the segment, so that it lists every stream to which an entry before that end
         // refers.
-        let catalog = self.state.log.catalog.current().clone();
+        let catalog = state.log.catalog.current().clone();
         let record: SegmentRecord = catalog.segments.iter().find(|record| record.id == segment.id)?.clone();
-        let subject = Subject {
-            disk: &*self.state.environment.disk,
-            dir: &self.state.dir,
-            store_id: self.state.log.identity.store_id,
-            alignment: self.state.log.identity.alignment.bytes(),
+        let input = VerifyInput {
+            disk: &*state.environment.disk,
+            dir: &state.dir,
+            store_id: state.log.identity.store_id,
+            alignment: state.log.identity.alignment.bytes(),
             catalog,
             published: Some(published),
-            gate: Some(pace),
+            throttle: Some(throttle),
         };
-        let read = Verification::new(subject, &mut |_| ControlFlow::Continue(())).one(&record);
-        self.state.log.segments.get(segment.id)?;
+        let read = Verifier::new(input, &mut |_| ControlFlow::Continue(())).run_one(&record);
+        state.log.segments.get(segment.id)?;
         Some(read.map_or_else(|error| vec![unreadable(&segment.path, &error)], |report| report.damage))
     }
 
     /// Progress and findings; `None` if the store is not scrubbed.
-    pub(crate) fn scrub_stats(&self) -> Option<ScrubStats> {
-        let bytes_per_second = self.state.options.scrub_bytes_per_second;
-        if bytes_per_second == 0 || self.state.lifecycle.read_only {
+    pub(crate) fn stats(&self) -> Option<ScrubStats> {
+        let state = &self.state;
+        let bytes_per_second = state.options.scrub_bytes_per_second;
+        if bytes_per_second == 0 || state.lifecycle.read_only {
             return None;
         }
-        let mut state = self.passes();
+        let mut passes = self.passes();
         // Damage in removed files no longer matters.
-        state.found.retain(|place, _| place.is_none_or(|id| self.state.log.segments.get(id).is_some()));
+        passes.found.retain(|segment, _| segment.is_none_or(|id| state.log.segments.get(id).is_some()));
         Some(ScrubStats {
             bytes_per_second,
-            done_bytes: self.done_bytes.load(Ordering::Relaxed).min(state.total_bytes),
-            total_bytes: state.total_bytes,
-            passes: state.passes,
-            last_pass: state.last_pass,
-            found: state.found.values().map(|found| found.count).sum(),
-            findings: state.found.values().flat_map(|found| found.kept.iter().cloned()).collect(),
+            done_bytes: self.done_bytes.load(Ordering::Relaxed).min(passes.total_bytes),
+            total_bytes: passes.total_bytes,
+            passes: passes.finished,
+            last_pass: passes.last_pass,
+            found: passes.found.values().map(|found| found.count).sum(),
+            findings: passes.found.values().flat_map(|found| found.kept.iter().cloned()).collect(),
         })
     }
 }
@@ -290,17 +292,17 @@ mod tests {
 
     #[test]
     fn findings_are_counted_beyond_those_that_are_kept() {
-        let mut state = Passes::default();
-        let kept = |state: &Passes| state.found.values().map(|found| found.kept.len()).sum::<usize>();
-        let counted = |state: &Passes| state.found.values().map(|found| found.count).sum::<u64>();
-        state.replace(Some(SegmentId(1)), damage(70));
-        state.replace(Some(SegmentId(2)), damage(1000));
-        assert_eq!((kept(&state), counted(&state)), (FINDINGS_MAX, 1070));
-        state.replace(Some(SegmentId(3)), damage(5));
-        assert_eq!((kept(&state), counted(&state)), (FINDINGS_MAX, 1075));
-        state.replace(Some(SegmentId(2)), damage(1));
-        assert_eq!((kept(&state), counted(&state)), (71, 76), "what is read again is told anew");
-        state.replace(Some(SegmentId(1)), Vec::new());
-        assert_eq!((kept(&state), counted(&state)), (1, 6));
+        let mut passes = Passes::default();
+        let kept = |passes: &Passes| passes.found.values().map(|found| found.kept.len()).sum::<usize>();
+        let counted = |passes: &Passes| passes.found.values().map(|found| found.count).sum::<u64>();
+        passes.replace(Some(SegmentId(1)), damage(70));
+        passes.replace(Some(SegmentId(2)), damage(1000));
+        assert_eq!((kept(&passes), counted(&passes)), (FINDINGS_MAX, 1070));
+        passes.replace(Some(SegmentId(3)), damage(5));
+        assert_eq!((kept(&passes), counted(&passes)), (FINDINGS_MAX, 1075));
+        passes.replace(Some(SegmentId(2)), damage(1));
+        assert_eq!((kept(&passes), counted(&passes)), (71, 76), "a new read replaces the old findings");
+        passes.replace(Some(SegmentId(1)), Vec::new());
+        assert_eq!((kept(&passes), counted(&passes)), (1, 6));
     }
 }

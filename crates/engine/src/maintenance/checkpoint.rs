@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-use super::compaction::Limit;
+use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::{Error, ErrorKind, Result};
@@ -29,30 +29,30 @@ use crate::write::job::Job;
 
 /// At close, after a compaction and in an idle store, a checkpoint is written if an open would have to read
 /// at least this fraction of `Options::checkpoint_bytes`.
-const WORTH: u64 = 256;
+const OPPORTUNE_DIVISOR: u64 = 256;
 /// In an idle store and at close, a checkpoint is also written when the ordered index has shrunk to half, if
 /// the last checkpoint had at least this many versions.
-const SHRUNK_MIN: u64 = 1 << 15;
+const SHRINK_RECORDS_MIN: u64 = 1 << 15;
 
 /// The state of an open store's checkpoints.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
-    state: Mutex<State>,
+    state: Mutex<CheckpointState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct CheckpointState {
     /// The checkpoint that the next open would use.
-    current: Option<Current>,
+    current: Option<Summary>,
     /// The checkpoint that was last written or found.
-    last: Option<Current>,
+    last: Option<Summary>,
     /// The current checkpoint, if this store wrote it and has not mapped its runs yet.
     unmapped: Option<PathBuf>,
     failure: Option<Error>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Current {
+struct Summary {
     /// The length of the file in bytes.
     bytes: u64,
     /// The end of the covered part of the log.
@@ -74,19 +74,26 @@ impl Checkpoints {
     /// Begins with the checkpoint that the open found, and the error if one was unreadable.
     pub(crate) fn new(
         found: Option<&CheckpointFile>,
-        unread: Option<Error>,
+        read_error: Option<Error>,
         segments: &SegmentTable,
     ) -> Self {
         let current = found.and_then(|file| {
             let (segment, offset) = file.head.end;
             let records = file.table.sections.iter().map(|section| section.shape[0]).sum();
             let tail = segments.get(segment)?.log_offset(offset);
-            Some(Current { bytes: file.length(), tail, records })
+            Some(Summary { bytes: file.length(), tail, records })
         });
-        Self { state: Mutex::new(State { current, last: current, unmapped: None, failure: unread }) }
+        Self {
+            state: Mutex::new(CheckpointState {
+                current,
+                last: current,
+                unmapped: None,
+                failure: read_error,
+            }),
+        }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, CheckpointState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -96,19 +103,19 @@ impl Checkpoints {
         self.state().current.map(|current| (current.bytes, current.tail))
     }
 
-    /// The path of the current checkpoint, until [`Self::note_mapped`].
-    pub(crate) fn unmapped(&self) -> Option<PathBuf> {
+    /// The path of the current checkpoint, until [`Self::set_mapped`].
+    pub(super) fn unmapped(&self) -> Option<PathBuf> {
         let state = self.state();
         state.current.and_then(|_| state.unmapped.clone())
     }
 
-    pub(crate) fn note_mapped(&self) {
+    pub(super) fn set_mapped(&self) {
         self.state().unmapped = None;
     }
 
     /// The last checkpoint, even if it is no longer usable.
-    fn last_written(&self) -> Current {
-        self.state().last.unwrap_or(Current { bytes: 0, tail: LogOffset(0), records: 0 })
+    fn last_written(&self) -> Summary {
+        self.state().last.unwrap_or(Summary { bytes: 0, tail: LogOffset(0), records: 0 })
     }
 
     /// The error of the last attempt, if it failed.
@@ -139,38 +146,41 @@ impl Maintenance {
     /// Whether the log has grown since the last checkpoint by as much as the option says, and by at least the
     /// length of that checkpoint, so that checkpoints cost no more than the log itself. In an idle store, a
     /// checkpoint is also due when there is none, or when it would be much shorter than the last one.
-    pub(crate) fn checkpoint_is_due(&self, limit: Limit) -> bool {
+    pub(super) fn checkpoint_is_due(&self, limit: GarbageLimit) -> bool {
         let tail = self.state.published.tail();
         let last = self.checkpoints.last_written();
         let wanted = self.state.options.checkpoint_bytes;
         let has_grown = tail.0.saturating_sub(last.tail.0) >= wanted.max(last.bytes).max(1);
-        let is_void = self.checkpoints.current().is_none();
-        let is_worth_it = (has_grown || (limit == Limit::Idle && is_void)) && self.checkpoint_is_wanted(tail);
-        wanted < u64::MAX && (is_worth_it || (limit == Limit::Idle && !is_void && self.index_has_shrunk()))
+        let is_missing = self.checkpoints.current().is_none();
+        let is_worth_it =
+            (has_grown || (limit == GarbageLimit::Idle && is_missing)) && self.checkpoint_pays(tail);
+        wanted < u64::MAX
+            && (is_worth_it || (limit == GarbageLimit::Idle && !is_missing && self.index_has_shrunk()))
     }
 
     /// Whether the next open would read an index that is much larger than necessary.
     fn index_has_shrunk(&self) -> bool {
         let last = self.checkpoints.last_written().records;
-        last >= SHRUNK_MIN && self.state.index.current_records() < last / 2
+        last >= SHRINK_RECORDS_MIN && self.state.index.current_records() < last / 2
     }
 
     /// Whether a checkpoint pays at an opportune moment.
-    fn checkpoint_is_wanted(&self, tail: LogOffset) -> bool {
+    fn checkpoint_pays(&self, tail: LogOffset) -> bool {
         let wanted = self.state.options.checkpoint_bytes;
-        wanted < u64::MAX && self.uncovered_bytes(tail) >= (wanted / WORTH).max(1)
+        wanted < u64::MAX && self.uncovered_bytes(tail) >= (wanted / OPPORTUNE_DIVISOR).max(1)
     }
 
     /// Writes a checkpoint of the current state.
     pub(crate) fn checkpoint(&self) -> Result<()> {
         let _compacting = self.state.exclude_compaction();
-        self.checkpoint_excluded()
+        self.checkpoint_locked()
     }
 
     /// The same for a caller that already excludes compactions.
-    pub(crate) fn checkpoint_excluded(&self) -> Result<()> {
-        self.state.lifecycle.check_writable()?;
-        self.state.index.move_history(self.state.view());
+    pub(super) fn checkpoint_locked(&self) -> Result<()> {
+        let state = &self.state;
+        state.lifecycle.check_writable()?;
+        state.index.move_history(state.view());
         let frozen = self.committer.with_log_writer(|writer| Ok(self.freeze(writer)))?;
         let durable = || {
             if !planted(Bug::CheckpointAboveMark) {
@@ -178,29 +188,28 @@ impl Maintenance {
             }
             Ok(())
         };
-        self.note_checkpoint(frozen, true, durable)
+        self.write_and_record(frozen, true, durable)
     }
 
     /// Writes a checkpoint while the store is being closed, if that pays. The whole log is durable.
     pub(crate) fn checkpoint_at_close(&self, writer: &LogWriter) {
-        if self.state.options.checkpoint_bytes == u64::MAX {
+        let state = &self.state;
+        if state.options.checkpoint_bytes == u64::MAX {
             return;
         }
         // Otherwise the next open would find recently dead versions among the present ones.
-        self.state.index.move_history(self.state.view());
-        if self.checkpoint_is_wanted(writer.tail()) || self.index_has_shrunk() {
+        state.index.move_history(state.view());
+        if self.checkpoint_pays(writer.tail()) || self.index_has_shrunk() {
             // The next open does not need the versions that only older views see.
-            self.state.end_history();
-            self.state
-                .index
-                .collect(self.state.oldest_snapshot(), &mut |version| self.state.count_dead(version));
+            state.end_history();
+            state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
             // The store can be closed properly without a checkpoint. The statistics report the failure.
-            drop(self.note_checkpoint(self.freeze(writer), false, || Ok(())));
+            drop(self.write_and_record(self.freeze(writer), false, || Ok(())));
         }
     }
 
     /// Marks the current checkpoint as unusable after a compaction has removed segments.
-    pub(crate) fn void_checkpoint(&self) {
+    pub(super) fn invalidate_checkpoint(&self) {
         self.checkpoints.state().current = None;
         // The file only takes space, and the disk may be full. If it cannot be removed now, the next
         // checkpoint does it.
@@ -210,9 +219,9 @@ impl Maintenance {
     }
 
     /// Writes a new checkpoint after a requested compaction, if that pays. The statistics report a failure.
-    pub(crate) fn checkpoint_after_compaction(&self) {
-        if self.checkpoints.current().is_none() && self.checkpoint_is_wanted(self.state.published.tail()) {
-            drop(self.checkpoint_excluded());
+    pub(super) fn checkpoint_after_compaction(&self) {
+        if self.checkpoints.current().is_none() && self.checkpoint_pays(self.state.published.tail()) {
+            drop(self.checkpoint_locked());
         }
     }
 
@@ -260,21 +269,21 @@ impl Maintenance {
         Frozen { head, image, segments, tail: writer.tail() }
     }
 
-    /// Writes a frozen state and records the result. With `ends_with_store`, gives up when the store is
+    /// Writes a frozen state and records the result. With `stops_at_close`, gives up when the store is
     /// closed.
-    fn note_checkpoint(
+    fn write_and_record(
         &self,
         frozen: Frozen,
-        ends_with_store: bool,
+        stops_at_close: bool,
         durable: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
-        let written = self.write_checkpoint(&frozen, ends_with_store, durable);
+        let written = self.write_checkpoint(&frozen, stops_at_close, durable);
         self.state.index.thaw();
         let mut state = self.checkpoints.state();
         match written {
             Ok((path, bytes)) => {
-                let current = Some(Current { bytes, tail: frozen.tail, records: frozen.image.records() });
-                *state = State { current, last: current, unmapped: Some(path), failure: None };
+                let current = Some(Summary { bytes, tail: frozen.tail, records: frozen.image.records() });
+                *state = CheckpointState { current, last: current, unmapped: Some(path), failure: None };
                 Ok(())
             }
             Err(error) => {
@@ -289,16 +298,17 @@ impl Maintenance {
     fn write_checkpoint(
         &self,
         frozen: &Frozen,
-        ends_with_store: bool,
+        stops_at_close: bool,
         durable: impl FnOnce() -> Result<()>,
     ) -> Result<(PathBuf, u64)> {
-        let disk = &self.state.environment.disk;
-        let mut writer = CheckpointWriter::new(disk, &self.state.dir)?;
+        let state = &self.state;
+        let disk = &state.environment.disk;
+        let mut writer = CheckpointWriter::new(disk, &state.dir)?;
         let written = self
-            .write_sections(frozen, ends_with_store, &mut writer)
+            .write_sections(frozen, stops_at_close, &mut writer)
             .and_then(|()| durable())
             .and_then(|()| writer.finish(frozen.head.clone()))
-            .inspect_err(|_| discard_unfinished(&**disk, &self.state.dir))?;
+            .inspect_err(|_| discard_unfinished(&**disk, &state.dir))?;
         let path = writer.name(&frozen.head)?;
         self.remove_checkpoints(Some(&path))?;
         Ok((path, written))
@@ -307,18 +317,19 @@ impl Maintenance {
     fn write_sections(
         &self,
         frozen: &Frozen,
-        ends_with_store: bool,
+        stops_at_close: bool,
         writer: &mut CheckpointWriter,
     ) -> Result<()> {
-        let go_on = || {
-            let is_over = ends_with_store && self.state.lifecycle.closing.load(Ordering::Acquire);
-            if is_over { Err(self.state.lifecycle.closed_error()) } else { Ok(()) }
+        let state = &self.state;
+        let check_closing = || {
+            let is_closing = stops_at_close && state.lifecycle.closing.load(Ordering::Acquire);
+            if is_closing { Err(state.lifecycle.closed_error()) } else { Ok(()) }
         };
         let Frozen { image, segments, .. } = frozen;
         writer.begin(SectionKind::Slots, [0; 3]);
         for group in 0..image.groups() {
-            go_on()?;
-            writer.chunk(|out| self.state.index.take_group(group, out))?;
+            check_closing()?;
+            writer.chunk(|out| state.index.take_group(group, out))?;
         }
         let runs = [
             (SectionKind::KeyRun, &image.keys),
@@ -331,7 +342,7 @@ impl Maintenance {
             for run in runs.iter() {
                 let shape = run.layout();
                 writer.begin(kind, [shape.records, shape.arena_bytes, shape.prefix_bytes]);
-                run.write(|bytes| go_on().and_then(|()| writer.put(bytes)))?;
+                run.write(|bytes| check_closing().and_then(|()| writer.put(bytes)))?;
                 writer.end_chunk()?;
             }
         }

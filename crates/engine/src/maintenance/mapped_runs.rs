@@ -25,28 +25,29 @@ const SPACES: [(Space, SectionKind); 4] = [
 impl Maintenance {
     /// Maps the runs of the last checkpoint, once. Runs that were merged since stay in memory. A failure only
     /// costs memory: the statistics report it, and the next call tries again.
-    pub(crate) fn map_runs(&self) {
-        let _compacting = self.state.exclude_compaction();
-        let path = self.checkpoints.unmapped().filter(|_| self.state.lifecycle.check_writable().is_ok());
+    pub(super) fn map_runs(&self) {
+        let state = &self.state;
+        let _compacting = state.exclude_compaction();
+        let path = self.checkpoints.unmapped().filter(|_| state.lifecycle.check_writable().is_ok());
         let mapped = path.map_or(Ok(()), |path| self.map_runs_of(&path));
-        self.state
+        state
             .background_errors
-            .record("mapping the checkpoint", mapped.map(|()| self.checkpoints.note_mapped()));
+            .record("mapping the checkpoint", mapped.map(|()| self.checkpoints.set_mapped()));
     }
 
     fn map_runs_of(&self, path: &Path) -> Result<()> {
-        if !SPACES.iter().any(|(space, _)| self.state.index.has_runs_to_map(*space)) {
+        let state = &self.state;
+        if !SPACES.iter().any(|(space, _)| state.index.has_runs_to_map(*space)) {
             return Ok(());
         }
         // A damaged checkpoint loses nothing. `verify` reports it, and the next open ignores it.
-        let Some(file) =
-            CheckpointFile::open(&*self.state.environment.disk, path, self.state.log.identity.store_id)?
+        let Some(file) = CheckpointFile::open(&*state.environment.disk, path, state.log.identity.store_id)?
         else {
             return Ok(());
         };
         let file = Arc::new(file);
         for (space, kind) in SPACES {
-            self.state.index.map_runs(space, runs_of_checkpoint(&file, kind).unwrap_or_default());
+            state.index.map_runs(space, runs_of_checkpoint(&file, kind).unwrap_or_default());
         }
         Ok(())
     }

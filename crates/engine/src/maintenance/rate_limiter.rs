@@ -6,12 +6,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
-use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::progress::{Progress, Wait};
+use crate::progress::{OnProgress, Wait};
 use crate::state::store_state::StoreState;
 
 /// The length of a slice in nanoseconds.
@@ -19,47 +18,44 @@ const SLICE_NS: u64 = 2_000_000;
 /// A pause is no longer, because a longer slice has mostly waited for the disk.
 const PAUSE_NS_MAX: u64 = 250_000_000;
 /// The clock is read after this many bytes of work, about ten times per slice.
-const LOOK_BYTES: u64 = 16 << 10;
-
-/// Receives the progress, and can stop the work with `Break`.
-type Tell<'a> = dyn FnMut(Progress) -> ControlFlow<()> + 'a;
+const CLOCK_READ_BYTES: u64 = 16 << 10;
 
 /// The pace of one compaction.
-pub(crate) struct Pace<'a> {
+pub(crate) struct RateLimiter<'a> {
     state: &'a StoreState,
     /// `None`: no pauses.
     wait: Option<&'a Wait<'a>>,
-    tell: Option<RefCell<&'a mut Tell<'a>>>,
+    progress: Option<RefCell<&'a mut OnProgress<'a>>>,
     /// Whether pauses are skipped.
-    hurries: Cell<bool>,
+    skips_pauses: Cell<bool>,
     /// The monotonic time at which the current slice began.
-    since_ns: Cell<u64>,
+    slice_start_ns: Cell<u64>,
     /// Bytes of work since the clock was last read.
-    unseen_bytes: Cell<u64>,
+    unchecked_bytes: Cell<u64>,
 }
 
-impl fmt::Debug for Pace<'_> {
+impl fmt::Debug for RateLimiter<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pace").field("waits", &self.wait.is_some()).finish_non_exhaustive()
+        f.debug_struct("RateLimiter").field("waits", &self.wait.is_some()).finish_non_exhaustive()
     }
 }
 
-impl<'a> Pace<'a> {
+impl<'a> RateLimiter<'a> {
     /// With pauses, if `wait` is given.
     pub(crate) fn new(state: &'a StoreState, wait: Option<&'a Wait<'a>>) -> Self {
-        let since_ns = Cell::new(state.environment.clock.monotonic_ns());
-        let (hurries, unseen_bytes) = (Cell::new(false), Cell::new(0));
-        Self { state, wait, tell: None, hurries, since_ns, unseen_bytes }
+        let slice_start_ns = Cell::new(state.environment.clock.monotonic_ns());
+        let (skips_pauses, unchecked_bytes) = (Cell::new(false), Cell::new(0));
+        Self { state, wait, progress: None, skips_pauses, slice_start_ns, unchecked_bytes }
     }
 
     /// Without pauses, for a caller that waits for the result.
-    pub(crate) fn told(state: &'a StoreState, tell: &'a mut Tell<'a>) -> Self {
-        Self { tell: Some(RefCell::new(tell)), ..Self::new(state, None) }
+    pub(crate) fn with_progress(state: &'a StoreState, progress: &'a mut OnProgress<'a>) -> Self {
+        Self { progress: Some(RefCell::new(progress)), ..Self::new(state, None) }
     }
 
     /// Skips the pauses, or stops skipping them.
-    pub(crate) fn hurry(&self, hurries: bool) {
-        self.hurries.set(hurries);
+    pub(super) fn set_skips_pauses(&self, skips_pauses: bool) {
+        self.skips_pauses.set(skips_pauses);
     }
 
     /// Must be called often, with the bytes of work since the last call and without any lock but that of the
@@ -68,12 +64,12 @@ impl<'a> Pace<'a> {
     /// # Errors
     ///
     /// When the store is being closed, or the progress callback stops the work.
-    pub(crate) fn step(&self, bytes: u64) -> Result<()> {
+    pub(super) fn step(&self, bytes: u64) -> Result<()> {
         if !self.is_due(bytes) {
             return Ok(());
         }
-        if let Some(tell) = &self.tell
-            && (tell.borrow_mut())(self.state.counters.compaction_progress()).is_break()
+        if let Some(progress) = &self.progress
+            && (progress.borrow_mut())(self.state.counters.compaction_progress()).is_break()
         {
             return Err(Error::new(
                 ErrorKind::Cancelled,
@@ -87,29 +83,29 @@ impl<'a> Pace<'a> {
     }
 
     /// The same at a point where the work can no longer be stopped.
-    pub(crate) fn rest(&self, bytes: u64) {
+    pub(super) fn step_uncancellable(&self, bytes: u64) {
         if self.is_due(bytes) && !self.state.lifecycle.closing.load(Ordering::Acquire) {
             self.pause();
         }
     }
 
     fn is_due(&self, bytes: u64) -> bool {
-        let unseen = self.unseen_bytes.get() + bytes;
-        self.unseen_bytes.set(if unseen < LOOK_BYTES { unseen } else { 0 });
-        unseen >= LOOK_BYTES
+        let unchecked = self.unchecked_bytes.get() + bytes;
+        self.unchecked_bytes.set(if unchecked < CLOCK_READ_BYTES { unchecked } else { 0 });
+        unchecked >= CLOCK_READ_BYTES
     }
 
     /// Waits as long as the slice lasted, if it is over. Returns `false` when it is time to stop.
     fn pause(&self) -> bool {
         let Some(wait) = self.wait else { return true };
         let clock = &self.state.environment.clock;
-        let worked = clock.monotonic_ns().saturating_sub(self.since_ns.get());
+        let worked = clock.monotonic_ns().saturating_sub(self.slice_start_ns.get());
         if worked < SLICE_NS {
             return true;
         }
-        let goes_on = self.hurries.get() || wait(Duration::from_nanos(worked.min(PAUSE_NS_MAX)));
-        self.since_ns.set(clock.monotonic_ns());
-        goes_on
+        let continues = self.skips_pauses.get() || wait(Duration::from_nanos(worked.min(PAUSE_NS_MAX)));
+        self.slice_start_ns.set(clock.monotonic_ns());
+        continues
     }
 }
 
@@ -119,7 +115,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use super::{LOOK_BYTES, Pace};
+    use super::{CLOCK_READ_BYTES, RateLimiter};
     use crate::Options;
     use crate::env::Environment;
     use crate::env::sim::SimClock;
@@ -134,10 +130,10 @@ mod tests {
             pauses.borrow_mut().push(time.as_millis());
             true
         };
-        let pace = Pace::new(store.state(), Some(&wait));
+        let limiter = RateLimiter::new(store.state(), Some(&wait));
         for millis in [1, 2, 12_000] {
             clock.advance(millis * 1_000_000);
-            pace.step(LOOK_BYTES).unwrap();
+            limiter.step(CLOCK_READ_BYTES).unwrap();
         }
         assert_eq!(*pauses.borrow(), [3, 250]);
     }

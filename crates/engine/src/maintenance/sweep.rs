@@ -19,7 +19,8 @@ use crate::write::range_tombstones::{CoveredEntries, LiveRangeTombstone};
 impl Maintenance {
     /// Removes the entries of deleted ranges from the index that no view in use sees. The caller must exclude
     /// compactions. Takes time in proportion to the ranges, and a merge of the index.
-    pub(crate) fn sweep_ranges(&self) {
+    pub(super) fn sweep_ranges(&self) {
+        let state = &self.state;
         if self
             .committer
             .range_tombstones
@@ -31,9 +32,8 @@ impl Maintenance {
         }
         // Collects older garbage first, so that none of it is still queued when its versions are gone.
         let oldest_snapshot = self.collect_dead();
-        let swept =
-            self.state.index.sweep_ranges(oldest_snapshot, &mut |version| self.state.count_dead(version));
-        let newest = self.state.published.sequence();
+        let swept = state.index.sweep_ranges(oldest_snapshot, &mut |version| state.count_dead(version));
+        let newest = state.published.sequence();
         let mut list = self.committer.range_tombstones.list();
         for standing in list.iter_mut().filter(|one| swept.contains(&one.id)) {
             standing.covered = CoveredEntries::InGarbageQueue(newest);
@@ -51,57 +51,60 @@ impl Maintenance {
         }
     }
 
-    /// Drops the garbage that no view in use sees. Returns the oldest view.
-    fn collect_dead(&self) -> View {
-        let oldest_snapshot = self.state.oldest_snapshot();
-        self.state.index.collect(oldest_snapshot, &mut |version| self.state.count_dead(version));
-        oldest_snapshot
-    }
-
     /// The same for a caller that does not exclude compactions. If one is running, the work waits until the
     /// next time.
-    pub(crate) fn sweep_ranges_if_free(&self) {
+    pub(super) fn try_sweep_ranges(&self) {
         if let Ok(_compacting) = self.state.compaction_lock.try_lock() {
             self.sweep_ranges();
         }
     }
 
     /// Deletes the range tombstones from the log that hide nothing any more. Call this after a compaction.
-    pub(crate) fn retire_ranges(&self) -> Result<()> {
+    pub(super) fn retire_ranges(&self) -> Result<()> {
         let table = self.state.log.segments.held();
         let framed = table.all().filter(|segment| segment.kind.has_frames());
         let Some(oldest) = framed.map(|segment| segment.id).min() else { return Ok(()) };
-        let is_over = |one: &LiveRangeTombstone| {
+        let is_obsolete = |one: &LiveRangeTombstone| {
             let is_clean = matches!(one.covered, CoveredEntries::InSegmentsBefore(clean) if clean <= oldest);
             is_clean || planted(NewerBug::RangeRetiredTooEarly)
         };
-        let over: Vec<LiveRangeTombstone> =
-            self.committer.range_tombstones.list().iter().filter(|one| is_over(one)).cloned().collect();
-        if over.is_empty() {
+        let obsolete: Vec<LiveRangeTombstone> =
+            self.committer.range_tombstones.list().iter().filter(|one| is_obsolete(one)).cloned().collect();
+        if obsolete.is_empty() {
             return Ok(());
         }
         let mut batch = Batch::new();
-        over.iter().for_each(|one| batch.contents.delete_system(&one.key));
+        obsolete.iter().for_each(|one| batch.contents.delete_system(&one.key));
         self.committer.run(Job::Commit(Box::new(batch)))?;
-        self.committer.range_tombstones.list().retain(|one| over.iter().all(|over| over.id != one.id));
+        self.committer
+            .range_tombstones
+            .list()
+            .retain(|one| obsolete.iter().all(|obsolete| obsolete.id != one.id));
         Ok(())
     }
 
     /// Removes the keys of dropped namespaces from the index once no view in use can see them. Takes time in
     /// proportion to these keys.
-    pub(crate) fn sweep_namespaces(&self) {
-        if !self.state.namespaces.any_dropped() {
+    pub(super) fn sweep_namespaces(&self) {
+        let state = &self.state;
+        if !state.namespaces.any_dropped() {
             return;
         }
-        let oldest_snapshot = self.state.oldest_snapshot();
-        for keyspace in self.state.namespaces.unswept(oldest_snapshot.sequence) {
+        let oldest_snapshot = state.oldest_snapshot();
+        for keyspace in state.namespaces.unswept(oldest_snapshot.sequence) {
             // Collects the garbage of older commits first; it would otherwise refer to versions that are
             // gone.
-            self.state.index.collect(oldest_snapshot, &mut |version| self.state.count_dead(version));
-            self.state
-                .index
-                .sweep(keyspace, oldest_snapshot, &mut |version: &Extent| self.state.count_dead(version));
-            self.state.namespaces.note_swept(keyspace);
+            state.index.collect(oldest_snapshot, &mut |version| state.count_dead(version));
+            state.index.sweep(keyspace, oldest_snapshot, &mut |version: &Extent| state.count_dead(version));
+            state.namespaces.note_swept(keyspace);
         }
+    }
+
+    /// Drops the garbage that no view in use sees. Returns the oldest view.
+    fn collect_dead(&self) -> View {
+        let state = &self.state;
+        let oldest_snapshot = state.oldest_snapshot();
+        state.index.collect(oldest_snapshot, &mut |version| state.count_dead(version));
+        oldest_snapshot
     }
 }

@@ -2,11 +2,12 @@
 //!
 //! Invariant: a task that fails leaves the store unchanged or poisons it.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use super::checkpoint::Checkpoints;
-use super::compaction::{Left, Limit};
+use super::compaction::{CompactionState, GarbageLimit};
 use crate::check::scrub::Scrub;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::Result;
@@ -23,30 +24,37 @@ pub(crate) struct Maintenance {
     pub(crate) checkpoints: Checkpoints,
     pub(crate) scrub: Scrub,
     /// Taken only under the compaction lock.
-    left: Mutex<Left>,
+    compaction_state: Mutex<CompactionState>,
 }
 
 impl Maintenance {
     pub(crate) fn new(committer: Arc<Committer>, checkpoints: Checkpoints) -> Self {
         let state = Arc::clone(&committer.state);
-        Self { scrub: Scrub::new(Arc::clone(&state)), state, committer, checkpoints, left: Mutex::default() }
+        Self {
+            scrub: Scrub::new(Arc::clone(&state)),
+            state,
+            committer,
+            checkpoints,
+            compaction_state: Mutex::default(),
+        }
     }
 
     /// The garbage that earlier compactions could not free. The caller must hold the compaction lock.
-    pub(super) fn left(&self) -> MutexGuard<'_, Left> {
-        self.left.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn compaction_state(&self) -> MutexGuard<'_, CompactionState> {
+        self.compaction_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Merges runs of the index, if that pays after this much time without writes. Returns `true` if there
     /// may be more to do.
     pub(crate) fn maintain_index(&self, idle: Duration) -> bool {
+        let state = &self.state;
         // So that the merge does not treat expired entries as live.
-        self.state.note_expiries();
-        self.state.index.maintain(self.state.view(), idle)
+        state.note_expiries();
+        state.index.maintain(state.view(), idle)
     }
 
     /// Poisons the store if its active segment was removed.
-    pub(crate) fn check_not_removed(&self) -> Result<()> {
+    pub(super) fn check_not_removed(&self) -> Result<()> {
         if self.state.lifecycle.check_writable().is_err() {
             return Ok(());
         }
@@ -55,38 +63,41 @@ impl Maintenance {
 
     /// Does all background work that is due, once.
     pub(crate) fn maintain(&self) -> Result<()> {
-        self.state.lifecycle.check_writable()?;
+        let state = &self.state;
+        state.lifecycle.check_writable()?;
         self.check_not_removed()?;
-        self.state.background_errors.record(RECORDING, self.committer.record_settings());
-        self.mark_if_due(true)?;
+        state.background_errors.record(RECORDING, self.committer.record_settings());
+        self.write_sync_marker_if_due(true)?;
         while self.maintain_index(Duration::MAX) {}
         self.sweep_namespaces();
-        self.sweep_ranges_if_free();
-        if self.state.options.auto_compact && self.compaction_is_due(Limit::Idle) {
-            self.state.lifecycle.poison_on_panic("compacting", || self.compact_garbage(Limit::Idle, None))?;
+        self.try_sweep_ranges();
+        if state.options.auto_compact && self.compaction_is_due(GarbageLimit::Idle) {
+            state
+                .lifecycle
+                .poison_on_panic("compacting", || self.compact_garbage(GarbageLimit::Idle, None))?;
         }
-        self.state.lifecycle.poison_on_panic("sorting", || self.sort_if_due(None)).transpose()?;
-        if self.checkpoint_is_due(Limit::Idle) {
-            self.state.lifecycle.poison_on_panic("writing a checkpoint", || self.checkpoint())?;
+        state.lifecycle.poison_on_panic("sorting", || self.sort_if_due(None)).transpose()?;
+        if self.checkpoint_is_due(GarbageLimit::Idle) {
+            state.lifecycle.poison_on_panic("writing a checkpoint", || self.checkpoint())?;
         }
         self.map_runs();
-        self.scrub.scrub(None);
+        self.scrub.run(None);
         Ok(())
     }
 
     /// Appends a mark if no later frame has recorded the last sync, or if expiries must be recorded. In the
     /// latter case the mark is synced. Also frees the buffers that large groups have left.
-    pub(crate) fn mark_if_due(&self, record_expiries: bool) -> Result<()> {
-        use std::sync::atomic::Ordering;
-        if self.state.lifecycle.check_writable().is_err() {
+    pub(super) fn write_sync_marker_if_due(&self, record_expiries: bool) -> Result<()> {
+        let state = &self.state;
+        if state.lifecycle.check_writable().is_err() {
             return Ok(());
         }
         if record_expiries {
-            self.state.note_expiries();
+            state.note_expiries();
         }
         // Cleared before the time for the mark is read. Later expiries belong to the next mark.
-        let expiries = record_expiries && self.state.expiry_seen.swap(false, Ordering::AcqRel);
-        let unmarked = {
+        let expiries = record_expiries && state.expiry_seen.swap(false, Ordering::AcqRel);
+        let needs_marker = {
             let mut guard = self.committer.writer.try_lock().ok();
             // If somebody is writing, that frame carries the mark.
             guard.as_mut().and_then(|guard| guard.as_mut()).is_some_and(|writer| {
@@ -94,10 +105,10 @@ impl Maintenance {
                 writer.state.durable_watermark > writer.written_watermark
             })
         };
-        if !expiries && !unmarked {
+        if !expiries && !needs_marker {
             return Ok(());
         }
-        let marked = self.committer.with_log_writer(|writer| {
+        let written = self.committer.with_log_writer(|writer| {
             self.committer.append_sync_marker(writer)?;
             if expiries {
                 writer.sync()?;
@@ -105,9 +116,9 @@ impl Maintenance {
             writer.active.segment.set_end(writer.active.tail);
             Ok(())
         });
-        if expiries && marked.is_err() {
-            self.state.expiry_seen.store(true, Ordering::Release);
+        if expiries && written.is_err() {
+            state.expiry_seen.store(true, Ordering::Release);
         }
-        marked
+        written
     }
 }

@@ -9,9 +9,9 @@ use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::compaction::Limit;
+use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
-use super::warm_up::Mapped;
+use super::warm_up::MapProgress;
 use crate::env::lock::{Condvar, Mutex};
 use crate::env::memory_limit;
 use crate::error::{Error, Result};
@@ -28,24 +28,16 @@ const PARK: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct Threads {
     handles: Mutex<Vec<JoinHandle<()>>>,
-    stop: Arc<Stop>,
+    stop: Arc<StopSignal>,
 }
 
 #[derive(Debug, Default)]
-struct Stop {
+struct StopSignal {
     stopped: Mutex<bool>,
     changed: Condvar,
 }
 
-impl Stop {
-    /// The same, but [`std::thread::Thread::unpark`] also ends the wait.
-    fn park_for(&self, time: Duration) -> bool {
-        if !self.is_set() {
-            std::thread::park_timeout(time);
-        }
-        self.is_set()
-    }
-
+impl StopSignal {
     fn is_set(&self) -> bool {
         *self.stopped.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -65,16 +57,25 @@ impl Stop {
         }
         *stopped
     }
+
+    /// The same, but [`std::thread::Thread::unpark`] also ends the wait.
+    fn park_for(&self, time: Duration) -> bool {
+        if !self.is_set() {
+            std::thread::park_timeout(time);
+        }
+        self.is_set()
+    }
 }
 
 impl Threads {
     /// Starts the threads of a store, if it should have any.
     pub(crate) fn start(maintenance: &Arc<Maintenance>) -> Result<Self> {
+        let state = &maintenance.state;
         let threads = Self::default();
-        if !maintenance.state.environment.background {
+        if !state.environment.background {
             return Ok(threads);
         }
-        if !maintenance.state.lifecycle.read_only
+        if !state.lifecycle.read_only
             && let Err(error) = threads.start_for_writes(maintenance)
         {
             // The started threads own the store and the lock on its directory, so they must end first.
@@ -84,15 +85,14 @@ impl Threads {
         }
         // Without these threads the readers do the work themselves, so the open does not fail for them.
         if !maintenance.preloadable().is_empty() {
-            maintenance
-                .state
+            state
                 .background_errors
-                .record("preloading", threads.spawn(maintenance, "pentad-preload", preload_until));
+                .record("preloading", threads.spawn(maintenance, "pentad-preload", preload_loop));
         }
-        if maintenance.state.index.has_slots_to_preload(memory_limit()) {
-            maintenance.state.background_errors.record(
+        if state.index.has_slots_to_preload(memory_limit()) {
+            state.background_errors.record(
                 "preloading the slot table",
-                threads.spawn(maintenance, "pentad-slots", preload_slots_until),
+                threads.spawn(maintenance, "pentad-slots", preload_slots_loop),
             );
         }
         Ok(threads)
@@ -103,32 +103,30 @@ impl Threads {
         self.spawn(maintenance, "pentad-commit", |maintenance, _| {
             maintenance.committer.queue.serve(&*maintenance.committer)
         })?;
-        self.spawn(maintenance, "pentad-mark", mark_until)?;
-        self.spawn(maintenance, "pentad-index", index_until)?;
-        self.spawn(maintenance, "pentad-compact", compact_until)?;
+        self.spawn(maintenance, "pentad-mark", sync_marker_loop)?;
+        self.spawn(maintenance, "pentad-index", index_loop)?;
+        self.spawn(maintenance, "pentad-compact", compaction_loop)?;
         if maintenance.state.options.scrub_bytes_per_second > 0 {
-            self.spawn(maintenance, "pentad-scrub", scrub_until)?;
+            self.spawn(maintenance, "pentad-scrub", scrub_loop)?;
         }
         Ok(())
     }
 
     /// Starts the thread that wakes watches, unless it runs already or the store should have no threads.
     pub(crate) fn serve_watches(&self, maintenance: &Arc<Maintenance>) -> Result<()> {
-        if maintenance.state.lifecycle.read_only
-            || !maintenance.state.environment.background
-            || !maintenance.state.wakeups.attach_thread()
-        {
+        let state = &maintenance.state;
+        if state.lifecycle.read_only || !state.environment.background || !state.wakeups.attach_thread() {
             return Ok(());
         }
         self.spawn(maintenance, "pentad-watch", |maintenance, _| maintenance.state.wakeups.serve())
-            .inspect_err(|_| maintenance.state.wakeups.detach_thread())
+            .inspect_err(|_| state.wakeups.detach_thread())
     }
 
     fn spawn(
         &self,
         maintenance: &Arc<Maintenance>,
         name: &'static str,
-        work: fn(&Maintenance, &Stop),
+        work: fn(&Maintenance, &StopSignal),
     ) -> Result<()> {
         let (served, stop) = (Arc::clone(maintenance), Arc::clone(&self.stop));
         let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
@@ -155,41 +153,40 @@ impl Threads {
     }
 }
 
-fn mark_until(maintenance: &Maintenance, stop: &Stop) {
-    let (mut tick, mut checked) = (0u32, maintenance.state.published.tail());
+fn sync_marker_loop(maintenance: &Maintenance, stop: &StopSignal) {
+    let state = &maintenance.state;
+    let (mut tick, mut checked) = (0u32, state.published.tail());
     while !stop.wait(1) {
         tick = tick.wrapping_add(1);
         let is_second = tick.is_multiple_of(EXPIRY_TICKS);
-        maintenance.state.background_errors.record("recording marks", maintenance.mark_if_due(is_second));
+        state.background_errors.record("recording marks", maintenance.write_sync_marker_if_due(is_second));
         if is_second {
-            maintenance.state.background_errors.record(RECORDING, maintenance.committer.record_settings());
+            state.background_errors.record(RECORDING, maintenance.committer.record_settings());
         }
         // Commits without a sync do not notice that the directory was removed.
-        if is_second && std::mem::replace(&mut checked, maintenance.state.published.tail()) != checked {
-            maintenance
-                .state
-                .background_errors
-                .record("looking for the log", maintenance.check_not_removed());
+        if is_second && std::mem::replace(&mut checked, state.published.tail()) != checked {
+            state.background_errors.record("looking for the log", maintenance.check_not_removed());
         }
     }
 }
 
 /// Merges the runs of the index: often while there are writes, down to one run when there are none, and at
 /// once when a range asks for it.
-fn index_until(maintenance: &Maintenance, stop: &Stop) {
+fn index_loop(maintenance: &Maintenance, stop: &StopSignal) {
     const BUSY: Duration = Duration::from_millis(5);
     /// Beyond memory a merge reads the keys of replaced versions from the disk, and displaces hot pages. So a
     /// pause of the writers must be this many times longer to start one.
     const DISK_FACTOR: u32 = 32;
-    let mut seen = maintenance.state.published.tail();
+    let state = &maintenance.state;
+    let mut seen = state.published.tail();
     let mut idle = Duration::ZERO;
     let mut pause = TICK;
-    maintenance.state.index.expect_merger();
+    state.index.expect_merger();
     while !stop.park_for(pause) {
-        let now = maintenance.state.published.tail();
+        let now = state.published.tail();
         idle = if now == seen { idle + pause } else { Duration::ZERO };
         seen = now;
-        let counted = if idle.is_zero() || maintenance.state.log.segments.now().fits_in_memory() {
+        let counted = if idle.is_zero() || state.log.segments.now().fits_in_memory() {
             idle
         } else {
             idle / DISK_FACTOR
@@ -200,24 +197,25 @@ fn index_until(maintenance: &Maintenance, stop: &Stop) {
 }
 
 /// Compacts and writes checkpoints when it pays. On a separate thread, because marks must not wait for that.
-fn compact_until(maintenance: &Maintenance, stop: &Stop) {
+fn compaction_loop(maintenance: &Maintenance, stop: &StopSignal) {
     /// How often to check, in ticks.
     const TICKS: u32 = 2;
     /// After this many checks without a write, the store counts as idle.
-    const IDLE_LOOKS: u32 = 2;
+    const IDLE_CHECKS: u32 = 2;
     /// After this many checks with few writes, cold segments are sorted and written pages are mapped.
-    const CALM_LOOKS: u32 = 10;
-    let (mut seen, mut quiet, mut calm) = (maintenance.state.published.tail(), 0, 0_u32);
-    let mut mapped = Mapped::default();
+    const QUIET_CHECKS: u32 = 10;
+    let state = &maintenance.state;
+    let (mut seen, mut idle_checks, mut quiet_checks) = (state.published.tail(), 0, 0_u32);
+    let mut mapped = MapProgress::default();
     while !stop.wait(TICKS) {
-        let now = maintenance.state.published.tail();
-        quiet = if now == seen { quiet + 1 } else { 0 };
-        calm = if maintenance.is_calm_since(seen) { calm.saturating_add(1) } else { 0 };
+        let now = state.published.tail();
+        idle_checks = if now == seen { idle_checks + 1 } else { 0 };
+        quiet_checks = if maintenance.is_quiet_since(seen) { quiet_checks.saturating_add(1) } else { 0 };
         seen = now;
-        let limit = if quiet >= IDLE_LOOKS { Limit::Idle } else { Limit::Busy };
+        let limit = if idle_checks >= IDLE_CHECKS { GarbageLimit::Idle } else { GarbageLimit::Busy };
         // Closing the store waits for this lock, so nobody else has opened the directory yet.
-        if let Ok(_still_open) = maintenance.state.compaction_lock.try_lock()
-            && maintenance.state.lifecycle.check_writable().is_ok()
+        if let Ok(_still_open) = state.compaction_lock.try_lock()
+            && state.lifecycle.check_writable().is_ok()
             && let Some(shared) = &maintenance.committer.shared
         {
             // Other processes may be filling the disk, and a reserve cannot be taken once it is full.
@@ -225,30 +223,26 @@ fn compact_until(maintenance: &Maintenance, stop: &Stop) {
         }
         // The dropped entries count as garbage from then on.
         maintenance.sweep_namespaces();
-        maintenance.sweep_ranges_if_free();
-        if maintenance.state.options.auto_compact && maintenance.compaction_is_due(limit) {
+        maintenance.try_sweep_ranges();
+        if state.options.auto_compact && maintenance.compaction_is_due(limit) {
             // A failure leaves the store unchanged or poisons it. The work is retried.
-            maintenance
-                .state
+            state
                 .background_errors
                 .record("compacting", maintenance.compact_garbage(limit, Some(&|time| !stop.wait_for(time))));
         }
         // Garbage and checkpoints wait for a sort, so it stops resting once a segment has been written.
-        let is_late = || {
-            maintenance.state.published.tail().0.saturating_sub(now.0)
-                > maintenance.state.options.segment_bytes
-        };
-        let is_calm = calm >= CALM_LOOKS;
-        if is_calm
+        let is_late = || state.published.tail().0.saturating_sub(now.0) > state.options.segment_bytes;
+        let is_quiet = quiet_checks >= QUIET_CHECKS;
+        if is_quiet
             && let Some(sorted) = maintenance.sort_if_due(Some(&|time| is_late() || !stop.wait_for(time)))
         {
-            maintenance.state.background_errors.record("sorting", sorted);
-            calm = 0;
+            state.background_errors.record("sorting", sorted);
+            quiet_checks = 0;
         }
         if maintenance.checkpoint_is_due(limit) {
-            maintenance.state.background_errors.record("writing a checkpoint", maintenance.checkpoint());
+            state.background_errors.record("writing a checkpoint", maintenance.checkpoint());
         }
-        if is_calm {
+        if is_quiet {
             maintenance.map_runs();
             maintenance.map_written(&mut mapped, &|time| !stop.wait_for(time));
         }
@@ -256,18 +250,18 @@ fn compact_until(maintenance: &Maintenance, stop: &Stop) {
 }
 
 /// Preloads segments. Readers unpark the thread; the timeout only finds segments that compaction has removed.
-fn preload_until(maintenance: &Maintenance, stop: &Stop) {
+fn preload_loop(maintenance: &Maintenance, stop: &StopSignal) {
     maintenance.preload(&|| !stop.park_for(PARK), &|time| !stop.wait_for(time));
 }
 
 /// Preloads the slot table. On a separate thread, because gets need both it and the segments.
-fn preload_slots_until(maintenance: &Maintenance, stop: &Stop) {
+fn preload_slots_loop(maintenance: &Maintenance, stop: &StopSignal) {
     maintenance.state.index.preload_slots(&|| !stop.park_for(PARK), &|| !stop.is_set());
 }
 
 /// Scrubs at the configured speed. On a separate thread, because it waits between reads.
-fn scrub_until(maintenance: &Maintenance, stop: &Stop) {
+fn scrub_loop(maintenance: &Maintenance, stop: &StopSignal) {
     while !stop.wait(EXPIRY_TICKS) {
-        maintenance.scrub.scrub(Some(&|time| !stop.wait_for(time)));
+        maintenance.scrub.run(Some(&|time| !stop.wait_for(time)));
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use super::rate_limiter::Pace;
+use super::rate_limiter::RateLimiter;
 use super::tasks::Maintenance;
 use crate::env::{EXTENT_BYTES, Pages, StoreMap, extents};
 use crate::format::segment_header::SegmentKind;
@@ -25,28 +25,29 @@ const EXTENTS_MAX: usize = 256;
 enum Step {
     Load,
     Verify,
-    Enlarge,
+    UseHugePages,
     /// The segment is not in demand yet.
     Wait,
 }
 
 /// How far [`Maintenance::map_written`] has come in each segment.
 #[derive(Debug, Default)]
-pub(crate) struct Mapped(BTreeMap<(SegmentId, Pages), u64>);
+pub(super) struct MapProgress(BTreeMap<(SegmentId, Pages), u64>);
 
 impl Maintenance {
     /// The segments whose preload is worth a thread. Readers load a single extent themselves.
-    pub(crate) fn preloadable(&self) -> Vec<SegmentId> {
+    pub(super) fn preloadable(&self) -> Vec<SegmentId> {
         let table = self.state.log.segments.now();
         let long = table.all().filter(|segment| segment.preload().is_some() && segment.end() > EXTENT_BYTES);
         long.map(|segment| segment.id).collect()
     }
 
     /// Preloads each segment when it is in demand. Returns when none is left, or when `park` returns `false`.
-    pub(crate) fn preload(&self, park: &dyn Fn() -> bool, wait: &Wait<'_>) {
+    pub(super) fn preload(&self, park: &dyn Fn() -> bool, wait: &Wait<'_>) {
+        let state = &self.state;
         // Only ids are kept, so that compaction can free the segments.
         let mut steps: Vec<_> = self.preloadable().into_iter().map(|id| (Step::Wait, id)).collect();
-        self.state
+        state
             .log
             .segments
             .now()
@@ -55,7 +56,7 @@ impl Maintenance {
             .for_each(Preload::expect_helper);
         loop {
             for (step, id) in steps.iter_mut().filter(|(step, _)| *step == Step::Wait) {
-                let segment = self.state.log.segments.get(*id);
+                let segment = state.log.segments.get(*id);
                 if segment.as_deref().and_then(Segment::preload).is_none_or(Preload::is_in_demand) {
                     *step = Step::Load;
                 }
@@ -77,14 +78,14 @@ impl Maintenance {
                             segment.verify_pages(extent);
                         }
                     });
-                    next.0 = Step::Enlarge;
+                    next.0 = Step::UseHugePages;
                 }
-                (Step::Enlarge, id) => {
-                    let pace = Pace::new(&self.state, Some(wait));
+                (Step::UseHugePages, id) => {
+                    let limiter = RateLimiter::new(state, Some(wait));
                     if self.is_sealed(id) {
                         self.each_extent(id, |_, map, extent| {
                             map.map_cached(extent, Pages::Huge);
-                            pace.rest(EXTENT_BYTES);
+                            limiter.step_uncancellable(EXTENT_BYTES);
                         });
                     }
                     steps.retain(|(_, other)| *other != id);
@@ -113,7 +114,7 @@ impl Maintenance {
     }
 
     /// Maps the cached pages of a segment that compaction has just written.
-    pub(crate) fn map_output(&self, segment: &Segment) {
+    pub(super) fn map_output(&self, segment: &Segment) {
         if let Some(map) = segment.kept_map().filter(|_| self.state.log.segments.now().fits_in_memory()) {
             for extent in extents(segment.end()) {
                 map.map_cached(extent, Pages::AsCached);
@@ -123,14 +124,15 @@ impl Maintenance {
 
     /// Maps the cached pages of the segments that no checkpoint covered at the open, because a write does not
     /// map its page. Stops when the writes are no longer few.
-    pub(crate) fn map_written(&self, mapped: &mut Mapped, wait: &Wait<'_>) {
-        let table = self.state.log.segments.held();
-        mapped.0.retain(|(id, _), _| self.state.log.segments.get(*id).is_some());
+    pub(super) fn map_written(&self, mapped: &mut MapProgress, wait: &Wait<'_>) {
+        let state = &self.state;
+        let table = state.log.segments.held();
+        mapped.0.retain(|(id, _), _| state.log.segments.get(*id).is_some());
         if !table.fits_in_memory() {
             return;
         }
-        let (pace, tail) = (Pace::new(&self.state, Some(wait)), self.state.published.tail());
-        let mut left = 0..EXTENTS_MAX;
+        let (limiter, tail) = (RateLimiter::new(state, Some(wait)), state.published.tail());
+        let mut budget = 0..EXTENTS_MAX;
         // Mapping all pages takes less time than moving a tenth of them, so it comes first.
         for pages in [Pages::AsCached, Pages::Huge] {
             for segment in table.all().filter(|segment| !segment.is_covered()) {
@@ -138,7 +140,9 @@ impl Maintenance {
                 let Some(map) = segment.kept_map().filter(|_| is_due) else { continue };
                 let start = mapped.0.entry((segment.id, pages)).or_default();
                 while *start + EXTENT_BYTES <= segment.end() {
-                    if left.next().is_none() || !self.is_calm_since(tail) || pace.step(EXTENT_BYTES).is_err()
+                    if budget.next().is_none()
+                        || !self.is_quiet_since(tail)
+                        || limiter.step(EXTENT_BYTES).is_err()
                     {
                         return;
                     }
@@ -150,7 +154,7 @@ impl Maintenance {
     }
 
     /// Whether little was written since the log ended at `tail`.
-    pub(crate) fn is_calm_since(&self, tail: LogOffset) -> bool {
+    pub(super) fn is_quiet_since(&self, tail: LogOffset) -> bool {
         self.state.published.tail().0.saturating_sub(tail.0) <= self.state.options.segment_bytes / 64
     }
 }

@@ -30,32 +30,32 @@ use crate::state::log_entries::LogEntries;
 /// The facts from the checkpoints of a store.
 #[derive(Debug, Default)]
 pub(super) struct FoundCheckpoint {
-    said: Checkpointed,
+    checkpointed: Checkpointed,
     /// The checkpoint from which to continue.
     file: Option<Arc<CheckpointFile>>,
     /// The error of an unreadable checkpoint.
-    pub(super) unread: Option<Error>,
+    pub(super) read_error: Option<Error>,
     helpers: Helpers,
 }
 
 /// The result of reading a store.
 #[derive(Debug)]
-pub(super) struct Read {
+pub(super) struct Replayed {
     pub(super) recovered: Recovered,
     pub(super) segments: Arc<SegmentTable>,
     pub(super) builder: IndexBuilder,
     /// The checkpoint that was used, and its index.
     pub(super) checkpoint: Option<Arc<CheckpointFile>>,
-    pub(super) held: Option<Index<LogEntries>>,
+    pub(super) checkpoint_index: Option<Index<LogEntries>>,
     /// The range tombstones that hide entries in that index.
-    pub(super) hiding: Vec<RangeId>,
+    pub(super) live_ranges: Vec<RangeId>,
 }
 
 impl FoundCheckpoint {
     /// Only the mark from the checkpoints, without an index to continue from.
     pub(super) fn without_index(self) -> Self {
-        let said = Checkpointed { covered: None, ..self.said };
-        Self { said, file: None, ..self }
+        let checkpointed = Checkpointed { covered: None, ..self.checkpointed };
+        Self { checkpointed, file: None, ..self }
     }
 }
 
@@ -74,15 +74,16 @@ pub(super) fn find(environment: &Environment, dir: &Path, store_id: [u8; 16]) ->
             Ok(None) => continue,
             // The log has everything. If the disk keeps failing, reading the log fails too.
             Err(error) => {
-                found.unread = Some(error);
+                found.read_error = Some(error);
                 continue;
             }
         };
-        found.said.durable_watermark = found.said.durable_watermark.max(file.head.durable_watermark);
+        found.checkpointed.durable_watermark =
+            found.checkpointed.durable_watermark.max(file.head.durable_watermark);
         if found.file.is_none()
             && let Some(covered) = covered_of(&file, &catalog, found.helpers)
         {
-            found.said.covered = Some(covered);
+            found.checkpointed.covered = Some(covered);
             found.file = Some(Arc::new(file));
         }
     }
@@ -99,32 +100,46 @@ pub(super) fn recover_from(
     policy: &mut RecoveryPolicy,
     secret: u64,
     scratch: &Scratch,
-) -> Result<Read> {
-    let FoundCheckpoint { mut said, file: mut checkpoint, helpers, .. } = found;
+) -> Result<Replayed> {
+    let FoundCheckpoint { mut checkpointed, file: mut checkpoint, helpers, .. } = found;
     loop {
         let mut builder = IndexBuilder::new(secret, scratch);
         if checkpoint.is_some() {
-            builder = builder.behind_checkpoint();
+            builder = builder.after_checkpoint();
         }
-        let mut recovered = recover(disk, dir, identity, policy, &said, &mut builder)?;
+        let mut recovered = recover(disk, dir, identity, policy, &checkpointed, &mut builder)?;
         let segments = Arc::new(SegmentTable::default());
         let Some(file) = checkpoint else {
             segments.change(recovered.segments.iter().cloned(), &[]);
-            let hiding = Vec::new();
-            return Ok(Read { recovered, segments, builder, checkpoint: None, held: None, hiding });
+            let live_ranges = Vec::new();
+            return Ok(Replayed {
+                recovered,
+                segments,
+                builder,
+                checkpoint: None,
+                checkpoint_index: None,
+                live_ranges,
+            });
         };
         segments.set_next_slot(file.head.next_slot);
         // First the segments whose slots are known.
         recovered.segments.sort_by_key(|segment| segment.known_slot().is_none());
         segments.change(recovered.segments.iter().cloned(), &[]);
         let entries = LogEntries::new(Arc::clone(&segments), identity.alignment.bytes(), scratch.clone());
-        if let Some(hiding) = hiding_ranges(&file)
+        if let Some(live_ranges) = live_ranges_of(&file)
             && let Some(index) = index_of(&file, secret, entries, helpers)
         {
-            let held = Some(index);
-            return Ok(Read { recovered, segments, builder, checkpoint: Some(file), held, hiding });
+            let checkpoint_index = Some(index);
+            return Ok(Replayed {
+                recovered,
+                segments,
+                builder,
+                checkpoint: Some(file),
+                checkpoint_index,
+                live_ranges,
+            });
         }
-        (said.covered, checkpoint) = (None, None);
+        (checkpointed.covered, checkpoint) = (None, None);
     }
 }
 
@@ -138,8 +153,8 @@ fn covered_of(file: &CheckpointFile, catalog: &Catalog, helpers: Helpers) -> Opt
     let mut segments = BTreeMap::new();
     for covered in &file.table.segments {
         let count = usize::try_from(covered.starts).ok()?;
-        let (own, behind) = rest.split_at_checked(count)?;
-        rest = behind;
+        let (own, after) = rest.split_at_checked(count)?;
+        rest = after;
         let ends = own.last().is_none_or(|last| u64::from(*last) * crate::format::UNIT < covered.end);
         if !own.is_sorted() || !ends {
             return None;
@@ -169,7 +184,7 @@ impl SlotGroups for Slots {
 }
 
 /// The range tombstones that hide entries in the index of a checkpoint; `None` if they are unreadable.
-fn hiding_ranges(file: &CheckpointFile) -> Option<Vec<RangeId>> {
+fn live_ranges_of(file: &CheckpointFile) -> Option<Vec<RangeId>> {
     let Some(section) = file.of_kind(SectionKind::HidingRanges).next() else { return Some(Vec::new()) };
     let id = |[sequence, number]: [u64; 2]| Some((Sequence(sequence), u32::try_from(number).ok()?));
     file.pairs(section)?.into_iter().map(id).collect()

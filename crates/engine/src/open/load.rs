@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use super::checkpoint;
-use super::checkpoint::{FoundCheckpoint, Read};
-use super::end_check::check_end;
+use super::checkpoint::{FoundCheckpoint, Replayed};
+use super::namespaces::load_namespaces;
 use super::open_store::OpenStore;
-use super::ranges::Ranges;
-use crate::check::inspect::Inspected;
+use super::ranges::RangeLoader;
+use crate::check::locked_store::LockedStore;
 use crate::env::lock::{Mutex, OnceLock};
 use crate::env::{Lock, LockMode, PoisoningDisk, Process, Scratch};
 use crate::error::{Error, ErrorKind, Result};
@@ -24,9 +24,10 @@ use crate::log::commit_search::CommitSearch;
 use crate::log::create::{Plan, find_or_create, sync_name};
 use crate::log::directory;
 use crate::log::feature_flags::FeatureFlags;
+use crate::log::recovery::counter_limits::check_numbers;
 use crate::log::recovery::policy::RecoveryPolicy;
-use crate::log::recovery::replay_undecided;
 use crate::log::recovery::resume::resume;
+use crate::log::recovery::{Recovered, replay_undecided, state_with_undecided};
 use crate::log::reserve::Reserve;
 use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{LogContext, PAGE_BYTES};
@@ -52,12 +53,12 @@ impl OpenStore {
     /// Opens the store at `path`.
     pub(crate) fn open(path: &Path, options: &Options, read_only: bool) -> Result<Self> {
         let may_create = !read_only && options.create;
-        find(path, options, may_create).map_err(with_next_step)?;
+        find(path, options, may_create).map_err(with_advice)?;
         let (dir, options) = options.hold(path, names::IDENTITY)?;
         let (options, disk) = (&options, &options.environment.disk);
         let lock = take_lock(options, &dir, read_only)?;
         // Read the identity again under the lock, because the previous holder may have announced something.
-        let identity = find(&dir, options, false).map_err(with_next_step)?;
+        let identity = find(&dir, options, false).map_err(with_advice)?;
         let features = identity.features;
         if !read_only && features.read_only_compatible != 0 {
             let text = format!(
@@ -72,10 +73,16 @@ impl OpenStore {
         }
         Self::start(load(dir, *identity, options, read_only, RecoveryPolicy::Refuse, lock)?)
     }
+
+    /// Opens the store at `path` for reading, whatever is missing.
+    pub(crate) fn open_damaged(path: &Path, options: &Options) -> Result<Self> {
+        let LockedStore { dir, options, identity, policy, lock } = LockedStore::new(path, options)?;
+        Self::start(load(dir, identity, &options, true, policy, lock)?)
+    }
 }
 
 /// Adds advice to an error that reports damage.
-fn with_next_step(error: Error) -> Error {
+fn with_advice(error: Error) -> Error {
     if error.kind() != ErrorKind::Damaged {
         return error;
     }
@@ -114,15 +121,16 @@ fn load(
         RecoveryPolicy::Skip(_) => FoundCheckpoint::default(),
     };
     let scratch = scratch_of(options, &dir, read_only);
-    let unread = found.unread.take();
+    let read_error = found.read_error.take();
     let read =
         checkpoint::recover_from(found, &environment.disk, &dir, &identity, &mut policy, secret, &scratch)
-            .map_err(with_next_step)?;
-    let Read { recovered, segments, mut builder, checkpoint, held, hiding } = read;
-    let mut ranges = Ranges::of_checkpoint(&dir, &identity, held.as_ref(), &hiding, policy.skips())
-        .map_err(with_next_step)?;
+            .map_err(with_advice)?;
+    let Replayed { recovered, segments, mut builder, checkpoint, checkpoint_index, live_ranges } = read;
+    let mut ranges =
+        RangeLoader::of_checkpoint(&dir, &identity, checkpoint_index.as_ref(), &live_ranges, policy.skips())
+            .map_err(with_advice)?;
     if !policy.skips() {
-        check_end(&dir, &identity, &recovered, read_only).map_err(with_next_step)?;
+        check_end(&dir, &identity, &recovered, read_only).map_err(with_advice)?;
     }
     let catalog =
         Arc::new(CatalogFile::new(Arc::clone(&environment.disk), dir.clone(), recovered.catalog.clone()));
@@ -178,7 +186,7 @@ fn load(
         batches.keep_newest(count);
     }
     // The index of a checkpoint knows only the state at that moment, without the dead versions before it.
-    let is_whole = held.is_none() && history.0 > 0 && !policy.skips();
+    let is_whole = checkpoint_index.is_none() && history.0 > 0 && !policy.skips();
     let keeps_history = is_whole && options.history_bytes != Some(0);
     let begin =
         if keeps_history { history.max(batches.oldest_or_next()) } else { log_state.last_sequence.next() };
@@ -191,12 +199,12 @@ fn load(
     if !fits_in_memory {
         segments.now().all().for_each(|segment| segment.advise_random());
     }
-    if let Some(index) = &held {
+    if let Some(index) = &checkpoint_index {
         ranges.restore(index, &segments)?;
     }
-    let index = builder.finish(held, (oldest, now), &segments, identity.alignment.bytes());
+    let index = builder.finish(checkpoint_index, (oldest, now), &segments, identity.alignment.bytes());
     index.resume_after(log_state.last_sequence);
-    let range_tombstones = ranges.recall(&dir, &index, &segments, log_state.last_sequence)?;
+    let range_tombstones = ranges.finish(&dir, &index, &segments, log_state.last_sequence)?;
     let counters = Counters::default();
     counters.torn_bytes.store(torn_bytes, std::sync::atomic::Ordering::Relaxed);
     counters.opened(tail);
@@ -206,7 +214,7 @@ fn load(
             segment.allow_preload();
         }
     }
-    let checkpoints = Checkpoints::new(checkpoint.as_deref(), unread, &segments);
+    let checkpoints = Checkpoints::new(checkpoint.as_deref(), read_error, &segments);
     let feature_flags = FeatureFlags::load(&identity, &catalog);
     let mut state = StoreState {
         lifecycle: Lifecycle::new(dir.clone(), read_only, poisoned, lock, process),
@@ -231,7 +239,7 @@ fn load(
         background_errors: BackgroundErrors::default(),
         compaction_lock: Mutex::default(),
     };
-    state.load_namespaces()?;
+    load_namespaces(&state)?;
     let settings = Mutex::new(state.load_settings());
     let committer = Committer {
         state: Arc::new(state),
@@ -251,6 +259,30 @@ fn load(
         catch_up(&maintenance.committer)?;
     }
     Ok(maintenance)
+}
+
+/// Checks that the end of the log is consistent and, unless the store is only read, that there are enough
+/// numbers to continue.
+pub(super) fn check_end(
+    dir: &Path,
+    identity: &Identity,
+    recovered: &Recovered,
+    read_only: bool,
+) -> Result<()> {
+    let state = match &recovered.active {
+        Some(active) => state_with_undecided(active, identity, recovered.state)?,
+        None => recovered.state,
+    };
+    if state.retention_watermark > state.last_sequence.next() {
+        let text = format!(
+            "the floor of the batch log of {} is {}, behind the last commit, {}",
+            dir.display(),
+            state.retention_watermark,
+            state.last_sequence
+        );
+        return Err(Error::new(ErrorKind::Damaged, text));
+    }
+    if read_only { Ok(()) } else { check_numbers(dir, recovered, &state) }
 }
 
 /// Drops the entries that expired or left the retention while the store was closed, and records its settings.
@@ -285,14 +317,6 @@ fn batches_of(segments: &SegmentTable, retention_watermark: Sequence, next: Sequ
     let first = CommitSearch::new(segments.held()).next_from(SegmentId(0), 0);
     let first = first.map_or(retention_watermark, |place| place.map_or(next, |place| place.header.sequence));
     BatchLog::new(retention_watermark.max(first), next)
-}
-
-impl OpenStore {
-    /// Opens the store at `path` for reading, whatever is missing.
-    pub(crate) fn open_damaged(path: &Path, options: &Options) -> Result<Self> {
-        let Inspected { dir, options, identity, policy, lock } = Inspected::at(path, options)?;
-        Self::start(load(dir, identity, &options, true, policy, lock)?)
-    }
 }
 
 #[cfg(test)]
@@ -338,13 +362,13 @@ mod tests {
         let store = options.open("/store").unwrap();
         store.put("key", "value").unwrap();
         store.compact().unwrap();
-        let held = disk.image()[Path::new("/store/reserve")].len() as u64;
+        let checkpoint_index = disk.image()[Path::new("/store/reserve")].len() as u64;
         let counted = |store: &crate::Store| {
             let stats = store.stats();
-            assert_eq!((stats.reserve_bytes, stats.disk_bytes), (held, store.disk_bytes()));
+            assert_eq!((stats.reserve_bytes, stats.disk_bytes), (checkpoint_index, store.disk_bytes()));
             stats.disk_bytes
         };
-        assert!(held > 0 && counted(&store) > held);
+        assert!(checkpoint_index > 0 && counted(&store) > checkpoint_index);
         store.close().unwrap();
         let files: u64 = disk.image().values().map(|bytes| bytes.len() as u64).sum();
         assert_eq!(

@@ -6,10 +6,9 @@
 //! and [`registrations`] the namespaces. [`waiting`] waits for a store that is open elsewhere.
 
 mod checkpoint;
-mod end_check;
 mod load;
+pub(crate) mod namespaces;
 pub(crate) mod open_store;
 mod ranges;
 mod rebuild;
-mod registrations;
 mod tail;

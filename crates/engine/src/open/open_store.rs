@@ -66,32 +66,32 @@ impl OpenStore {
     }
 
     fn close_log(&self) -> Result<()> {
-        if self.state.lifecycle.read_only {
-            self.state.lifecycle.closed.store(true, Ordering::Release);
-            self.state.wakeups.stop();
-            self.state.lifecycle.unlock();
+        let state = &self.state;
+        if state.lifecycle.read_only {
+            state.lifecycle.closed.store(true, Ordering::Release);
+            state.wakeups.stop();
+            state.lifecycle.unlock();
             return Ok(());
         }
-        self.state.background_errors.record(RECORDING, self.committer.record_settings());
-        self.state.lifecycle.closing.store(true, Ordering::Release);
-        self.state.index.stop_merger();
+        state.background_errors.record(RECORDING, self.committer.record_settings());
+        state.lifecycle.closing.store(true, Ordering::Release);
+        state.index.stop_merger();
         self.committer.queue.close(&*self.committer);
-        let _compacting = self.state.exclude_compaction();
+        let _compacting = state.exclude_compaction();
         let finish = || {
-            self.state.lifecycle.closed.store(true, Ordering::Release);
+            state.lifecycle.closed.store(true, Ordering::Release);
             let Some(mut writer) = self.committer.writer().take() else { return Ok(()) };
-            if let Some(cause) = self.state.lifecycle.poisoned.get() {
+            if let Some(cause) = state.lifecycle.poisoned.get() {
                 // The state of the disk is unknown. The next open must examine it, so the store must not be
                 // marked as closed properly.
                 return Err(Error::new(cause.kind(), format!("closed after a failure: {cause}")));
             }
             self.finish(&mut writer).map_err(WriteFailure::into_error)
         };
-        let result =
-            self.committer.queue.exclusive(|| self.state.lifecycle.poison_on_panic("closing", finish));
+        let result = self.committer.queue.exclusive(|| state.lifecycle.poison_on_panic("closing", finish));
         self.committer.queue.stop();
-        self.state.wakeups.stop();
-        self.state.lifecycle.unlock();
+        state.wakeups.stop();
+        state.lifecycle.unlock();
         result
     }
 

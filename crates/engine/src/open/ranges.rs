@@ -21,69 +21,69 @@ use crate::write::range_tombstones::{
 
 /// The known range tombstones during an open.
 #[derive(Debug, Default)]
-pub(super) struct Ranges {
+pub(super) struct RangeLoader {
     /// Whether the store can have range tombstones.
-    are_possible: bool,
+    is_supported: bool,
     /// Whether to ignore lost ones.
     skips: bool,
     /// Those that the checkpoint has.
     covered: BTreeSet<RangeId>,
     /// Those among them that hide entries in the index of the checkpoint.
-    hiding: Vec<RangeKey>,
+    live_ranges: Vec<RangeKey>,
 }
 
-impl Ranges {
-    /// Reads the range tombstones from the index of a checkpoint. `hiding` are those that hide entries in it.
+impl RangeLoader {
+    /// Reads the range tombstones from the index of a checkpoint. `live_ranges` are those that hide entries in it.
     pub(super) fn of_checkpoint(
         dir: &Path,
         identity: &Identity,
-        held: Option<&Index<LogEntries>>,
-        hiding: &[RangeId],
+        checkpoint_index: Option<&Index<LogEntries>>,
+        live_ranges: &[RangeId],
         skips: bool,
     ) -> Result<Self> {
-        let are_possible =
+        let is_supported =
             identity.version >= FormatVersion::RANGE_TOMBSTONES && !planted(NewerBug::RangeForgotten);
-        let mut ranges = Self { are_possible, skips, ..Self::default() };
-        if let Some(index) = held {
-            let told = ranges.told(dir, index)?;
-            ranges.covered = told.iter().map(|range| range.id).collect();
-            ranges.hiding = told.into_iter().filter(|range| hiding.contains(&range.id)).collect();
+        let mut ranges = Self { is_supported, skips, ..Self::default() };
+        if let Some(index) = checkpoint_index {
+            let keys = ranges.read_keys(dir, index)?;
+            ranges.covered = keys.iter().map(|range| range.id).collect();
+            ranges.live_ranges = keys.into_iter().filter(|range| live_ranges.contains(&range.id)).collect();
         }
         Ok(ranges)
     }
 
-    fn told(&self, dir: &Path, index: &Index<LogEntries>) -> Result<Vec<RangeKey>> {
-        if !self.are_possible {
+    fn read_keys(&self, dir: &Path, index: &Index<LogEntries>) -> Result<Vec<RangeKey>> {
+        if !self.is_supported {
             return Ok(Vec::new());
         }
-        let (told, is_lost) = read_range_tombstones(index);
-        if is_lost && !self.skips { Err(lost_range(dir)) } else { Ok(told) }
+        let (keys, is_lost) = read_range_tombstones(index);
+        if is_lost && !self.skips { Err(lost_range(dir)) } else { Ok(keys) }
     }
 
     /// Restores the hiding tombstones in the index of a checkpoint, before anything is applied to it.
     pub(super) fn restore(&mut self, index: &Index<LogEntries>, segments: &SegmentTable) -> Result<()> {
-        let hiding = std::mem::take(&mut self.hiding).into_iter();
-        let tombstones = hiding.map(|range| self.place(range, segments)).collect::<Result<_>>()?;
+        let live_ranges = std::mem::take(&mut self.live_ranges).into_iter();
+        let tombstones = live_ranges.map(|range| self.locate(range, segments)).collect::<Result<_>>()?;
         index.restore_ranges(tombstones);
         Ok(())
     }
 
     /// Makes the finished index hide the ranges that were deleted after the checkpoint, or all deleted
     /// ranges if there is none. Returns all range tombstones in the log, whose last commit is `newest`.
-    pub(super) fn recall(
+    pub(super) fn finish(
         &self,
         dir: &Path,
         index: &Index<LogEntries>,
         segments: &SegmentTable,
         newest: Sequence,
     ) -> Result<LiveRangeTombstones> {
-        let told = self.told(dir, index)?;
-        for range in told.iter().filter(|range| !self.covered.contains(&range.id)) {
-            index.recall_range(self.place(range.clone(), segments)?);
+        let keys = self.read_keys(dir, index)?;
+        for range in keys.iter().filter(|range| !self.covered.contains(&range.id)) {
+            index.recall_range(self.locate(range.clone(), segments)?);
         }
-        let hiding: BTreeSet<RangeId> = index.range_ids().into_iter().collect();
-        let standing = told.into_iter().map(|range| {
-            let covered = if hiding.contains(&range.id) {
+        let live_ranges: BTreeSet<RangeId> = index.range_ids().into_iter().collect();
+        let standing = keys.into_iter().map(|range| {
+            let covered = if live_ranges.contains(&range.id) {
                 CoveredEntries::InIndex
             } else {
                 CoveredEntries::InGarbageQueue(newest)
@@ -94,7 +94,7 @@ impl Ranges {
     }
 
     /// Determines the view right before the commit of a tombstone.
-    fn place(&self, range: RangeKey, segments: &SegmentTable) -> Result<RangeTombstone> {
+    fn locate(&self, range: RangeKey, segments: &SegmentTable) -> Result<RangeTombstone> {
         let sequence = range.id.0;
         let search = CommitSearch::new(segments.held());
         let first = match search.first_not(|place| place.header.sequence < sequence) {

@@ -17,7 +17,7 @@ use crate::state::log_entries::LogEntries;
 
 /// Collects the replayed frames and entries.
 #[derive(Debug)]
-pub(crate) struct IndexBuilder {
+pub(super) struct IndexBuilder {
     secret: u64,
     scratch: Scratch,
     /// The entries. The slots in their addresses are positions in `segments`.
@@ -33,7 +33,7 @@ pub(crate) struct IndexBuilder {
 }
 
 impl IndexBuilder {
-    pub(crate) fn new(secret: u64, scratch: &Scratch) -> Self {
+    pub(super) fn new(secret: u64, scratch: &Scratch) -> Self {
         Self {
             secret,
             scratch: scratch.clone(),
@@ -47,21 +47,21 @@ impl IndexBuilder {
     }
 
     /// The same for frames after a checkpoint, whose index has everything before them.
-    pub(crate) fn behind_checkpoint(self) -> Self {
+    pub(super) fn after_checkpoint(self) -> Self {
         Self { tail: Some(Tail::new(&self.scratch)), ..self }
     }
 
-    /// Builds the indexes as of `now`. Without `held`, they serve views at the commit `oldest` and later.
-    /// With `held`, the index of a checkpoint, they continue it and serve only the view `now`. Also counts
+    /// Builds the indexes as of `now`. Without `checkpoint_index`, they serve views at the commit `oldest` and later.
+    /// With `checkpoint_index`, the index of a checkpoint, they continue it and serve only the view `now`. Also counts
     /// the live bytes of each segment.
-    pub(crate) fn finish(
+    pub(super) fn finish(
         self,
-        held: Option<Index<LogEntries>>,
+        checkpoint_index: Option<Index<LogEntries>>,
         (oldest, now): (Sequence, View),
         segments: &Arc<SegmentTable>,
         alignment: u64,
     ) -> Index<LogEntries> {
-        if let (Some(index), Some(tail)) = (held, &self.tail) {
+        if let (Some(index), Some(tail)) = (checkpoint_index, &self.tail) {
             tail.apply(&index, segments, now);
             return index;
         }
@@ -79,7 +79,7 @@ impl IndexBuilder {
     }
 
     /// The position of a segment in `segments`. The replay shows one segment after the other.
-    fn place_of(&mut self, segment: SegmentId) -> u32 {
+    fn position_of(&mut self, segment: SegmentId) -> u32 {
         if self.segments.last() != Some(&segment) {
             self.segments.push(segment);
         }
@@ -126,7 +126,7 @@ impl Replay for IndexBuilder {
             tail.push(segment, (head, layout), (space, key, space.hash(key)), (sequence, ordinal));
             return;
         }
-        let address = Address::at(self.place_of(segment.id), layout.start);
+        let address = Address::at(self.position_of(segment.id), layout.start);
         let (bytes, kind) = (head.disk_bytes(layout), VersionKind::of(head));
         self.met.push(space, key, ScannedEntry { address, sequence, ordinal, bytes, kind });
     }

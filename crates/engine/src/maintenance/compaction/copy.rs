@@ -3,7 +3,7 @@
 //! Invariant: the value is verified at this moment, whatever earlier reads have found, because the copy gets
 //! a checksum of its own.
 
-use super::source::{Birth, Source, Sources};
+use super::source::{Provenance, Source, Sources};
 use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::checksum;
@@ -15,30 +15,32 @@ use crate::log::recovery::resume::owned_entry_of;
 use crate::maintenance::tasks::Maintenance;
 use crate::options::VerifyReads;
 
-/// Prefetches the memory in which [`Maintenance::moved_draft`] finds the commit of an entry.
-pub(super) fn prefetch_birth(address: Address, inputs: &Sources) {
+/// Prefetches the memory in which [`Maintenance::copy_entry`] finds the commit of an entry.
+pub(super) fn prefetch_provenance(address: Address, inputs: &Sources) {
     if let Some(source) = inputs.get(&address.segment_slot()) {
         source.prefetch(address.offset());
     }
 }
 
 impl Maintenance {
-    /// The copy of the entry at `address`; a tombstone if it only `hides` older ones. An entry whose subject
+    /// The copy of the entry at `address`; a tombstone if it only `as_tombstone` older ones. An entry whose subject
     /// is not the `expected` one counts as damaged.
-    pub(super) fn moved_draft(
+    pub(super) fn copy_entry(
         &self,
         address: Address,
-        hides: bool,
+        as_tombstone: bool,
         expected: Option<Subject<'_>>,
         inputs: &Sources,
     ) -> Result<OwnedEntry> {
         let source = inputs.get(&address.segment_slot());
         let found = source.and_then(|source| {
             let (head, layout) = source.head_at(address)?;
-            let birth = source.birth_of(address.offset(), &head)?;
-            expected.is_none_or(|subject| subject == head.subject).then_some((source, head, layout, birth))
+            let provenance = source.provenance_of(address.offset(), &head)?;
+            expected
+                .is_none_or(|subject| subject == head.subject)
+                .then_some((source, head, layout, provenance))
         });
-        let Some((source, head, layout, Birth { moved, revision })) = found else {
+        let Some((source, head, layout, Provenance { moved, revision })) = found else {
             let path = source.map_or(&self.state.dir, |source| &source.segment.path);
             return Err(Error::damaged(
                 path,
@@ -46,12 +48,12 @@ impl Maintenance {
                 "the frame of an entry cannot be read any more",
             ));
         };
-        if hides || head.is_tombstone() {
+        if as_tombstone || head.is_tombstone() {
             return Ok(OwnedEntry::moved_tombstone(head.subject.into(), moved));
         }
         let (moved, revision) = (Some(moved), Some(revision));
-        if let Some(draft) = short_draft(source, &head, &layout) {
-            return Ok(OwnedEntry { moved, revision, ..draft });
+        if let Some(owned) = copy_short_entry(source, &head, &layout) {
+            return Ok(OwnedEntry { moved, revision, ..owned });
         }
         let subject = OwnedSubject::from(head.subject);
         let mut payload = self.state.stored_in(&source.segment, address.offset(), &subject)?;
@@ -60,19 +62,19 @@ impl Maintenance {
             OwnedValue::External { segment, length, checksum }
         } else {
             payload.policy = VerifyReads::Always;
-            let draft = if let Encoding::Compressed = payload.form {
+            let owned = if let Encoding::Compressed = payload.form {
                 OwnedValue::Compressed
             } else {
                 OwnedValue::Inline
             };
-            draft(PayloadBytes::Mapped(payload.value()?))
+            owned(PayloadBytes::Mapped(payload.value()?))
         };
         Ok(OwnedEntry { subject, value, deadline: head.deadline, moved, revision })
     }
 }
 
 /// The fast path, for a short value that matches its checksum.
-fn short_draft(source: &Source, head: &EntryHead<'_>, layout: &Layout) -> Option<OwnedEntry> {
+fn copy_short_entry(source: &Source, head: &EntryHead<'_>, layout: &Layout) -> Option<OwnedEntry> {
     let (Place::Inline { length, checksum } | Place::Compressed { length, checksum }) = head.place else {
         return None;
     };

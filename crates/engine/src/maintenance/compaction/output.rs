@@ -18,7 +18,7 @@ use crate::log::frame_writer::{Buffers, FrameWriter, OwnedEntry, OwnedSubject, O
 use crate::log::reserve::SpaceBudget;
 use crate::log::segment::Segment;
 use crate::log::writer::{LogContext, WriteFailure};
-use crate::maintenance::rate_limiter::Pace;
+use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence};
 use crate::planted::{NewerBug, planted};
 use crate::read::system_entries::is_setting;
@@ -32,11 +32,11 @@ const SYNC_BYTES: u64 = 8 << 20;
 /// An entry that was copied, in 16 bytes: a compaction can move very many.
 #[derive(Clone, Copy, Debug, bytemuck::Pod, bytemuck::Zeroable)]
 #[repr(C)]
-pub(crate) struct MovedEntry {
+pub(super) struct MovedEntry {
     from: u64,
     /// The finished segment that it was copied to.
     segment: u32,
-    /// Where it stands there, in units of [`UNIT`] bytes, and [`HIDES`].
+    /// Where it stands there, in units of [`UNIT`] bytes, and [`TOMBSTONE_BIT`].
     start: u32,
 }
 
@@ -44,29 +44,29 @@ pub(crate) struct MovedEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     /// The index holds the one that stands here.
-    Held(Address),
+    Indexed(Address),
     /// The index wants none of this key; the one that stands here stays as a tombstone because of what it
     /// hides.
-    Hiding(Address),
+    Tombstone(Address),
     /// The same, and where it stood does not matter any more.
-    Nowhere,
+    Untracked,
 }
 
 /// Marks an entry that the index does not want, and that stays because of what it hides.
-const HIDES: u32 = 1 << 31;
+const TOMBSTONE_BIT: u32 = 1 << 31;
 
 impl MovedEntry {
     /// Where it stood.
-    pub(crate) fn from(self) -> Address {
+    pub(super) fn from(self) -> Address {
         Address::new(self.from)
     }
 
-    pub(crate) fn hides(self) -> bool {
-        self.start & HIDES != 0
+    pub(super) fn as_tombstone(self) -> bool {
+        self.start & TOMBSTONE_BIT != 0
     }
 
     /// Where it stands now, once the segments of the output are in the table.
-    pub(crate) fn to<'a>(self, output: &'a Output<'_>) -> (&'a Arc<Segment>, Address) {
+    pub(super) fn to<'a>(self, output: &'a Output<'_>) -> (&'a Arc<Segment>, Address) {
         let (segment, offset) = self.place(output);
         (segment, segment.address(offset))
     }
@@ -74,31 +74,31 @@ impl MovedEntry {
     /// Its segment in the output, and its offset there.
     pub(super) fn place<'a>(self, output: &'a Output<'_>) -> (&'a Arc<Segment>, u64) {
         let segment = &output.segments[usize::try_from(self.segment).expect("it was counted in memory")].1;
-        (segment, u64::from(self.start & !HIDES) * UNIT)
+        (segment, u64::from(self.start & !TOMBSTONE_BIT) * UNIT)
     }
 }
 
 /// The segments that a compaction writes.
 #[derive(Debug)]
-pub(crate) struct Output<'a> {
+pub(super) struct Output<'a> {
     committer: &'a Committer,
-    pub(crate) shared: &'a LogContext,
+    pub(super) shared: &'a LogContext,
     epoch: u32,
     base: LogOffset,
     /// The reserve of disk suffices for all of it, so that its use is not in vain.
-    relief: bool,
+    may_use_reserve: bool,
     /// Whether entries are packed.
     packs: bool,
     compression: Compression,
     /// The finished segments.
-    pub(crate) segments: Vec<(SegmentRecord, Arc<Segment>)>,
+    pub(super) segments: Vec<(SegmentRecord, Arc<Segment>)>,
     /// The copied entries and their new addresses.
-    pub(crate) moved: SpillVec<MovedEntry>,
+    pub(super) moved: SpillVec<MovedEntry>,
     /// How many of them are not settings.
     pub(super) reported_entries: u64,
     /// Stream segments that copied entries refer to.
-    pub(crate) streams: BTreeSet<SegmentId>,
-    current: Option<Current>,
+    pub(super) streams: BTreeSet<SegmentId>,
+    current: Option<OpenSegment>,
     /// The entries of the next frame.
     pending: Vec<(OwnedEntry, Origin)>,
     pending_bytes: u64,
@@ -107,7 +107,7 @@ pub(crate) struct Output<'a> {
 
 /// The segment being written.
 #[derive(Debug)]
-struct Current {
+struct OpenSegment {
     new: NewSegment,
     end: u64,
     frame: FrameNumber,
@@ -123,23 +123,25 @@ struct Current {
 
 impl<'a> Output<'a> {
     /// An output for about so many bytes of entries.
-    pub(crate) fn new(committer: &'a Committer, base: LogOffset, bytes: u64) -> Result<Self> {
-        let shared = committer.shared.as_ref().ok_or_else(|| committer.state.lifecycle.closed_error())?;
-        let packs = committer.state.log.feature_flags.is_enabled(Feature::PackedEntries)
+    pub(super) fn new(committer: &'a Committer, base: LogOffset, bytes: u64) -> Result<Self> {
+        let state = &committer.state;
+        let shared = committer.shared.as_ref().ok_or_else(|| state.lifecycle.closed_error())?;
+        let packs = state.log.feature_flags.is_enabled(Feature::PackedEntries)
             || (bytes > 0
-                && (planted(NewerBug::PackingNotAnnounced) || announce(committer, Feature::PackedEntries)?));
-        let compresses = committer.state.options.compression != Compression::None
-            && announce(committer, Feature::CompressedValues)?;
+                && (planted(NewerBug::PackingNotAnnounced)
+                    || enable_feature(committer, Feature::PackedEntries)?));
+        let compresses = state.options.compression != Compression::None
+            && enable_feature(committer, Feature::CompressedValues)?;
         Ok(Self {
             committer,
             shared,
-            epoch: committer.state.log.catalog.current().epoch,
+            epoch: state.log.catalog.current().epoch,
             base,
             packs,
-            compression: if compresses { committer.state.options.compression } else { Compression::None },
-            relief: bytes <= shared.reserve.maintenance_budget_bytes(),
+            compression: if compresses { state.options.compression } else { Compression::None },
+            may_use_reserve: bytes <= shared.reserve.maintenance_budget_bytes(),
             segments: Vec::new(),
-            moved: SpillVec::new(&committer.state.scratch),
+            moved: SpillVec::new(&state.scratch),
             reported_entries: 0,
             streams: BTreeSet::new(),
             current: None,
@@ -156,27 +158,32 @@ impl<'a> Output<'a> {
     }
 
     /// Adds a copy of an entry.
-    pub(super) fn add(&mut self, mut draft: OwnedEntry, from: Origin, pace: &Pace<'_>) -> Result<()> {
-        if let Some(moved) = &mut draft.moved {
+    pub(super) fn add(
+        &mut self,
+        mut owned: OwnedEntry,
+        from: Origin,
+        limiter: &RateLimiter<'_>,
+    ) -> Result<()> {
+        if let Some(moved) = &mut owned.moved {
             moved.time = if self.packs { None } else { Some(moved.time.unwrap_or_default()) };
         }
-        if let OwnedValue::Inline(value) = &draft.value
-            && draft.is_of_a_commit()
+        if let OwnedValue::Inline(value) = &owned.value
+            && owned.is_of_a_commit()
             && let Some(stored) = self.compression.apply(value)
         {
-            draft.value = OwnedValue::Compressed(PayloadBytes::Owned(stored.into()));
+            owned.value = OwnedValue::Compressed(PayloadBytes::Owned(stored.into()));
         }
-        let bytes = draft.bytes_max(self.committer.state.log.identity.alignment.bytes());
+        let bytes = owned.bytes_max(self.committer.state.log.identity.alignment.bytes());
         self.pending_bytes += bytes;
-        self.pending.push((draft, from));
+        self.pending.push((owned, from));
         if self.pending_bytes >= FRAME_BYTES {
             self.write_frame()?;
         }
-        pace.step(bytes)
+        limiter.step(bytes)
     }
 
     /// Writes and seals what is left.
-    pub(crate) fn finish(&mut self) -> Result<()> {
+    pub(super) fn finish(&mut self) -> Result<()> {
         if !self.pending.is_empty() {
             self.write_frame()?;
         }
@@ -186,7 +193,7 @@ impl<'a> Output<'a> {
     }
 
     /// Removes every file that was written.
-    pub(crate) fn discard(&self) {
+    pub(super) fn discard(&self) {
         let disk = &self.committer.state.environment.disk;
         if let Some(current) = &self.current {
             discard(disk, &self.path(&current.new.record));
@@ -202,7 +209,7 @@ impl<'a> Output<'a> {
 
     fn write_frame(&mut self) -> Result<()> {
         let needed = frame::LENGTH + self.pending_bytes;
-        if !self.has_room(needed)? {
+        if !self.make_space(needed)? {
             self.seal()?;
         }
         let mut current = match self.current.take() {
@@ -229,25 +236,25 @@ impl<'a> Output<'a> {
             u32::try_from(self.segments.len()).map_err(|_| self.committer.state.lifecycle.closed_error())?;
         self.pending_bytes = 0;
         let mut places = Vec::with_capacity(self.pending.len());
-        let entries = self.pending.iter().map(|(draft, _)| draft.entry());
-        frames.frame(header, entries, |standing| places.push(standing));
+        let entries = self.pending.iter().map(|(owned, _)| owned.entry());
+        frames.frame(header, entries, |position| places.push(position));
         frames.sum_pages(&mut current.page_sums);
         let written = frames.write_to(&*current.new.file);
-        for ((draft, from), place) in self.pending.iter().zip(places) {
-            if let OwnedValue::External { segment, .. } = draft.value {
+        for ((owned, from), place) in self.pending.iter().zip(places) {
+            if let OwnedValue::External { segment, .. } = owned.value {
                 current.streams.insert(segment);
             }
-            if let Some(entry) = draft.moved.filter(|_| draft.is_of_a_commit()) {
+            if let Some(entry) = owned.moved.filter(|_| owned.is_of_a_commit()) {
                 current.last_sequence = current.last_sequence.max(entry.sequence);
             }
-            let mark = if matches!(from, Origin::Held(_)) { 0 } else { HIDES };
-            if mark != 0 {
+            let flag = if matches!(from, Origin::Indexed(_)) { 0 } else { TOMBSTONE_BIT };
+            if flag != 0 {
                 current.hiding_bytes += place.end - place.start;
             }
-            if let Origin::Held(from) | Origin::Hiding(from) = *from {
+            if let Origin::Indexed(from) | Origin::Tombstone(from) = *from {
                 let start = u32::try_from(place.start / UNIT).expect("an address has 28 bits for it");
-                self.moved.push(MovedEntry { from: from.get(), segment: number, start: start | mark });
-                let is_setting = matches!(&draft.subject, OwnedSubject::System(key) if is_setting(key));
+                self.moved.push(MovedEntry { from: from.get(), segment: number, start: start | flag });
+                let is_setting = matches!(&owned.subject, OwnedSubject::System(key) if is_setting(key));
                 self.reported_entries += u64::from(!is_setting);
             }
         }
@@ -269,7 +276,7 @@ impl<'a> Output<'a> {
 
     /// Whether the current segment, if there is one, takes so many bytes more; its file is made longer for
     /// them.
-    fn has_room(&mut self, bytes: u64) -> Result<bool> {
+    fn make_space(&mut self, bytes: u64) -> Result<bool> {
         let Some(current) = &mut self.current else { return Ok(true) };
         let (new, end) = (&mut current.new, current.end + bytes);
         if end <= new.capacity || end > new.map.length() {
@@ -287,11 +294,11 @@ impl<'a> Output<'a> {
         Ok(true)
     }
 
-    fn begin(&self, bytes: u64) -> Result<Current> {
+    fn begin(&self, bytes: u64) -> Result<OpenSegment> {
         let id = self.shared.take_segment_id();
         let (kind, base, first_frame) = (SegmentKind::Compacted, self.base, FrameNumber(1));
-        let make = |room: SpaceBudget| {
-            let plan = SegmentPlan { kind, id, base, first_frame, lengths: room.lengths(bytes) };
+        let make = |budget: SpaceBudget| {
+            let plan = SegmentPlan { kind, id, base, first_frame, lengths: budget.lengths(bytes) };
             create_segment(
                 &self.committer.state.environment,
                 &self.committer.state.dir,
@@ -301,9 +308,10 @@ impl<'a> Output<'a> {
             .map_err(WriteFailure::Refused)
         };
         let reserve = &self.shared.reserve;
-        let made = if self.relief { reserve.run_with_reserve(make) } else { make(reserve.ordinary()) };
+        let made =
+            if self.may_use_reserve { reserve.run_with_reserve(make) } else { make(reserve.ordinary()) };
         let new = made.map_err(WriteFailure::into_error)?;
-        Ok(Current {
+        Ok(OpenSegment {
             new,
             end: segment_header::LENGTH,
             frame: FrameNumber(0),
@@ -343,19 +351,14 @@ impl<'a> Output<'a> {
 }
 
 /// Announces a feature. Returns `false` if the disk has no room for that: compaction has to make room.
-fn announce(committer: &Committer, feature: Feature) -> Result<bool> {
-    if committer.state.log.feature_flags.is_enabled(feature) {
+fn enable_feature(committer: &Committer, feature: Feature) -> Result<bool> {
+    let state = &committer.state;
+    if state.log.feature_flags.is_enabled(feature) {
         return Ok(true);
     }
-    let say = |_| {
-        committer.state.log.feature_flags.enable(
-            feature,
-            &*committer.state.environment.disk,
-            &committer.state.dir,
-            &committer.state.log.catalog,
-        )
-    };
-    committer.with_log_writer(|_| match committer.state.log.reserve.run_with_reserve(say) {
+    let say =
+        |_| state.log.feature_flags.enable(feature, &*state.environment.disk, &state.dir, &state.log.catalog);
+    committer.with_log_writer(|_| match state.log.reserve.run_with_reserve(say) {
         Ok(()) => Ok(true),
         Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
         Err(failure) => Err(failure),

@@ -10,11 +10,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::choice::{Choice, Limit};
-use super::copy::prefetch_birth;
+use super::copy::prefetch_provenance;
 use super::output::{Origin, Output};
+use super::picker::{Choice, GarbageLimit};
 use super::scan::{Kept, Scan};
-use super::source::{Nobody, Source, Sources, frames_of, header_at, note_damage};
+use super::source::{NoVisitor, Source, Sources, frames_of, header_at, note_damage};
 use crate::env::BURST;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
@@ -24,14 +24,14 @@ use crate::format::space::Space;
 use crate::index::{IndexKey, KeyBuffer, LogReader, Version};
 use crate::log::frame_writer::OwnedEntry;
 use crate::log::segment::Segment;
-use crate::maintenance::rate_limiter::Pace;
+use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
 use crate::progress::Wait;
 
 /// Keys asked of the index at a time.
-const PAGE: usize = 256;
+const PAGE_KEYS: usize = 256;
 
 /// The result of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl CompactReport {
 type Tombstones = BTreeMap<(Space, Vec<u8>), (u64, Moved)>;
 
 /// The pacing cost of skipping a key that is not moved.
-const LOOK_BYTES: u64 = 16;
+const SKIP_COST_BYTES: u64 = 16;
 
 /// Notes that the segment of an entry has to be left alone, if that is what an error says.
 fn note_damage_at(error: &Error, address: Address, inputs: &Sources, damaged: &mut BTreeSet<SegmentId>) {
@@ -77,39 +77,44 @@ fn note_damage_at(error: &Error, address: Address, inputs: &Sources, damaged: &m
 
 impl Maintenance {
     /// Compacts everything that is not retained.
-    pub(crate) fn compact(&self, pace: &Pace<'_>) -> Result<CompactReport> {
-        self.compacting(None, || self.compact_whole(pace))
+    pub(crate) fn compact(&self, limiter: &RateLimiter<'_>) -> Result<CompactReport> {
+        self.run_exclusively(None, || self.compact_whole(limiter))
     }
 
     /// Compacts the segments that give back the most for the least, until no more garbage is left than
     /// `limit` allows.
-    pub(crate) fn compact_garbage(&self, limit: Limit, wait: Option<&Wait<'_>>) -> Result<CompactReport> {
-        self.compacting(Some(limit), || self.compact_parts(limit, &Pace::new(&self.state, wait)))
+    pub(crate) fn compact_garbage(
+        &self,
+        limit: GarbageLimit,
+        wait: Option<&Wait<'_>>,
+    ) -> Result<CompactReport> {
+        self.run_exclusively(Some(limit), || self.compact_parts(limit, &RateLimiter::new(&self.state, wait)))
     }
 
     /// Runs `work` as the one compaction that runs.
-    fn compacting(
+    fn run_exclusively(
         &self,
-        limit: Option<Limit>,
+        limit: Option<GarbageLimit>,
         work: impl FnOnce() -> Result<CompactReport>,
     ) -> Result<CompactReport> {
-        self.state.lifecycle.check_writable()?;
-        let _compacting = self.state.exclude_compaction();
-        let mut left = self.left();
-        self.state.lifecycle.check_writable()?;
-        self.let_go();
+        let state = &self.state;
+        state.lifecycle.check_writable()?;
+        let _compacting = state.exclude_compaction();
+        let mut compaction_state = self.compaction_state();
+        state.lifecycle.check_writable()?;
+        self.release_old_versions();
         self.sweep_namespaces();
         self.sweep_ranges();
         let result = work();
-        self.state.counters.compaction_ended();
+        state.counters.compaction_ended();
         // Both ways: it may have become room, and what was written of the reserve in vain is free again.
         if let Some(shared) = &self.committer.shared {
             shared.reserve.replenish();
         }
         if result.is_ok() {
-            left.note(self.garbage(), limit);
+            compaction_state.record_unfreed(self.garbage(), limit);
             // A remaining range tombstone costs a lookup at open, and a later compaction tries again.
-            self.state.background_errors.record("forgetting deleted ranges", self.retire_ranges());
+            state.background_errors.record("forgetting deleted ranges", self.retire_ranges());
         }
         if limit.is_none() {
             self.checkpoint_after_compaction();
@@ -117,7 +122,7 @@ impl Maintenance {
         result
     }
 
-    fn compact_whole(&self, pace: &Pace<'_>) -> Result<CompactReport> {
+    fn compact_whole(&self, limiter: &RateLimiter<'_>) -> Result<CompactReport> {
         self.roll_if_compactable()?;
         let mut damaged = BTreeSet::new();
         let mut report = CompactReport::default();
@@ -127,7 +132,7 @@ impl Maintenance {
                 break;
             }
             let found = damaged.len();
-            match self.compact_inputs(&inputs, &mut damaged, pace) {
+            match self.compact_inputs(&inputs, &mut damaged, limiter) {
                 Ok(part) => {
                     report.add(&part);
                     break;
@@ -135,7 +140,7 @@ impl Maintenance {
                 Err(_) if damaged.len() > found => {}
                 Err(error) if error.kind() == ErrorKind::DiskFull => {
                     // There may be room for all when each has given back what it could.
-                    let part = self.compact_one_by_one(&mut damaged, pace)?;
+                    let part = self.compact_one_by_one(&mut damaged, limiter)?;
                     report.add(&part);
                     match part.segments_before {
                         0 if damaged.len() > found => {}
@@ -149,7 +154,7 @@ impl Maintenance {
         }
         Ok(CompactReport {
             damaged_segments: damaged.len() as u64,
-            held_back_segments: self.held_back(&damaged),
+            held_back_segments: self.count_held_back(&damaged),
             ..report
         })
     }
@@ -159,12 +164,12 @@ impl Maintenance {
     fn compact_one_by_one(
         &self,
         damaged: &mut BTreeSet<SegmentId>,
-        pace: &Pace<'_>,
+        limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
         let mut report = CompactReport::default();
-        while let Some(segment) = self.choose_alone(damaged) {
+        while let Some(segment) = self.choose_single(damaged) {
             let found = damaged.len();
-            match self.compact_part(&[segment], damaged, pace) {
+            match self.compact_part(&[segment], damaged, limiter) {
                 Ok(part) => report.add(&part),
                 Err(_) if damaged.len() > found => {}
                 Err(error) if error.kind() == ErrorKind::DiskFull => break,
@@ -174,17 +179,17 @@ impl Maintenance {
         Ok(report)
     }
 
-    fn compact_parts(&self, limit: Limit, pace: &Pace<'_>) -> Result<CompactReport> {
+    fn compact_parts(&self, limit: GarbageLimit, limiter: &RateLimiter<'_>) -> Result<CompactReport> {
         let mut damaged = BTreeSet::new();
         let mut report = CompactReport::default();
         let mut has_rolled = false;
         loop {
             let choice = self.choose(limit, &damaged);
-            pace.hurry(self.garbage().exceeds_by_far(limit));
+            limiter.set_skips_pauses(self.garbage().is_urgent(limit));
             let inputs = match choice {
                 Choice::Nothing => break,
                 Choice::Whole => {
-                    report.add(&self.compact_whole(pace)?);
+                    report.add(&self.compact_whole(limiter)?);
                     break;
                 }
                 // Somebody has written since who keeps it from being compacted.
@@ -198,7 +203,7 @@ impl Maintenance {
             };
             has_rolled = false;
             let found = damaged.len();
-            match self.compact_part(&inputs, &mut damaged, pace) {
+            match self.compact_part(&inputs, &mut damaged, limiter) {
                 Ok(part) => {
                     report.add(&part);
                     if part.bytes_after >= part.bytes_before {
@@ -208,12 +213,12 @@ impl Maintenance {
                 Err(_) if damaged.len() > found => {}
                 // The long way knows what to do about it.
                 Err(error) if error.kind() == ErrorKind::DiskFull => {
-                    report.add(&self.compact_whole(pace)?);
+                    report.add(&self.compact_whole(limiter)?);
                     break;
                 }
                 Err(error) => return Err(error),
             }
-            self.let_go();
+            self.release_old_versions();
         }
         Ok(CompactReport { damaged_segments: damaged.len() as u64, ..report })
     }
@@ -223,14 +228,21 @@ impl Maintenance {
         &self,
         inputs: &[Arc<Segment>],
         damaged: &mut BTreeSet<SegmentId>,
-        pace: &Pace<'_>,
+        limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
-        let hides = self.is_outside(inputs);
+        let keeps_tombstones = self.has_other_compacted(inputs);
         let failed = |error: &Error, segment: &Segment| note_damage(error, segment.id, damaged);
-        self.expect_work(inputs);
-        let scan =
-            Scan::read(&self.state, inputs, (hides, self.state.index.oldest_snapshot()), pace, failed)?;
-        self.write(inputs, damaged, pace, |output, damaged| self.write_kept(&scan, output, damaged, pace))
+        self.report_start(inputs);
+        let scan = Scan::read(
+            &self.state,
+            inputs,
+            (keeps_tombstones, self.state.index.oldest_snapshot()),
+            limiter,
+            failed,
+        )?;
+        self.write(inputs, damaged, limiter, |output, damaged| {
+            self.write_kept(&scan, output, damaged, limiter)
+        })
     }
 
     /// Copies the entries that a scan has found, in key order, into an empty output.
@@ -239,7 +251,7 @@ impl Maintenance {
         scan: &Scan,
         output: &mut Output<'_>,
         damaged: &mut BTreeSet<SegmentId>,
-        pace: &Pace<'_>,
+        limiter: &RateLimiter<'_>,
     ) -> Result<()> {
         output.expect_entries(scan.len());
         let (mut ahead, look) = (scan.kept().skip(2 * BURST), self.state.index.reader());
@@ -247,13 +259,13 @@ impl Maintenance {
             if at.is_multiple_of(BURST) {
                 for Kept { address, .. } in ahead.by_ref().take(BURST) {
                     look.reach(address);
-                    prefetch_birth(address, &scan.sources);
+                    prefetch_provenance(address, &scan.sources);
                 }
             }
-            let draft = self
-                .moved_draft(kept.address, kept.hides, None, &scan.sources)
+            let owned = self
+                .copy_entry(kept.address, kept.as_tombstone, None, &scan.sources)
                 .inspect_err(|error| note_damage_at(error, kept.address, &scan.sources, damaged))?;
-            output.add(draft, kept.origin(), pace)?;
+            output.add(owned, kept.origin(), limiter)?;
         }
         Ok(())
     }
@@ -263,22 +275,22 @@ impl Maintenance {
         &self,
         inputs: &[Arc<Segment>],
         damaged: &mut BTreeSet<SegmentId>,
-        pace: &Pace<'_>,
+        limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
         if damaged.is_empty() && self.sort_is_faster(inputs) {
-            return self.sort(inputs, self.is_outside(inputs), damaged, pace);
+            return self.sort(inputs, self.has_other_compacted(inputs), damaged, limiter);
         }
-        self.expect_work(inputs);
+        self.report_start(inputs);
         let mut sources = Sources::new();
         for segment in inputs {
-            let source = Source::read(&self.state, segment, pace, &mut Nobody)
+            let source = Source::read(&self.state, segment, limiter, &mut NoVisitor)
                 .inspect_err(|error| note_damage(error, segment.id, damaged))?;
             sources.insert(usize::try_from(segment.slot()).expect("20 bits"), source);
         }
         let mut tombstones =
-            if damaged.is_empty() { Tombstones::new() } else { self.hiding(inputs, damaged)? };
-        self.write(inputs, damaged, pace, |output, damaged| {
-            self.write_wanted(&sources, &mut tombstones, output, damaged, pace)
+            if damaged.is_empty() { Tombstones::new() } else { self.needed_tombstones(inputs, damaged)? };
+        self.write(inputs, damaged, limiter, |output, damaged| {
+            self.write_indexed(&sources, &mut tombstones, output, damaged, limiter)
         })
     }
 
@@ -287,7 +299,7 @@ impl Maintenance {
         &self,
         inputs: &[Arc<Segment>],
         damaged: &mut BTreeSet<SegmentId>,
-        pace: &Pace<'_>,
+        limiter: &RateLimiter<'_>,
         fill: impl FnOnce(&mut Output<'_>, &mut BTreeSet<SegmentId>) -> Result<()>,
     ) -> Result<CompactReport> {
         let base = inputs.iter().map(|segment| segment.base).min().unwrap_or_default();
@@ -297,44 +309,45 @@ impl Maintenance {
             output.discard();
             return Err(error);
         }
-        self.swap(inputs, output, damaged, pace)
+        self.swap(inputs, output, damaged, limiter)
     }
 
     /// Copies every version in the inputs that the index holds, in key order.
-    fn write_wanted(
+    fn write_indexed(
         &self,
         inputs: &Sources,
         tombstones: &mut Tombstones,
         output: &mut Output<'_>,
         damaged: &mut BTreeSet<SegmentId>,
-        pace: &Pace<'_>,
+        limiter: &RateLimiter<'_>,
     ) -> Result<()> {
+        let state = &self.state;
         // One for all pages: the oldest view in use when the dead were last collected.
-        let oldest_snapshot = self.state.index.oldest_snapshot();
+        let oldest_snapshot = state.index.oldest_snapshot();
         for space in Space::ALL {
             let mut after: Option<Arc<[u8]>> = None;
             loop {
-                let page = self.state.index.versions_page(space, after.as_deref(), PAGE, oldest_snapshot);
+                let page = state.index.versions_page(space, after.as_deref(), PAGE_KEYS, oldest_snapshot);
                 let Some((last, versions)) = page.last() else { break };
                 let is_last = !versions.iter().any(Version::is_readable);
                 after = Some(Arc::clone(last));
                 let versions = page.iter().flat_map(|(_, versions)| versions);
-                versions.for_each(|version| prefetch_birth(version.address, inputs));
+                versions.for_each(|version| prefetch_provenance(version.address, inputs));
                 for (key, versions) in page {
-                    self.write_tombstones_before(Some((space, &key)), tombstones, output, pace)?;
-                    if self.state.namespaces.is_unreachable(space.keyspace(&key), oldest_snapshot.sequence) {
+                    self.write_tombstones_before(Some((space, &key)), tombstones, output, limiter)?;
+                    if state.namespaces.is_unreachable(space.keyspace(&key), oldest_snapshot.sequence) {
                         continue;
                     }
                     let kept = if planted(Bug::CompactionDropsPinned) { 1 } else { versions.len() };
                     for version in &versions[..kept] {
                         if !inputs.contains_key(&version.address.segment_slot()) {
-                            pace.step(LOOK_BYTES)?;
+                            limiter.step(SKIP_COST_BYTES)?;
                             continue;
                         }
-                        let draft = self
-                            .moved_draft(version.address, false, Some(space.subject(&key)), inputs)
+                        let owned = self
+                            .copy_entry(version.address, false, Some(space.subject(&key)), inputs)
                             .inspect_err(|error| note_damage_at(error, version.address, inputs, damaged))?;
-                        output.add(draft, Origin::Held(version.address), pace)?;
+                        output.add(owned, Origin::Indexed(version.address), limiter)?;
                     }
                 }
                 if is_last {
@@ -342,7 +355,7 @@ impl Maintenance {
                 }
             }
         }
-        self.write_tombstones_before(None, tombstones, output, pace)
+        self.write_tombstones_before(None, tombstones, output, limiter)
     }
 
     fn write_tombstones_before(
@@ -350,7 +363,7 @@ impl Maintenance {
         limit: Option<(Space, &[u8])>,
         tombstones: &mut Tombstones,
         output: &mut Output<'_>,
-        pace: &Pace<'_>,
+        limiter: &RateLimiter<'_>,
     ) -> Result<()> {
         while let Some(first) = tombstones.first_entry() {
             let (space, key) = first.key();
@@ -361,15 +374,20 @@ impl Maintenance {
             }
             let ((space, key), (_, moved)) = first.remove_entry();
             let subject = space.owned_subject(&key);
-            let draft = OwnedEntry::moved_tombstone(subject, moved);
-            output.add(draft, Origin::Nowhere, pace)?;
+            let owned = OwnedEntry::moved_tombstone(subject, moved);
+            output.add(owned, Origin::Untracked, limiter)?;
         }
         Ok(())
     }
 
     /// Entries of the inputs that the index does not hold because they are deleted or expired, and that may
     /// hide older ones in segments that are left alone: the newest of each key, to be kept as a tombstone.
-    fn hiding(&self, inputs: &[Arc<Segment>], damaged: &mut BTreeSet<SegmentId>) -> Result<Tombstones> {
+    fn needed_tombstones(
+        &self,
+        inputs: &[Arc<Segment>],
+        damaged: &mut BTreeSet<SegmentId>,
+    ) -> Result<Tombstones> {
+        let state = &self.state;
         let mut tombstones = Tombstones::new();
         for segment in inputs {
             self.note_newest(segment, &mut tombstones)
@@ -377,11 +395,11 @@ impl Maintenance {
         }
         // Where the oldest view in use sees something of the key, that version is kept, and hides what is
         // older from it and from all others.
-        let view = self.state.index.oldest_snapshot();
+        let view = state.index.oldest_snapshot();
         tombstones.retain(|(space, key), (hash, _)| match space {
-            Space::System => self.state.index.get_system(key, *hash).is_none(),
-            space if self.state.namespaces.is_unreachable(space.keyspace(key), view.sequence) => false,
-            space => self.state.index.find(*space, key, *hash, view).is_none(),
+            Space::System => state.index.get_system(key, *hash).is_none(),
+            space if state.namespaces.is_unreachable(space.keyspace(key), view.sequence) => false,
+            space => state.index.find(*space, key, *hash, view).is_none(),
         });
         Ok(tombstones)
     }

@@ -9,20 +9,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::output::Origin;
-use super::source::{Source, Sources, Visit};
+use super::source::{Source, Sources, Visitor};
 use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::entry::{EntryHead, Layout};
 use crate::format::space::Space;
 use crate::index::{CommitPosition, IndexKey, KeyBuffer, KeyWord, View};
 use crate::log::segment::Segment;
-use crate::maintenance::rate_limiter::Pace;
+use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
 use crate::state::store_state::StoreState;
 
 /// Entries that are looked up together, so that they share a lock and their cache misses overlap.
-const TOGETHER: usize = 32;
+const LOOKUP_BATCH: usize = 32;
 
 /// An entry to be kept.
 #[derive(Clone, Copy, Debug)]
@@ -30,12 +30,12 @@ pub(super) struct Kept {
     piece: KeyWord,
     pub(super) address: Address,
     /// The index does not hold it: it stays as a tombstone because of what it hides.
-    pub(super) hides: bool,
+    pub(super) as_tombstone: bool,
 }
 
 impl Kept {
     pub(super) fn origin(self) -> Origin {
-        if self.hides { Origin::Hiding(self.address) } else { Origin::Held(self.address) }
+        if self.as_tombstone { Origin::Tombstone(self.address) } else { Origin::Indexed(self.address) }
     }
 }
 
@@ -47,44 +47,47 @@ pub(super) struct Scan {
 }
 
 /// Reads the inputs.
-struct Reading<'a> {
+struct Scanner<'a> {
     state: &'a StoreState,
     /// Whether older entries may stand elsewhere.
-    hides: bool,
+    keeps_tombstones: bool,
     oldest_snapshot: View,
     segment: Arc<Segment>,
     /// Entries that are not known to be the newest of their keys.
-    others: Vec<(Space, Kept)>,
+    pending: Vec<(Space, Kept)>,
     /// Where those stand, with the hashes of their keys.
-    places: Vec<(u64, Address)>,
+    pending_addresses: Vec<(u64, Address)>,
     kept: BTreeMap<Space, Vec<Kept>>,
 }
 
-impl Reading<'_> {
+impl Scanner<'_> {
     fn keep(&mut self, space: Space, kept: Kept) {
         self.kept.entry(space).or_default().push(kept);
     }
 
     /// Keeps those of the others that some view may still see, or that hide older entries.
-    fn judge_others(&mut self) {
-        let mut others = self.others.drain(..);
-        self.state.index.check_needed(&self.places, |is_wanted| {
-            if let Some((space, kept)) = others.next()
-                && (is_wanted || kept.hides)
+    fn resolve_pending(&mut self) {
+        let mut pending = self.pending.drain(..);
+        self.state.index.check_needed(&self.pending_addresses, |is_needed| {
+            if let Some((space, kept)) = pending.next()
+                && (is_needed || kept.as_tombstone)
             {
-                self.kept.entry(space).or_default().push(Kept { hides: !is_wanted, ..kept });
+                self.kept.entry(space).or_default().push(Kept { as_tombstone: !is_needed, ..kept });
             }
         });
-        self.places.clear();
+        self.pending_addresses.clear();
     }
 }
 
-impl Visit for Reading<'_> {
+impl Visitor for Scanner<'_> {
     fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout) {
         let mut key_buffer = KeyBuffer::default();
         let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut key_buffer);
-        let kept =
-            Kept { piece: KeyWord::of(key), address: self.segment.address(layout.start), hides: false };
+        let kept = Kept {
+            piece: KeyWord::of(key),
+            address: self.segment.address(layout.start),
+            as_tombstone: false,
+        };
         let index = &self.state.index;
         // Values without a deadline hide nothing, so they are looked up together later.
         let may_hide = head.is_tombstone() || head.deadline.is_some();
@@ -92,11 +95,11 @@ impl Visit for Reading<'_> {
             return self.keep(space, kept);
         }
         // The time is read now: the entry may have expired and left the index since the scan began.
-        let is_void =
+        let is_deleted =
             head.is_tombstone() || head.deadline.is_some_and(|deadline| deadline <= self.state.time.now());
         // Compaction keeps the version that the oldest view in use sees. That version hides older ones from
         // all views.
-        let is_bare = || match space {
+        let is_absent = || match space {
             Space::System => index.get_system(key, hash).is_none(),
             space => index.find(space, key, hash, self.oldest_snapshot).is_none(),
         };
@@ -106,46 +109,48 @@ impl Visit for Reading<'_> {
                 CommitPosition::Sequence(moved.sequence)
             });
         let is_recent = space.is_versioned() && !self.oldest_snapshot.includes(commit_position);
-        let hides = is_void && (is_recent || (self.hides && is_bare())) && !planted(Bug::PartLosesTombstones);
-        self.others.push((space, Kept { hides, ..kept }));
-        self.places.push((hash, kept.address));
-        if self.others.len() == TOGETHER {
-            self.judge_others();
+        let as_tombstone = is_deleted
+            && (is_recent || (self.keeps_tombstones && is_absent()))
+            && !planted(Bug::PartLosesTombstones);
+        self.pending.push((space, Kept { as_tombstone, ..kept }));
+        self.pending_addresses.push((hash, kept.address));
+        if self.pending.len() == LOOKUP_BATCH {
+            self.resolve_pending();
         }
     }
 }
 
 impl Scan {
-    /// Reads inputs. `hides` says whether an older entry may stand in a segment that the compaction leaves,
+    /// Reads inputs. `as_tombstone` says whether an older entry may stand in a segment that the compaction leaves,
     /// and `oldest_snapshot` is that of the index at its beginning. `failed` is told which input could not be read.
     pub(super) fn read(
         state: &StoreState,
         inputs: &[Arc<Segment>],
-        (hides, oldest_snapshot): (bool, View),
-        pace: &Pace<'_>,
+        (keeps_tombstones, oldest_snapshot): (bool, View),
+        limiter: &RateLimiter<'_>,
         mut failed: impl FnMut(&Error, &Segment),
     ) -> Result<Self> {
         let Some(first) = inputs.first() else { return Err(state.lifecycle.closed_error()) };
         state.index.collect(oldest_snapshot, &mut |version| state.count_dead(version));
         state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
-        let mut reading = Reading {
+        let mut scanner = Scanner {
             state,
-            hides,
+            keeps_tombstones,
             oldest_snapshot,
             segment: Arc::clone(first),
-            others: Vec::new(),
-            places: Vec::new(),
+            pending: Vec::new(),
+            pending_addresses: Vec::new(),
             kept: BTreeMap::new(),
         };
         let mut sources = Sources::new();
         for segment in inputs {
-            reading.segment = Arc::clone(segment);
-            let source = Source::read(state, segment, pace, &mut reading)
+            scanner.segment = Arc::clone(segment);
+            let source = Source::read(state, segment, limiter, &mut scanner)
                 .inspect_err(|error| failed(error, segment))?;
             sources.insert(usize::try_from(segment.slot()).expect("20 bits"), source);
         }
-        reading.judge_others();
-        let mut kept = reading.kept;
+        scanner.resolve_pending();
+        let mut kept = scanner.kept;
         for (space, kept) in &mut kept {
             state.index.sort_by_key(*space, kept, |kept| kept.address, |kept| &mut kept.piece);
         }
@@ -162,15 +167,15 @@ impl Scan {
     pub(super) fn kept(&self) -> impl Iterator<Item = Kept> {
         let versions = self.kept.values().flat_map(|kept| kept.chunk_by(|_, next| next.piece.is_same_key()));
         versions.flat_map(|versions| {
-            let hiding = versions.iter().filter(|kept| kept.hides);
-            let newest = hiding.max_by_key(|kept| self.rank(kept.address)).map(|kept| kept.address);
-            versions.iter().filter(move |kept| !kept.hides || newest == Some(kept.address)).copied()
+            let tombstones = versions.iter().filter(|kept| kept.as_tombstone);
+            let newest = tombstones.max_by_key(|kept| self.rank(kept.address)).map(|kept| kept.address);
+            versions.iter().filter(move |kept| !kept.as_tombstone || newest == Some(kept.address)).copied()
         })
     }
 
     fn rank(&self, address: Address) -> Option<(Sequence, u32)> {
         let source = self.sources.get(&address.segment_slot())?;
-        let birth = source.birth_of(address.offset(), &source.head_at(address)?.0)?;
-        Some((birth.moved.sequence, birth.moved.ordinal))
+        let provenance = source.provenance_of(address.offset(), &source.head_at(address)?.0)?;
+        Some((provenance.moved.sequence, provenance.moved.ordinal))
     }
 }

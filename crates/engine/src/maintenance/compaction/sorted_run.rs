@@ -45,7 +45,7 @@ struct Frame {
     /// The offsets in the segment at which `bytes` begin, and at which the frame ends.
     base: u64,
     end: u64,
-    left: std::vec::IntoIter<MovedEntry>,
+    entries: std::vec::IntoIter<MovedEntry>,
 }
 
 fn damaged(segment: &Segment, offset: u64) -> Error {
@@ -60,11 +60,11 @@ impl<'a> SortedRun<'a> {
 
     /// Goes to the next entry, writes its key to `key`, and returns its space; `None` at the end.
     pub(super) fn advance(&mut self, key: &mut Vec<u8>) -> Result<Option<Space>> {
-        if self.frame.as_ref().is_none_or(|frame| frame.left.len() == 0) {
+        if self.frame.as_ref().is_none_or(|frame| frame.entries.len() == 0) {
             self.frame = self.next_frame()?;
         }
-        let Some(Frame { bytes, base, end, left }) = &mut self.frame else { return Ok(None) };
-        let entry = left.next().expect("a frame of a run has entries");
+        let Some(Frame { bytes, base, end, entries }) = &mut self.frame else { return Ok(None) };
+        let entry = entries.next().expect("a frame of a run has entries");
         let (segment, offset) = entry.place(self.run);
         let (head, layout) = bytes
             .slice(offset - *base, HEAD_BYTES_MAX.min(*end - offset))
@@ -73,7 +73,11 @@ impl<'a> SortedRun<'a> {
         let mut key_buffer = KeyBuffer::default();
         let (space, name) = IndexKey::encode(head.subject, &mut key_buffer);
         name.clone_into(key);
-        let origin = if entry.hides() { Origin::Hiding(entry.from()) } else { Origin::Held(entry.from()) };
+        let origin = if entry.as_tombstone() {
+            Origin::Tombstone(entry.from())
+        } else {
+            Origin::Indexed(entry.from())
+        };
         let layout = Layout { payload: layout.payload - *base, ..layout };
         self.current = Some((owned_entry_of(&head, &layout, bytes), origin));
         Ok(Some(space))
@@ -92,8 +96,8 @@ impl<'a> SortedRun<'a> {
         let (start, damaged) = (offset - frame::LENGTH, || damaged(segment, offset));
         let map = segment.kept_map().ok_or_else(damaged)?;
         map.fetch(start, FETCH_BYTES);
-        let verdict = frames_of(self.state, segment, map).verify(start, VerifyDepth::Payloads);
-        let FrameStatus::Valid(header) = verdict.map_err(|e| Error::io("read", &segment.path, &e))? else {
+        let status = frames_of(self.state, segment, map).verify(start, VerifyDepth::Payloads);
+        let FrameStatus::Valid(header) = status.map_err(|e| Error::io("read", &segment.path, &e))? else {
             return Err(damaged());
         };
         let length = header.frame_length();
@@ -103,6 +107,6 @@ impl<'a> SortedRun<'a> {
             (map.clone(), 0)
         };
         let entries = self.later.split_off(..header.entries as usize).ok_or_else(damaged)?;
-        Ok(Some(Frame { bytes, base, end: start + length, left: Vec::from(entries).into_iter() }))
+        Ok(Some(Frame { bytes, base, end: start + length, entries: Vec::from(entries).into_iter() }))
     }
 }

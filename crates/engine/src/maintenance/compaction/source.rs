@@ -14,15 +14,15 @@ use crate::format::frame::{FrameHeader, rank_in};
 use crate::format::{UNIT, segment_header};
 use crate::log::frame_reader::{FrameReader, FrameStatus, MapSource, VerifyDepth};
 use crate::log::segment::Segment;
-use crate::maintenance::rate_limiter::Pace;
+use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 use crate::state::log_entries::any_head;
 use crate::state::store_state::StoreState;
 
 /// Bytes of an input that the system is asked for at a time.
 const FETCH_BYTES: u64 = 1 << 20;
-/// About so many entries share a [`Stretch`]. Their starts fill a cache line.
-const STRETCH_ENTRIES: u64 = 16;
+/// About so many entries share a [`Bucket`]. Their starts fill a cache line.
+const BUCKET_ENTRIES: u64 = 16;
 
 /// Notes that a segment has to be left alone, if that is what an error says.
 pub(super) fn note_damage(error: &Error, segment: SegmentId, damaged: &mut BTreeSet<SegmentId>) {
@@ -56,14 +56,14 @@ pub(super) fn frames_of<'a>(
 }
 
 /// An observer that sees the entries of an input while compaction reads it.
-pub(super) trait Visit {
+pub(super) trait Visitor {
     fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout);
 }
 
 /// Nobody else looks.
-pub(super) struct Nobody;
+pub(super) struct NoVisitor;
 
-impl Visit for Nobody {
+impl Visitor for NoVisitor {
     fn entry(&mut self, _head: &EntryHead<'_>, _layout: &Layout) {}
 }
 
@@ -82,14 +82,14 @@ pub(super) struct Source {
     commits: Vec<Commit>,
     /// The segment in equal parts, and one more behind its end. Entries are copied in key order, so a search
     /// among all starts would miss the cache at most steps.
-    stretches: Vec<Stretch>,
+    buckets: Vec<Bucket>,
     /// The base-2 logarithm of the length of a part, in units of [`UNIT`].
-    stretch_log2: u32,
+    bucket_log2: u32,
 }
 
 /// How many entries and commits begin before a part of the segment.
 #[derive(Clone, Copy, Debug)]
-struct Stretch {
+struct Bucket {
     starts: usize,
     commits: usize,
 }
@@ -106,18 +106,18 @@ struct Commit {
 
 /// The origin of an entry, which it keeps when compaction moves it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Birth {
+pub(super) struct Provenance {
     pub(super) moved: Moved,
     pub(super) revision: KeyRevision,
 }
 
 impl Source {
-    /// Reads a segment, and shows its entries to `visit`.
+    /// Reads a segment, and shows its entries to `visitor`.
     pub(super) fn read(
         state: &StoreState,
         segment: &Arc<Segment>,
-        pace: &Pace<'_>,
-        visit: &mut dyn Visit,
+        limiter: &RateLimiter<'_>,
+        visitor: &mut dyn Visitor,
     ) -> Result<Self> {
         let map = segment.map()?;
         let mut frames = frames_of(state, segment, &map);
@@ -138,39 +138,39 @@ impl Source {
                     if let (None, Ok(start)) = (head.moved, u32::try_from(layout.start / UNIT)) {
                         starts.push(start);
                     }
-                    visit.entry(head, layout);
+                    visitor.entry(head, layout);
                 })
                 .map_err(io)?;
             if starts.len() > usize::try_from(first).map_err(|_| state.lifecycle.closed_error())? {
                 let FrameHeader { number, sequence, time, records_revisions, .. } = header;
                 commits.push(Commit { first, number, sequence, time, records_revisions });
             }
-            pace.step(header.frame_length())?;
+            limiter.step(header.frame_length())?;
             offset += header.frame_length();
         }
         let alignment = state.log.identity.alignment.bytes();
         let units = segment.end() / UNIT;
-        let stretch_log2 = (STRETCH_ENTRIES * units / (starts.len() as u64 + 1)).max(1).ilog2();
-        let mut before = Stretch { starts: 0, commits: 0 };
-        let stretch = |number: u64| {
-            let is_before = |start: &u32| u64::from(*start) < number << stretch_log2;
+        let bucket_log2 = (BUCKET_ENTRIES * units / (starts.len() as u64 + 1)).max(1).ilog2();
+        let mut before = Bucket { starts: 0, commits: 0 };
+        let bucket = |number: u64| {
+            let is_before = |start: &u32| u64::from(*start) < number << bucket_log2;
             before.starts += starts[before.starts..].iter().take_while(|start| is_before(start)).count();
             let has_begun = |commit: &&Commit| (commit.first as usize) < before.starts;
             before.commits += commits[before.commits..].iter().take_while(has_begun).count();
             before
         };
-        let stretches = (0..(units >> stretch_log2) + 2).map(stretch).collect();
-        Ok(Self { segment: Arc::clone(segment), alignment, starts, commits, stretches, stretch_log2 })
+        let buckets = (0..(units >> bucket_log2) + 2).map(bucket).collect();
+        Ok(Self { segment: Arc::clone(segment), alignment, starts, commits, buckets, bucket_log2 })
     }
 
     /// The part around `offset`, and the next one.
-    fn stretch_at(&self, offset: u64) -> Option<&[Stretch; 2]> {
-        self.stretches.get(usize::try_from((offset / UNIT) >> self.stretch_log2).ok()?..)?.first_chunk()
+    fn bucket_at(&self, offset: u64) -> Option<&[Bucket; 2]> {
+        self.buckets.get(usize::try_from((offset / UNIT) >> self.bucket_log2).ok()?..)?.first_chunk()
     }
 
-    /// Prefetches the memory that [`Self::birth_of`] searches.
+    /// Prefetches the memory that [`Self::provenance_of`] searches.
     pub(super) fn prefetch(&self, offset: u64) {
-        let Some([from, to]) = self.stretch_at(offset) else { return };
+        let Some([from, to]) = self.bucket_at(offset) else { return };
         let starts = &self.starts[from.starts..to.starts];
         starts.first().into_iter().chain(starts.last()).for_each(prefetch);
     }
@@ -182,23 +182,23 @@ impl Source {
     }
 
     /// The commit of the entry at `offset`.
-    pub(super) fn birth_of(&self, offset: u64, head: &EntryHead<'_>) -> Option<Birth> {
-        let said = |or: KeyRevision| head.revision.unwrap_or(or);
+    pub(super) fn provenance_of(&self, offset: u64, head: &EntryHead<'_>) -> Option<Provenance> {
+        let recorded_or = |or: KeyRevision| head.revision.unwrap_or(or);
         if let Some(moved) = head.moved {
-            return Some(Birth { moved, revision: said(KeyRevision::UNKNOWN) });
+            return Some(Provenance { moved, revision: recorded_or(KeyRevision::UNKNOWN) });
         }
         let start = u32::try_from(offset / UNIT).ok()?;
-        let [from, to] = self.stretch_at(offset)?;
+        let [from, to] = self.bucket_at(offset)?;
         let at = from.starts + self.starts[from.starts..to.starts].binary_search(&start).ok()?;
         let at = u32::try_from(at).ok()?;
         let near = &self.commits[from.commits..to.commits];
-        let behind = from.commits + near.partition_point(|commit| commit.first <= at);
-        let commit = self.commits.get(behind.checked_sub(1)?)?;
+        let after = from.commits + near.partition_point(|commit| commit.first <= at);
+        let commit = self.commits.get(after.checked_sub(1)?)?;
         let sequence = rank_in(commit.number, commit.sequence, head.subject);
         let moved = Moved { sequence, time: Some(commit.time), ordinal: at - commit.first };
         let is_value = !head.is_tombstone() && !matches!(head.subject, Subject::System(_));
         let is_first = commit.records_revisions && is_value;
-        let silent = if is_first { KeyRevision::first(commit.sequence) } else { KeyRevision::UNKNOWN };
-        Some(Birth { moved, revision: said(silent) })
+        let implied = if is_first { KeyRevision::first(commit.sequence) } else { KeyRevision::UNKNOWN };
+        Some(Provenance { moved, revision: recorded_or(implied) })
     }
 }

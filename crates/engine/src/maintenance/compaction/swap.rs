@@ -14,15 +14,15 @@ use crate::format::catalog::Catalog;
 use crate::log::create::discard;
 use crate::log::segment::Segment;
 use crate::log::writer::WriteFailure;
-use crate::maintenance::rate_limiter::Pace;
+use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::write::job::Job;
 
 /// The pacing cost of updating one address in the index. Reading this many bytes takes about as long.
-const ENTRY_BYTES: u64 = 128;
+const RELOCATION_COST_BYTES: u64 = 128;
 /// Entries that are fetched into the cache at a time.
-const TOGETHER: usize = 32;
+const PREFETCH_ENTRIES: usize = 32;
 
 impl Maintenance {
     /// Puts the output in place of the inputs.
@@ -31,15 +31,16 @@ impl Maintenance {
         inputs: &[Arc<Segment>],
         output: Output<'_>,
         damaged: &BTreeSet<SegmentId>,
-        pace: &Pace<'_>,
+        limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
+        let state = &self.state;
         if !output.moved.is_empty() {
-            self.state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
-            self.state.index.prepare_moves();
+            state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
+            state.index.prepare_moves();
         }
-        let gone: BTreeSet<SegmentId> = inputs.iter().map(|segment| segment.id).collect();
-        let unused = self.unused_streams(&gone, &output);
-        let retention_watermark = self.state.batches.oldest_or_next();
+        let input_ids: BTreeSet<SegmentId> = inputs.iter().map(|segment| segment.id).collect();
+        let unused = self.unused_streams(&input_ids, &output);
+        let retention_watermark = state.batches.oldest_or_next();
         let removed: Vec<Arc<Segment>> = inputs.iter().cloned().chain(unused).collect();
         let removed_ids: Vec<SegmentId> = removed.iter().map(|segment| segment.id).collect();
         // The entries that hide the omitted versions may be at level `Os`. They must be durable before those
@@ -49,8 +50,8 @@ impl Maintenance {
             output.discard();
             return Err(error);
         }
-        let time = self.state.time.now();
-        let history = self.state.history_on_disk();
+        let time = state.time.now();
+        let history = state.history_on_disk();
         let swapped = |catalog: &mut Catalog| {
             catalog.time = catalog.time.max(time);
             catalog.segments.retain(|record| !removed_ids.contains(&record.id));
@@ -58,15 +59,13 @@ impl Maintenance {
             catalog.retention_watermark = catalog.retention_watermark.max(retention_watermark);
             catalog.history = catalog.history.max(history);
         };
-        if let Err(failure) =
-            output.shared.reserve.run_with_reserve(|_| self.state.log.catalog.update(swapped))
-        {
+        if let Err(failure) = output.shared.reserve.run_with_reserve(|_| state.log.catalog.update(swapped)) {
             if matches!(failure, WriteFailure::Refused(_)) {
                 output.discard();
             }
             return Err(self.committer.note_failure(failure));
         }
-        self.void_checkpoint();
+        self.invalidate_checkpoint();
         let mut report = CompactReport {
             segments_before: inputs.len() as u64,
             segments_after: output.segments.len() as u64,
@@ -76,48 +75,47 @@ impl Maintenance {
         };
         // The relocations read all of the output, and readers follow them.
         output.segments.iter().for_each(|(_, segment)| self.map_output(segment));
-        self.state.log.segments.change(output.segments.iter().map(|(_, segment)| Arc::clone(segment)), &[]);
+        state.log.segments.change(output.segments.iter().map(|(_, segment)| Arc::clone(segment)), &[]);
         for (at, entry) in output.moved.iter().enumerate() {
-            if at.is_multiple_of(TOGETHER) {
-                self.state
-                    .index
-                    .fetch_copies(output.moved[at..].iter().take(TOGETHER).map(|next| next.to(&output).1));
+            if at.is_multiple_of(PREFETCH_ENTRIES) {
+                state.index.fetch_copies(
+                    output.moved[at..].iter().take(PREFETCH_ENTRIES).map(|next| next.to(&output).1),
+                );
             }
             let (segment, to) = entry.to(&output);
-            if entry.hides() {
-                self.state.index.relocate_hiding(entry.from(), to);
-            } else if let Some(bytes) = self.state.index.relocate_entry(entry.from(), to) {
+            if entry.as_tombstone() {
+                state.index.relocate_hiding(entry.from(), to);
+            } else if let Some(bytes) = state.index.relocate_entry(entry.from(), to) {
                 segment.count_live(bytes.cast_signed());
             }
-            pace.rest(ENTRY_BYTES);
+            limiter.step_uncancellable(RELOCATION_COST_BYTES);
         }
         report.entries += output.reported_entries;
-        self.state.index.moves_are_done();
+        state.index.moves_are_done();
         // The index must forget the omitted versions below the horizon before their segment is removed.
         // Afterwards it cannot read their keys.
-        self.state
-            .index
-            .collect(self.state.index.oldest_snapshot(), &mut |version| self.state.count_dead(version));
+        state.index.collect(state.index.oldest_snapshot(), &mut |version| state.count_dead(version));
         if !damaged.is_empty() {
             // A segment that is left alone may hold what something in the inputs hides.
-            self.state.index.drop_invisible();
+            state.index.drop_invisible();
         }
-        self.state.log.segments.change([], &removed_ids);
+        state.log.segments.change([], &removed_ids);
         for segment in removed {
-            discard(&self.state.environment.disk, &segment.path);
+            discard(&state.environment.disk, &segment.path);
         }
-        self.state.counters.compaction_swapped(report.bytes_before.saturating_sub(report.bytes_after));
+        state.counters.compaction_swapped(report.bytes_before.saturating_sub(report.bytes_after));
         Ok(report)
     }
 
     /// Stream and linked segments that no entry refers to once the inputs are gone.
-    fn unused_streams(&self, gone: &BTreeSet<SegmentId>, output: &Output<'_>) -> Vec<Arc<Segment>> {
+    fn unused_streams(&self, input_ids: &BTreeSet<SegmentId>, output: &Output<'_>) -> Vec<Arc<Segment>> {
         // First list the streams without a lease. A holder records its reference before it releases the
         // lease.
         let mut unused = self.state.log.segments.all();
         unused.retain(|segment| !segment.kind.has_frames() && !segment.is_leased());
         let mut used = output.streams.clone();
-        for segment in self.state.log.segments.all().iter().filter(|segment| !gone.contains(&segment.id)) {
+        for segment in self.state.log.segments.all().iter().filter(|segment| !input_ids.contains(&segment.id))
+        {
             used.extend(segment.streams());
         }
         unused.retain(|segment| !used.contains(&segment.id));

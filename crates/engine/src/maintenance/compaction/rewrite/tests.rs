@@ -7,7 +7,7 @@ use crate::api::store::Store;
 use crate::env::Environment;
 use crate::env::sim::{SimClock, SimDisk, SimRandom};
 use crate::format::segment_header::SegmentKind;
-use crate::maintenance::compaction::choice::{Choice, Limit};
+use crate::maintenance::compaction::picker::{Choice, GarbageLimit};
 use crate::options::{Durability, Options, Retention};
 use crate::write::batch::{Batch, Expiry};
 
@@ -83,11 +83,11 @@ fn written_bytes(store: &Store) -> u64 {
 }
 
 fn compact_parts(store: &Store) -> crate::CompactReport {
-    store.maintenance().compact_garbage(Limit::Idle, None).unwrap()
+    store.maintenance().compact_garbage(GarbageLimit::Idle, None).unwrap()
 }
 
 #[test]
-fn what_nobody_changes_is_left_where_it_is() {
+fn cold_segments_are_not_rewritten() {
     let World { options, .. } = world();
     let store = options.open(STORE).unwrap();
     fill(&store, 0..3000, 1);
@@ -98,7 +98,7 @@ fn what_nobody_changes_is_left_where_it_is() {
     for round in 0..40 {
         fill(&store, 3000..3300, round);
         written += 300 * 400;
-        if store.maintenance().compaction_is_due(Limit::Idle) {
+        if store.maintenance().compaction_is_due(GarbageLimit::Idle) {
             moved += compact_parts(&store).bytes_after;
         }
     }
@@ -125,7 +125,7 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
         fill(&store, 3000..3200, value);
     }
     assert!(matches!(
-        store.maintenance().choose(Limit::Idle, &Default::default()),
+        store.maintenance().choose(GarbageLimit::Idle, &Default::default()),
         Choice::Roll | Choice::Part(_)
     ));
     compact_parts(&store);
@@ -180,9 +180,9 @@ fn f11_f17_expired_keys_stay_expired_and_their_space_comes_back_by_itself() {
         store.commit(batch).unwrap();
     }
     let before = store.disk_bytes();
-    assert!(!store.maintenance().compaction_is_due(Limit::Idle));
+    assert!(!store.maintenance().compaction_is_due(GarbageLimit::Idle));
     clock.advance(11_000_000_000);
-    assert!(store.maintenance().compaction_is_due(Limit::Idle));
+    assert!(store.maintenance().compaction_is_due(GarbageLimit::Idle));
     compact_parts(&store);
     assert!(store.disk_bytes() < before - 350 * 400, "{} bytes instead of {before}", store.disk_bytes());
     let expected = |number: u32| (number < 2000 && !number.is_multiple_of(40)).then_some(1);
@@ -279,7 +279,7 @@ fn f11_f12_a_key_stays_deleted_when_its_last_reader_leaves_during_a_compaction()
         maintenance.roll_if_compactable().unwrap();
         let mut leave = |_| {
             drop(snapshot.take());
-            maintenance.let_go();
+            maintenance.release_old_versions();
             std::ops::ControlFlow::Continue(())
         };
         let compact =
@@ -289,7 +289,7 @@ fn f11_f12_a_key_stays_deleted_when_its_last_reader_leaves_during_a_compaction()
             maintenance,
             &maintenance.inputs(&damaged),
             &mut damaged,
-            &super::Pace::told(&maintenance.state, &mut leave),
+            &super::RateLimiter::with_progress(&maintenance.state, &mut leave),
         )
         .unwrap();
         store.close().unwrap();

@@ -46,14 +46,14 @@ fn a_load_in_random_order_is_sorted_once() {
     load(&store, 0..5000, mixed, 64);
     load(&named, 0..5000, mixed, 64);
     let rows = || store.iter().chain(named.iter()).collect::<Result<Vec<_>, _>>().unwrap();
-    let (before, scattered) = (rows(), pages(&store));
+    let (before, unsorted) = (rows(), pages(&store));
     for _ in 0..3 {
         store.maintain().unwrap();
     }
     let stats = store.stats();
     assert_eq!(stats.compactions, 1);
     assert!(stats.compaction_written_bytes <= 2 * stats.written_bytes, "{stats:?}");
-    assert!(pages(&store) <= 14 && scattered > 20, "from {scattered} pages to {}", pages(&store));
+    assert!(pages(&store) <= 14 && unsorted > 20, "from {unsorted} pages to {}", pages(&store));
     assert!(before == rows());
     let files = store.state().environment.disk.list(&store.state().dir).unwrap();
     let segments = files.iter().filter_map(|name| crate::format::names::parse_segment(name.to_str()?));
@@ -150,7 +150,7 @@ fn f09_a_sort_takes_half_of_the_free_disk_at_most_and_works_in_parts_for_that() 
         let store = options().environment(environment).open("/store").unwrap();
         load(&store, 0..20_000, mixed, 64);
         let rows = || store.iter().collect::<Result<Vec<_>, _>>().unwrap().into_iter().map(|(key, _)| key);
-        let (before, scattered) = (Vec::from_iter(rows()), pages(&store));
+        let (before, unsorted) = (Vec::from_iter(rows()), pages(&store));
         disk.set_capacity(Some(store.disk_bytes() * tenths / 10));
         for _ in 0..10 {
             let (free, written) =
@@ -163,8 +163,8 @@ fn f09_a_sort_takes_half_of_the_free_disk_at_most_and_works_in_parts_for_that() 
         assert!(parts.contains(&sorts), "{sorts} sorts in {tenths} tenths");
         let logs = store.state().log.segments.now().logs().len();
         assert!(
-            sorts == 0 || logs == 1 && pages < scattered,
-            "{tenths}: {logs} logs, {pages} of {scattered} pages"
+            sorts == 0 || logs == 1 && pages < unsorted,
+            "{tenths}: {logs} logs, {pages} of {unsorted} pages"
         );
         assert!(rows().eq(before));
     }

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Subject, Verification};
+use super::{Verifier, VerifyInput};
 use crate::api::store::Store;
 use crate::check::report::Damage;
 use crate::env::Environment;
@@ -31,16 +31,16 @@ fn store() -> Store {
 
 fn damage(store: &Store, catalog: Catalog) -> Vec<Damage> {
     let state = store.state();
-    let subject = Subject {
+    let input = VerifyInput {
         disk: &*state.environment.disk,
         dir: Path::new("/store"),
         store_id: state.log.identity.store_id,
         alignment: state.log.identity.alignment.bytes(),
         catalog,
         published: None,
-        gate: None,
+        throttle: None,
     };
-    Verification::new(subject, &mut |_| ControlFlow::Continue(())).run().unwrap().damage
+    Verifier::new(input, &mut |_| ControlFlow::Continue(())).run().unwrap().damage
 }
 
 #[test]

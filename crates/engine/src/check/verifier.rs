@@ -5,7 +5,6 @@
 //! segments to read, how fast, and when to stop.
 
 use std::collections::{BTreeSet, HashMap};
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -22,31 +21,28 @@ use crate::format::{CHUNK_BYTES, UNIT, align_up, bytes::length_u64, checksum, na
 use crate::log::frame_reader::{FileSource, ReadThrottle, Source};
 use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth, chunk_is_valid};
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
-use crate::progress::Progress;
+use crate::progress::{OnProgress, Progress};
 use crate::read::system_entries::is_setting;
 
 mod linked;
 
-/// Receives the progress, and decides whether to continue.
-pub(crate) type OnProgress<'a> = dyn FnMut(Progress) -> ControlFlow<()> + 'a;
-
 /// The input of a verification.
 #[derive(Debug)]
-pub(crate) struct Subject<'a> {
-    pub(crate) disk: &'a dyn Disk,
-    pub(crate) dir: &'a Path,
-    pub(crate) store_id: [u8; 16],
-    pub(crate) alignment: u64,
-    pub(crate) catalog: Catalog,
+pub(super) struct VerifyInput<'a> {
+    pub(super) disk: &'a dyn Disk,
+    pub(super) dir: &'a Path,
+    pub(super) store_id: [u8; 16],
+    pub(super) alignment: u64,
+    pub(super) catalog: Catalog,
     /// For an open store: the published end of each segment.
-    pub(crate) published: Option<HashMap<SegmentId, u64>>,
+    pub(super) published: Option<HashMap<SegmentId, u64>>,
     /// Delays or stops every read.
-    pub(crate) gate: Option<&'a dyn ReadThrottle>,
+    pub(super) throttle: Option<&'a dyn ReadThrottle>,
 }
 
 /// A running verification.
-pub(crate) struct Verification<'a> {
-    subject: Subject<'a>,
+pub(super) struct Verifier<'a> {
+    input: VerifyInput<'a>,
     progress: &'a mut OnProgress<'a>,
     total_bytes: u64,
     /// The progress callback has stopped the work.
@@ -55,42 +51,42 @@ pub(crate) struct Verification<'a> {
     /// The last commit so far; 0 if unknown.
     last_sequence: Sequence,
     /// Whether a frame that is newer than the catalog was already reported.
-    is_newer: bool,
+    reported_stale_catalog: bool,
     streams: BTreeSet<SegmentId>,
     /// The linked segment that was read last.
-    linked: Option<linked::Open>,
+    linked: Option<linked::OpenSegment>,
 }
 
-impl<'a> Verification<'a> {
-    pub(crate) fn new(subject: Subject<'a>, progress: &'a mut OnProgress<'a>) -> Self {
-        let streams = subject.catalog.of_kind(SegmentKind::Stream).map(|record| record.id).collect();
+impl<'a> Verifier<'a> {
+    pub(super) fn new(input: VerifyInput<'a>, progress: &'a mut OnProgress<'a>) -> Self {
+        let streams = input.catalog.of_kind(SegmentKind::Stream).map(|record| record.id).collect();
         let (total_bytes, stopped, last_sequence) = (0, false, Sequence(0));
         Self {
-            subject,
+            input,
             progress,
             total_bytes,
             stopped,
             report: VerifyReport::default(),
             last_sequence,
-            is_newer: false,
+            reported_stale_catalog: false,
             streams,
             linked: None,
         }
     }
 
     /// Reads all segments in the catalog.
-    pub(crate) fn run(mut self) -> Result<VerifyReport> {
-        let records = self.subject.catalog.segments.clone();
+    pub(super) fn run(mut self) -> Result<VerifyReport> {
+        let records = self.input.catalog.segments.clone();
         for record in &records {
             let path = self.path(record);
-            if let Ok(file) = self.subject.disk.open(&path, Access::Read) {
+            if let Ok(file) = self.input.disk.open(&path, Access::Read) {
                 self.total_bytes += file.length().map_err(|e| Error::io("read the length of", &path, &e))?;
             }
         }
         for record in &records {
-            self.segment(record)?;
+            self.verify_segment(record)?;
             if self.stopped {
-                let text = format!("the verification of {} was stopped", self.subject.dir.display());
+                let text = format!("the verification of {} was stopped", self.input.dir.display());
                 return Err(Error::new(ErrorKind::Cancelled, text));
             }
         }
@@ -98,17 +94,17 @@ impl<'a> Verification<'a> {
     }
 
     /// Reads one segment.
-    pub(crate) fn one(mut self, record: &SegmentRecord) -> Result<VerifyReport> {
-        self.segment(record)?;
+    pub(super) fn run_one(mut self, record: &SegmentRecord) -> Result<VerifyReport> {
+        self.verify_segment(record)?;
         Ok(self.report)
     }
 
     fn path(&self, record: &SegmentRecord) -> PathBuf {
-        self.subject.dir.join(names::segment(record.id, record.kind))
+        self.input.dir.join(names::segment(record.id, record.kind))
     }
 
     /// Adds a damaged place to the report.
-    pub(crate) fn damage(
+    pub(super) fn add_damage(
         &mut self,
         file: &Path,
         offset: u64,
@@ -127,20 +123,20 @@ impl<'a> Verification<'a> {
         self.stopped |= (self.progress)(progress).is_break();
     }
 
-    fn segment(&mut self, record: &SegmentRecord) -> Result<()> {
+    fn verify_segment(&mut self, record: &SegmentRecord) -> Result<()> {
         let path = self.path(record);
         self.report.segments += 1;
-        let file = match self.subject.disk.open(&path, Access::Read) {
+        let file = match self.input.disk.open(&path, Access::Read) {
             Ok(file) => file,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-                self.damage(&path, 0, None, None, "the file is missing");
+                self.add_damage(&path, 0, None, None, "the file is missing");
                 return Ok(());
             }
             Err(e) => return Err(Error::io("open", &path, &e)),
         };
         let length = file.length().map_err(|e| Error::io("read the length of", &path, &e))?;
-        self.header(record, &*file, &path)?;
-        self.continuity(record, &path);
+        self.verify_header(record, &*file, &path)?;
+        self.verify_continuity(record, &path);
         if self.stopped {
             return Ok(());
         }
@@ -148,7 +144,7 @@ impl<'a> Verification<'a> {
             && length < sealed.length
         {
             let what = format!("the file ends here; {} bytes were written", sealed.length);
-            self.damage(&path, length, None, None, what);
+            self.add_damage(&path, length, None, None, what);
             if record.kind == SegmentKind::Stream {
                 // The recorded length of a stream is as doubtful as the actual one, so nothing more can be
                 // checked.
@@ -156,21 +152,21 @@ impl<'a> Verification<'a> {
             }
         }
         match (record.kind, record.sealed) {
-            (SegmentKind::Stream, _) => self.stream(record, &*file, &path),
+            (SegmentKind::Stream, _) => self.verify_stream(record, &*file, &path),
             // Its values are read with the entries that refer to them.
             (SegmentKind::Linked, _) => Ok(()),
-            (_, Some(sealed)) => self.sealed(record, &*file, &path, sealed.length.min(length)),
-            (_, None) => self.active(record, &*file, &path, length),
+            (_, Some(sealed)) => self.verify_sealed(record, &*file, &path, sealed.length.min(length)),
+            (_, None) => self.verify_active(record, &*file, &path, length),
         }
     }
 
     /// Checks that a log segment begins where the previous one ends. The catalog knows that end even if the
     /// segment is unreadable or missing.
-    fn continuity(&mut self, record: &SegmentRecord, path: &Path) {
+    fn verify_continuity(&mut self, record: &SegmentRecord, path: &Path) {
         if record.kind != SegmentKind::Log {
             return;
         }
-        let logs = self.subject.catalog.of_kind(SegmentKind::Log);
+        let logs = self.input.catalog.of_kind(SegmentKind::Log);
         let before: Vec<Sealed> =
             logs.rev().filter(|log| log.id < record.id).filter_map(|log| log.sealed).collect();
         let last_frame = before.first().map(|sealed| sealed.last_frame);
@@ -183,26 +179,26 @@ impl<'a> Verification<'a> {
                 record.first_frame
             );
             let sequence = (self.last_sequence.0 > 0).then(|| self.last_sequence.next());
-            self.damage(path, 0, sequence, None, what);
+            self.add_damage(path, 0, sequence, None, what);
             // The number of lost commits is unknown.
             self.last_sequence = Sequence(0);
         }
     }
 
-    fn header(&mut self, record: &SegmentRecord, file: &dyn File, path: &Path) -> Result<()> {
+    fn verify_header(&mut self, record: &SegmentRecord, file: &dyn File, path: &Path) -> Result<()> {
         let mut bytes = [0; segment_header::BYTES];
         let read = file.read_full_at(&mut bytes, 0).map_err(|e| Error::io("read", path, &e))?;
         self.advance(length_u64(read));
         match SegmentHeader::decode(&bytes[..read]) {
-            None => self.damage(
+            None => self.add_damage(
                 path,
                 0,
                 None,
                 None,
                 "the segment's header fails its checksum; the catalog has what it said",
             ),
-            Some(header) if !record.has_header(&header, self.subject.store_id) => {
-                self.damage(path, 0, None, None, "the file belongs to another store or another segment");
+            Some(header) if !record.has_header(&header, self.input.store_id) => {
+                self.add_damage(path, 0, None, None, "the file belongs to another store or another segment");
             }
             Some(_) => {}
         }
@@ -213,15 +209,22 @@ impl<'a> Verification<'a> {
     where
         'a: 'f,
     {
-        let source = FileSource::new(file, self.subject.gate);
-        FrameReader { source, nonce: record.nonce, alignment: self.subject.alignment, end }
+        let source = FileSource::new(file, self.input.throttle);
+        FrameReader { source, nonce: record.nonce, alignment: self.input.alignment, end }
     }
 
     /// Reads all frames up to `end`, which were acknowledged.
-    fn sealed(&mut self, record: &SegmentRecord, file: &dyn File, path: &Path, end: u64) -> Result<()> {
+    fn verify_sealed(
+        &mut self,
+        record: &SegmentRecord,
+        file: &dyn File,
+        path: &Path,
+        end: u64,
+    ) -> Result<()> {
         let mut frames = self.frames(record, file, end);
         let first = FrameNumber(record.first_frame.0.saturating_sub(1));
-        let number = self.acknowledged(record, &mut frames, path, (segment_header::LENGTH, end), first)?;
+        let number =
+            self.verify_acknowledged(record, &mut frames, path, (segment_header::LENGTH, end), first)?;
         if self.stopped {
             return Ok(());
         }
@@ -232,13 +235,13 @@ impl<'a> Verification<'a> {
                 "the segment ends with frame {number}, and with frame {} when it was sealed",
                 sealed.last_frame
             );
-            self.damage(path, end, None, None, what);
+            self.add_damage(path, end, None, None, what);
         }
         Ok(())
     }
 
     /// Reads acknowledged frames after the frame with this number. Returns the number of the last one.
-    fn acknowledged(
+    fn verify_acknowledged(
         &mut self,
         record: &SegmentRecord,
         frames: &mut FrameReader<FileSource<'_>>,
@@ -249,26 +252,26 @@ impl<'a> Verification<'a> {
         let io = |e| Error::io("read", path, &e);
         let log = record.kind == SegmentKind::Log;
         while offset < end && !self.stopped {
-            let mut verdict = frames.verify(offset, VerifyDepth::Payloads).map_err(io)?;
-            if verdict == FrameStatus::NoFrame {
+            let mut status = frames.verify(offset, VerifyDepth::Payloads).map_err(io)?;
+            if status == FrameStatus::NoFrame {
                 let found = frames.find_header(offset + UNIT).map_err(io)?;
                 if let Some(next) = &found {
                     let last = (number, self.last_sequence);
-                    verdict = frames
+                    status = frames
                         .verify_without_header(offset, last, next, VerifyDepth::Payloads)
                         .map_err(io)?;
                 }
                 let next = found.map_or(end, |(at, _)| at);
                 let after = (log && self.last_sequence.0 > 0).then(|| self.last_sequence.next());
-                let what = match verdict {
+                let what = match status {
                     FrameStatus::NoFrame => format!("no frame can be read in these {} bytes", next - offset),
                     _ => format!(
                         "the header of frame {} is damaged; what it said follows from the frames around it",
                         number.next()
                     ),
                 };
-                self.damage(path, offset, after, None, what);
-                if verdict == FrameStatus::NoFrame {
+                self.add_damage(path, offset, after, None, what);
+                if status == FrameStatus::NoFrame {
                     self.advance(next - offset);
                     if let Some((_, header)) = found {
                         number = FrameNumber(header.number.0 - 1);
@@ -281,93 +284,99 @@ impl<'a> Verification<'a> {
             }
             let (FrameStatus::Valid(header)
             | FrameStatus::BadPayloads(header, _)
-            | FrameStatus::BadBody(header)) = &verdict
+            | FrameStatus::BadBody(header)) = &status
             else {
                 break;
             };
             let header = *header;
             if header.number != number.next() {
                 let what = format!("found frame {}, expected frame {}", header.number, number.next());
-                self.damage(path, offset, None, None, what);
+                self.add_damage(path, offset, None, None, what);
             }
             number = header.number;
             if header.kind == FrameKind::Commit {
-                self.sequence(&header, offset, path);
+                self.verify_sequence(&header, offset, path);
             }
-            self.frame(frames, &verdict, offset, path).map_err(io)?;
+            self.verify_frame(frames, &status, offset, path).map_err(io)?;
             offset += header.frame_length();
         }
         Ok(number)
     }
 
     /// Checks that a commit follows the previous one.
-    fn sequence(&mut self, header: &FrameHeader, offset: u64, path: &Path) {
+    fn verify_sequence(&mut self, header: &FrameHeader, offset: u64, path: &Path) {
         let next = self.last_sequence.next();
         if self.last_sequence.0 > 0 && header.sequence != next {
             let what = format!("found commit {}, expected commit {next}", header.sequence);
-            self.damage(path, offset, Some(header.sequence), None, what);
+            self.add_damage(path, offset, Some(header.sequence), None, what);
         }
         self.last_sequence = header.sequence;
     }
 
     /// Reads the active segment: acknowledged frames, and possibly an unfinished write.
-    fn active(&mut self, record: &SegmentRecord, file: &dyn File, path: &Path, length: u64) -> Result<()> {
+    fn verify_active(
+        &mut self,
+        record: &SegmentRecord,
+        file: &dyn File,
+        path: &Path,
+        length: u64,
+    ) -> Result<()> {
         let io = |e| Error::io("read", path, &e);
-        if let Some(published) = &self.subject.published {
+        if let Some(published) = &self.input.published {
             let end = published.get(&record.id).copied().unwrap_or(segment_header::LENGTH);
-            return self.sealed(record, file, path, end);
+            return self.verify_sealed(record, file, path, end);
         }
         let mut frames = self.frames(record, file, length);
-        let mut durable_watermark = self.subject.catalog.durable_watermark;
+        let mut durable_watermark = self.input.catalog.durable_watermark;
         let mut number = FrameNumber(record.first_frame.0.saturating_sub(1));
         let mut epoch = 0;
         let mut found = Vec::new();
         let mut offset = segment_header::LENGTH;
         loop {
-            let verdict = frames.verify(offset, VerifyDepth::Payloads).map_err(io)?;
-            let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) = &verdict else { break };
+            let status = frames.verify(offset, VerifyDepth::Payloads).map_err(io)?;
+            let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) = &status else { break };
             if header.number != number.next() || header.epoch < epoch {
                 break;
             }
             let next = offset + header.frame_length();
             (number, epoch, durable_watermark) =
                 (header.number, header.epoch, durable_watermark.max(header.durable_watermark));
-            found.push((offset, verdict));
+            found.push((offset, status));
             offset = next;
         }
-        let mut behind = offset;
+        let mut after = offset;
         let mut last_seen = offset;
         let mut seen = Vec::new();
-        while let Some((at, header)) = frames.find_header(behind).map_err(io)? {
+        while let Some((at, header)) = frames.find_header(after).map_err(io)? {
             durable_watermark = durable_watermark.max(header.durable_watermark);
             last_seen = (at + header.frame_length()).min(length);
             seen.push((header.number, last_seen));
-            behind = at + UNIT;
+            after = at + UNIT;
         }
         let mut end = segment_header::LENGTH;
         let mut last = FrameNumber(record.first_frame.0.saturating_sub(1));
-        for (at, verdict) in found {
-            let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) = &verdict else {
+        for (at, status) in found {
+            let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) = &status else {
                 continue;
             };
-            if header.number > durable_watermark && matches!(verdict, FrameStatus::BadPayloads(..)) {
+            if header.number > durable_watermark && matches!(status, FrameStatus::BadPayloads(..)) {
                 break;
             }
             if header.kind == FrameKind::Commit {
-                self.sequence(header, at, path);
+                self.verify_sequence(header, at, path);
             }
             (last, end) = (header.number, at + header.frame_length());
-            self.frame(&mut frames, &verdict, at, path).map_err(io)?;
+            self.verify_frame(&mut frames, &status, at, path).map_err(io)?;
             if self.stopped {
                 return Ok(());
             }
         }
         if last < durable_watermark {
             // Acknowledged frames after the damage are read as well.
-            let behind =
+            let after =
                 seen.into_iter().filter(|(number, _)| *number <= durable_watermark).map(|(_, end)| end).max();
-            let to = behind.unwrap_or(end).max(end);
-            let last = self.acknowledged(record, &mut frames, path, (end, to), last)?;
+            let to = after.unwrap_or(end).max(end);
+            let last = self.verify_acknowledged(record, &mut frames, path, (end, to), last)?;
             if last < durable_watermark && !self.stopped {
                 let what = format!(
                     "frame {} was acknowledged and cannot be read, nor any of the {} behind it",
@@ -375,7 +384,7 @@ impl<'a> Verification<'a> {
                     durable_watermark.0 - last.0 - 1
                 );
                 let sequence = (self.last_sequence.0 > 0).then(|| self.last_sequence.next());
-                self.damage(path, to, sequence, None, what);
+                self.add_damage(path, to, sequence, None, what);
             }
             return Ok(());
         }
@@ -388,43 +397,43 @@ impl<'a> Verification<'a> {
     }
 
     /// Counts a frame and reports its damage.
-    fn frame(
+    fn verify_frame(
         &mut self,
         frames: &mut FrameReader<FileSource<'_>>,
-        verdict: &FrameStatus,
+        status: &FrameStatus,
         offset: u64,
         path: &Path,
     ) -> std::io::Result<()> {
         let sequence = |header: &FrameHeader| (header.kind == FrameKind::Commit).then_some(header.sequence);
-        let header = match verdict {
+        let header = match status {
             FrameStatus::NoFrame => return Ok(()),
             FrameStatus::BadBody(header) => {
                 let what =
                     format!("the keys of frame {} {}", header.number, frames.body_fault(offset, header)?);
-                self.damage(path, offset, sequence(header), None, what);
+                self.add_damage(path, offset, sequence(header), None, what);
                 self.advance(header.frame_length());
                 return Ok(());
             }
             FrameStatus::BadPayloads(header, starts) => {
                 for &start in starts {
-                    let (own_sequence, key, payload) = entry_at(frames, start, self.subject.alignment)?;
+                    let (own_sequence, key, payload) = entry_at(frames, start, self.input.alignment)?;
                     let what = match &key {
                         Some(key) => format!("the value of {} fails its checksum", escape_key(key)),
                         None => "the value of a hash-only or system entry fails its checksum".to_owned(),
                     };
-                    self.damage(path, payload, own_sequence.or(sequence(header)), key, what);
+                    self.add_damage(path, payload, own_sequence.or(sequence(header)), key, what);
                 }
                 header
             }
             FrameStatus::Valid(header) => header,
         };
-        let known = self.subject.catalog.epoch;
-        if header.epoch > known && !std::mem::replace(&mut self.is_newer, true) {
+        let known = self.input.catalog.epoch;
+        if header.epoch > known && !std::mem::replace(&mut self.reported_stale_catalog, true) {
             let what = format!(
                 "frame {} is of epoch {}, and the catalog of epoch {known}: it is an older one",
                 header.number, header.epoch
             );
-            self.damage(path, offset, sequence(header), None, what);
+            self.add_damage(path, offset, sequence(header), None, what);
         }
         self.report.frames += 1;
         let (mut missing, mut linked, mut settings) = (Vec::new(), Vec::new(), 0);
@@ -444,19 +453,19 @@ impl<'a> Verification<'a> {
         }
         self.report.entries += u64::from(header.entries) - settings;
         for (start, key, place) in linked {
-            self.linked_value(place, (path, start), sequence(header), key)?;
+            self.verify_linked_value(place, (path, start), sequence(header), key)?;
         }
         for (start, key, segment) in missing {
             let what = format!("the value's stream segment {:016x} is not in the catalog", segment.0);
-            self.damage(path, start, sequence(header), key, what);
+            self.add_damage(path, start, sequence(header), key, what);
         }
         self.advance(header.frame_length());
         Ok(())
     }
 
-    fn stream(&mut self, record: &SegmentRecord, file: &dyn File, path: &Path) -> Result<()> {
+    fn verify_stream(&mut self, record: &SegmentRecord, file: &dyn File, path: &Path) -> Result<()> {
         let io = |e| Error::io("read", path, &e);
-        let mut source = FileSource::new(file, self.subject.gate);
+        let mut source = FileSource::new(file, self.input.throttle);
         let table_at = align_up(segment_header::LENGTH + record.payload_length, UNIT);
         let chunks = record.payload_length.div_ceil(CHUNK_BYTES);
         let table = source.slice(table_at, chunks * 4).map_err(io)?.to_vec();
@@ -471,7 +480,7 @@ impl<'a> Verification<'a> {
             whole.combine(&crc32fast::Hasher::new_with_initial_len(checksum::plain(bytes), read));
             if !holds {
                 bad_chunks += 1;
-                self.damage(
+                self.add_damage(
                     path,
                     segment_header::LENGTH + at,
                     None,
@@ -485,7 +494,7 @@ impl<'a> Verification<'a> {
             }
         }
         if bad_chunks == 0 && whole.finalize() != record.payload_checksum {
-            self.damage(path, segment_header::LENGTH, None, None, "a streamed value fails its checksum");
+            self.add_damage(path, segment_header::LENGTH, None, None, "a streamed value fails its checksum");
         }
         Ok(())
     }

@@ -37,7 +37,7 @@ pub struct ArrivingBackup {
     _lock: Box<dyn Lock>,
     record: BackupRecord,
     missing: Vec<(MissingPart, Delivery)>,
-    open: Option<Open>,
+    open: Option<OpenPart>,
     report: BackupReport,
 }
 
@@ -48,12 +48,12 @@ enum Delivery {
     Whole(PathBuf),
     /// Extend the file of an earlier backup, which has the first `known` bytes, and link it under a second
     /// name.
-    Longer { earlier: PathBuf, known: u64, to: PathBuf },
+    Extension { earlier: PathBuf, known: u64, to: PathBuf },
 }
 
 /// The segment that is being written.
 #[derive(Debug)]
-struct Open {
+struct OpenPart {
     number: usize,
     path: PathBuf,
     file: Box<dyn File>,
@@ -111,28 +111,28 @@ impl Backups {
         let report = BackupReport { backup: info(&record), copied: 0, copied_bytes: 0, linked: 0, reused: 0 };
         let mut arriving =
             ArrivingBackup { backups, _lock: lock, record, missing: Vec::new(), open: None, report };
-        arriving.look()?;
+        arriving.find_missing()?;
         Ok(arriving)
     }
 }
 
 impl ArrivingBackup {
     /// Determines the missing parts.
-    fn look(&mut self) -> Result<()> {
+    fn find_missing(&mut self) -> Result<()> {
         for segment in &self.record.catalog.segments {
             let (to, end) = (self.backups.segment(segment), length_of(segment));
-            if length_at(self.backups.disk(), &to)?.is_some_and(|there| there >= end) {
+            if length_at(self.backups.disk(), &to)?.is_some_and(|existing| existing >= end) {
                 self.report.reused += 1;
                 continue;
             }
             let name = names::backed_up(segment);
-            let (start, way) = match self.backups.beginning_of(segment)? {
+            let (start, delivery) = match self.backups.prefix_of(segment)? {
                 Some((earlier, known)) => {
-                    (known.saturating_sub(COMPARED_BYTES), Delivery::Longer { earlier, known, to })
+                    (known.saturating_sub(COMPARED_BYTES), Delivery::Extension { earlier, known, to })
                 }
                 None => (0, Delivery::Whole(to)),
             };
-            self.missing.push((MissingPart { name, start, end }, way));
+            self.missing.push((MissingPart { name, start, end }, delivery));
         }
         Ok(())
     }
@@ -157,20 +157,20 @@ impl ArrivingBackup {
             self.complete()?;
             self.open = Some(self.begin(number)?);
         }
-        let (Some(open), Some((part, way))) = (&mut self.open, self.missing.get(number)) else {
+        let (Some(open), Some((part, delivery))) = (&mut self.open, self.missing.get(number)) else {
             return refused("a part of the backup came that is not missing");
         };
         if bytes.len() as u64 > part.end - open.at {
             return refused("a part of the backup is longer than it should be");
         }
-        if let Delivery::Longer { known, .. } = way
+        if let Delivery::Extension { known, .. } = delivery
             && open.at < *known
         {
             let both = usize::try_from(known - open.at).unwrap_or(usize::MAX).min(bytes.len());
-            let mut there = vec![0; both];
-            open.file.read_full_at(&mut there, open.at).map_err(|e| Error::io("read", &open.path, &e))?;
+            let mut existing = vec![0; both];
+            open.file.read_full_at(&mut existing, open.at).map_err(|e| Error::io("read", &open.path, &e))?;
             let (known, new) = bytes.split_at(both);
-            if there != known {
+            if existing != known {
                 let text =
                     "an earlier backup has other bytes here than the replica; back up to a new directory";
                 return Err(Error::damaged(&open.path, open.at, text));
@@ -189,14 +189,14 @@ impl ArrivingBackup {
         usize::try_from(self.report.copied).unwrap_or(usize::MAX) + usize::from(self.open.is_some())
     }
 
-    fn begin(&self, number: usize) -> Result<Open> {
-        let Some((part, way)) = self.missing.get(number) else {
+    fn begin(&self, number: usize) -> Result<OpenPart> {
+        let Some((part, delivery)) = self.missing.get(number) else {
             return Err(Error::new(ErrorKind::InvalidInput, "a part of the backup came that is not missing"));
         };
         let disk = self.backups.disk();
-        let (path, access) = match way {
+        let (path, access) = match delivery {
             Delivery::Whole(to) => (unfinished(to), Access::CreateNew),
-            Delivery::Longer { earlier, .. } => (earlier.clone(), Access::Write),
+            Delivery::Extension { earlier, .. } => (earlier.clone(), Access::Write),
         };
         if access == Access::CreateNew {
             match disk.remove_file(&path) {
@@ -207,28 +207,28 @@ impl ArrivingBackup {
             }
         }
         let file = disk.open(&path, access).map_err(|e| Error::io("write", &path, &e))?;
-        Ok(Open { number, path, file, at: part.start })
+        Ok(OpenPart { number, path, file, at: part.start })
     }
 
     /// Gives the finished segment its name.
     fn complete(&mut self) -> Result<()> {
-        let Some(Open { number, path, file, at }) = self.open.take() else { return Ok(()) };
-        let (part, way) = &self.missing[number];
+        let Some(OpenPart { number, path, file, at }) = self.open.take() else { return Ok(()) };
+        let (part, delivery) = &self.missing[number];
         if at != part.end {
             return Err(Error::new(ErrorKind::InvalidInput, "a part of the backup did not arrive whole"));
         }
         file.sync_whole().map_err(|e| Error::io("write", &path, &e))?;
         drop(file);
         let disk = self.backups.disk();
-        match way {
+        match delivery {
             Delivery::Whole(to) => disk.rename(&path, to).map_err(|e| Error::io("write", to, &e))?,
-            Delivery::Longer { to, .. } => {
+            Delivery::Extension { to, .. } => {
                 // If the file system has no hard links, the segment is copied, because the earlier backup
                 // needs its own file.
                 if disk.link(&path, to).is_err() {
-                    let (total_bytes, doing) = (part.end, "the backup".to_owned());
+                    let (total_bytes, activity) = (part.end, "the backup".to_owned());
                     let progress = &mut |_| ControlFlow::Continue(());
-                    Transfer { disk, progress, done_bytes: 0, total_bytes, doing }
+                    Transfer { disk, progress, done_bytes: 0, total_bytes, activity }
                         .copy(&path, to, part.end)?;
                 }
             }

@@ -18,9 +18,9 @@ const RANGE_KEYS: usize = 256;
 const RANGES_PER_SEGMENT: usize = 4;
 const RANGES_MIN: usize = 64;
 /// A log segment is scattered if a range jumps in it for more than one in so many entries.
-const SCATTERED: u64 = 4;
+const JUMP_DIVISOR: u64 = 4;
 /// A compacted segment is thin if it holds fewer than one in so many of the keys between its ends.
-const THIN: u64 = 16;
+const SPARSE_DIVISOR: u64 = 16;
 /// Longer entries take about a page each in any order.
 const ENTRY_BYTES_MAX: u64 = PAGE_BYTES / 2;
 
@@ -65,13 +65,13 @@ impl Sample {
     }
 
     /// How many sampled entries of a segment would be cheaper to read if it were sorted: all or none.
-    fn misplaced(&self, segment: &Segment) -> u64 {
+    fn unsorted_entries(&self, segment: &Segment) -> u64 {
         let slot = usize::try_from(segment.slot()).expect("20 bits");
         let Visits { ranges, entries, jumps } = self.by_slot.get(&slot).copied().unwrap_or_default();
         let is_slow = match segment.kind {
-            SegmentKind::Log => jumps * SCATTERED > entries,
+            SegmentKind::Log => jumps * JUMP_DIVISOR > entries,
             SegmentKind::Compacted | SegmentKind::Stream | SegmentKind::Linked => {
-                entries * THIN < ranges * RANGE_KEYS as u64
+                entries * SPARSE_DIVISOR < ranges * RANGE_KEYS as u64
             }
         };
         let are_short = segment.live_bytes() / ENTRY_BYTES_MAX <= entries * self.step / RANGE_KEYS as u64;
@@ -80,17 +80,17 @@ impl Sample {
 }
 
 impl Maintenance {
-    /// Whether a walk over all keys has to fetch more than one entry in [`THIN`] alone.
-    pub(super) fn is_scattered(&self) -> bool {
+    /// Whether a walk over all keys has to fetch more than one entry in [`SPARSE_DIVISOR`] alone.
+    pub(super) fn has_poor_locality(&self) -> bool {
         let sample = Sample::take(&self.state);
-        let misplaced: u64 =
-            self.state.log.segments.all().iter().map(|segment| sample.misplaced(segment)).sum();
-        misplaced * THIN > sample.entries()
+        let unsorted_entries: u64 =
+            self.state.log.segments.all().iter().map(|segment| sample.unsorted_entries(segment)).sum();
+        unsorted_entries * SPARSE_DIVISOR > sample.entries()
     }
 
     /// The segments among `cold` that are worth sorting together; often none. `fitting` tells how many of the
     /// first ones a sort can take.
-    pub(super) fn scattered(
+    pub(super) fn unsorted_segments(
         &self,
         cold: Vec<Arc<Segment>>,
         fitting: impl FnOnce(&[Arc<Segment>]) -> usize,
@@ -98,22 +98,22 @@ impl Maintenance {
         let sample = Sample::take(&self.state);
         let (logs, mut chosen): (Vec<_>, Vec<_>) =
             cold.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
-        chosen.retain(|segment| sample.misplaced(segment) > 0);
+        chosen.retain(|segment| sample.unsorted_entries(segment) > 0);
         // The longest beginning of the log that is scattered for the most part.
-        let (mut live, mut scattered, mut count) = (0, 0, 0);
+        let (mut live, mut unsorted, mut count) = (0, 0, 0);
         for (at, segment) in logs.iter().enumerate() {
             live += segment.live_bytes();
-            if sample.misplaced(segment) > 0 {
-                scattered += segment.live_bytes();
-                if 2 * scattered >= live {
+            if sample.unsorted_entries(segment) > 0 {
+                unsorted += segment.live_bytes();
+                if 2 * unsorted >= live {
                     count = at + 1;
                 }
             }
         }
         chosen.extend_from_slice(&logs[..count]);
         chosen.truncate(fitting(&chosen));
-        let misplaced: u64 = chosen.iter().map(|segment| sample.misplaced(segment)).sum();
-        let pays = misplaced * THIN >= 2 * sample.entries()
+        let unsorted_entries: u64 = chosen.iter().map(|segment| sample.unsorted_entries(segment)).sum();
+        let pays = unsorted_entries * SPARSE_DIVISOR >= 2 * sample.entries()
             && self.sizes(&chosen).1 >= self.state.options.segment_bytes / 2;
         if pays { chosen } else { Vec::new() }
     }

@@ -14,7 +14,7 @@ use crate::options::Options;
 
 /// A store that may be damaged, held and locked for reading.
 #[derive(Debug)]
-pub(crate) struct Inspected {
+pub(crate) struct LockedStore {
     pub(crate) dir: PathBuf,
     pub(crate) options: Options,
     pub(crate) identity: Identity,
@@ -23,8 +23,8 @@ pub(crate) struct Inspected {
     pub(crate) lock: Box<dyn Lock>,
 }
 
-impl Inspected {
-    pub(crate) fn at(path: &Path, options: &Options) -> Result<Self> {
+impl LockedStore {
+    pub(crate) fn new(path: &Path, options: &Options) -> Result<Self> {
         let identify = |options: &Options, dir: &Path| {
             let mut policy = RecoveryPolicy::Skip(Vec::new());
             let Directory::Store(identity) = inspect_damaged(&*options.environment.disk, dir, &mut policy)?

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::sort::Sorts;
+use super::sort::SortState;
 use crate::error::Result;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{UNIT, segment_header};
@@ -17,18 +17,18 @@ use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
 
 /// Where the disk is full, a segment is copied for so small a part of its length.
-const WORTH_ON_A_FULL_DISK: u64 = 64;
+const FULL_DISK_GAIN_DIVISOR: u64 = 64;
 
 /// How much garbage may lie about before a compaction is worth its work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Limit {
+pub(crate) enum GarbageLimit {
     /// While there are writes: half as much as what is alive.
     Busy,
     /// When there are none: an eighth.
     Idle,
 }
 
-impl Limit {
+impl GarbageLimit {
     /// Bytes of garbage that are none too many beside so many live ones.
     fn bytes(self, live: u64, segment_bytes: u64) -> u64 {
         match self {
@@ -38,7 +38,7 @@ impl Limit {
     }
 
     /// Of so many bytes, how many have to be dead to make them worth a compaction.
-    fn least_dead(self, bytes: u64) -> u64 {
+    fn dead_bytes_min(self, bytes: u64) -> u64 {
         match self {
             Self::Busy => bytes / 4,
             Self::Idle => bytes / 8,
@@ -62,43 +62,43 @@ impl Garbage {
         self.dead_bytes + self.hiding_bytes
     }
 
-    fn exceeds(&self, limit: Limit) -> bool {
+    fn exceeds(&self, limit: GarbageLimit) -> bool {
         self.bytes() > limit.bytes(self.live_bytes, self.segment_bytes)
     }
 
     /// Whether there is so much more that compaction has to make haste.
-    pub(crate) fn exceeds_by_far(&self, limit: Limit) -> bool {
-        limit == Limit::Busy && self.bytes() > 2 * limit.bytes(self.live_bytes, self.segment_bytes)
+    pub(crate) fn is_urgent(&self, limit: GarbageLimit) -> bool {
+        limit == GarbageLimit::Busy && self.bytes() > 2 * limit.bytes(self.live_bytes, self.segment_bytes)
     }
 }
 
 /// Bytes of garbage that the last compaction under each limit could do nothing about, which is no reason for
 /// another one.
 #[derive(Debug, Default)]
-pub(crate) struct Left {
-    busy: u64,
-    idle: u64,
+pub(crate) struct CompactionState {
+    unfreed_busy: u64,
+    unfreed_idle: u64,
     /// The same for sorts: they do not repeat work either.
-    pub(super) sorts: Sorts,
+    pub(super) sorts: SortState,
 }
 
-impl Left {
-    fn under(&self, limit: Limit) -> u64 {
+impl CompactionState {
+    fn unfreed_bytes(&self, limit: GarbageLimit) -> u64 {
         match limit {
-            Limit::Busy => self.busy,
-            Limit::Idle => self.idle,
+            GarbageLimit::Busy => self.unfreed_busy,
+            GarbageLimit::Idle => self.unfreed_idle,
         }
     }
 
     /// Notes what is left behind a compaction.
-    pub(super) fn note(&mut self, garbage: Garbage, limit: Option<Limit>) {
-        let left = |of| if garbage.exceeds(of) { garbage.bytes() } else { 0 };
-        if limit != Some(Limit::Idle) {
-            self.busy = left(Limit::Busy);
+    pub(super) fn record_unfreed(&mut self, garbage: Garbage, limit: Option<GarbageLimit>) {
+        let unfreed = |of| if garbage.exceeds(of) { garbage.bytes() } else { 0 };
+        if limit != Some(GarbageLimit::Idle) {
+            self.unfreed_busy = unfreed(GarbageLimit::Busy);
         }
         // One for the time of writes says nothing of what is worth its work in idle times.
-        if limit != Some(Limit::Busy) {
-            self.idle = left(Limit::Idle);
+        if limit != Some(GarbageLimit::Busy) {
+            self.unfreed_idle = unfreed(GarbageLimit::Idle);
         }
     }
 }
@@ -115,7 +115,7 @@ pub(super) enum Choice {
 }
 
 /// Segments that can only go together.
-struct Unit {
+struct Candidate {
     segments: Vec<Arc<Segment>>,
     bytes: u64,
     dead: u64,
@@ -123,19 +123,21 @@ struct Unit {
 
 impl Maintenance {
     /// Whether there is garbage enough to be worth the work.
-    pub(crate) fn compaction_is_due(&self, limit: Limit) -> bool {
+    pub(crate) fn compaction_is_due(&self, limit: GarbageLimit) -> bool {
         let Ok(_compacting) = self.state.compaction_lock.try_lock() else { return false };
-        let left = self.left();
-        self.let_go();
+        let compaction_state = self.compaction_state();
+        self.release_old_versions();
         let garbage = self.garbage();
-        garbage.exceeds(limit) && garbage.bytes() > left.under(limit) + self.state.options.segment_bytes / 64
+        garbage.exceeds(limit)
+            && garbage.bytes() > compaction_state.unfreed_bytes(limit) + self.state.options.segment_bytes / 64
     }
 
     /// Lets go of what nobody needs any more for no other reason than that time has passed: commits that have
     /// left the window, entries that have expired, what snapshots alone held that were dropped.
-    pub(super) fn let_go(&self) {
-        self.state.apply_retention(self.state.published.tail());
-        self.state.index.collect(self.state.oldest_snapshot(), &mut |version| self.state.count_dead(version));
+    pub(super) fn release_old_versions(&self) {
+        let state = &self.state;
+        state.apply_retention(state.published.tail());
+        state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
     }
 
     /// How much garbage there is in what could be compacted, the active segment included.
@@ -153,8 +155,9 @@ impl Maintenance {
         let table = self.state.log.segments.held();
         let (last, sealed) = table.logs().split_last()?;
         let before = inputs.iter().filter(|segment| segment.kind == SegmentKind::Log).count();
-        let is_bare = last.last_sequence() < self.state.batches.oldest_or_next().0;
-        (is_bare && before == sealed.len() && last.end() > segment_header::LENGTH).then(|| Arc::clone(last))
+        let is_unretained = last.last_sequence() < self.state.batches.oldest_or_next().0;
+        (is_unretained && before == sealed.len() && last.end() > segment_header::LENGTH)
+            .then(|| Arc::clone(last))
     }
 
     /// Chooses the next compaction, so that the garbage falls to `limit` or below.
@@ -163,7 +166,7 @@ impl Maintenance {
     /// cold data (M. Rosenblum and J. Ousterhout, "The Design and Implementation of a Log-Structured File
     /// System", 1992). From the log it takes only a prefix, of the most profitable length; old entries there
     /// have had time to die.
-    pub(super) fn choose(&self, limit: Limit, damaged: &BTreeSet<SegmentId>) -> Choice {
+    pub(super) fn choose(&self, limit: GarbageLimit, damaged: &BTreeSet<SegmentId>) -> Choice {
         let garbage = self.garbage();
         if !garbage.exceeds(limit) {
             return Choice::Nothing;
@@ -176,13 +179,16 @@ impl Maintenance {
         let (logs, compacted): (Vec<_>, Vec<_>) =
             inputs.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
         let sealed = logs.len();
-        let mut units: Vec<Unit> = compacted.into_iter().map(|segment| unit(vec![segment])).collect();
-        units.extend(best_beginning(logs.into_iter().chain(active).collect()));
-        units.retain(|unit| unit.dead > 0 && unit.dead >= limit.least_dead(unit.bytes));
-        units.sort_by(|one, other| more_dead(other, one));
+        let mut candidates: Vec<Candidate> =
+            compacted.into_iter().map(|segment| candidate(vec![segment])).collect();
+        candidates.extend(best_prefix(logs.into_iter().chain(active).collect()));
+        candidates.retain(|candidate| {
+            candidate.dead > 0 && candidate.dead >= limit.dead_bytes_min(candidate.bytes)
+        });
+        candidates.sort_by(|one, other| compare_dead_share(other, one));
         let mut inputs: Vec<Arc<Segment>> = Vec::new();
         let mut live = 0;
-        for segment in units.into_iter().flat_map(|unit| unit.segments) {
+        for segment in candidates.into_iter().flat_map(|candidate| candidate.segments) {
             live += segment.live_bytes();
             // Take one segment's worth of live data at a time, because compaction sorts the kept entries in
             // memory.
@@ -202,14 +208,14 @@ impl Maintenance {
     }
 
     /// Whether there is a compacted segment that is not one of these.
-    pub(super) fn is_outside(&self, inputs: &[Arc<Segment>]) -> bool {
+    pub(super) fn has_other_compacted(&self, inputs: &[Arc<Segment>]) -> bool {
         let table = self.state.log.segments.held();
         let mut compacted = table.all().filter(|segment| segment.kind == SegmentKind::Compacted);
         compacted.any(|segment| inputs.iter().all(|input| input.id != segment.id))
     }
 
     /// Says in the statistics how much a compaction of these will write.
-    pub(super) fn expect_work(&self, inputs: &[Arc<Segment>]) {
+    pub(super) fn report_start(&self, inputs: &[Arc<Segment>]) {
         let (bytes, live) = self.sizes(inputs);
         self.state.counters.compaction_began(bytes, live);
     }
@@ -228,34 +234,35 @@ impl Maintenance {
     /// Chooses a single segment when the disk has no room for all live data. Prefers the compacted segment
     /// that needs the least room; if none is worthwhile, takes the first log segment. Returns `None` if that
     /// segment does not fit either, or would free no space.
-    pub(super) fn choose_alone(&self, damaged: &BTreeSet<SegmentId>) -> Option<Arc<Segment>> {
-        let room = self.committer.shared.as_ref()?.reserve.maintenance_budget_bytes();
+    pub(super) fn choose_single(&self, damaged: &BTreeSet<SegmentId>) -> Option<Arc<Segment>> {
+        let free_bytes = self.committer.shared.as_ref()?.reserve.maintenance_budget_bytes();
         let (logs, compacted): (Vec<_>, Vec<_>) =
             self.inputs(damaged).into_iter().partition(|segment| segment.kind == SegmentKind::Log);
         let is_worthwhile = |segment: &Arc<Segment>| {
-            let Unit { bytes, dead, .. } = unit(vec![Arc::clone(segment)]);
-            dead >= PAGE_BYTES.max(bytes / WORTH_ON_A_FULL_DISK) && bytes - dead <= room
+            let Candidate { bytes, dead, .. } = candidate(vec![Arc::clone(segment)]);
+            dead >= PAGE_BYTES.max(bytes / FULL_DISK_GAIN_DIVISOR) && bytes - dead <= free_bytes
         };
         let smallest = compacted.into_iter().filter(is_worthwhile).min_by_key(|segment| segment.live_bytes());
-        smallest.or_else(|| logs.first().filter(|_| self.gives_back(&logs, room)).cloned())
+        smallest.or_else(|| logs.first().filter(|_| self.frees_space(&logs, free_bytes)).cloned())
     }
 
     /// Whether copying these log segments in turn eventually frees space. Each copy must fit into the room
     /// that the earlier copies left. Deleted entries may lie far behind live ones.
-    fn gives_back(&self, logs: &[Arc<Segment>], mut room: u64) -> bool {
-        let entries = self.state.len_at(self.state.time.now()).max(1);
-        let entry_bytes = (self.state.live_bytes() / entries).max(1);
+    fn frees_space(&self, logs: &[Arc<Segment>], mut free_bytes: u64) -> bool {
+        let state = &self.state;
+        let entries = state.len_at(state.time.now()).max(1);
+        let entry_bytes = (state.live_bytes() / entries).max(1);
         let (mut before, mut after) = (0, 0);
         for segment in logs {
             let live = segment.live_bytes();
             // A packed entry may need a word more for its rank.
             let copy = live + live / entry_bytes * UNIT;
-            if copy > room {
+            if copy > free_bytes {
                 return false;
             }
-            room = room.saturating_add(segment.disk_bytes()) - copy;
+            free_bytes = free_bytes.saturating_add(segment.disk_bytes()) - copy;
             (before, after) = (before + segment.disk_bytes(), after + copy);
-            if before >= after + PAGE_BYTES.max(before / WORTH_ON_A_FULL_DISK) {
+            if before >= after + PAGE_BYTES.max(before / FULL_DISK_GAIN_DIVISOR) {
                 return true;
             }
         }
@@ -274,9 +281,9 @@ impl Maintenance {
 
     /// The segments to compact: compacted ones, and the oldest log segments without a retained commit.
     pub(super) fn inputs(&self, damaged: &BTreeSet<SegmentId>) -> Vec<Arc<Segment>> {
-        let retention_watermark = self.state.batches.oldest_or_next();
-        let sealed: BTreeSet<SegmentId> = self
-            .state
+        let state = &self.state;
+        let retention_watermark = state.batches.oldest_or_next();
+        let sealed: BTreeSet<SegmentId> = state
             .log
             .catalog
             .current()
@@ -285,17 +292,17 @@ impl Maintenance {
             .filter(|s| s.sealed.is_some())
             .map(|s| s.id)
             .collect();
-        let mut open_ended = true;
-        let mut inputs = self.state.log.segments.all();
+        let mut is_in_prefix = true;
+        let mut inputs = state.log.segments.all();
         inputs.retain(|segment| match segment.kind {
             SegmentKind::Stream | SegmentKind::Linked => false,
             SegmentKind::Compacted => !damaged.contains(&segment.id),
             SegmentKind::Log => {
                 // Behind one that is left alone nothing goes, or else the log would have a hole.
-                open_ended &= sealed.contains(&segment.id)
+                is_in_prefix &= sealed.contains(&segment.id)
                     && segment.last_sequence() < retention_watermark.0
                     && !damaged.contains(&segment.id);
-                open_ended
+                is_in_prefix
             }
         });
         if planted(Bug::ExpiredUncoversOlder)
@@ -308,31 +315,31 @@ impl Maintenance {
     }
 
     /// How many log segments only wait for those that are left alone.
-    pub(super) fn held_back(&self, damaged: &BTreeSet<SegmentId>) -> u64 {
+    pub(super) fn count_held_back(&self, damaged: &BTreeSet<SegmentId>) -> u64 {
         // Asked once: a prune or a roll in between would make two answers of two moments, and the later one
         // the larger.
         let mut logs = self.inputs(&BTreeSet::new());
         logs.retain(|segment| segment.kind == SegmentKind::Log);
         let is_damaged = |segment: &Arc<Segment>| damaged.contains(&segment.id);
-        let behind = logs.iter().skip_while(|segment| !is_damaged(segment));
-        behind.filter(|segment| !is_damaged(segment)).count() as u64
+        let later = logs.iter().skip_while(|segment| !is_damaged(segment));
+        later.filter(|segment| !is_damaged(segment)).count() as u64
     }
 }
 
-fn unit(segments: Vec<Arc<Segment>>) -> Unit {
+fn candidate(segments: Vec<Arc<Segment>>) -> Candidate {
     let bytes: u64 = segments.iter().map(|segment| segment.disk_bytes() - segment_header::LENGTH).sum();
     let wanted: u64 = segments.iter().map(|segment| segment.live_bytes() + segment.hiding_bytes()).sum();
-    Unit { segments, bytes, dead: bytes.saturating_sub(wanted) }
+    Candidate { segments, bytes, dead: bytes.saturating_sub(wanted) }
 }
 
 /// Compares by the share that is dead.
-fn more_dead(one: &Unit, other: &Unit) -> std::cmp::Ordering {
+fn compare_dead_share(one: &Candidate, other: &Candidate) -> std::cmp::Ordering {
     let cross = |dead: u64, bytes: u64| u128::from(dead) * u128::from(bytes);
     cross(one.dead, other.bytes).cmp(&cross(other.dead, one.bytes))
 }
 
 /// Of all beginnings of the log, the one of which the largest share is dead; of equal ones the longest.
-fn best_beginning(logs: Vec<Arc<Segment>>) -> Option<Unit> {
-    let beginnings = (1..=logs.len()).map(|count| unit(logs[..count].to_vec()));
-    beginnings.max_by(more_dead)
+fn best_prefix(logs: Vec<Arc<Segment>>) -> Option<Candidate> {
+    let prefixes = (1..=logs.len()).map(|count| candidate(logs[..count].to_vec()));
+    prefixes.max_by(compare_dead_share)
 }

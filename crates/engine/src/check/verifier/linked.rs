@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::Verification;
+use super::Verifier;
 use crate::env::{Access, File};
 use crate::error::escape_key;
 use crate::format::CHUNK_SIZE;
@@ -14,16 +14,16 @@ use crate::format::segment_header::SegmentKind;
 use crate::numbers::{SegmentId, Sequence};
 
 /// A linked segment that is being read.
-pub(super) struct Open {
+pub(super) struct OpenSegment {
     id: SegmentId,
     path: PathBuf,
     /// `None` if the file is missing, which is reported once, with its record.
     file: Option<Box<dyn File>>,
 }
 
-impl Verification<'_> {
+impl Verifier<'_> {
     /// Verifies the value of the entry at `entry`, a file and an offset.
-    pub(super) fn linked_value(
+    pub(super) fn verify_linked_value(
         &mut self,
         place: LinkedPlace,
         entry: (&Path, u64),
@@ -36,15 +36,15 @@ impl Verification<'_> {
         };
         let Some(open) = open else {
             let what = format!("the value's linked segment {:016x} is not in the catalog", place.segment.0);
-            self.damage(entry.0, entry.1, sequence, key, what);
+            self.add_damage(entry.0, entry.1, sequence, key, what);
             return Ok(());
         };
         if let Some(file) = &open.file
-            && !self.holds(&**file, place)?
+            && !self.checksum_matches(&**file, place)?
         {
             let name = key.as_ref().map_or_else(|| "a hash-only entry".to_owned(), |key| escape_key(key));
             let what = format!("the value of {name} fails its checksum");
-            self.damage(&open.path, place.start.into(), sequence, key, what);
+            self.add_damage(&open.path, place.start.into(), sequence, key, what);
         }
         self.advance(place.length.into());
         self.linked = Some(open);
@@ -52,24 +52,24 @@ impl Verification<'_> {
     }
 
     /// Opens a linked segment; `None` if the catalog does not list it.
-    fn open_linked(&self, id: SegmentId) -> io::Result<Option<Open>> {
-        let mut records = self.subject.catalog.of_kind(SegmentKind::Linked);
+    fn open_linked(&self, id: SegmentId) -> io::Result<Option<OpenSegment>> {
+        let mut records = self.input.catalog.of_kind(SegmentKind::Linked);
         let Some(path) = records.find(|record| record.id == id).map(|record| self.path(record)) else {
             return Ok(None);
         };
-        match self.subject.disk.open(&path, Access::Read) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Some(Open { id, path, file: None })),
-            opened => Ok(Some(Open { id, path, file: Some(opened?) })),
+        match self.input.disk.open(&path, Access::Read) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Some(OpenSegment { id, path, file: None })),
+            opened => Ok(Some(OpenSegment { id, path, file: Some(opened?) })),
         }
     }
 
     /// Whether the value is in the file, and matches its checksum.
-    fn holds(&self, file: &dyn File, place: LinkedPlace) -> io::Result<bool> {
+    fn checksum_matches(&self, file: &dyn File, place: LinkedPlace) -> io::Result<bool> {
         let mut buffer = vec![0; CHUNK_SIZE.min(place.length as usize)];
         let mut hasher = crc32fast::Hasher::new();
         for at in (u64::from(place.start)..place.end()).step_by(CHUNK_SIZE) {
             let length = usize::try_from(place.end() - at).map_or(CHUNK_SIZE, |rest| rest.min(CHUNK_SIZE));
-            self.subject.gate.map_or(Ok(()), |gate| gate.admit(length as u64))?;
+            self.input.throttle.map_or(Ok(()), |throttle| throttle.admit(length as u64))?;
             if file.read_full_at(&mut buffer[..length], at)? < length {
                 return Ok(false);
             }

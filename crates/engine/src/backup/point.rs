@@ -1,0 +1,127 @@
+//! The moment of a backup: the catalog that the store would have if it ended now.
+//!
+//! Invariant: every frame before the recorded end was acknowledged, and is durable in the store. If the store
+//! is open for reading only, some frames may become durable only in the copy.
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::catalog::{Catalog, Sealed};
+use crate::format::segment_header;
+use crate::format::segment_header::SegmentKind;
+use crate::log::frame_reader::FrameReader;
+use crate::log::segment::Segment;
+use crate::numbers::{FrameNumber, SegmentId, Sequence};
+use crate::state::store_state::StoreState;
+use crate::write::committer::Committer;
+
+/// The state of a store at one moment.
+#[derive(Debug)]
+pub(super) struct BackupPoint {
+    /// The catalog, with every segment sealed.
+    pub(super) catalog: Catalog,
+    /// The segment that is not really sealed, so frames will be appended after the recorded end.
+    pub(super) active: Option<SegmentId>,
+}
+
+impl BackupPoint {
+    /// The current moment, in which `note` is called. The caller holds `compacting`, so that no file is
+    /// removed.
+    pub(super) fn capture(committer: &Committer, note: impl FnOnce()) -> Result<Self> {
+        let mut point = if committer.state.lifecycle.read_only {
+            // Nothing is written to a store that is open for reading only.
+            let point = Self::of_reader(&committer.state)?;
+            note();
+            point
+        } else {
+            Self::of_writer(committer, note)?
+        };
+        let catalog = &mut point.catalog;
+        catalog.closed = true;
+        catalog.active_end = 0;
+        Ok(point)
+    }
+
+    fn of_writer(committer: &Committer, note: impl FnOnce()) -> Result<Self> {
+        let state = &committer.state;
+        committer.with_log_writer(|writer| {
+            writer.sync()?;
+            note();
+            let mut catalog = state.log.catalog.current().clone();
+            writer.record_state(&mut catalog);
+            // Read the floor now, before later commits can move it beyond the end of this moment.
+            catalog.retention_watermark = catalog.retention_watermark.max(state.batches.oldest_or_next());
+            let active = &writer.active;
+            let sealed = Sealed {
+                length: active.tail,
+                last_frame: writer.state.last_frame,
+                last_sequence: Sequence(active.segment.last_sequence()),
+            };
+            if let Some(record) = catalog.record_mut(active.segment.id) {
+                record.sealed = Some(sealed);
+            }
+            measure_linked(state, &mut catalog);
+            Ok(Self { catalog, active: Some(active.segment.id) })
+        })
+    }
+
+    fn of_reader(state: &StoreState) -> Result<Self> {
+        state.lifecycle.check_open()?;
+        if !state.log.skipped.is_empty() {
+            let text = format!(
+                "{} is damaged and was opened as far as it can be read; a backup would hide that. Repair it into a new \
+                 store first",
+                state.dir.display()
+            );
+            return Err(Error::new(ErrorKind::Damaged, text));
+        }
+        let mut catalog = state.log.catalog.current().clone();
+        let record = catalog.segments.iter_mut().find(|record| record.sealed.is_none());
+        let active = record.as_ref().map(|record| record.id);
+        if let Some(record) = record {
+            let segment = state.log.segments.get(record.id).ok_or_else(|| state.lifecycle.closed_error())?;
+            let last = last_frame_of(state, &segment, FrameNumber(record.first_frame.0 - 1))?;
+            let last_sequence = Sequence(segment.last_sequence());
+            record.sealed = Some(Sealed { length: segment.end(), last_frame: last, last_sequence });
+            catalog.last_frame = last;
+            catalog.durable_watermark = last;
+        }
+        catalog.retention_watermark = catalog.retention_watermark.max(state.batches.oldest_or_next());
+        catalog.last_sequence = state.published.sequence();
+        catalog.time = catalog.time.max(state.time.now());
+        measure_linked(state, &mut catalog);
+        Ok(Self { catalog, active })
+    }
+}
+
+/// Ends each linked segment after its last value. The record log has synced these bytes, and never
+/// changes them.
+fn measure_linked(state: &StoreState, catalog: &mut Catalog) {
+    let table = state.log.segments.held();
+    for log in table.logs().iter().filter(|log| log.linked_end() > 0) {
+        let record = table.linked_by(log).and_then(|linked| catalog.record_mut(linked.id));
+        if let Some(sealed) = record.and_then(|record| record.sealed.as_mut()) {
+            sealed.length = sealed.length.max(log.linked_end());
+        }
+    }
+}
+
+/// The number of the last frame in a segment; `before` if there is none.
+fn last_frame_of(state: &StoreState, segment: &Segment, before: FrameNumber) -> Result<FrameNumber> {
+    debug_assert_eq!(segment.kind, SegmentKind::Log, "the active segment is one of the log");
+    let map = segment.map()?;
+    let (end, alignment) = (segment.end(), state.log.identity.alignment.bytes());
+    let mut frames = FrameReader::up_to(segment, &map, alignment, end);
+    let (mut last, mut offset) = (before, segment_header::LENGTH);
+    while offset < end {
+        let header = frames.header(offset).map_err(|e| Error::io("read", &segment.path, &e))?;
+        let (header, _) = header.ok_or_else(|| {
+            Error::damaged(
+                &segment.path,
+                offset,
+                "a frame that was read when the store was opened cannot be read",
+            )
+        })?;
+        last = header.number;
+        offset += header.frame_length();
+    }
+    Ok(last)
+}

@@ -1,0 +1,84 @@
+//! Finds the registrations of namespaces in the system entries at open.
+//!
+//! Invariant: a damaged registration is neither ignored nor a reason to refuse the store. Known namespaces
+//! keep working, and questions that depend on the lost registration fail. This module only reads.
+
+use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::format::keyspace::Keyspace;
+use crate::numbers::Sequence;
+use crate::planted::{Bug, planted};
+use crate::state::namespaces::{DROPPED, NAMES};
+use crate::state::store_state::StoreState;
+
+/// Reads the registrations of all namespaces.
+///
+/// # Errors
+///
+/// When a read fails for any other reason than damage.
+pub(crate) fn load_namespaces(state: &StoreState) -> Result<()> {
+    let mut fault = None;
+    for prefix in [NAMES, DROPPED] {
+        let keys = state.system_keys(prefix);
+        fault = fault.or(keys.lost);
+        for key in keys.known {
+            match load_namespace(state, &key) {
+                Err(error) if error.kind() == ErrorKind::Damaged => fault = fault.or(Some(error)),
+                loaded => loaded?,
+            }
+        }
+    }
+    if fault.is_none() && !state.log.skipped.is_empty() {
+        fault = find_unregistered(state);
+    }
+    let fault = fault.filter(|_| !planted(Bug::RegistrationPassedOver));
+    let fault = fault.map(|cause| {
+        let text = format!(
+            "not all namespaces of {} are known any more, so none can be made, and of a name that is not among them nobody can say \
+             whether it is there ({cause}); those that are known can be used, and `pentad repair` copies all into a new store",
+            state.dir.display()
+        );
+        Error::new(ErrorKind::Damaged, text)
+    });
+    state.namespaces.set_recovered(state.index.last_named(), fault);
+    Ok(())
+}
+
+fn load_namespace(state: &StoreState, key: &[u8]) -> Result<()> {
+    let malformed = || {
+        let text = format!("the system entry {} is not what was written", escape_key(key));
+        Error::damaged(&state.dir, 0, text)
+    };
+    let value = state.verified_system_value(key);
+    if let Some(name) = key.strip_prefix(NAMES) {
+        let Some(value) = value? else { return Ok(()) };
+        let name = std::str::from_utf8(name).ok();
+        let number = value[..].try_into().map(u32::from_le_bytes).ok();
+        let (name, keyspace) = name.zip(number.and_then(Keyspace::numbered)).ok_or_else(malformed)?;
+        state.namespaces.register(name, keyspace);
+        return Ok(());
+    }
+    let number = key.strip_prefix(DROPPED).and_then(|number| number.try_into().ok());
+    let keyspace = number.map(u32::from_be_bytes).and_then(Keyspace::numbered).ok_or_else(malformed)?;
+    let by = match value {
+        Ok(None) => return Ok(()),
+        Ok(Some(value)) => value[..].try_into().map(u64::from_le_bytes).map_err(|_| malformed())?,
+        // The namespace was certainly dropped, and no view from before that is in use.
+        Err(error) if error.kind() == ErrorKind::Damaged => 0,
+        Err(error) => return Err(error),
+    };
+    state.namespaces.mark_dropped(keyspace, Sequence(by));
+    Ok(())
+}
+
+/// Skipped frames may have contained registrations. If so, there are entries of a namespace without one.
+fn find_unregistered(state: &StoreState) -> Option<Error> {
+    let mut next = Keyspace::numbered(1);
+    while let Some(keyspace) = next.and_then(|from| state.index.first_named(from)) {
+        if !state.namespaces.was_assigned(keyspace) {
+            let text = format!("namespace {} has entries and no name", keyspace.number());
+            return Some(Error::damaged(&state.dir, 0, text));
+        }
+        next = keyspace.number().checked_add(1).and_then(Keyspace::numbered);
+    }
+    None
+}
