@@ -73,10 +73,11 @@ impl RepairReport {
 /// namespace whose name is lost is called `recovered-` and its number, and is listed too.
 ///
 /// The new store has a new id and incarnation. It takes its alignment from the old store, and its retention
-/// and history too unless `options` set them. **Its sequences and its batch log begin anew**, with one commit
-/// per few thousand entries. `from` is only read. The new store is durable when this function returns. Until
-/// then nothing is at `to`; a repair that was killed leaves a directory beside it whose name begins with
-/// `.pentad-repairing-` and which can be removed.
+/// and history too unless `options` set them. **Its sequences and its batch log start over**, with one commit
+/// per few thousand entries.
+///
+/// `from` is only read. The new store is durable when this function returns, and until then nothing is at
+/// `to`. A killed repair leaves a directory `.pentad-repairing-*` beside `to`, which can be removed.
 ///
 /// # Errors
 ///
@@ -85,8 +86,8 @@ impl RepairReport {
 /// - [`ErrorKind::InvalidInput`] when `to` exists, or is inside `from`.
 /// - Any error that keeps the new store from being written.
 ///
-/// After an error nothing is left of the new store, unless only the last sync failed, that of the directory
-/// around `to`.
+/// After an error nothing is left of the new store, unless only the final sync of the parent directory of
+/// `to` failed.
 pub fn repair<A: Answer>(
     from: &Path,
     to: &Path,
@@ -131,7 +132,7 @@ fn fill(
         .alignment(source.state().log.identity.alignment)
         .key_bytes_max(KEY_BYTES_MAX)
         .value_bytes_max(VALUE_BYTES_MAX)
-        // Closing the store syncs everything, and nobody uses it before.
+        // Closing the store syncs everything, and it has no other user before that.
         .durability(Durability::Os);
     let target = options.open(path)?;
     if !source.clock_offset().is_zero() {
@@ -147,7 +148,7 @@ fn fill(
     Ok(report)
 }
 
-/// A running copy.
+/// Copies the entries of the damaged store into the new one.
 struct Copier<'a> {
     source: &'a Store,
     target: &'a Store,
@@ -167,7 +168,7 @@ struct Entry {
     version: Version,
 }
 
-/// The place of an entry of the damaged store.
+/// The location of an entry in the damaged store.
 #[derive(Clone, Copy, Debug)]
 struct Location {
     space: Space,
@@ -190,10 +191,10 @@ impl Item for Location {
     }
 }
 
-/// Shows the entries at sorted places, with their reads of the disk overlapped.
+/// Visits the entries at sorted locations, and overlaps their disk reads.
 fn each_entry(
     state: &StoreState,
-    places: Sorter<Location>,
+    locations: Sorter<Location>,
     mut visit: impl FnMut(Entry) -> Result<()>,
 ) -> Result<()> {
     let mut look = state.index.reader();
@@ -205,7 +206,7 @@ fn each_entry(
         };
         state.index.show(address, entry).map_or(Ok(()), &mut visit)
     };
-    places.finish().merge_ahead(
+    locations.finish().merge_ahead(
         |_, place| {
             look.fetch(place.address);
             place
@@ -226,7 +227,7 @@ impl<'a> Copier<'a> {
 
     fn run(&mut self) -> Result<()> {
         let (state, mut has_namespaces) = (self.source.state(), false);
-        each_entry(state, self.live_places()?, |entry| {
+        each_entry(state, self.live_locations()?, |entry| {
             if entry.space != Space::System && !std::mem::replace(&mut has_namespaces, true) {
                 self.commit()?;
                 load_namespaces(self.target.state())?;
@@ -236,31 +237,30 @@ impl<'a> Copier<'a> {
         self.commit()
     }
 
-    /// The places of all versions: first those that say which commit wrote them, then the log in its order.
-    /// The lists may be larger than memory, and so may the log, which is therefore never read in key order.
-    fn all_places(&self) -> Sorter<Location> {
+    /// The locations of all versions: first the moved entries, then the log in its order. The log may be
+    /// larger than memory, so it is never read in key order.
+    fn all_locations(&self) -> Sorter<Location> {
         let state = self.source.state();
-        let (table, mut places) = (state.log.segments.now(), Sorter::new(0, &state.scratch));
+        let (table, mut locations) = (state.log.segments.now(), Sorter::new(0, &state.scratch));
         for space in Space::ALL {
             state.index.each_address(space, |address| {
                 let log =
                     table.in_slot(address.segment_slot()).filter(|segment| segment.kind == SegmentKind::Log);
                 let in_log = log.map(|segment| 1 << 63 | segment.log_offset(address.offset()).0);
-                places.push(&in_log.unwrap_or(address.get()).to_be_bytes(), Location { space, address });
+                locations.push(&in_log.unwrap_or(address.get()).to_be_bytes(), Location { space, address });
             });
         }
-        places
+        locations
     }
 
-    /// The places of the live entries. System entries come first, because they register the namespaces. Then
-    /// the oldest comes first, so that the copy preserves which of two entries is newer. Reads by hash depend
-    /// on it.
-    fn live_places(&self) -> Result<Sorter<Location>> {
+    /// The locations of the live entries. System entries come first, because they register the namespaces.
+    /// The others follow oldest first, because reads by hash depend on which of two entries is newer.
+    fn live_locations(&self) -> Result<Sorter<Location>> {
         let state = self.source.state();
         let (view, hidden, mut ranker) =
             (state.view(), state.index.range_tombstones(), state.index.entries.ranker());
         let (mut live, mut count, mut before) = (Sorter::new(0, &state.scratch), 0, Rank::default());
-        each_entry(state, self.all_places(), |Entry { space, key, version }| {
+        each_entry(state, self.all_locations(), |Entry { space, key, version }| {
             let is_live = || {
                 state.index.is_newest(space, &key, space.hash(&key), version.address)
                     && state.namespaces.copy_needs(space, &key, view)
@@ -347,7 +347,7 @@ impl<'a> Copier<'a> {
         }
         self.target.register_namespace(&name, keyspace)?;
         let what = format!(
-            "namespace {number} has an entry here and no name any more; in the new store all that is in it is in the namespace {}",
+            "namespace {number} has an entry here, but its name is lost; in the new store its entries are in the namespace {}",
             escape_key(name.as_bytes())
         );
         let (file, offset) = (self.file_of(entry), entry.version.address.offset());

@@ -1,16 +1,18 @@
-//! Backups: consistent copies of a store, taken while it is written to.
+//! Backups: consistent copies of a store, taken while writes continue.
 //!
-//! A repository is a directory with the backups of one store: a record per backup, and the segments to which
-//! the records refer, each of them once. Sealed segments never change, so a backup adds only those that no
-//! earlier backup has: as hard links if the file system has them, otherwise as copies. The active segment is
-//! copied up to the end of the log. The record is written last and makes the backup valid.
+//! A repository is a directory with the backups of one store. It has one record per backup, and one copy of
+//! each segment to which the records refer. Sealed segments never change, so a backup adds only the new ones:
+//! as hard links if the file system has them, otherwise as copies. The active segment is copied up to the end
+//! of the log. The record is written last and makes the backup valid.
 //!
-//! | file | contents |
+//! Begin with `take`.
+//!
+//! | module | contents |
 //! | --- | --- |
-//! | `point` | the catalog that the store would have if it ended now |
-//! | `repository` | the directory: opens it, lists backups, removes old ones |
 //! | `take` | takes a backup of an open store |
+//! | `point` | captures the point in the log at which a backup ends |
 //! | `transfer` | links or copies one file |
+//! | `repository` | opens the directory, lists backups, removes old ones |
 //! | `restore` | makes a store from a backup and verifies it |
 //! | `receive` | receives a backup of a cluster's replica over a network |
 //! | `report` | the public reports |

@@ -1,4 +1,4 @@
-//! The moment of a backup: the catalog that the store would have if it ended now.
+//! Captures the point at which a backup ends: the catalog that the store would have if it were closed now.
 //!
 //! Invariant: every frame before the recorded end was acknowledged, and is durable in the store. If the store
 //! is open for reading only, some frames may become durable only in the copy.
@@ -13,18 +13,18 @@ use crate::numbers::{FrameNumber, SegmentId, Sequence};
 use crate::state::store_state::StoreState;
 use crate::write::committer::Committer;
 
-/// The state of a store at one moment.
+/// The state of a store between two commits.
 #[derive(Debug)]
 pub(super) struct BackupPoint {
     /// The catalog, with every segment sealed.
     pub(super) catalog: Catalog,
-    /// The segment that is not really sealed, so frames will be appended after the recorded end.
+    /// The segment that is still active in the store. Later frames are appended after its recorded end.
     pub(super) active: Option<SegmentId>,
 }
 
 impl BackupPoint {
-    /// The current moment, in which `note` is called. The caller holds `compacting`, so that no file is
-    /// removed.
+    /// Captures the current state, and calls `note` at the same point. The caller must hold the compaction
+    /// lock, so that no file is removed.
     pub(super) fn capture(committer: &Committer, note: impl FnOnce()) -> Result<Self> {
         let mut point = if committer.state.lifecycle.read_only {
             // Nothing is written to a store that is open for reading only.
@@ -47,7 +47,8 @@ impl BackupPoint {
             note();
             let mut catalog = state.log.catalog.current().clone();
             writer.record_state(&mut catalog);
-            // Read the floor now, before later commits can move it beyond the end of this moment.
+            // Read the retention watermark now, before later commits can move it beyond the end of the
+            // backup.
             catalog.retention_watermark = catalog.retention_watermark.max(state.batches.oldest_or_next());
             let active = &writer.active;
             let sealed = Sealed {

@@ -80,8 +80,8 @@ impl Backups {
         Self::receive_after_recovery(dir, cluster_id, &[], record, options)
     }
 
-    /// The same for a cluster that had the ids `former_ids` before its recoveries. Its backups go on in a
-    /// directory of any of these.
+    /// Like [`Backups::receive`], for a cluster that had the ids `former_ids` before its recoveries. `dir` may
+    /// have the backups of any of these ids.
     ///
     /// # Errors
     ///
@@ -96,7 +96,7 @@ impl Backups {
         let mut record = BackupRecord::decode(record).map_err(|fault| {
             let what = match fault {
                 BackupFault::Version(_) => "the backup is of a newer version; use a newer Pentad",
-                BackupFault::Foreign | BackupFault::Damaged => "the sender has sent no record of a backup",
+                BackupFault::Foreign | BackupFault::Damaged => "the sender sent no valid backup record",
             };
             Error::new(ErrorKind::InvalidInput, what)
         })?;
@@ -152,13 +152,13 @@ impl ArrivingBackup {
         let refused = |text: &str| Err(Error::new(ErrorKind::InvalidInput, text));
         if self.open.as_ref().is_none_or(|open| open.number != number) {
             if number != self.next() {
-                return refused("a part of the backup came out of turn");
+                return refused("a part of the backup arrived out of order");
             }
             self.complete()?;
             self.open = Some(self.begin(number)?);
         }
         let (Some(open), Some((part, delivery))) = (&mut self.open, self.missing.get(number)) else {
-            return refused("a part of the backup came that is not missing");
+            return refused("the sender sent a part of the backup that was not requested");
         };
         if bytes.len() as u64 > part.end - open.at {
             return refused("a part of the backup is longer than it should be");
@@ -191,7 +191,10 @@ impl ArrivingBackup {
 
     fn begin(&self, number: usize) -> Result<OpenPart> {
         let Some((part, delivery)) = self.missing.get(number) else {
-            return Err(Error::new(ErrorKind::InvalidInput, "a part of the backup came that is not missing"));
+            return Err(Error::new(
+                ErrorKind::InvalidInput,
+                "the sender sent a part of the backup that was not requested",
+            ));
         };
         let disk = self.backups.disk();
         let (path, access) = match delivery {

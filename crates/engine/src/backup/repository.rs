@@ -1,7 +1,7 @@
-//! A repository: the directory that has the backups of one store.
+//! A repository: the directory that has the backups of one store or cluster.
 //!
 //! Invariants: a segment in `segments` is complete and durable before a record refers to it. Segments without
-//! a record are leftovers. Writers hold the lock on the mark exclusively, readers share it.
+//! a record are leftovers. Writers lock the file `repository` exclusively, and readers share that lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -31,7 +31,7 @@ use crate::options::Options;
 /// # let (data, backups, restored) = (dir.path().join("data"), dir.path().join("backups"), dir.path().join("restored"));
 /// let store = Store::open(&data)?;
 /// store.put("a", "1")?;
-/// store.backup(&backups, &mut |_| ())?; // makes the directory; the next one brings only what is new
+/// store.backup(&backups, &mut |_| ())?; // makes the directory; later backups add only new data
 /// store.put("a", "2")?;
 ///
 /// Backups::open(&backups)?.restore(None, &restored, &mut |_| ())?; // the newest, verified
@@ -63,7 +63,7 @@ impl Backups {
         Self::open_with(dir.as_ref(), &Options::new())
     }
 
-    /// The same, with the environment of `options`.
+    /// Like [`Self::open`], with the environment of `options`.
     pub(super) fn open_with(dir: &Path, options: &Options) -> Result<Self> {
         let none =
             || Error::new(ErrorKind::StoreNotFound, format!("there are no backups at {}", dir.display()));
@@ -204,7 +204,7 @@ impl Backups {
         if number < NUMBERS_END {
             return Ok(number);
         }
-        let text = format!("{} holds a backup with a number that none reaches", self.dir.display());
+        let text = format!("{} holds a backup with an impossibly high number", self.dir.display());
         Err(Error::new(ErrorKind::LimitExceeded, text))
     }
 
@@ -234,8 +234,8 @@ impl Backups {
         self.dir.join(names::BACKED_UP)
     }
 
-    /// The longest beginning of a segment in an earlier backup, and its length. `None` if there is none, or
-    /// if a backup has more than this beginning, because that may be the same file.
+    /// The file and the length of the longest prefix of a segment in an earlier backup. `None` if there is
+    /// none, or if a backup has more than this prefix, because that may be the same file.
     pub(super) fn prefix_of(&self, record: &SegmentRecord) -> Result<Option<(PathBuf, u64)>> {
         if record.kind == SegmentKind::Linked {
             // The earlier file may be the one that a record log writes to.
@@ -254,8 +254,8 @@ impl Backups {
         self.segments().join(names::backed_up(record))
     }
 
-    /// Identifies the backups that continue each other. For a store it is the incarnation, which a restored
-    /// copy has anew. The replicas of a cluster count as one.
+    /// Identifies the backups that continue each other. For a store this is the incarnation, which a restore
+    /// changes. The replicas of a cluster count as one.
     fn history_id(&self, record: &BackupRecord) -> [u8; 16] {
         match self.owner {
             Owner::Store(_) => incarnation_of(record),
@@ -307,7 +307,7 @@ pub(super) fn info(record: &BackupRecord) -> BackupInfo {
 /// what it is.
 fn identify(disk: &dyn Disk, dir: &Path) -> Result<Contents> {
     let refused = |what: &str| {
-        let text = format!("{} is no directory of backups: {what}", dir.display());
+        let text = format!("{} is not a directory of backups: {what}", dir.display());
         Err(Error::new(ErrorKind::NotAStore, text))
     };
     match disk.kind(dir).map_err(|e| Error::io("look at", dir, &e))? {
@@ -333,13 +333,13 @@ fn identify(disk: &dyn Disk, dir: &Path) -> Result<Contents> {
         Err(BackupFault::Foreign) => refused("its `repository` file was written by another program"),
         Err(BackupFault::Version(version)) => Err(newer(&path, version)),
         Err(BackupFault::Damaged) => {
-            Err(Error::damaged(&path, 0, "the mark of the repository fails its checksum"))
+            Err(Error::damaged(&path, 0, "the header of the repository fails its checksum"))
         }
     }
 }
 
-/// Creates a repository in `dir`, which is empty or has leftovers of an earlier attempt. The mark is written
-/// last.
+/// Creates a repository in `dir`, which is empty or has leftovers of an earlier attempt. The file
+/// `repository` is written last.
 fn create(disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<()> {
     let segments = dir.join(names::BACKED_UP);
     match disk.create_dir(&segments) {

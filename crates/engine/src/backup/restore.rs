@@ -40,7 +40,7 @@ impl Backups {
     /// - [`ErrorKind::Cancelled`]: `progress` returned [`ControlFlow::Break`](std::ops::ControlFlow::Break).
     /// - Any error that prevents a read or write.
     ///
-    /// Nothing is left at `to` then, unless only the last sync failed, that of the directory around `to`.
+    /// Nothing is left at `to` then, unless only the final sync of its parent directory failed.
     pub fn restore<A: Answer>(
         &self,
         number: Option<u64>,
@@ -51,8 +51,8 @@ impl Backups {
         Restore { backups: self, accepts_damage: false }.run(number, to.as_ref(), &mut flow)
     }
 
-    /// The same, but also accepts a damaged backup and lists the damage in the report. The resulting store
-    /// may refuse to open; [`repair`](crate::repair) then copies its good entries.
+    /// Like [`Backups::restore`], but accepts a damaged backup and lists the damage in the report. The new
+    /// store may refuse to open; [`repair`](crate::repair) then copies its good entries.
     ///
     /// # Errors
     ///

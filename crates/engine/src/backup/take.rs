@@ -1,7 +1,7 @@
 //! Takes backups of an open store.
 //!
-//! Order: determine the moment, write the files, sync their directory, write the record, sync its directory.
-//! Commits continue meanwhile. Compaction waits, because it removes files.
+//! Order: capture the backup point, write the files, sync their directory, write the record, sync its
+//! directory. Commits continue meanwhile. Compaction waits, because it removes files.
 
 use std::path::Path;
 
@@ -23,7 +23,7 @@ use crate::progress::{Answer, OnProgress, Progress};
 use crate::state::store_state::StoreState;
 use crate::write::committer::Committer;
 
-/// [`Store::seal_segment`] ends only a longer segment.
+/// [`Store::seal_segment`] seals only a longer segment.
 const SEALED_ABOVE_BYTES: u64 = 64 << 10;
 
 /// # Backups
@@ -58,9 +58,9 @@ impl Store {
 
 /// # Snapshots for replicas
 impl Store {
-    /// Ends the segment that is being written, so that a backup on the same file system can link it and need
-    /// not copy it. A segment of at most 64 KiB goes on, so that repeated calls take no space. On a full disk
-    /// this uses the reserve.
+    /// Seals the active segment, so that a backup on the same file system can link it instead of copying it.
+    /// A segment of at most 64 KiB stays active, so that repeated calls take no space. On a full disk this
+    /// uses the reserve.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! Holds and locks a store that may be damaged, for a verification or a repair.
+//! Identifies and locks a store that may be damaged, for a verification or a repair.
 //!
 //! Invariant: nothing in the directory is created or changed.
 
@@ -12,13 +12,13 @@ use crate::log::directory::{Directory, inspect_damaged, take_lock};
 use crate::log::recovery::policy::RecoveryPolicy;
 use crate::options::Options;
 
-/// A store that may be damaged, held and locked for reading.
+/// A store that may be damaged, under a shared lock.
 #[derive(Debug)]
 pub(crate) struct LockedStore {
     pub(crate) dir: PathBuf,
     pub(crate) options: Options,
     pub(crate) identity: Identity,
-    /// Has the damage that the identity showed.
+    /// Lists the damage that was found in the identity file.
     pub(crate) policy: RecoveryPolicy,
     pub(crate) lock: Box<dyn Lock>,
 }

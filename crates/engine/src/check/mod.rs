@@ -1,4 +1,10 @@
-//! Checks stored bytes against their checksums.
+//! Checks stored bytes against their checksums. Nothing in this folder writes to the store.
+//!
+//! [`verifier`] does the work: it reads segments frame by frame and collects the damage in a [`report`]. Two
+//! callers decide which segments it reads, and how fast. [`verify`] checks a whole store on request; begin
+//! there. [`scrub`] checks an open store slowly in the background.
+//!
+//! [`locked_store`] locks a store that may be too damaged to open.
 
 pub(crate) mod locked_store;
 pub(crate) mod report;

@@ -1,11 +1,11 @@
-//! The scrub: an open store slowly verifies itself, to find rot while other copies still exist to repair it
-//! from.
-//!
-//! Invariants: the scrub writes nothing. It holds a lock that commits need only while it copies the catalog.
-//! It reads no faster than the option allows. A finding stands until its segment is read again or removed.
+//! The scrub: an open store slowly verifies itself, to find corruption while good copies still exist
+//! elsewhere.
 //!
 //! A pass reads the segments in order of their ids. It skips segments that compaction has removed, and leaves
 //! segments that are newer than the pass to the next one.
+//!
+//! Invariants: the scrub writes nothing, and reads no faster than the option allows. It blocks commits only
+//! while it copies the catalog. A finding remains until its segment is read again or removed.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -90,7 +90,7 @@ struct Findings {
 }
 
 impl Passes {
-    /// Replaces the findings of one place.
+    /// Replaces the findings of one segment.
     fn replace(&mut self, segment: Option<SegmentId>, mut damage: Vec<Damage>) {
         self.found.remove(&segment);
         if damage.is_empty() {
@@ -179,7 +179,7 @@ impl Scrub {
                 Some(segment) => {
                     let damage = self.read_segment(&segment, &throttle);
                     let mut passes = self.passes();
-                    // An interrupted read proves nothing, and neither does one of a removed file.
+                    // An interrupted read proves nothing.
                     if state.lifecycle.closing.load(Ordering::Acquire) {
                         return;
                     }
@@ -196,7 +196,7 @@ impl Scrub {
         }
     }
 
-    /// Begins a pass with the small files, if one is due.
+    /// Begins a pass with the identity, the catalog and the checkpoints. Returns `false` if no pass is due.
     fn begin_pass(&self) -> bool {
         let state = &self.state;
         let now = state.environment.clock.monotonic_ns();

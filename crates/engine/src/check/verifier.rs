@@ -1,8 +1,8 @@
-//! The common part of verification and scrub: reads segments with `pread` and verifies every acknowledged
-//! byte.
+//! Reads segments with `pread` and verifies every acknowledged byte, for `verify` and for the scrub.
 //!
-//! Invariant: nothing is changed, and all damage is in the report or in the error. The callers decide which
-//! segments to read, how fast, and when to stop.
+//! The callers decide which segments to read, how fast, and when to stop.
+//!
+//! Invariant: the verifier changes nothing, and all damage that it finds is in the report or in the error.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ use crate::read::system_entries::is_setting;
 
 mod linked;
 
-/// The input of a verification.
+/// The store that a verifier reads.
 #[derive(Debug)]
 pub(super) struct VerifyInput<'a> {
     pub(super) disk: &'a dyn Disk,
@@ -40,7 +40,7 @@ pub(super) struct VerifyInput<'a> {
     pub(super) throttle: Option<&'a dyn ReadThrottle>,
 }
 
-/// A running verification.
+/// Verifies segments and collects the report.
 pub(super) struct Verifier<'a> {
     input: VerifyInput<'a>,
     progress: &'a mut OnProgress<'a>,
@@ -74,7 +74,7 @@ impl<'a> Verifier<'a> {
         }
     }
 
-    /// Reads all segments in the catalog.
+    /// Verifies all segments in the catalog.
     pub(super) fn run(mut self) -> Result<VerifyReport> {
         let records = self.input.catalog.segments.clone();
         for record in &records {
@@ -93,7 +93,7 @@ impl<'a> Verifier<'a> {
         Ok(self.report)
     }
 
-    /// Reads one segment.
+    /// Verifies one segment.
     pub(super) fn run_one(mut self, record: &SegmentRecord) -> Result<VerifyReport> {
         self.verify_segment(record)?;
         Ok(self.report)
@@ -153,7 +153,7 @@ impl<'a> Verifier<'a> {
         }
         match (record.kind, record.sealed) {
             (SegmentKind::Stream, _) => self.verify_stream(record, &*file, &path),
-            // Its values are read with the entries that refer to them.
+            // The values in a linked segment are read with the entries that refer to them.
             (SegmentKind::Linked, _) => Ok(()),
             (_, Some(sealed)) => self.verify_sealed(record, &*file, &path, sealed.length.min(length)),
             (_, None) => self.verify_active(record, &*file, &path, length),
@@ -195,7 +195,7 @@ impl<'a> Verifier<'a> {
                 0,
                 None,
                 None,
-                "the segment's header fails its checksum; the catalog has what it said",
+                "the segment's header fails its checksum; the catalog has a copy of its fields",
             ),
             Some(header) if !record.has_header(&header, self.input.store_id) => {
                 self.add_damage(path, 0, None, None, "the file belongs to another store or another segment");
@@ -240,7 +240,7 @@ impl<'a> Verifier<'a> {
         Ok(())
     }
 
-    /// Reads acknowledged frames after the frame with this number. Returns the number of the last one.
+    /// Verifies the acknowledged frames after frame `number`. Returns the number of the last one.
     fn verify_acknowledged(
         &mut self,
         record: &SegmentRecord,
@@ -266,7 +266,7 @@ impl<'a> Verifier<'a> {
                 let what = match status {
                     FrameStatus::NoFrame => format!("no frame can be read in these {} bytes", next - offset),
                     _ => format!(
-                        "the header of frame {} is damaged; what it said follows from the frames around it",
+                        "the header of frame {} is damaged; its fields follow from the frames around it",
                         number.next()
                     ),
                 };
@@ -379,7 +379,7 @@ impl<'a> Verifier<'a> {
             let last = self.verify_acknowledged(record, &mut frames, path, (end, to), last)?;
             if last < durable_watermark && !self.stopped {
                 let what = format!(
-                    "frame {} was acknowledged and cannot be read, nor any of the {} behind it",
+                    "frame {} was acknowledged and cannot be read, nor any of the {} after it",
                     last.next(),
                     durable_watermark.0 - last.0 - 1
                 );

@@ -1,6 +1,9 @@
-//! Verification: reads every acknowledged byte with `pread` and compares the checksums.
+//! Verifies a whole store on request: its identity, catalog, checkpoints and all segments.
 //!
-//! Changes nothing, and also works on a store that refuses to open.
+//! [`verify`] takes a path, and also works on a store that refuses to open. [`verify_open`] takes an open
+//! store.
+//!
+//! Invariant: a verification changes nothing.
 
 use std::path::Path;
 

@@ -1,11 +1,17 @@
 //! Writes checkpoints of the indexes, so that an open reads only newer frames.
 //!
-//! Invariants: a checkpoint describes a moment between two groups of commits. It gets its name only when the
-//! file and all frames that it covers are durable, and only then is the previous one removed. No compaction
-//! runs meanwhile, because the checkpoint contains addresses. A failure changes nothing and is reported by
-//! [`Stats`](crate::api::stats::Stats).
+//! A store writes a checkpoint at close, after a requested compaction or a sort, and when its log has grown
+//! enough. Commits wait only while the index is frozen. That is quick, because runs are immutable and the
+//! hash index saves the old contents of a slot before it changes the slot.
 //!
-//! Lock order: `compacting` for the whole time, and the commit leadership only for the moment itself.
+//! Invariants:
+//! - A checkpoint describes the state between two groups of commits.
+//! - The file gets its name only when it and all frames that it covers are durable. Only then is the previous
+//!   checkpoint removed.
+//! - No compaction runs meanwhile, because the checkpoint contains addresses.
+//! - A failure changes nothing, and [`Stats`](crate::Stats) reports it.
+//!
+//! Lock order: the compaction lock for the whole time, then the group leadership for the freeze.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -61,7 +67,7 @@ struct Summary {
     records: u64,
 }
 
-/// The state of a store at one moment.
+/// The frozen state that a checkpoint records.
 struct Frozen {
     head: Head,
     image: FrozenIndex,
@@ -143,9 +149,11 @@ impl Maintenance {
         }
     }
 
-    /// Whether the log has grown since the last checkpoint by as much as the option says, and by at least the
-    /// length of that checkpoint, so that checkpoints cost no more than the log itself. In an idle store, a
-    /// checkpoint is also due when there is none, or when it would be much shorter than the last one.
+    /// Whether to write a checkpoint now.
+    ///
+    /// The log must have grown by `Options::checkpoint_bytes` and by the length of the last checkpoint, so
+    /// that checkpoints write no more than the log does. In an idle store, a checkpoint is also due if there
+    /// is none, or if it would be much shorter than the last one.
     pub(super) fn checkpoint_is_due(&self, limit: GarbageLimit) -> bool {
         let tail = self.state.published.tail();
         let last = self.checkpoints.last_written();
@@ -164,7 +172,7 @@ impl Maintenance {
         last >= SHRINK_RECORDS_MIN && self.state.index.current_records() < last / 2
     }
 
-    /// Whether a checkpoint pays at an opportune moment.
+    /// Whether a checkpoint would shorten the next open enough. See [`OPPORTUNE_DIVISOR`].
     fn checkpoint_pays(&self, tail: LogOffset) -> bool {
         let wanted = self.state.options.checkpoint_bytes;
         wanted < u64::MAX && self.uncovered_bytes(tail) >= (wanted / OPPORTUNE_DIVISOR).max(1)
@@ -176,7 +184,7 @@ impl Maintenance {
         self.checkpoint_locked()
     }
 
-    /// The same for a caller that already excludes compactions.
+    /// Writes a checkpoint. The caller must hold the compaction lock.
     pub(super) fn checkpoint_locked(&self) -> Result<()> {
         let state = &self.state;
         state.lifecycle.check_writable()?;
@@ -225,7 +233,7 @@ impl Maintenance {
         }
     }
 
-    /// The state of the store between two groups.
+    /// Freezes the state of the store between two groups of commits.
     fn freeze(&self, writer: &LogWriter) -> Frozen {
         let image = self.state.index.freeze();
         let mut segments = self.state.log.segments.all();

@@ -1,4 +1,18 @@
-//! Background work.
+//! The background work of an open store.
+//!
+//! Begin with [`tasks`]: `Maintenance` holds the state of all tasks, and `Maintenance::maintain` runs each of
+//! them once. [`threads`] runs the same tasks on a schedule.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | [`compaction`] | frees the space of garbage, and restores key order |
+//! | [`checkpoint`] | writes the indexes to a file, so that the next open is fast |
+//! | [`mapped_runs`] | replaces large runs of the index by maps of that file, to save memory |
+//! | [`sweep`] | removes dropped namespaces and deleted ranges from the index |
+//! | [`warm_up`] | loads and maps segments before readers need them |
+//!
+//! [`rate_limiter`] keeps long tasks from taking a whole processor. The compaction lock makes compactions,
+//! checkpoints and backups exclude each other.
 
 pub(crate) mod checkpoint;
 pub(crate) mod compaction;

@@ -1,8 +1,9 @@
-//! Limits the speed of background compactions. They work in slices of time, with pauses of the same length,
-//! so that they use at most half a processor. If garbage accumulates faster than that, the pauses are
-//! skipped.
+//! Limits the speed of background work, and reports its progress.
 //!
-//! Invariant: during a pause, no lock is held except that of the compaction.
+//! The work runs in time slices with pauses of the same length, so it uses about half a processor at most.
+//! Compaction skips the pauses if garbage accumulates too fast.
+//!
+//! Invariant: during a pause, the thread holds no lock except the compaction lock.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -15,12 +16,12 @@ use crate::state::store_state::StoreState;
 
 /// The length of a slice in nanoseconds.
 const SLICE_NS: u64 = 2_000_000;
-/// A pause is no longer, because a longer slice has mostly waited for the disk.
+/// The longest pause. A longer slice has mostly waited for the disk.
 const PAUSE_NS_MAX: u64 = 250_000_000;
 /// The clock is read after this many bytes of work, about ten times per slice.
 const CLOCK_READ_BYTES: u64 = 16 << 10;
 
-/// The pace of one compaction.
+/// The rate limiter of one task.
 pub(crate) struct RateLimiter<'a> {
     state: &'a StoreState,
     /// `None`: no pauses.
@@ -41,14 +42,14 @@ impl fmt::Debug for RateLimiter<'_> {
 }
 
 impl<'a> RateLimiter<'a> {
-    /// With pauses, if `wait` is given.
+    /// A limiter that pauses with `wait`, or never if that is `None`.
     pub(crate) fn new(state: &'a StoreState, wait: Option<&'a Wait<'a>>) -> Self {
         let slice_start_ns = Cell::new(state.environment.clock.monotonic_ns());
         let (skips_pauses, unchecked_bytes) = (Cell::new(false), Cell::new(0));
         Self { state, wait, progress: None, skips_pauses, slice_start_ns, unchecked_bytes }
     }
 
-    /// Without pauses, for a caller that waits for the result.
+    /// A limiter that reports progress and never pauses, for a caller that waits for the result.
     pub(crate) fn with_progress(state: &'a StoreState, progress: &'a mut OnProgress<'a>) -> Self {
         Self { progress: Some(RefCell::new(progress)), ..Self::new(state, None) }
     }
@@ -58,8 +59,8 @@ impl<'a> RateLimiter<'a> {
         self.skips_pauses.set(skips_pauses);
     }
 
-    /// Must be called often, with the bytes of work since the last call and without any lock but that of the
-    /// compaction. Pauses if it is time to.
+    /// Counts `bytes` of work, and pauses if the slice is over. Call this often, with no lock but the
+    /// compaction lock.
     ///
     /// # Errors
     ///
@@ -82,7 +83,7 @@ impl<'a> RateLimiter<'a> {
         Ok(())
     }
 
-    /// The same at a point where the work can no longer be stopped.
+    /// Like [`Self::step`], for work that can no longer be stopped.
     pub(super) fn step_uncancellable(&self, bytes: u64) {
         if self.is_due(bytes) && !self.state.lifecycle.closing.load(Ordering::Acquire) {
             self.pause();

@@ -1,9 +1,9 @@
-//! Removes dropped namespaces and deleted ranges from the index, and spent range tombstones from the log.
+//! Removes dropped namespaces and deleted ranges from the index, and obsolete range tombstones from the log.
 //!
 //! Invariants:
 //! - A sweep removes only entries that no view in use sees.
-//! - A range tombstone leaves the log only after every segment that may hold an entry which it hides. These
-//!   are the segments that existed when the last hidden entry left the index and its garbage queue.
+//! - A range tombstone leaves the log only after every segment that may hold an entry which it covers. These
+//!   segments existed when the last covered entry left the index and its garbage queue.
 
 use std::sync::atomic::Ordering;
 
@@ -17,8 +17,8 @@ use crate::write::job::Job;
 use crate::write::range_tombstones::{CoveredEntries, LiveRangeTombstone};
 
 impl Maintenance {
-    /// Removes the entries of deleted ranges from the index that no view in use sees. The caller must exclude
-    /// compactions. Takes time in proportion to the ranges, and a merge of the index.
+    /// Removes the entries of deleted ranges from the index once no view in use sees them. The caller must
+    /// hold the compaction lock. Takes time in proportion to the ranges, plus a merge of the index.
     pub(super) fn sweep_ranges(&self) {
         let state = &self.state;
         if self
@@ -51,15 +51,14 @@ impl Maintenance {
         }
     }
 
-    /// The same for a caller that does not exclude compactions. If one is running, the work waits until the
-    /// next time.
+    /// Takes the compaction lock and sweeps the ranges. Does nothing if the lock is busy.
     pub(super) fn try_sweep_ranges(&self) {
         if let Ok(_compacting) = self.state.compaction_lock.try_lock() {
             self.sweep_ranges();
         }
     }
 
-    /// Deletes the range tombstones from the log that hide nothing any more. Call this after a compaction.
+    /// Deletes range tombstones from the log once they cover no entry. Call this after a compaction.
     pub(super) fn retire_ranges(&self) -> Result<()> {
         let table = self.state.log.segments.held();
         let framed = table.all().filter(|segment| segment.kind.has_frames());

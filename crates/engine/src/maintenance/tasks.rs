@@ -1,4 +1,6 @@
-//! The state of background work, and its periodic tasks. `threads.rs` schedules them.
+//! The state of all background work, its short periodic tasks, and one round of every task.
+//!
+//! Each of the longer tasks adds its methods to [`Maintenance`] in its own module.
 //!
 //! Invariant: a task that fails leaves the store unchanged or poisons it.
 
@@ -39,7 +41,7 @@ impl Maintenance {
         }
     }
 
-    /// The garbage that earlier compactions could not free. The caller must hold the compaction lock.
+    /// The results of earlier compactions and sorts. The caller must hold the compaction lock.
     pub(super) fn compaction_state(&self) -> MutexGuard<'_, CompactionState> {
         self.compaction_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -85,8 +87,8 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Appends a mark if no later frame has recorded the last sync, or if expiries must be recorded. In the
-    /// latter case the mark is synced. Also frees the buffers that large groups have left.
+    /// Appends a sync marker if no later frame has recorded the last sync, or if expiries must be recorded.
+    /// In the latter case it syncs the marker. Also frees the buffers that large groups have left.
     pub(super) fn write_sync_marker_if_due(&self, record_expiries: bool) -> Result<()> {
         let state = &self.state;
         if state.lifecycle.check_writable().is_err() {
@@ -95,11 +97,11 @@ impl Maintenance {
         if record_expiries {
             state.note_expiries();
         }
-        // Cleared before the time for the mark is read. Later expiries belong to the next mark.
+        // Cleared before the time of the marker is read. Later expiries belong to the next marker.
         let expiries = record_expiries && state.expiry_seen.swap(false, Ordering::AcqRel);
         let needs_marker = {
             let mut guard = self.committer.writer.try_lock().ok();
-            // If somebody is writing, that frame carries the mark.
+            // If a commit is being written, its frame carries the durable watermark.
             guard.as_mut().and_then(|guard| guard.as_mut()).is_some_and(|writer| {
                 writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
                 writer.state.durable_watermark > writer.written_watermark

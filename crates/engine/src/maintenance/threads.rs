@@ -1,9 +1,19 @@
-//! The background threads of a store. They lead the commits of futures, record how far the log is durable,
-//! merge the runs of the index, compact and write checkpoints, preload segments and the slot table, and
-//! scrub if the option is set.
+//! The background threads of a store, and the loop of each.
 //!
-//! Invariants: a thread that panics first poisons its store, so that nobody waits for its work. If a
-//! necessary thread cannot be started, none keeps running.
+//! | thread | work |
+//! | --- | --- |
+//! | `pentad-commit` | leads the commits of futures |
+//! | `pentad-mark` | records the durable watermark, expiries and settings |
+//! | `pentad-index` | merges the runs of the index |
+//! | `pentad-compact` | sweeps, compacts, sorts, writes checkpoints, and maps written pages |
+//! | `pentad-scrub` | scrubs, if the option is set |
+//! | `pentad-watch` | wakes watches; starts on demand |
+//! | `pentad-preload`, `pentad-slots` | preload segments and the hash index after an open |
+//!
+//! A read-only store has at most the two threads that preload.
+//!
+//! Invariants: a thread that panics poisons its store, so that no caller waits for its work. If a necessary
+//! thread cannot be started, none keeps running.
 
 use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
@@ -17,11 +27,11 @@ use crate::env::memory_limit;
 use crate::error::{Error, Result};
 use crate::write::settings::RECORDING;
 
-/// How often to check whether a mark is due. So a mark follows each synced group within this time.
+/// How often to check whether a sync marker is due. A marker follows each synced group within this time.
 const TICK: Duration = Duration::from_millis(100);
-/// After this many ticks, once a second, expiries are recorded.
+/// Expiries are recorded once in this many ticks, which is one second.
 const EXPIRY_TICKS: u32 = 10;
-/// How long a thread parks at most that others unpark when there is work.
+/// The longest sleep of a thread that others unpark when there is work.
 const PARK: Duration = Duration::from_secs(5);
 
 /// The running threads, which are joined when the store is closed.
@@ -58,7 +68,7 @@ impl StopSignal {
         *stopped
     }
 
-    /// The same, but [`std::thread::Thread::unpark`] also ends the wait.
+    /// Like [`Self::wait_for`], but [`std::thread::Thread::unpark`] also ends the wait.
     fn park_for(&self, time: Duration) -> bool {
         if !self.is_set() {
             std::thread::park_timeout(time);
@@ -159,13 +169,15 @@ fn sync_marker_loop(maintenance: &Maintenance, stop: &StopSignal) {
     while !stop.wait(1) {
         tick = tick.wrapping_add(1);
         let is_second = tick.is_multiple_of(EXPIRY_TICKS);
-        state.background_errors.record("recording marks", maintenance.write_sync_marker_if_due(is_second));
+        state
+            .background_errors
+            .record("writing a sync marker", maintenance.write_sync_marker_if_due(is_second));
         if is_second {
             state.background_errors.record(RECORDING, maintenance.committer.record_settings());
         }
         // Commits without a sync do not notice that the directory was removed.
         if is_second && std::mem::replace(&mut checked, state.published.tail()) != checked {
-            state.background_errors.record("looking for the log", maintenance.check_not_removed());
+            state.background_errors.record("checking that the log exists", maintenance.check_not_removed());
         }
     }
 }
@@ -174,8 +186,8 @@ fn sync_marker_loop(maintenance: &Maintenance, stop: &StopSignal) {
 /// once when a range asks for it.
 fn index_loop(maintenance: &Maintenance, stop: &StopSignal) {
     const BUSY: Duration = Duration::from_millis(5);
-    /// Beyond memory a merge reads the keys of replaced versions from the disk, and displaces hot pages. So a
-    /// pause of the writers must be this many times longer to start one.
+    /// If the store exceeds memory, a merge reads the keys of replaced versions from the disk and evicts hot
+    /// pages. So the writers must be idle this many times longer before a merge starts.
     const DISK_FACTOR: u32 = 32;
     let state = &maintenance.state;
     let mut seen = state.published.tail();
@@ -196,13 +208,15 @@ fn index_loop(maintenance: &Maintenance, stop: &StopSignal) {
     }
 }
 
-/// Compacts and writes checkpoints when it pays. On a separate thread, because marks must not wait for that.
+/// Compacts and writes checkpoints when they are due. On a separate thread, because sync markers must not
+/// wait for this work.
 fn compaction_loop(maintenance: &Maintenance, stop: &StopSignal) {
     /// How often to check, in ticks.
     const TICKS: u32 = 2;
     /// After this many checks without a write, the store counts as idle.
     const IDLE_CHECKS: u32 = 2;
-    /// After this many checks with few writes, cold segments are sorted and written pages are mapped.
+    /// After this many checks with few writes, about two seconds, cold segments are sorted and written pages
+    /// are mapped.
     const QUIET_CHECKS: u32 = 10;
     let state = &maintenance.state;
     let (mut seen, mut idle_checks, mut quiet_checks) = (state.published.tail(), 0, 0_u32);
@@ -213,7 +227,7 @@ fn compaction_loop(maintenance: &Maintenance, stop: &StopSignal) {
         quiet_checks = if maintenance.is_quiet_since(seen) { quiet_checks.saturating_add(1) } else { 0 };
         seen = now;
         let limit = if idle_checks >= IDLE_CHECKS { GarbageLimit::Idle } else { GarbageLimit::Busy };
-        // Closing the store waits for this lock, so nobody else has opened the directory yet.
+        // Closing the store waits for this lock, so no other process has opened the directory yet.
         if let Ok(_still_open) = state.compaction_lock.try_lock()
             && state.lifecycle.check_writable().is_ok()
             && let Some(shared) = &maintenance.committer.shared
@@ -230,7 +244,8 @@ fn compaction_loop(maintenance: &Maintenance, stop: &StopSignal) {
                 .background_errors
                 .record("compacting", maintenance.compact_garbage(limit, Some(&|time| !stop.wait_for(time))));
         }
-        // Garbage and checkpoints wait for a sort, so it stops resting once a segment has been written.
+        // Compactions and checkpoints wait for a sort, so it stops pausing once the log has grown by a
+        // segment.
         let is_late = || state.published.tail().0.saturating_sub(now.0) > state.options.segment_bytes;
         let is_quiet = quiet_checks >= QUIET_CHECKS;
         if is_quiet

@@ -1,8 +1,12 @@
-//! Background work that spares readers their waits for single pages and their page faults, in a store that
-//! fits into memory. Sealed segments move into huge pages, which make random reads cheaper.
+//! Loads and maps segments in the background, so that readers avoid page faults and reads of single pages.
 //!
-//! Invariant: only the speed depends on this module. It reads a byte only after the system has mapped its
-//! page, so a bad block that no reader needs does not end the process.
+//! This applies only to a store that fits into memory. After an open from a checkpoint, a segment is
+//! preloaded once readers have needed enough of its pages. After writes, the pages are cached but not mapped,
+//! so this module maps them. Finally it moves sealed segments into huge pages, which make random reads
+//! cheaper.
+//!
+//! Invariant: only the speed depends on this module. It reads a byte only after the operating system has
+//! mapped its page, so a bad block that no reader needs does not end the process.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -94,7 +98,7 @@ impl Maintenance {
         }
     }
 
-    /// Stops when the store is closed or compaction has removed the segment.
+    /// Calls `work` for each extent of a segment. Stops when the store is closed or the segment is removed.
     fn each_extent(&self, id: SegmentId, work: impl Fn(&Segment, &StoreMap, Range<u64>)) {
         let segment = || {
             self.state.log.segments.get(id).filter(|_| !self.state.lifecycle.closing.load(Ordering::Acquire))
@@ -105,7 +109,7 @@ impl Maintenance {
         }
     }
 
-    /// Whether nobody writes to the file of a segment any more. A record log may still write to a linked one.
+    /// Whether the file of a segment is immutable. A record log may still write to a linked segment.
     fn is_sealed(&self, id: SegmentId) -> bool {
         self.state.log.segments.get(id).is_some_and(|segment| match segment.kind {
             SegmentKind::Log => self.state.log.segments.now().logs().last().is_some_and(|last| last.id != id),
@@ -123,7 +127,7 @@ impl Maintenance {
     }
 
     /// Maps the cached pages of the segments that no checkpoint covered at the open, because a write does not
-    /// map its page. Stops when the writes are no longer few.
+    /// map its page. Stops when the store gets busy.
     pub(super) fn map_written(&self, mapped: &mut MapProgress, wait: &Wait<'_>) {
         let state = &self.state;
         let table = state.log.segments.held();
@@ -153,7 +157,7 @@ impl Maintenance {
         }
     }
 
-    /// Whether little was written since the log ended at `tail`.
+    /// Whether the log has grown by at most 1/64 of a segment since it ended at `tail`.
     pub(super) fn is_quiet_since(&self, tail: LogOffset) -> bool {
         self.state.published.tail().0.saturating_sub(tail.0) <= self.state.options.segment_bytes / 64
     }

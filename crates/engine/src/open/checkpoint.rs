@@ -27,7 +27,7 @@ use crate::maintenance::mapped_runs::runs_of_checkpoint;
 use crate::numbers::Sequence;
 use crate::state::log_entries::LogEntries;
 
-/// The facts from the checkpoints of a store.
+/// The result of the search for checkpoints.
 #[derive(Debug, Default)]
 pub(super) struct FoundCheckpoint {
     checkpointed: Checkpointed,
@@ -38,7 +38,7 @@ pub(super) struct FoundCheckpoint {
     helpers: Helpers,
 }
 
-/// The result of reading a store.
+/// The result of replaying the log.
 #[derive(Debug)]
 pub(super) struct Replayed {
     pub(super) recovered: Recovered,
@@ -52,7 +52,7 @@ pub(super) struct Replayed {
 }
 
 impl FoundCheckpoint {
-    /// Only the mark from the checkpoints, without an index to continue from.
+    /// Keeps only the durable watermark of the checkpoints, so that the whole log is replayed.
     pub(super) fn without_index(self) -> Self {
         let checkpointed = Checkpointed { covered: None, ..self.checkpointed };
         Self { checkpointed, file: None, ..self }

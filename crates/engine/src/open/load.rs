@@ -57,7 +57,7 @@ impl OpenStore {
         let (dir, options) = options.hold(path, names::IDENTITY)?;
         let (options, disk) = (&options, &options.environment.disk);
         let lock = take_lock(options, &dir, read_only)?;
-        // Read the identity again under the lock, because the previous holder may have announced something.
+        // Read the identity again under the lock, because the previous holder may have enabled a feature.
         let identity = find(&dir, options, false).map_err(with_advice)?;
         let features = identity.features;
         if !read_only && features.read_only_compatible != 0 {
@@ -74,7 +74,7 @@ impl OpenStore {
         Self::start(load(dir, *identity, options, read_only, RecoveryPolicy::Refuse, lock)?)
     }
 
-    /// Opens the store at `path` for reading, whatever is missing.
+    /// Opens the store at `path` for reading, and skips its damaged parts.
     pub(crate) fn open_damaged(path: &Path, options: &Options) -> Result<Self> {
         let LockedStore { dir, options, identity, policy, lock } = LockedStore::new(path, options)?;
         Self::start(load(dir, identity, &options, true, policy, lock)?)
@@ -261,8 +261,7 @@ fn load(
     Ok(maintenance)
 }
 
-/// Checks that the end of the log is consistent and, unless the store is only read, that there are enough
-/// numbers to continue.
+/// Checks that the end of the log is consistent. For a writer, also checks that no counter is exhausted.
 pub(super) fn check_end(
     dir: &Path,
     identity: &Identity,
@@ -275,7 +274,7 @@ pub(super) fn check_end(
     };
     if state.retention_watermark > state.last_sequence.next() {
         let text = format!(
-            "the floor of the batch log of {} is {}, behind the last commit, {}",
+            "the retention watermark of {} is {}, after the last commit, {}",
             dir.display(),
             state.retention_watermark,
             state.last_sequence
@@ -299,7 +298,7 @@ fn catch_up(committer: &Committer) -> Result<()> {
     Ok(())
 }
 
-/// The home of long arrays. A reader creates no files unless the options ask for a limit.
+/// The storage for long arrays. A reader creates no files unless the options set a memory limit.
 fn scratch_of(options: &Options, dir: &Path, read_only: bool) -> Scratch {
     if read_only && options.index_memory_bytes.is_none() {
         return Scratch::default();
@@ -313,7 +312,8 @@ fn batches_of(segments: &SegmentTable, retention_watermark: Sequence, next: Sequ
     if retention_watermark >= next {
         return BatchLog::new(retention_watermark, next);
     }
-    // If that header is unreadable, the recorded floor applies, and reading the commit reports the damage.
+    // If that header is unreadable, the retention watermark applies, and reading the commit reports the
+    // damage.
     let first = CommitSearch::new(segments.held()).next_from(SegmentId(0), 0);
     let first = first.map_or(retention_watermark, |place| place.map_or(next, |place| place.header.sequence));
     BatchLog::new(retention_watermark.max(first), next)

@@ -1,9 +1,14 @@
-//! Opens stores.
+//! Opens and closes stores.
 //!
-//! [`load`] has all steps of an open, and [`damaged`] those for a damaged store. [`checkpoint`] finds the
-//! checkpoint to begin with. [`rebuild`] builds the indexes from the frames after it ([`tail`]), or from the
-//! whole log. [`end_check`] checks whether the log can be continued, [`ranges`] finds the range tombstones,
-//! and [`registrations`] the namespaces. [`waiting`] waits for a store that is open elsewhere.
+//! Begin with [`load`], which has all steps of an open:
+//!
+//! 1. Check the identity of the directory, and take its lock.
+//! 2. Find the [`checkpoint`], and replay the log after it. Without a checkpoint, replay the whole log.
+//! 3. [`rebuild`] the indexes: from all entries, or by applying the [`tail`] of the log to the checkpoint.
+//! 4. Load the range tombstones ([`ranges`]) and the [`namespaces`] from the system entries.
+//!
+//! The result is an [`open_store`]. It owns the state, the committer and the background threads, and closes
+//! them in order.
 
 mod checkpoint;
 mod load;

@@ -1,7 +1,7 @@
-//! Finds the registrations of namespaces in the system entries at open.
+//! Loads the registrations of namespaces from the system entries at open.
 //!
 //! Invariant: a damaged registration is neither ignored nor a reason to refuse the store. Known namespaces
-//! keep working, and questions that depend on the lost registration fail. This module only reads.
+//! keep working, and calls that depend on the lost registration fail. This module only reads.
 
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::Keyspace;
@@ -33,8 +33,8 @@ pub(crate) fn load_namespaces(state: &StoreState) -> Result<()> {
     let fault = fault.filter(|_| !planted(Bug::RegistrationPassedOver));
     let fault = fault.map(|cause| {
         let text = format!(
-            "not all namespaces of {} are known any more, so none can be made, and of a name that is not among them nobody can say \
-             whether it is there ({cause}); those that are known can be used, and `pentad repair` copies all into a new store",
+            "not all namespaces of {} are known any more, so none can be created, and an unknown name may belong to a lost \
+             namespace ({cause}); the known ones can be used, and `pentad repair` copies all into a new store",
             state.dir.display()
         );
         Error::new(ErrorKind::Damaged, text)
@@ -70,7 +70,7 @@ fn load_namespace(state: &StoreState, key: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// Skipped frames may have contained registrations. If so, there are entries of a namespace without one.
+/// Reports a namespace that has entries and no registration. A skipped frame may have contained it.
 fn find_unregistered(state: &StoreState) -> Option<Error> {
     let mut next = Keyspace::numbered(1);
     while let Some(keyspace) = next.and_then(|from| state.index.first_named(from)) {

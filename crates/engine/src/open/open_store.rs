@@ -1,10 +1,10 @@
-//! The parts of an open store, and their close.
+//! Owns the parts of an open store, and closes them in order.
 //!
 //! Invariant: after a successful close, the next open knows the end of the log and that it is durable.
 //!
 //! Lock order: the compaction lock or the settings, the leadership of the commit queue, the log writer, the
-//! catalog. The pins, the scrub and the index come last and are held only for moments. Readers take only
-//! those.
+//! catalog. The locks of the pins, the scrub and the index come last and are held only briefly. Readers take
+//! only these last locks.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

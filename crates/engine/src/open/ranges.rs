@@ -1,7 +1,7 @@
-//! Finds the range tombstones in the system entries at open.
+//! Loads the range tombstones from the system entries at open.
 //!
-//! Invariant: nobody reads before all range tombstones that hide something are known. If one may be lost, the
-//! open is refused, because deleted keys would return.
+//! Invariant: no read starts before the index has every live range tombstone. If one may be lost, the open is
+//! refused, because deleted keys would return.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,21 +19,21 @@ use crate::write::range_tombstones::{
     CoveredEntries, LiveRangeTombstone, LiveRangeTombstones, read_range_tombstones,
 };
 
-/// The known range tombstones during an open.
+/// Loads the range tombstones during an open.
 #[derive(Debug, Default)]
 pub(super) struct RangeLoader {
     /// Whether the store can have range tombstones.
     is_supported: bool,
     /// Whether to ignore lost ones.
     skips: bool,
-    /// Those that the checkpoint has.
+    /// The range tombstones that the checkpoint covers.
     covered: BTreeSet<RangeId>,
-    /// Those among them that hide entries in the index of the checkpoint.
+    /// The covered tombstones that still hide entries in the index of the checkpoint.
     live_ranges: Vec<RangeKey>,
 }
 
 impl RangeLoader {
-    /// Reads the range tombstones from the index of a checkpoint. `live_ranges` are those that hide entries in it.
+    /// Reads the range tombstones from the index of a checkpoint. `live_ranges` still hide entries in it.
     pub(super) fn of_checkpoint(
         dir: &Path,
         identity: &Identity,
@@ -60,7 +60,7 @@ impl RangeLoader {
         if is_lost && !self.skips { Err(lost_range(dir)) } else { Ok(keys) }
     }
 
-    /// Restores the hiding tombstones in the index of a checkpoint, before anything is applied to it.
+    /// Restores the live tombstones in the index of a checkpoint, before anything is applied to it.
     pub(super) fn restore(&mut self, index: &Index<LogEntries>, segments: &SegmentTable) -> Result<()> {
         let live_ranges = std::mem::take(&mut self.live_ranges).into_iter();
         let tombstones = live_ranges.map(|range| self.locate(range, segments)).collect::<Result<_>>()?;
@@ -111,6 +111,7 @@ impl RangeLoader {
 
 /// The error for a store in which a range tombstone may be lost.
 fn lost_range(dir: &std::path::Path) -> Error {
-    let text = "an entry that may say which range of keys was deleted cannot be read any more, so deleted keys could come back";
+    let text =
+        "an entry that may be a range tombstone cannot be read any more, so deleted keys could come back";
     Error::damaged(dir, 0, text)
 }

@@ -46,14 +46,15 @@ impl IndexBuilder {
         }
     }
 
-    /// The same for frames after a checkpoint, whose index has everything before them.
+    /// Prepares for the frames after a checkpoint, whose index has everything before them.
     pub(super) fn after_checkpoint(self) -> Self {
         Self { tail: Some(Tail::new(&self.scratch)), ..self }
     }
 
-    /// Builds the indexes as of `now`. Without `checkpoint_index`, they serve views at the commit `oldest` and later.
-    /// With `checkpoint_index`, the index of a checkpoint, they continue it and serve only the view `now`. Also counts
-    /// the live bytes of each segment.
+    /// Builds the indexes as of `now`, and counts the live bytes of each segment.
+    ///
+    /// Without a checkpoint, the indexes serve views at the commit `oldest` and later. With one, they
+    /// continue its index and serve only the view `now`.
     pub(super) fn finish(
         self,
         checkpoint_index: Option<Index<LogEntries>>,
@@ -78,7 +79,7 @@ impl IndexBuilder {
         })
     }
 
-    /// The position of a segment in `segments`. The replay shows one segment after the other.
+    /// The position of a segment in `segments`. The replay visits one segment after the other.
     fn position_of(&mut self, segment: SegmentId) -> u32 {
         if self.segments.last() != Some(&segment) {
             self.segments.push(segment);

@@ -1,7 +1,7 @@
 //! Collects the entries after a checkpoint at open, and applies them to the index of the checkpoint.
 //!
-//! Invariant: entries are applied in the order of the log, in few changes, so the cost is that of sorting
-//! them. Nobody has a view yet, so replaced versions are dropped at once.
+//! Invariant: entries are applied in log order and in few large batches, so the cost is about one sort. No
+//! view exists yet, so replaced versions are dropped at once.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::log::segment_table::SegmentTable;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
 use crate::state::log_entries::LogEntries;
 
-/// So few entries are one change, however little memory is left.
+/// The least number of entries to apply at a time, however little memory is left.
 const SLICE_MIN: usize = 8;
 /// About the memory that an entry takes while its change is applied.
 const CHANGE_BYTES: u64 = 288;
@@ -85,7 +85,7 @@ impl Tail {
         });
     }
 
-    /// Applies all entries to the index, of which nobody has a view yet. Also counts the live bytes of each
+    /// Applies all entries to the index, which must have no views yet. Also counts the live bytes of each
     /// segment.
     pub(super) fn apply(&self, index: &Index<LogEntries>, segments: &SegmentTable, now: View) {
         index.expect_changes(self.entries.len());
@@ -131,7 +131,7 @@ impl Tail {
             let rank = (Sequence(entry.sequence), entry.ordinal);
             changes.push(Change { space, key, hash: entry.hash, version, rank, before: None });
         }
-        // These lookups overlap their reads of the replaced versions. Those of `apply` would wait for each.
+        // These lookups overlap their reads of the replaced versions. `apply` would wait for each read.
         let names: Vec<_> =
             changes.iter().map(|&Change { space, key, hash, .. }| IndexKey { space, key, hash }).collect();
         let replaced = index.resolve(&names);

@@ -1,4 +1,4 @@
-//! Verifies the values that entries have in linked segments.
+//! Verifies the values that are stored in linked segments.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
-//! Makes the copy of one entry for a compaction.
+//! Copies one entry for a compaction.
 //!
-//! Invariant: the value is verified at this moment, whatever earlier reads have found, because the copy gets
-//! a checksum of its own.
+//! Invariant: the value is verified during the copy, even if an earlier read has verified it, because the
+//! copy gets a new checksum.
 
 use super::source::{Provenance, Source, Sources};
 use crate::error::{Error, Result};
@@ -23,8 +23,8 @@ pub(super) fn prefetch_provenance(address: Address, inputs: &Sources) {
 }
 
 impl Maintenance {
-    /// The copy of the entry at `address`; a tombstone if it only `as_tombstone` older ones. An entry whose subject
-    /// is not the `expected` one counts as damaged.
+    /// Copies the entry at `address`, or with `as_tombstone` only its key. An entry whose subject is not the
+    /// `expected` one counts as damaged.
     pub(super) fn copy_entry(
         &self,
         address: Address,

@@ -1,7 +1,11 @@
-//! Finds the segments whose entries a range has to fetch one by one, from a sample of the ordered index.
+//! Finds the segments that make range scans slow, because neighboring keys lie far apart in them.
 //!
-//! Invariant: the chosen log segments are a beginning of the log. The chosen segments hold at least twice
-//! the share of all keys below which a compacted segment counts as thin, so sorting comes to an end.
+//! The module samples ranges of the ordered index, and compares only the addresses of their entries.
+//! Loads in key order, queues and long entries never need a sort.
+//!
+//! Invariants: the chosen log segments are a prefix of the log. A sort takes at least an eighth of all keys,
+//! and a compacted segment is sparse below a sixteenth. So the output of a sort is sorted again only after
+//! the store has doubled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,14 +18,14 @@ use crate::state::store_state::StoreState;
 
 /// Keys in a sampled range.
 const RANGE_KEYS: usize = 256;
-/// Sampled ranges for each segment, and at least.
+/// The number of sampled ranges per segment, and the least number in total.
 const RANGES_PER_SEGMENT: usize = 4;
 const RANGES_MIN: usize = 64;
-/// A log segment is scattered if a range jumps in it for more than one in so many entries.
+/// A log segment is unsorted if a range jumps for more than this fraction of its entries there.
 const JUMP_DIVISOR: u64 = 4;
-/// A compacted segment is thin if it holds fewer than one in so many of the keys between its ends.
+/// A compacted segment is sparse if it holds less than this fraction of the keys in its key range.
 const SPARSE_DIVISOR: u64 = 16;
-/// Longer entries take about a page each in any order.
+/// Longer entries are not worth sorting: they cost about one page each in any order.
 const ENTRY_BYTES_MAX: u64 = PAGE_BYTES / 2;
 
 /// The visits of the sampled ranges to one segment.
@@ -37,7 +41,7 @@ struct Visits {
 #[derive(Debug)]
 struct Sample {
     by_slot: BTreeMap<usize, Visits>,
-    /// The number of entries that a range stands for.
+    /// The number of entries that one sampled range represents.
     step: u64,
 }
 
@@ -80,7 +84,7 @@ impl Sample {
 }
 
 impl Maintenance {
-    /// Whether a walk over all keys has to fetch more than one entry in [`SPARSE_DIVISOR`] alone.
+    /// Whether more than one entry in [`SPARSE_DIVISOR`] lies in an unsorted segment.
     pub(super) fn has_poor_locality(&self) -> bool {
         let sample = Sample::take(&self.state);
         let unsorted_entries: u64 =
@@ -88,8 +92,8 @@ impl Maintenance {
         unsorted_entries * SPARSE_DIVISOR > sample.entries()
     }
 
-    /// The segments among `cold` that are worth sorting together; often none. `fitting` tells how many of the
-    /// first ones a sort can take.
+    /// The segments among `cold` that are worth sorting together; often none. `fitting` returns how many of
+    /// the first ones a sort can take.
     pub(super) fn unsorted_segments(
         &self,
         cold: Vec<Arc<Segment>>,
@@ -99,7 +103,7 @@ impl Maintenance {
         let (logs, mut chosen): (Vec<_>, Vec<_>) =
             cold.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
         chosen.retain(|segment| sample.unsorted_entries(segment) > 0);
-        // The longest beginning of the log that is scattered for the most part.
+        // The longest prefix of the log that is mostly unsorted.
         let (mut live, mut unsorted, mut count) = (0, 0, 0);
         for (at, segment) in logs.iter().enumerate() {
             live += segment.live_bytes();

@@ -1,9 +1,19 @@
-//! Compaction rewrites the needed entries of old segments in key order, and removes those segments.
+//! Compaction copies the needed entries of old segments in key order, and removes those segments.
 //!
-//! [`compaction`] runs one compaction from start to end. [`picker`] decides when one is due and picks its
-//! inputs. [`scan`] and [`source`] find the entries to keep, [`copy`] copies each, [`output`] writes them, and
-//! [`swap`] replaces the inputs. [`locality`] finds segments that make ranges slow, and [`sort`] compacts them to
-//! restore key order.
+//! Begin with [`rewrite`], which runs these steps:
+//!
+//! 1. [`picker`] decides whether a compaction is due, and picks its input segments.
+//! 2. [`source`] reads the inputs. A full compaction then walks the index for the entries to keep. A partial
+//!    compaction finds them with a [`scan`] of its inputs.
+//! 3. [`copy`] verifies and copies each entry, and [`output`] writes the copies into new segments.
+//! 4. [`swap`] replaces the inputs by the output, in the catalog and in the index.
+//!
+//! A sort is a compaction that restores key order instead of freeing space. [`locality`] finds the segments
+//! that make range scans slow. [`sort`] rewrites them with an external merge sort, which reads each
+//! [`sorted_run`].
+//!
+//! In memory, a compaction needs 32 bytes per kept entry, 16 per moved entry, and about 6 per entry of an
+//! input from the log.
 
 mod copy;
 mod locality;

@@ -1,4 +1,7 @@
-//! Where compaction writes to: segments of moved entries in key order.
+//! Writes the output of a compaction: new segments of moved entries, in key order.
+//!
+//! Invariant: after [`Output::finish`], every segment is sealed and durable. The catalog lists none of them
+//! before the swap, so the next open removes the output of an interrupted compaction.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,39 +27,39 @@ use crate::planted::{NewerBug, planted};
 use crate::read::system_entries::is_setting;
 use crate::write::committer::Committer;
 
-/// Entries that go into one frame, up to so many bytes.
+/// A frame is written once its entries have this many bytes.
 const FRAME_BYTES: u64 = 48 << 10;
-/// Bytes that are written before they are synced.
+/// The output is synced after this many bytes, so that the sync of a commit never waits for all of it.
 const SYNC_BYTES: u64 = 8 << 20;
 
-/// An entry that was copied, in 16 bytes: a compaction can move very many.
+/// The old and the new address of a copied entry. It takes only 16 bytes, because a compaction can move very
+/// many.
 #[derive(Clone, Copy, Debug, bytemuck::Pod, bytemuck::Zeroable)]
 #[repr(C)]
 pub(super) struct MovedEntry {
     from: u64,
-    /// The finished segment that it was copied to.
+    /// The position of the new segment in the output.
     segment: u32,
-    /// Where it stands there, in units of [`UNIT`] bytes, and [`TOMBSTONE_BIT`].
+    /// The offset in that segment, in units of [`UNIT`] bytes, and [`TOMBSTONE_BIT`].
     start: u32,
 }
 
-/// Where an entry comes from.
+/// The reason for which an entry is copied, and its old address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// The index holds the one that stands here.
+    /// The index refers to the entry at this address.
     Indexed(Address),
-    /// The index wants none of this key; the one that stands here stays as a tombstone because of what it
-    /// hides.
+    /// The index does not need the entry at this address. A tombstone replaces it, to hide older entries.
     Tombstone(Address),
-    /// The same, and where it stood does not matter any more.
+    /// A tombstone whose old address no longer matters.
     Untracked,
 }
 
-/// Marks an entry that the index does not want, and that stays because of what it hides.
+/// Flags an entry with the origin [`Origin::Tombstone`].
 const TOMBSTONE_BIT: u32 = 1 << 31;
 
 impl MovedEntry {
-    /// Where it stood.
+    /// The old address.
     pub(super) fn from(self) -> Address {
         Address::new(self.from)
     }
@@ -65,13 +68,13 @@ impl MovedEntry {
         self.start & TOMBSTONE_BIT != 0
     }
 
-    /// Where it stands now, once the segments of the output are in the table.
+    /// The new segment and address. The segments of the output must be in the segment table.
     pub(super) fn to<'a>(self, output: &'a Output<'_>) -> (&'a Arc<Segment>, Address) {
         let (segment, offset) = self.place(output);
         (segment, segment.address(offset))
     }
 
-    /// Its segment in the output, and its offset there.
+    /// The new segment, and the offset in it.
     pub(super) fn place<'a>(self, output: &'a Output<'_>) -> (&'a Arc<Segment>, u64) {
         let segment = &output.segments[usize::try_from(self.segment).expect("it was counted in memory")].1;
         (segment, u64::from(self.start & !TOMBSTONE_BIT) * UNIT)
@@ -85,7 +88,8 @@ pub(super) struct Output<'a> {
     pub(super) shared: &'a LogContext,
     epoch: u32,
     base: LogOffset,
-    /// The reserve of disk suffices for all of it, so that its use is not in vain.
+    /// Whether the output may use the disk reserve. It must fit as a whole, or the reserve would be spent in
+    /// vain.
     may_use_reserve: bool,
     /// Whether entries are packed.
     packs: bool,
@@ -115,14 +119,14 @@ struct OpenSegment {
     page_sums: PageSums,
     last_sequence: Sequence,
     streams: BTreeSet<SegmentId>,
-    /// Bytes of what only hides something.
+    /// The bytes of tombstones that the index does not refer to.
     hiding_bytes: u64,
-    /// The end of what has been synced.
+    /// The end of the synced bytes.
     synced: u64,
 }
 
 impl<'a> Output<'a> {
-    /// An output for about so many bytes of entries.
+    /// An output for about `bytes` of entries.
     pub(super) fn new(committer: &'a Committer, base: LogOffset, bytes: u64) -> Result<Self> {
         let state = &committer.state;
         let shared = committer.shared.as_ref().ok_or_else(|| state.lifecycle.closed_error())?;
@@ -151,7 +155,7 @@ impl<'a> Output<'a> {
         })
     }
 
-    /// Makes room in the list of an empty output, so that the list is not copied as it grows.
+    /// Reserves capacity in an empty output, so that its list of moved entries is not copied as it grows.
     pub(super) fn expect_entries(&mut self, count: usize) {
         debug_assert!(self.moved.is_empty(), "entries were written already");
         self.moved = SpillVec::with_capacity(count, &self.committer.state.scratch);
@@ -182,7 +186,7 @@ impl<'a> Output<'a> {
         limiter.step(bytes)
     }
 
-    /// Writes and seals what is left.
+    /// Writes the pending entries, and seals the last segment.
     pub(super) fn finish(&mut self) -> Result<()> {
         if !self.pending.is_empty() {
             self.write_frame()?;
@@ -263,7 +267,6 @@ impl<'a> Output<'a> {
         self.buffers = frames.into_buffers();
         self.pending.clear();
         let path = self.path(&current.new.record);
-        // A little at a time, so that the syncs of others do not wait for all of it at once.
         let synced = if current.end - current.synced >= SYNC_BYTES {
             current.synced = current.end;
             written.and_then(|()| current.new.file.sync_whole())
@@ -274,8 +277,7 @@ impl<'a> Output<'a> {
         synced.map_err(|e| Error::io("write to", &path, &e))
     }
 
-    /// Whether the current segment, if there is one, takes so many bytes more; its file is made longer for
-    /// them.
+    /// Extends the current segment by `bytes` if necessary. Returns `false` if they need a new segment.
     fn make_space(&mut self, bytes: u64) -> Result<bool> {
         let Some(current) = &mut self.current else { return Ok(true) };
         let (new, end) = (&mut current.new, current.end + bytes);
@@ -284,7 +286,7 @@ impl<'a> Output<'a> {
         }
         match grow(&*new.file, new.capacity, end, new.map.length()) {
             Ok(length) => new.capacity = length,
-            // The next one can be made of the reserve.
+            // The next segment can use the reserve.
             Err(e) if is_full(&e) => return Ok(false),
             Err(e) => {
                 let path = self.committer.state.dir.join(names::segment(new.record.id, new.record.kind));
@@ -350,7 +352,8 @@ impl<'a> Output<'a> {
     }
 }
 
-/// Announces a feature. Returns `false` if the disk has no room for that: compaction has to make room.
+/// Enables a feature. Returns `false` if the disk is too full for that, so that the compaction can still free
+/// space.
 fn enable_feature(committer: &Committer, feature: Feature) -> Result<bool> {
     let state = &committer.state;
     if state.log.feature_flags.is_enabled(feature) {

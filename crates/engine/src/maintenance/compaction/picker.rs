@@ -1,7 +1,8 @@
-//! Which segments a compaction takes in, and when one is due.
+//! Decides when a compaction is due, and picks its input segments.
 //!
-//! Invariant: log segments are taken oldest first without a gap, sealed, and wholly below the floor of the
-//! batch log; a segment that is left alone because of damage holds back those of the log behind it.
+//! Invariant: the picked log segments are a prefix of the log. They are sealed, and lie wholly below the
+//! retention watermark. Recovery and `verify` detect a missing segment by a gap in the frames, so a damaged
+//! log segment holds back all later ones.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,20 +17,20 @@ use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
 
-/// Where the disk is full, a segment is copied for so small a part of its length.
+/// On a full disk, a copy pays if it frees this fraction of its input.
 const FULL_DISK_GAIN_DIVISOR: u64 = 64;
 
-/// How much garbage may lie about before a compaction is worth its work.
+/// How much garbage a store tolerates before it compacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GarbageLimit {
-    /// While there are writes: half as much as what is alive.
+    /// During writes: half of the live bytes.
     Busy,
-    /// When there are none: an eighth.
+    /// Without writes: an eighth of the live bytes.
     Idle,
 }
 
 impl GarbageLimit {
-    /// Bytes of garbage that are none too many beside so many live ones.
+    /// The tolerated bytes of garbage in a store with `live` bytes.
     fn bytes(self, live: u64, segment_bytes: u64) -> u64 {
         match self {
             Self::Busy => (live / 2).max(segment_bytes / 8),
@@ -37,7 +38,8 @@ impl GarbageLimit {
         }
     }
 
-    /// Of so many bytes, how many have to be dead to make them worth a compaction.
+    /// The least garbage for which a segment of this length is compacted: a quarter, or an eighth in an idle
+    /// store. So data that does not change stays in place.
     fn dead_bytes_min(self, bytes: u64) -> u64 {
         match self {
             Self::Busy => bytes / 4,
@@ -51,13 +53,13 @@ impl GarbageLimit {
 pub(crate) struct Garbage {
     live_bytes: u64,
     dead_bytes: u64,
-    /// Of what no reader wants, tombstones that hide older entries; they go only when all goes into one.
+    /// Tombstones that hide older entries. Only a full compaction drops them.
     hiding_bytes: u64,
     segment_bytes: u64,
 }
 
 impl Garbage {
-    /// Bytes that no reader wants.
+    /// The bytes that no reader needs.
     pub(crate) fn bytes(&self) -> u64 {
         self.dead_bytes + self.hiding_bytes
     }
@@ -66,19 +68,20 @@ impl Garbage {
         self.bytes() > limit.bytes(self.live_bytes, self.segment_bytes)
     }
 
-    /// Whether there is so much more that compaction has to make haste.
+    /// Whether a busy store has twice the tolerated garbage. The rate limiter then stops pausing.
     pub(crate) fn is_urgent(&self, limit: GarbageLimit) -> bool {
         limit == GarbageLimit::Busy && self.bytes() > 2 * limit.bytes(self.live_bytes, self.segment_bytes)
     }
 }
 
-/// Bytes of garbage that the last compaction under each limit could do nothing about, which is no reason for
-/// another one.
+/// Remembers the results of earlier compactions, so that futile work is not repeated.
+///
+/// Garbage that the last compaction under a limit could not free does not start another compaction.
 #[derive(Debug, Default)]
 pub(crate) struct CompactionState {
     unfreed_busy: u64,
     unfreed_idle: u64,
-    /// The same for sorts: they do not repeat work either.
+    /// The state of sorting.
     pub(super) sorts: SortState,
 }
 
@@ -90,13 +93,13 @@ impl CompactionState {
         }
     }
 
-    /// Notes what is left behind a compaction.
+    /// Records the garbage that remains after a compaction.
     pub(super) fn record_unfreed(&mut self, garbage: Garbage, limit: Option<GarbageLimit>) {
         let unfreed = |of| if garbage.exceeds(of) { garbage.bytes() } else { 0 };
         if limit != Some(GarbageLimit::Idle) {
             self.unfreed_busy = unfreed(GarbageLimit::Busy);
         }
-        // One for the time of writes says nothing of what is worth its work in idle times.
+        // A busy compaction skips segments that an idle one would take, so it says nothing about those.
         if limit != Some(GarbageLimit::Busy) {
             self.unfreed_idle = unfreed(GarbageLimit::Idle);
         }
@@ -110,11 +113,11 @@ pub(super) enum Choice {
     /// The log has to begin a new segment first.
     Roll,
     Part(Vec<Arc<Segment>>),
-    /// All that is not retained: too much of it are tombstones.
+    /// A full compaction, because most of the garbage consists of tombstones.
     Whole,
 }
 
-/// Segments that can only go together.
+/// Segments that can only be compacted together.
 struct Candidate {
     segments: Vec<Arc<Segment>>,
     bytes: u64,
@@ -122,7 +125,7 @@ struct Candidate {
 }
 
 impl Maintenance {
-    /// Whether there is garbage enough to be worth the work.
+    /// Whether there is enough garbage for a compaction.
     pub(crate) fn compaction_is_due(&self, limit: GarbageLimit) -> bool {
         let Ok(_compacting) = self.state.compaction_lock.try_lock() else { return false };
         let compaction_state = self.compaction_state();
@@ -132,15 +135,15 @@ impl Maintenance {
             && garbage.bytes() > compaction_state.unfreed_bytes(limit) + self.state.options.segment_bytes / 64
     }
 
-    /// Lets go of what nobody needs any more for no other reason than that time has passed: commits that have
-    /// left the window, entries that have expired, what snapshots alone held that were dropped.
+    /// Releases the data that only time has made obsolete: commits that have left the retention, expired
+    /// entries, and the versions of dropped snapshots.
     pub(super) fn release_old_versions(&self) {
         let state = &self.state;
         state.apply_retention(state.published.tail());
         state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
     }
 
-    /// How much garbage there is in what could be compacted, the active segment included.
+    /// The garbage in all segments that could be compacted, including the active one.
     pub(super) fn garbage(&self) -> Garbage {
         let mut inputs = self.inputs(&BTreeSet::new());
         inputs.extend(self.compactable_active(&inputs));
@@ -150,7 +153,7 @@ impl Maintenance {
         Garbage { live_bytes, dead_bytes, hiding_bytes, segment_bytes: self.state.options.segment_bytes }
     }
 
-    /// The segment that is being written to, if nothing in it is retained, and nothing behind these inputs.
+    /// The active segment, if it has no retained commit and all earlier log segments are in `inputs`.
     fn compactable_active(&self, inputs: &[Arc<Segment>]) -> Option<Arc<Segment>> {
         let table = self.state.log.segments.held();
         let (last, sealed) = table.logs().split_last()?;
@@ -207,20 +210,20 @@ impl Maintenance {
         }
     }
 
-    /// Whether there is a compacted segment that is not one of these.
+    /// Whether a compacted segment exists outside `inputs`.
     pub(super) fn has_other_compacted(&self, inputs: &[Arc<Segment>]) -> bool {
         let table = self.state.log.segments.held();
         let mut compacted = table.all().filter(|segment| segment.kind == SegmentKind::Compacted);
         compacted.any(|segment| inputs.iter().all(|input| input.id != segment.id))
     }
 
-    /// Says in the statistics how much a compaction of these will write.
+    /// Reports to the statistics how much a compaction of `inputs` will write.
     pub(super) fn report_start(&self, inputs: &[Arc<Segment>]) {
         let (bytes, live) = self.sizes(inputs);
         self.state.counters.compaction_began(bytes, live);
     }
 
-    /// Bytes of segments, and how many of them are alive.
+    /// The total bytes and the live bytes of `segments`.
     pub(super) fn sizes(&self, segments: &[Arc<Segment>]) -> (u64, u64) {
         let total = segments.iter().map(|segment| segment.disk_bytes() - segment_header::LENGTH).sum();
         (total, segments.iter().map(|segment| segment.live_bytes()).sum())
@@ -231,8 +234,8 @@ impl Maintenance {
         inputs.iter().any(|segment| segment.kind == SegmentKind::Log) || total > live + total / 8
     }
 
-    /// Chooses a single segment when the disk has no room for all live data. Prefers the compacted segment
-    /// that needs the least room; if none is worthwhile, takes the first log segment. Returns `None` if that
+    /// Chooses a single segment when the disk has no space for all live data. Prefers the compacted segment
+    /// that needs the least space; if none is worthwhile, takes the first log segment. Returns `None` if that
     /// segment does not fit either, or would free no space.
     pub(super) fn choose_single(&self, damaged: &BTreeSet<SegmentId>) -> Option<Arc<Segment>> {
         let free_bytes = self.committer.shared.as_ref()?.reserve.maintenance_budget_bytes();
@@ -246,8 +249,8 @@ impl Maintenance {
         smallest.or_else(|| logs.first().filter(|_| self.frees_space(&logs, free_bytes)).cloned())
     }
 
-    /// Whether copying these log segments in turn eventually frees space. Each copy must fit into the room
-    /// that the earlier copies left. Deleted entries may lie far behind live ones.
+    /// Whether copying these log segments in turn eventually frees space. Each copy must fit into the space
+    /// that the earlier copies left. Deleted entries may lie far after live ones.
     fn frees_space(&self, logs: &[Arc<Segment>], mut free_bytes: u64) -> bool {
         let state = &self.state;
         let entries = state.len_at(state.time.now()).max(1);
@@ -269,7 +272,7 @@ impl Maintenance {
         false
     }
 
-    /// Lets the active segment be compacted if nothing in it is retained.
+    /// Seals the active segment if it has no retained commit, so that it can be compacted.
     pub(super) fn roll_if_compactable(&self) -> Result<()> {
         let retention_watermark = self.state.batches.oldest_or_next();
         self.committer.with_log_writer(|writer| {
@@ -298,7 +301,7 @@ impl Maintenance {
             SegmentKind::Stream | SegmentKind::Linked => false,
             SegmentKind::Compacted => !damaged.contains(&segment.id),
             SegmentKind::Log => {
-                // Behind one that is left alone nothing goes, or else the log would have a hole.
+                // The prefix ends at the first skipped segment, because the log must have no gap.
                 is_in_prefix &= sealed.contains(&segment.id)
                     && segment.last_sequence() < retention_watermark.0
                     && !damaged.contains(&segment.id);
@@ -314,10 +317,9 @@ impl Maintenance {
         inputs
     }
 
-    /// How many log segments only wait for those that are left alone.
+    /// The number of sound log segments that a damaged one holds back.
     pub(super) fn count_held_back(&self, damaged: &BTreeSet<SegmentId>) -> u64 {
-        // Asked once: a prune or a roll in between would make two answers of two moments, and the later one
-        // the larger.
+        // One list for the whole count, because a prune or a roll can change the inputs between two calls.
         let mut logs = self.inputs(&BTreeSet::new());
         logs.retain(|segment| segment.kind == SegmentKind::Log);
         let is_damaged = |segment: &Arc<Segment>| damaged.contains(&segment.id);
@@ -332,13 +334,13 @@ fn candidate(segments: Vec<Arc<Segment>>) -> Candidate {
     Candidate { segments, bytes, dead: bytes.saturating_sub(wanted) }
 }
 
-/// Compares by the share that is dead.
+/// Compares two candidates by their share of dead bytes.
 fn compare_dead_share(one: &Candidate, other: &Candidate) -> std::cmp::Ordering {
     let cross = |dead: u64, bytes: u64| u128::from(dead) * u128::from(bytes);
     cross(one.dead, other.bytes).cmp(&cross(other.dead, one.bytes))
 }
 
-/// Of all beginnings of the log, the one of which the largest share is dead; of equal ones the longest.
+/// The prefix of the log with the largest share of dead bytes. The longest one wins a tie.
 fn best_prefix(logs: Vec<Arc<Segment>>) -> Option<Candidate> {
     let prefixes = (1..=logs.len()).map(|count| candidate(logs[..count].to_vec()));
     prefixes.max_by(compare_dead_share)

@@ -1,11 +1,13 @@
-//! Compaction rewrites the needed entries of old segments in key order, and removes those segments.
+//! Runs a compaction from start to end.
 //!
-//! Invariants: the inputs are all compacted segments, and log segments wholly below the floor of the batch
-//! log, oldest first without a gap. Compaction keeps every version that the index holds in them, so no view
-//! in use loses data. The swap is one catalog generation. It follows a sync of the log, because dropping a
-//! version relies on a newer one. No file is removed before both catalog copies are durable. Compaction skips
-//! a segment with a damaged value, and the log segments after it. It then also keeps the tombstones that hide
-//! the older entries there.
+//! A full compaction takes every segment without a retained commit, and walks the index for the entries to
+//! keep. A partial compaction takes the segments that the picker chooses, and scans them. On a full disk,
+//! segments are compacted one by one, each into the space that the previous one freed.
+//!
+//! Invariants:
+//! - Compaction keeps every version that the index holds in the inputs, so no view in use loses data.
+//! - Compaction skips a damaged segment, and the log segments after it. It then keeps the tombstones that
+//!   hide older entries in the skipped segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,25 +32,25 @@ use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
 use crate::progress::Wait;
 
-/// Keys asked of the index at a time.
+/// The number of keys to fetch from the index at a time.
 const PAGE_KEYS: usize = 256;
 
 /// The result of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactReport {
-    /// Segments that were taken in, streams not counted.
+    /// Input segments, without streams.
     pub segments_before: u64,
-    /// Segments that were written for them.
+    /// Output segments.
     pub segments_after: u64,
-    /// Bytes that the replaced segments took, streams that nothing refers to any more included.
+    /// Bytes of the removed segments, including streams that are no longer referenced.
     pub bytes_before: u64,
-    /// Bytes that the written ones take.
+    /// Bytes of the output segments.
     pub bytes_after: u64,
     /// Entries that were moved.
     pub entries: u64,
-    /// Segments that were left alone because a value in them fails its checksum.
+    /// Segments that were skipped because a value in them fails its checksum.
     pub damaged_segments: u64,
-    /// Segments that stay because they lie behind one of those in the log, which may have no hole.
+    /// Log segments that were skipped because they follow a damaged one. The log must have no gap.
     pub held_back_segments: u64,
 }
 
@@ -65,10 +67,10 @@ impl CompactReport {
 /// The entries that hide older ones, by subject. Compaction keeps them only if it skips segments.
 type Tombstones = BTreeMap<(Space, Vec<u8>), (u64, Moved)>;
 
-/// The pacing cost of skipping a key that is not moved.
+/// The rate limiter's cost for a key that is not moved.
 const SKIP_COST_BYTES: u64 = 16;
 
-/// Notes that the segment of an entry has to be left alone, if that is what an error says.
+/// Adds the segment of an entry to `damaged`, if the error reports damage.
 fn note_damage_at(error: &Error, address: Address, inputs: &Sources, damaged: &mut BTreeSet<SegmentId>) {
     if let Some(source) = inputs.get(&address.segment_slot()) {
         note_damage(error, source.segment.id, damaged);
@@ -81,8 +83,7 @@ impl Maintenance {
         self.run_exclusively(None, || self.compact_whole(limiter))
     }
 
-    /// Compacts the segments that give back the most for the least, until no more garbage is left than
-    /// `limit` allows.
+    /// Compacts the most profitable segments until the garbage is within `limit`.
     pub(crate) fn compact_garbage(
         &self,
         limit: GarbageLimit,
@@ -91,7 +92,7 @@ impl Maintenance {
         self.run_exclusively(Some(limit), || self.compact_parts(limit, &RateLimiter::new(&self.state, wait)))
     }
 
-    /// Runs `work` as the one compaction that runs.
+    /// Runs `work` under the compaction lock, with the steps that precede and follow every compaction.
     fn run_exclusively(
         &self,
         limit: Option<GarbageLimit>,
@@ -107,14 +108,14 @@ impl Maintenance {
         self.sweep_ranges();
         let result = work();
         state.counters.compaction_ended();
-        // Both ways: it may have become room, and what was written of the reserve in vain is free again.
+        // Refill the reserve in any case: a success has freed space, and a failure has removed its output.
         if let Some(shared) = &self.committer.shared {
             shared.reserve.replenish();
         }
         if result.is_ok() {
             compaction_state.record_unfreed(self.garbage(), limit);
             // A remaining range tombstone costs a lookup at open, and a later compaction tries again.
-            state.background_errors.record("forgetting deleted ranges", self.retire_ranges());
+            state.background_errors.record("removing range tombstones", self.retire_ranges());
         }
         if limit.is_none() {
             self.checkpoint_after_compaction();
@@ -139,7 +140,7 @@ impl Maintenance {
                 }
                 Err(_) if damaged.len() > found => {}
                 Err(error) if error.kind() == ErrorKind::DiskFull => {
-                    // There may be room for all when each has given back what it could.
+                    // All inputs may fit once each segment has freed its own garbage.
                     let part = self.compact_one_by_one(&mut damaged, limiter)?;
                     report.add(&part);
                     match part.segments_before {
@@ -159,7 +160,7 @@ impl Maintenance {
         })
     }
 
-    /// Compacts one segment at a time when the disk has no room for all live data. Each segment frees room
+    /// Compacts one segment at a time when the disk has no space for all live data. Each segment frees space
     /// for the next.
     fn compact_one_by_one(
         &self,
@@ -192,7 +193,7 @@ impl Maintenance {
                     report.add(&self.compact_whole(limiter)?);
                     break;
                 }
-                // Somebody has written since who keeps it from being compacted.
+                // A new retained commit keeps the active segment from being compacted.
                 Choice::Roll if has_rolled => break,
                 Choice::Roll => {
                     self.roll_if_compactable()?;
@@ -211,7 +212,7 @@ impl Maintenance {
                     }
                 }
                 Err(_) if damaged.len() > found => {}
-                // The long way knows what to do about it.
+                // A full compaction can continue one segment at a time.
                 Err(error) if error.kind() == ErrorKind::DiskFull => {
                     report.add(&self.compact_whole(limiter)?);
                     break;
@@ -270,7 +271,7 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Compacts inputs that leave out no compacted segment, but for damaged ones.
+    /// Runs a full compaction: `inputs` must include every compacted segment that is not damaged.
     fn compact_inputs(
         &self,
         inputs: &[Arc<Segment>],
@@ -294,7 +295,7 @@ impl Maintenance {
         })
     }
 
-    /// Makes an output, has it filled, and puts it in place of the inputs.
+    /// Creates an output, lets `fill` write the entries, and swaps it for the inputs.
     pub(super) fn write(
         &self,
         inputs: &[Arc<Segment>],
@@ -322,7 +323,7 @@ impl Maintenance {
         limiter: &RateLimiter<'_>,
     ) -> Result<()> {
         let state = &self.state;
-        // One for all pages: the oldest view in use when the dead were last collected.
+        // All pages use the same view: the oldest snapshot at the last garbage collection.
         let oldest_snapshot = state.index.oldest_snapshot();
         for space in Space::ALL {
             let mut after: Option<Arc<[u8]>> = None;
@@ -380,8 +381,8 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Entries of the inputs that the index does not hold because they are deleted or expired, and that may
-    /// hide older ones in segments that are left alone: the newest of each key, to be kept as a tombstone.
+    /// The tombstones that must stay because they may hide older entries in skipped segments. For each
+    /// deleted or expired key, this is its newest entry in the inputs.
     fn needed_tombstones(
         &self,
         inputs: &[Arc<Segment>],
@@ -393,8 +394,8 @@ impl Maintenance {
             self.note_newest(segment, &mut tombstones)
                 .inspect_err(|error| note_damage(error, segment.id, damaged))?;
         }
-        // Where the oldest view in use sees something of the key, that version is kept, and hides what is
-        // older from it and from all others.
+        // If the oldest snapshot sees a version of the key, compaction keeps that version. It hides the older
+        // entries from all views, so the key needs no tombstone.
         let view = state.index.oldest_snapshot();
         tombstones.retain(|(space, key), (hash, _)| match space {
             Space::System => state.index.get_system(key, *hash).is_none(),
@@ -404,7 +405,7 @@ impl Maintenance {
         Ok(tombstones)
     }
 
-    /// Notes the newest entry of each key in a segment, unless one that is newer is noted.
+    /// Adds the newest entry of each key in a segment to `tombstones`, unless they have a newer one.
     fn note_newest(&self, segment: &Segment, tombstones: &mut Tombstones) -> Result<()> {
         let map = segment.map()?;
         let mut frames = frames_of(&self.state, segment, &map);

@@ -21,7 +21,7 @@ use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
 use crate::state::store_state::StoreState;
 
-/// Entries that are looked up together, so that they share a lock and their cache misses overlap.
+/// This many entries are looked up together, so that they share a lock and their cache misses overlap.
 const LOOKUP_BATCH: usize = 32;
 
 /// An entry to be kept.
@@ -29,7 +29,7 @@ const LOOKUP_BATCH: usize = 32;
 pub(super) struct Kept {
     piece: KeyWord,
     pub(super) address: Address,
-    /// The index does not hold it: it stays as a tombstone because of what it hides.
+    /// The index does not hold the entry. A tombstone replaces it, to hide older entries.
     pub(super) as_tombstone: bool,
 }
 
@@ -46,16 +46,16 @@ pub(super) struct Scan {
     kept: BTreeMap<Space, Vec<Kept>>,
 }
 
-/// Reads the inputs.
+/// Visits the entries of the inputs, and decides which to keep.
 struct Scanner<'a> {
     state: &'a StoreState,
-    /// Whether older entries may stand elsewhere.
+    /// Whether segments outside the inputs may have older entries.
     keeps_tombstones: bool,
     oldest_snapshot: View,
     segment: Arc<Segment>,
     /// Entries that are not known to be the newest of their keys.
     pending: Vec<(Space, Kept)>,
-    /// Where those stand, with the hashes of their keys.
+    /// The key hashes and addresses of the pending entries.
     pending_addresses: Vec<(u64, Address)>,
     kept: BTreeMap<Space, Vec<Kept>>,
 }
@@ -65,7 +65,7 @@ impl Scanner<'_> {
         self.kept.entry(space).or_default().push(kept);
     }
 
-    /// Keeps those of the others that some view may still see, or that hide older entries.
+    /// Keeps each pending entry that a view may still see, or that hides older entries.
     fn resolve_pending(&mut self) {
         let mut pending = self.pending.drain(..);
         self.state.index.check_needed(&self.pending_addresses, |is_needed| {
@@ -121,8 +121,9 @@ impl Visitor for Scanner<'_> {
 }
 
 impl Scan {
-    /// Reads inputs. `as_tombstone` says whether an older entry may stand in a segment that the compaction leaves,
-    /// and `oldest_snapshot` is that of the index at its beginning. `failed` is told which input could not be read.
+    /// Scans the inputs. With `keeps_tombstones`, segments outside the inputs may have older entries. The
+    /// view is the oldest snapshot of the index at the start of the compaction. `failed` receives the input
+    /// that could not be read.
     pub(super) fn read(
         state: &StoreState,
         inputs: &[Arc<Segment>],

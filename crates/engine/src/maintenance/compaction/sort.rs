@@ -1,9 +1,13 @@
-//! Puts cold segments into key order with an external merge sort: each segment is compacted into a sorted
-//! run, and all runs are merged into the output. Both steps read the disk sequentially.
+//! Puts cold segments into key order with an external merge sort.
 //!
-//! Invariants: the runs never enter the catalog, so the next open removes those that a crash leaves. The
-//! output replaces the inputs like the output of any compaction. Every attempt is paid in advance from a
-//! budget of [`WRITE_BUDGET`] bytes for each byte that the store had or was given.
+//! Entries lie in commit order, so after a load in random order a range scan reads one page per row. A sort
+//! compacts each segment into a sorted run, and merges all runs into the output. Both steps read the disk
+//! sequentially, and need the page cache for only one segment.
+//!
+//! Invariants:
+//! - The runs never enter the catalog, so the next open removes the runs that a crash leaves.
+//! - The output replaces the inputs like the output of any compaction.
+//! - Every attempt is charged in advance to the budget of [`WRITE_BUDGET`].
 
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
@@ -23,17 +27,18 @@ use crate::numbers::SegmentId;
 use crate::planted::{NewerBug, planted};
 use crate::progress::Wait;
 
-/// Sorting writes at most so many bytes for each byte of the store.
+/// All sorts together write at most this many bytes per byte that the store had at the open or has appended
+/// since.
 const WRITE_BUDGET: u64 = 4;
-/// So many segments are sorted in one step, without runs.
+/// Up to this many segments are sorted in one step, without runs.
 const DIRECT_SEGMENTS: usize = 2;
 
 /// The sorts of an open store so far.
 #[derive(Debug, Default)]
 pub(super) struct SortState {
-    /// The cold segments at the last look. Nothing is due until they change.
+    /// The cold segments at the last check. Nothing is due until they change.
     seen: Vec<SegmentId>,
-    /// The live bytes that were there before the open, estimated at the first look.
+    /// The live bytes from before the open, estimated at the first check.
     inherited_bytes: Option<u64>,
     spent_bytes: u64,
     damaged: BTreeSet<SegmentId>,
@@ -45,8 +50,8 @@ fn write_cost(inputs: &[Arc<Segment>]) -> u64 {
     copies * inputs.iter().map(|input| input.live_bytes() + input.hiding_bytes()).sum::<u64>()
 }
 
-/// How many inputs to sort first if a sort may write `bytes_max` bytes. The parts are of equal size, because a
-/// small rest would stay unsorted.
+/// How many inputs to sort first if a sort may write `bytes_max`. The parts are of equal size, because a
+/// small remainder would stay unsorted.
 fn first_part(inputs: &[Arc<Segment>], bytes_max: u64) -> usize {
     let fitting =
         (0..=inputs.len()).rev().find(|count| write_cost(&inputs[..*count]) <= bytes_max).unwrap_or(0);
@@ -71,11 +76,11 @@ impl Maintenance {
         state.log.reserve.replenish();
         Some(match sorted {
             Ok(_) => {
-                state.background_errors.record("forgetting deleted ranges", self.retire_ranges());
+                state.background_errors.record("removing range tombstones", self.retire_ranges());
                 self.checkpoint_after_compaction();
                 Ok(())
             }
-            // Like every compaction, the next one leaves that segment alone.
+            // The next sort skips the damaged segment.
             Err(_) if sorts.damaged.len() > known => Ok(()),
             Err(error) => {
                 sorts.seen.clear();
@@ -84,7 +89,7 @@ impl Maintenance {
         })
     }
 
-    /// Chooses the inputs of a sort that the budget and the disk allow, and pays for it.
+    /// Chooses the inputs of a sort that the budget and the disk allow, and charges the budget.
     fn choose_sort(&self, sorts: &mut SortState) -> Option<Vec<Arc<Segment>>> {
         let state = &self.state;
         let cold = self.inputs(&sorts.damaged);
@@ -96,7 +101,7 @@ impl Maintenance {
         let appended = state.counters.appended(state.published.tail());
         let inherited = *sorts.inherited_bytes.get_or_insert(state.live_bytes().saturating_sub(appended));
         let inputs = self.unsorted_segments(cold, |inputs| {
-            // Order is not worth a full disk.
+            // Key order is not worth a full disk, so the runs and the output may take half of the free space.
             state.log.reserve.free_bytes().map_or(inputs.len(), |free| first_part(inputs, free / 2))
         });
         let write_cost = write_cost(&inputs);
@@ -107,8 +112,8 @@ impl Maintenance {
         Some(inputs)
     }
 
-    /// Whether a compaction of all segments should sort them, and the disk has room for that. Otherwise it
-    /// reads all entries in key order, which costs a read of the disk for each one if memory is short.
+    /// Whether a full compaction should use a sort, and the disk has space for that. Otherwise it reads all
+    /// entries in key order, which costs one disk read per entry if memory is short.
     pub(super) fn sort_is_faster(&self, inputs: &[Arc<Segment>]) -> bool {
         let state = &self.state;
         let is_memory_short = !state.log.segments.now().fits_in_memory() || state.scratch.file_bytes() > 0;
@@ -117,7 +122,8 @@ impl Maintenance {
             && self.has_poor_locality()
     }
 
-    /// Compacts the inputs. With `keeps_tombstones`, it keeps the tombstones that may hide entries in other segments.
+    /// Sorts the inputs. With `keeps_tombstones`, it keeps the tombstones that may hide entries in other
+    /// segments.
     pub(super) fn sort(
         &self,
         inputs: &[Arc<Segment>],
@@ -153,7 +159,8 @@ impl Maintenance {
         // The entries of an input are read in random order, so it has to fit into the page cache that the
         // index leaves. Otherwise each entry costs a read of the disk.
         let is_memory_short = !state.log.segments.now().fits_in_memory();
-        // One for all runs: a tombstone must stay if an earlier run has kept an older version of its key.
+        // All runs use the same view: a tombstone must stay if an earlier run has kept an older version of
+        // its key.
         let oldest_snapshot = state.index.oldest_snapshot();
         state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
         for input in inputs {

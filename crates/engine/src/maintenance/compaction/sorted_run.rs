@@ -1,10 +1,10 @@
 //! Reads a run of a sort back, entry by entry.
 //!
-//! A merge reads all runs by turns. So each run copies its current frame: the page cache would evict the rest
-//! of the frame before its turn comes, and read it again and again.
+//! A merge reads all runs in turn, so each run copies its current frame to the heap. Otherwise the page cache
+//! could evict the frame between two turns, and read it again and again.
 //!
 //! Invariant: an entry is returned only after its frame and its value were verified, because the copy gets
-//! checksums of its own.
+//! new checksums.
 
 use super::output::{MovedEntry, Origin, Output};
 use super::source::frames_of;
@@ -20,9 +20,9 @@ use crate::log::recovery::resume::owned_entry_of;
 use crate::log::segment::Segment;
 use crate::state::store_state::StoreState;
 
-/// Bytes that the system is asked for at the start of a frame: about that frame and the next one.
+/// The read-ahead at the start of a frame: about that frame and the next one.
 const FETCH_BYTES: u64 = 64 << 10;
-/// The same for the list of moved entries, in entries.
+/// The read-ahead in the list of moved entries, in entries.
 const FETCH_ENTRIES: usize = 512;
 /// A longer frame is not copied. It consists mostly of one value, which is read in one turn.
 const COPIED_BYTES_MAX: u64 = 128 << 10;
@@ -32,7 +32,7 @@ const COPIED_BYTES_MAX: u64 = 128 << 10;
 pub(super) struct SortedRun<'a> {
     state: &'a StoreState,
     run: &'a Output<'a>,
-    /// The entries behind the current frame.
+    /// The entries after the current frame.
     later: &'a [MovedEntry],
     frame: Option<Frame>,
     current: Option<(OwnedEntry, Origin)>,

@@ -1,7 +1,6 @@
-//! Reading the inputs of a compaction: their frames, and which commit each entry came from.
+//! Reads the frames of a compaction's input, and finds the commit that wrote each entry.
 //!
-//! Invariant: the reader reports unreadable bytes to the caller as damage of their segment, and skips
-//! nothing.
+//! Invariant: the reader skips nothing. It reports unreadable bytes as damage of their segment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,25 +18,25 @@ use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 use crate::state::log_entries::any_head;
 use crate::state::store_state::StoreState;
 
-/// Bytes of an input that the system is asked for at a time.
+/// The read-ahead in an input.
 const FETCH_BYTES: u64 = 1 << 20;
-/// About so many entries share a [`Bucket`]. Their starts fill a cache line.
+/// About this many entries share a [`Bucket`]. Their starts fill a cache line.
 const BUCKET_ENTRIES: u64 = 16;
 
-/// Notes that a segment has to be left alone, if that is what an error says.
+/// Adds a segment to `damaged`, if the error reports damage.
 pub(super) fn note_damage(error: &Error, segment: SegmentId, damaged: &mut BTreeSet<SegmentId>) {
     if error.kind() == ErrorKind::Damaged {
         damaged.insert(segment);
     }
 }
 
-/// The header of a frame whose entry heads and keys hold.
+/// Verifies the entry heads and keys of a frame, and returns its header.
 pub(super) fn header_at(
     frames: &mut FrameReader<MapSource<'_>>,
     segment: &Segment,
     offset: u64,
 ) -> Result<FrameHeader> {
-    // Check the frame even if it was whole at open, because the copy gets a new checksum.
+    // Check the frame even if it was valid at open, because the copy gets a new checksum.
     let what =
         match frames.verify(offset, VerifyDepth::Keys).map_err(|e| Error::io("read", &segment.path, &e))? {
             FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _) => return Ok(header),
@@ -60,34 +59,35 @@ pub(super) trait Visitor {
     fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout);
 }
 
-/// Nobody else looks.
+/// Ignores all entries.
 pub(super) struct NoVisitor;
 
 impl Visitor for NoVisitor {
     fn entry(&mut self, _head: &EntryHead<'_>, _layout: &Layout) {}
 }
 
-/// The inputs of a compaction, by their slots in the segment table, which addresses of entries name.
+/// The inputs of a compaction, by their slots in the segment table.
 pub(super) type Sources = BTreeMap<usize, Source>;
 
-/// Where the entries of an input came from. An entry that was moved before says so itself; of the others the
-/// starts are kept, four bytes for each.
+/// An input segment, with a table from each entry to its commit.
+///
+/// A moved entry records its commit itself. The table has four bytes for every other entry.
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) segment: Arc<Segment>,
     alignment: u64,
     /// Starts of entries in units of [`UNIT`], ascending.
     starts: Vec<u32>,
-    /// The frames that those lie in.
+    /// The frames that contain these entries.
     commits: Vec<Commit>,
-    /// The segment in equal parts, and one more behind its end. Entries are copied in key order, so a search
-    /// among all starts would miss the cache at most steps.
+    /// Divides the segment into equal buckets, with one more after its end. Entries are copied in key order,
+    /// so a binary search among all starts would miss the cache at most steps.
     buckets: Vec<Bucket>,
-    /// The base-2 logarithm of the length of a part, in units of [`UNIT`].
+    /// The base-2 logarithm of the length of a bucket, in units of [`UNIT`].
     bucket_log2: u32,
 }
 
-/// How many entries and commits begin before a part of the segment.
+/// How many entries and commits begin before a bucket.
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
     starts: usize,
@@ -96,7 +96,7 @@ struct Bucket {
 
 #[derive(Debug)]
 struct Commit {
-    /// How many starts come before those of its entries.
+    /// The position of its first entry in `starts`.
     first: u32,
     number: FrameNumber,
     sequence: Sequence,
@@ -104,7 +104,7 @@ struct Commit {
     records_revisions: bool,
 }
 
-/// The origin of an entry, which it keeps when compaction moves it.
+/// The commit and the key revision of an entry, which compaction preserves.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Provenance {
     pub(super) moved: Moved,
@@ -112,7 +112,7 @@ pub(super) struct Provenance {
 }
 
 impl Source {
-    /// Reads a segment, and shows its entries to `visitor`.
+    /// Reads a segment, and passes each entry to `visitor`.
     pub(super) fn read(
         state: &StoreState,
         segment: &Arc<Segment>,
@@ -134,7 +134,7 @@ impl Source {
             let first = u32::try_from(starts.len()).map_err(too_many)?;
             frames
                 .entries(offset, &header, &mut |head, layout| {
-                    // Offsets in a segment have a place in 32 bits: an address has 28 for them.
+                    // The offset fits into 32 bits, because an address has 28 bits for it.
                     if let (None, Ok(start)) = (head.moved, u32::try_from(layout.start / UNIT)) {
                         starts.push(start);
                     }
@@ -163,7 +163,7 @@ impl Source {
         Ok(Self { segment: Arc::clone(segment), alignment, starts, commits, buckets, bucket_log2 })
     }
 
-    /// The part around `offset`, and the next one.
+    /// The bucket that contains `offset`, and the next one.
     fn bucket_at(&self, offset: u64) -> Option<&[Bucket; 2]> {
         self.buckets.get(usize::try_from((offset / UNIT) >> self.bucket_log2).ok()?..)?.first_chunk()
     }

@@ -1,8 +1,10 @@
-//! The end of a compaction: its output takes the place of its inputs.
+//! Ends a compaction: replaces the inputs by the output, in the catalog and in the index.
 //!
-//! Invariants: the swap is one catalog generation, made after a sync of the log, because a version is left
-//! out on the strength of a newer one; the index is told every new place before an input leaves the table; no
-//! file is removed before both copies of the catalog are durable.
+//! Invariants:
+//! - The swap is one catalog generation.
+//! - The log is synced first, because compaction drops a version only where a newer entry replaces it.
+//! - The index gets every new address before an input leaves the segment table.
+//! - No file is removed before both copies of the catalog are durable.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,9 +21,10 @@ use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::write::job::Job;
 
-/// The pacing cost of updating one address in the index. Reading this many bytes takes about as long.
+/// The rate limiter's cost for updating one address in the index. Reading this many bytes takes about as
+/// long.
 const RELOCATION_COST_BYTES: u64 = 128;
-/// Entries that are fetched into the cache at a time.
+/// The number of entries to prefetch at a time.
 const PREFETCH_ENTRIES: usize = 32;
 
 impl Maintenance {
@@ -92,11 +95,11 @@ impl Maintenance {
         }
         report.entries += output.reported_entries;
         state.index.moves_are_done();
-        // The index must forget the omitted versions below the horizon before their segment is removed.
-        // Afterwards it cannot read their keys.
+        // The index must drop the omitted versions before their segment is removed. Afterwards it cannot read
+        // their keys.
         state.index.collect(state.index.oldest_snapshot(), &mut |version| state.count_dead(version));
         if !damaged.is_empty() {
-            // A segment that is left alone may hold what something in the inputs hides.
+            // A skipped segment may hold versions that entries in the inputs hide.
             state.index.drop_invisible();
         }
         state.log.segments.change([], &removed_ids);

@@ -1,4 +1,4 @@
-//! Partial compactions: they leave other segments alone, and no deleted entry in those segments returns.
+//! Tests that partial compactions leave other segments in place, and that no deleted entry in them returns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use crate::write::batch::{Batch, Expiry};
 const STORE: &str = "/store";
 const SEGMENT_BYTES: u64 = 64 << 10;
 
-struct World {
+struct Fixture {
     options: Options,
     clock: SimClock,
 }
 
-fn world() -> World {
+fn fixture() -> Fixture {
     let clock = SimClock::new(1_000_000_000);
     let environment = Environment {
         disk: Arc::new(SimDisk::new(1)),
@@ -29,7 +29,7 @@ fn world() -> World {
     };
     let options =
         Options::new().segment_bytes(SEGMENT_BYTES).retention(Retention::Commits(0)).auto_compact(false);
-    World { options: options.durability(Durability::Os).environment(environment), clock }
+    Fixture { options: options.durability(Durability::Os).environment(environment), clock }
 }
 
 fn key(number: u32) -> String {
@@ -53,9 +53,9 @@ fn delete(store: &Store, numbers: std::ops::Range<u32>) {
     }
 }
 
-/// Exactly these keys are there, by lookup, forward and backward.
+/// Checks the contents of the store with gets, a forward scan and a backward scan.
 fn check(store: &Store, expected: &dyn Fn(u32) -> Option<u8>, numbers: u32) {
-    let there: Vec<(String, u8)> =
+    let rows: Vec<(String, u8)> =
         (0..numbers).filter_map(|number| Some((key(number), expected(number)?))).collect();
     for number in 0..numbers {
         let value = store.get(key(number)).unwrap();
@@ -65,11 +65,11 @@ fn check(store: &Store, expected: &dyn Fn(u32) -> Option<u8>, numbers: u32) {
         let (key, value) = row.unwrap();
         (String::from_utf8(key.to_vec()).unwrap(), value[0])
     };
-    assert_eq!(store.range::<&[u8]>(..).map(row).collect::<Vec<_>>(), there);
+    assert_eq!(store.range::<&[u8]>(..).map(row).collect::<Vec<_>>(), rows);
     let mut backward: Vec<_> = store.range::<&[u8]>(..).rev().map(row).collect();
     backward.reverse();
-    assert_eq!(backward, there);
-    assert_eq!(store.len(), there.len() as u64);
+    assert_eq!(backward, rows);
+    assert_eq!(store.len(), rows.len() as u64);
 }
 
 fn compacted_ids(store: &Store) -> Vec<u64> {
@@ -88,7 +88,7 @@ fn compact_parts(store: &Store) -> crate::CompactReport {
 
 #[test]
 fn cold_segments_are_not_rewritten() {
-    let World { options, .. } = world();
+    let Fixture { options, .. } = fixture();
     let store = options.open(STORE).unwrap();
     fill(&store, 0..3000, 1);
     store.compact().unwrap();
@@ -114,7 +114,7 @@ fn cold_segments_are_not_rewritten() {
 /// ranges at once and in lookups after opening.
 #[test]
 fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_compacted() {
-    let World { options, .. } = world();
+    let Fixture { options, .. } = fixture();
     let store = options.open(STORE).unwrap();
     fill(&store, 0..3000, 1);
     store.compact().unwrap();
@@ -160,7 +160,7 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
         _ => expected(number),
     };
     check(&store, &expected, 3200);
-    // When all goes into one, nothing is left to hide.
+    // A full compaction leaves nothing to hide.
     store.compact().unwrap();
     assert_eq!(store.state().log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum::<u64>(), 0);
     check(&store, &expected, 3200);
@@ -170,7 +170,7 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
 
 #[test]
 fn f11_f17_expired_keys_stay_expired_and_their_space_comes_back_by_itself() {
-    let World { options, clock } = world();
+    let Fixture { options, clock } = fixture();
     let store = options.open(STORE).unwrap();
     fill(&store, 0..2000, 1);
     store.compact().unwrap();
@@ -193,7 +193,7 @@ fn f11_f17_expired_keys_stay_expired_and_their_space_comes_back_by_itself() {
 
 #[test]
 fn f12_what_a_snapshot_sees_is_kept_by_compactions_of_parts() {
-    let World { options, .. } = world();
+    let Fixture { options, .. } = fixture();
     let store = options.open(STORE).unwrap();
     fill(&store, 0..1000, 1);
     store.compact().unwrap();
@@ -222,10 +222,10 @@ fn f12_what_a_snapshot_sees_is_kept_by_compactions_of_parts() {
     assert!(disk < live * 5 / 4, "{disk} bytes for {live}");
 }
 
-/// The counts of live bytes would drift apart from what is alive, one compaction after the other.
+/// An error in the counts of live bytes would grow with every compaction.
 #[test]
 fn live_bytes_stay_true_over_many_compactions_of_parts() {
-    let World { options, .. } = world();
+    let Fixture { options, .. } = fixture();
     let store = options.open(STORE).unwrap();
     fill(&store, 0..1500, 0);
     for round in 1..30_u8 {
@@ -247,7 +247,7 @@ fn live_bytes_stay_true_over_many_compactions_of_parts() {
 #[test]
 fn compaction_does_not_make_a_store_larger() {
     for (key_bytes, value_bytes) in [(4, 0), (16, 64), (20, 104), (300, 8), (12, 5000)] {
-        let store = world().options.segment_bytes(4 << 20).open(STORE).unwrap();
+        let store = fixture().options.segment_bytes(4 << 20).open(STORE).unwrap();
         for commit in 0..30 {
             let mut batch = Batch::new();
             // The last commits overwrite the first ones.
@@ -270,7 +270,7 @@ fn compaction_does_not_make_a_store_larger() {
 #[test]
 fn f11_f12_a_key_stays_deleted_when_its_last_reader_leaves_during_a_compaction() {
     let comes_back = |is_whole: bool| {
-        let options = world().options.checkpoint_bytes(u64::MAX);
+        let options = fixture().options.checkpoint_bytes(u64::MAX);
         let store = options.open(STORE).unwrap();
         fill(&store, 0..200, 1);
         let mut snapshot = Some(store.snapshot().unwrap());

@@ -1,4 +1,4 @@
-//! Tests of sorting: when it happens, the order that it leaves, and its price.
+//! Tests when a store sorts, which order results, and how much a sort writes.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
