@@ -1,5 +1,7 @@
 //! The two files that are specific to a directory of backups: the `repository` file, and the record of
 //! one backup (`docs/format.md` §12).
+//!
+//! Invariant: a record that decodes has only sealed segments.
 
 use super::bytes::{array_at, is_zero, length_u64, put_at, u32_at, u64_at};
 use super::catalog::{Catalog, SegmentRecord};

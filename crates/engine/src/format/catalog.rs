@@ -1,4 +1,6 @@
 //! The catalog: the list of segments, and the state of the log (`docs/format.md` §3).
+//!
+//! Invariant: a catalog that decodes has ascending ids and at most one active segment, the last of the log.
 
 use super::bytes::{array_at, is_zero, length_u64, put_at, u32_at, u64_at};
 use super::checksum::{self, Nonce};

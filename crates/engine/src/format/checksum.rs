@@ -2,6 +2,8 @@
 //!
 //! The salt binds a frame to its position: the random nonce of the segment, the epoch of the open that wrote
 //! it, the frame number and the offset. The same bytes at any other position fail their checksum.
+//!
+//! Invariant: a salted checksum is never 0, so unwritten zeros never verify.
 
 use crc32fast::Hasher;
 

@@ -1,4 +1,6 @@
 //! The identity file: the ids of a store and its fixed properties (`docs/format.md` §2).
+//!
+//! Invariant: an identity with an unknown version or an unknown incompatible feature does not decode.
 
 use super::bytes::{array_at, is_zero, put_at, u32_at, u64_at};
 use super::limits::Alignment;

@@ -1,4 +1,7 @@
 //! The names of the files in a store's directory.
+//!
+//! Invariant: a parser accepts only the exact spelling that the store writes, so no foreign file counts as a
+//! segment.
 
 use super::backup::length_of;
 use super::catalog::SegmentRecord;

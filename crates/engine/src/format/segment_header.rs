@@ -1,4 +1,6 @@
 //! The header of a segment file (`docs/format.md` §4).
+//!
+//! Invariant: every number in a header that decodes is small enough to calculate with.
 
 use super::bytes::{array_at, is_zero, put_at, u32_at, u64_at};
 use super::checksum::{self, Nonce};
@@ -20,8 +22,8 @@ pub(crate) enum SegmentKind {
     Stream,
     /// Entries in key order, which compaction has moved from log segments.
     Compacted,
-    /// A hard link to a segment of a record log, in which values of the store lie. Only the catalog and the
-    /// name have this kind: the header is the record log's.
+    /// A hard link to a segment of a record log, which holds values of the store. Only the catalog and the
+    /// name have this kind: the header belongs to the record log.
     Linked,
 }
 

@@ -1,4 +1,6 @@
 //! The format version, the basic sizes of the format, and the magic of its files.
+//!
+//! Invariant: these values are part of the format, and never change within a version.
 
 /// The format version of files.
 pub(crate) const VERSION: u32 = 1;

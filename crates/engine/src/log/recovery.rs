@@ -1,8 +1,8 @@
 //! Recovery: reads the segments at open, and distinguishes a torn write from corruption.
 //!
-//! The highest durable watermark decides. An invalid frame above it is a torn write: nobody acknowledged it,
-//! and the log ends there. An invalid frame at or below it is corruption. Valid frames above it are
-//! *undecided*: they may exist only in the page cache. `docs/format.md` §8 has the rules.
+//! The highest durable watermark decides. An invalid frame above it counts as a torn write, and the log ends
+//! there. An invalid frame at or below it is corruption. Valid frames above it are *undecided*: they may
+//! exist only in the page cache. `docs/format.md` §8 has the rules.
 //!
 //! This file reads the sealed segments, and [`active`] reads the last one. [`policy`] refuses or skips
 //! corruption. [`without_catalog`] reads a store that has lost both catalogs. [`counter_limits`] refuses

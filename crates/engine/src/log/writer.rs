@@ -64,7 +64,7 @@ pub(crate) struct ActiveSegment {
     pub(crate) file: Box<dyn File>,
     /// The length of the file, for which blocks are reserved.
     pub(crate) capacity: u64,
-    /// The greatest length of the file, which is that of its map.
+    /// The greatest length of the file, which is the length of its map.
     pub(crate) longest: u64,
     /// The offset of the next frame.
     pub(crate) tail: u64,

@@ -268,12 +268,12 @@ fn f05_f25_an_invalid_target_of_a_backup_or_a_restore_is_refused_untouched() {
 fn a_newer_format_of_backups_is_refused_by_name() {
     let place = Place::new();
     place.store().backup(place.at("backups"), &mut |_| ()).unwrap();
-    let mark = place.at("backups").join("repository");
-    let mut bytes = fs::read(&mark).unwrap();
+    let repository_file = place.at("backups").join("repository");
+    let mut bytes = fs::read(&repository_file).unwrap();
     bytes[16] = 9;
     let sum = crc32fast::hash(&bytes[..60]);
     bytes[60..].copy_from_slice(&sum.to_le_bytes());
-    fs::write(&mark, bytes).unwrap();
+    fs::write(&repository_file, bytes).unwrap();
     let error = Backups::open(place.at("backups")).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NotAStore);
     assert!(error.to_string().contains("format version 9"), "{error}");

@@ -3,7 +3,7 @@
 //!
 //! The tests check three properties. Each image still has its original contents. The current code writes the
 //! same bytes for the same history. And the bytes agree with the tables in `docs/format.md`.
-//! `PENTAD_WRITE_GOLDEN=1` writes the images anew.
+//! `PENTAD_WRITE_GOLDEN=1` writes the images again.
 
 #![expect(
     clippy::disallowed_methods,

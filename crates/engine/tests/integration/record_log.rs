@@ -16,9 +16,9 @@ fn numbers(log: &RecordLog) -> Vec<u64> {
 
 /// Appends records and waits until they are on the disk.
 fn append(log: &RecordLog, range: std::ops::Range<u64>) {
-    let (tell, told) = mpsc::channel();
-    log.append(range.start, records(range), move |result| tell.send(result).unwrap()).unwrap();
-    told.recv().unwrap().unwrap();
+    let (sender, receiver) = mpsc::channel();
+    log.append(range.start, records(range), move |result| sender.send(result).unwrap()).unwrap();
+    receiver.recv().unwrap().unwrap();
 }
 
 #[test]
@@ -154,13 +154,13 @@ fn f06_a_second_handle_is_refused() {
 fn f25_a_callback_that_panics_ends_the_log_and_nobody_waits() {
     let dir = tempfile::tempdir().unwrap();
     let log = RecordLog::open(dir.path()).unwrap();
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     {
         let _together = log.group();
         log.append(0, records(0..1), |_| panic!("on purpose")).unwrap();
-        log.append(1, records(1..2), move |result| tell.send(result).unwrap()).unwrap();
+        log.append(1, records(1..2), move |result| sender.send(result).unwrap()).unwrap();
     }
-    told.recv().unwrap().expect("it is on the disk all the same");
+    receiver.recv().unwrap().expect("it is on the disk all the same");
     while log.append(2, vec![], |_| {}).is_ok() {}
     assert_eq!(log.append(2, vec![], |_| {}).unwrap_err().kind(), ErrorKind::Poisoned);
     assert!(log.close().is_err());
@@ -186,7 +186,7 @@ fn f14_what_is_too_long_is_refused() {
     log.append(0, vec![Bytes::new()], |_| {}).unwrap();
     assert_eq!(log.read(0..1, 0).unwrap(), [(0, Bytes::new())], "an empty record is one");
     log.append(1, vec!["longer".into(), Bytes::new()], |_| {}).unwrap();
-    assert_eq!(log.read(1..3, 5).unwrap().len(), 1, "behind one that takes all the room there is none");
+    assert_eq!(log.read(1..3, 5).unwrap().len(), 1, "no record follows one that reaches the limit");
     assert_eq!(log.read(1..3, 6).unwrap().len(), 2, "an empty record needs none");
 }
 
@@ -283,9 +283,9 @@ fn lazy_small_records_are_written_once_for_many_calls() {
             log.put_small_later("committed", number.to_string()).unwrap();
         }
     }
-    let (tell, told) = mpsc::channel();
-    log.flush(move |result| tell.send(result).unwrap()).unwrap();
-    told.recv().unwrap().unwrap();
+    let (sender, receiver) = mpsc::channel();
+    log.flush(move |result| sender.send(result).unwrap()).unwrap();
+    receiver.recv().unwrap().unwrap();
     let bytes = log.stats().log_bytes;
     assert!(bytes < 1000 * 40, "{bytes} bytes for a thousand entries of 8");
     drop(log);
@@ -298,15 +298,15 @@ fn lazy_small_records_are_written_once_for_many_calls() {
 fn a_callback_may_call_the_log_and_close_it() {
     let dir = tempfile::tempdir().unwrap();
     let log = RecordLog::open(dir.path()).unwrap();
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let within = log.clone();
     let closed = move |result: pentad_engine::Result<()>| {
         result.unwrap();
         within.append(1, records(1..2), |_| {}).unwrap();
-        tell.send(within.close()).unwrap();
+        sender.send(within.close()).unwrap();
     };
     log.append(0, records(0..1), closed).unwrap();
-    told.recv().unwrap().unwrap();
+    receiver.recv().unwrap().unwrap();
     log.close().unwrap();
     drop(log);
     assert_eq!(numbers(&RecordLog::open(dir.path()).unwrap()), [0], "what came behind the close was refused");
@@ -318,9 +318,10 @@ fn a_cut_keeps_less_than_so_many_bytes_across_segments() {
     let log = RecordLogOptions::new().segment_bytes(1 << 20).open(dir.path().join("log")).unwrap();
     assert_eq!(log.cut_for(5, 0), None);
     for number in 0..40 {
-        let (tell, told) = mpsc::channel();
-        log.append(number, vec![vec![7; 100_000].into()], move |result| tell.send(result).unwrap()).unwrap();
-        told.recv().unwrap().unwrap();
+        let (sender, receiver) = mpsc::channel();
+        log.append(number, vec![vec![7; 100_000].into()], move |result| sender.send(result).unwrap())
+            .unwrap();
+        receiver.recv().unwrap().unwrap();
     }
     let cuts = [0, 150_000, 2_550_000, 3_100_000].map(|bytes| log.cut_for(30, bytes));
     assert_eq!(cuts, [Some(30), Some(28), Some(4), None]);

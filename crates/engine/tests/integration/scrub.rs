@@ -1,5 +1,5 @@
-//! The scrub on its own thread and a real disk: it blocks no other operation and reports no damage in a sound
-//! store.
+//! The scrub on its own thread and a real disk: it blocks no other operation and reports no damage in an
+//! intact store.
 #![expect(clippy::disallowed_methods, reason = "the thread runs in real time")]
 
 use std::path::Path;

@@ -1,7 +1,10 @@
 //! The first word of a packed entry (`docs/format.md` §6).
 //!
-//! A moved entry has to record its rank. Most lengths are short, so the rank fits into the bits that the
-//! lengths leave free, and the entry is as long as it was in the log.
+//! A moved entry has to record its *rank*: the sequence of its commit, and its number within that commit.
+//! Most lengths are short, so the rank fits into the bits that the lengths leave free, and the entry is as
+//! long as it was in the log.
+//!
+//! Invariant: each number takes the narrowest width that holds it, so an entry has one packed form.
 
 use crate::format::bytes::u64_at;
 use crate::numbers::Sequence;

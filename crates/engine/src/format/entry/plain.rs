@@ -1,4 +1,6 @@
 //! The fast decoder and encoder for the most common entries.
+//!
+//! Invariant: it accepts only plain entries, and returns the same layout as the general decoder.
 
 use super::packed::Packed;
 use super::{FIXED, KeyRevision, Layout, MOVED, MOVED_BYTES, PACKED_REVISION, REVISION};

@@ -12,7 +12,7 @@ use pentad_engine::{Batch, Durability, ErrorKind, Options, Retention, Sequence, 
 const WRITERS: u32 = 3;
 const GROUPS: u32 = 4;
 const WIDTH: u32 = 8;
-/// On a busy machine, a writer goes on until it has written this much.
+/// On a busy machine, a writer continues until it has written this much.
 const BATCHES_MIN: u64 = 200;
 /// On a busy machine, compaction is tried this often before it counts as missing.
 const COMPACTIONS_MAX: u32 = 1_000;

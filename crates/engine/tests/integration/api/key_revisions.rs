@@ -27,19 +27,19 @@ fn a_key_counts_its_versions_from_the_commit_that_made_it() {
     }
     store.delete("a").unwrap();
     assert_eq!(revision(&store, "a"), None);
-    let anew = put(&store, "a", "2");
-    assert_eq!(revision(&store, "a"), Some((anew, 1)));
+    let recreated = put(&store, "a", "2");
+    assert_eq!(revision(&store, "a"), Some((recreated, 1)));
     // Every operation that writes the key adds a version.
     let mut batch = Batch::new();
     batch.increment("n", 1).increment("n", 1).put("a", "3").delete("b").put("b", "2").put("b", "3");
     let sequence = store.commit(batch).unwrap().sequence.unwrap().0;
     assert_eq!(revision(&store, "n"), Some((sequence, 2)));
-    assert_eq!(revision(&store, "a"), Some((anew, 2)));
-    assert_eq!(revision(&store, "b"), Some((sequence, 2)), "made anew in the middle of a batch");
+    assert_eq!(revision(&store, "a"), Some((recreated, 2)));
+    assert_eq!(revision(&store, "b"), Some((sequence, 2)), "created again in the middle of a batch");
     let mut batch = Batch::new();
     batch.rename("b", "a").set_expiry("n", Expiry::After(Duration::from_secs(3600)));
     let renamed = store.commit(batch).unwrap().sequence.unwrap().0;
-    assert_eq!(revision(&store, "a"), Some((anew, 3)), "a rename writes its target");
+    assert_eq!(revision(&store, "a"), Some((recreated, 3)), "a rename writes its target");
     assert_eq!(revision(&store, "n"), Some((sequence, 3)));
     let back = put(&store, "b", "4");
     assert_eq!(revision(&store, "b"), Some((back, 1)));
@@ -48,7 +48,7 @@ fn a_key_counts_its_versions_from_the_commit_that_made_it() {
     store.put("n", &long[..]).unwrap();
     assert_eq!(revision(&store, "n"), Some((sequence, 5)), "values in chunks");
     let seen = store.at(Sequence(renamed)).unwrap().entry_info("a").unwrap().unwrap();
-    assert_eq!((seen.created.map(|made| made.0), seen.versions), (Some(anew), Some(3)));
+    assert_eq!((seen.created.map(|made| made.0), seen.versions), (Some(recreated), Some(3)));
 }
 
 #[test]
@@ -64,8 +64,8 @@ fn f17_an_expired_key_starts_a_new_revision() {
     store.commit(batch).unwrap();
     assert_eq!(store.entry_info("gone").unwrap().and_then(|info| info.versions).unwrap_or(2), 2);
     std::thread::sleep(Duration::from_millis(30));
-    let anew = put(&store, "gone", "4");
-    assert_eq!(revision(&store, "gone"), Some((anew, 1)));
+    let recreated = put(&store, "gone", "4");
+    assert_eq!(revision(&store, "gone"), Some((recreated, 1)));
 }
 
 #[test]

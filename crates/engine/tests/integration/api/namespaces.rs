@@ -86,12 +86,12 @@ fn one_batch_spans_namespaces_and_its_conditions_are_about_theirs() {
     let pairs = |handle: &Store| handle.batch(Sequence(1)).unwrap().unwrap().len();
     assert_eq!((pairs(&store), pairs(&a), pairs(&b)), (1, 1, 2));
     let mut watch = b.watch(WatchFilter::All, Sequence(1)).unwrap().with_previous();
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     while let Some(WatchEvent::Commit(commit)) = watch.try_next().unwrap() {
         let previous = commit.changes.iter().filter(|change| change.previous.is_some()).count();
-        told.push((commit.sequence.0, commit.changes.len(), previous));
+        reported.push((commit.sequence.0, commit.changes.len(), previous));
     }
-    assert_eq!(told, [(1, 2, 0), (2, 2, 2)]);
+    assert_eq!(reported, [(1, 2, 0), (2, 2, 2)]);
     let other = temporary();
     let mut foreign = Batch::new();
     foreign.in_namespace(&a).put("k", "v");

@@ -62,16 +62,16 @@ fn f18_deadlines_of_a_deleted_range_are_no_expiries() {
     assert_eq!(store.len(), 2);
     clock.advance(61_000_000_000);
     assert_eq!(store.len(), 0);
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     while let Some(event) = watch.try_next().unwrap() {
-        told.push(match event {
+        reported.push(match event {
             WatchEvent::Commit(commit) => format!("{} changes", commit.changes.len()),
             WatchEvent::Expired { key, .. } => String::from_utf8(key.to_vec()).unwrap(),
             other => panic!("{other:?}"),
         });
     }
-    told[2..].sort();
-    assert_eq!(told, ["10 changes", "1 changes", "another", "session:3"]);
+    reported[2..].sort();
+    assert_eq!(reported, ["10 changes", "1 changes", "another", "session:3"]);
     store.maintain().unwrap();
     assert_eq!((store.len(), keys(&store)), (0, Vec::new()));
 }

@@ -48,13 +48,13 @@ fn system_entries_are_with_their_commit_and_outside_every_keyspace() {
     assert_eq!(store.commits(Sequence(1)).unwrap().count(), 1);
     assert_eq!(store.snapshot().unwrap().newest_first().unwrap().count(), 1);
     store.put("key", "again").unwrap();
-    let told: Vec<_> =
+    let reported: Vec<_> =
         std::iter::from_fn(|| watch.next_timeout(Duration::from_millis(200)).unwrap()).collect();
     let changes = |event: &WatchEvent| match event {
         WatchEvent::Commit(commit) => (commit.sequence.0, commit.changes.len()),
         other => panic!("{other:?}"),
     };
-    assert_eq!(told.iter().map(changes).collect::<Vec<_>>(), [(1, 1), (2, 1)]);
+    assert_eq!(reported.iter().map(changes).collect::<Vec<_>>(), [(1, 1), (2, 1)]);
     let prefixed: Vec<_> = store.system_entries("app").unwrap();
     assert_eq!(prefixed, [("applied".into(), "2".into())]);
 }

@@ -171,7 +171,7 @@ fn f01_what_was_dropped_is_reported() {
         pentad_engine::verify(crate::harness::world::STORE.as_ref(), &world.options_on(&torn), &mut |_| {})
             .unwrap();
     assert!(report.damage.is_empty(), "{report:?}");
-    assert!(report.torn_tail.is_some_and(|tail| tail.bytes > 0), "a torn tail is told");
+    assert!(report.torn_tail.is_some_and(|tail| tail.bytes > 0), "a torn tail is reported");
     world.past.lose_power();
     world.put_on(torn);
     world.open().unwrap();

@@ -104,7 +104,7 @@ fn f05_empty_directory_becomes_a_store() {
     assert_eq!(Store::open(root.path()).unwrap().get("a").unwrap().as_deref(), Some(&b"b"[..]));
 }
 
-/// A sound store from a later version, as its identity says.
+/// An intact store from a later version, as its identity says.
 #[test]
 fn f05_newer_version_on_a_real_disk_is_refused_by_name_untouched() {
     // Offset and bytes of a field, and the expected part of the message.

@@ -166,7 +166,7 @@ fn f13_acknowledged_groups_survive_a_cut_while_threads_write() {
             }
         }
         let extra = store.len() - acknowledged.iter().sum::<u64>();
-        assert!(extra <= WRITERS, "seed {seed}: {extra} keys that nobody was told of");
+        assert!(extra <= WRITERS, "seed {seed}: {extra} keys that were never acknowledged");
         assert_eq!(store.sequence().0, store.len(), "seed {seed}: one commit, one key");
         store.close().unwrap();
     });

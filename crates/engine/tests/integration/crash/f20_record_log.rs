@@ -332,9 +332,9 @@ fn f03_f20_records_beyond_the_byte_limit_are_not_read() {
         let at = bytes.windows(80).position(|window| window == [0xa3; 80]).unwrap();
         bytes[at + 5] ^= 1;
     });
-    for room in [160, 239] {
-        let read = world.log().read(0..4, room).unwrap();
-        assert_eq!(read, [(0, content[0].clone()), (1, content[1].clone())], "room for {room} bytes");
+    for limit in [160, 239] {
+        let read = world.log().read(0..4, limit).unwrap();
+        assert_eq!(read, [(0, content[0].clone()), (1, content[1].clone())], "a limit of {limit} bytes");
     }
     assert_eq!(world.log().read(0..4, 240).unwrap_err().kind(), ErrorKind::Damaged);
     assert_eq!(world.log().read(2..4, 0).unwrap_err().kind(), ErrorKind::Damaged, "one at least");

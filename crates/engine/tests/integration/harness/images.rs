@@ -62,7 +62,7 @@ pub(crate) fn refused(world: &World, image: &Image, kinds: &[ErrorKind], context
     assert_eq!(disk.image(), *image, "{context}: the refused open changed a file");
     match world.options_on(&disk).open_read_only(STORE) {
         Err(again) => {
-            assert_eq!(again.kind(), error.kind(), "{context}: readers are told otherwise: {again}")
+            assert_eq!(again.kind(), error.kind(), "{context}: readers get another error: {again}")
         }
         Ok(store) => panic!("{context}: opened for reading, at {}", store.sequence()),
     }
@@ -155,8 +155,8 @@ fn shows_nothing_false(store: &Store, past: &History, name: &str, context: &str)
         assert_damage(error, name, context);
         assert_eq!(error.kind(), ErrorKind::Damaged, "{context}: {error}");
         let text = error.to_string();
-        let told = text.contains("sequence") || text.contains("commit");
-        assert!(told, "{context}: the commit is not named in: {text}");
+        let reported = text.contains("sequence") || text.contains("commit");
+        assert!(reported, "{context}: the commit is not named in: {text}");
         whole = false;
     };
     assert_eq!(store.sequence().0, past.sequence(), "{context}: the open trimmed the log");

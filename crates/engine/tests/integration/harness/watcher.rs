@@ -46,12 +46,12 @@ impl Follower {
                     let sequence = commit.sequence.0;
                     assert!(
                         sequence >= self.next,
-                        "{context}: {sequence} is told again, next is {}",
+                        "{context}: {sequence} is reported again, next is {}",
                         self.next
                     );
                     for passed in self.next..sequence {
                         let changes = changes_of(past, passed, self.prefix);
-                        assert!(changes.is_empty(), "{context}: {passed} is not told: {changes:?}");
+                        assert!(changes.is_empty(), "{context}: {passed} is not reported: {changes:?}");
                     }
                     compare(&commit, past, self.prefix, &context);
                     self.next = sequence + 1;
@@ -68,7 +68,7 @@ impl Follower {
         }
         for passed in self.next..=newest {
             let changes = changes_of(past, passed, self.prefix);
-            assert!(changes.is_empty(), "{context}: {passed} is not told: {changes:?}");
+            assert!(changes.is_empty(), "{context}: {passed} is not reported: {changes:?}");
         }
         self.next = newest + 1;
         assert_eq!(watch.resume_at(), Sequence(self.next), "{context}: where to resume");
@@ -94,24 +94,24 @@ fn gone(past: &History, sequence: u64, prefix: &[u8]) -> Vec<Changed> {
     gone.map(|key| (key.clone(), None)).collect()
 }
 
-fn compare(told: &WatchedCommit, past: &History, prefix: &[u8], context: &str) {
-    let sequence = told.sequence.0;
-    let puts = told.changes.iter().filter_map(|change| Some((&change.key[..], change.value.as_deref()?)));
+fn compare(reported: &WatchedCommit, past: &History, prefix: &[u8], context: &str) {
+    let sequence = reported.sequence.0;
+    let puts = reported.changes.iter().filter_map(|change| Some((&change.key[..], change.value.as_deref()?)));
     let commit = &past.commits[usize::try_from(sequence - 1).expect("few commits")];
     let model = commit.pairs.iter().map(|(key, value)| (&key[..], &value[..]));
     let model = model.filter(|(key, _)| key.starts_with(prefix));
-    assert!(puts.eq(model), "{context}: puts of {sequence}: {:?}", told.changes);
+    assert!(puts.eq(model), "{context}: puts of {sequence}: {:?}", reported.changes);
     for (key, _) in gone(past, sequence, prefix) {
-        let is_reported = told.changes.iter().any(|change| change.key == key && change.value.is_none());
+        let is_reported = reported.changes.iter().any(|change| change.key == key && change.value.is_none());
         assert!(is_reported, "{context}: {sequence} deletes {key:?} untold");
     }
     // The first change of each key must report the value before the commit. Later ones report values of the
     // commit itself.
-    for (at, change) in told.changes.iter().enumerate() {
+    for (at, change) in reported.changes.iter().enumerate() {
         assert!(change.key.starts_with(prefix), "{context}: {:?} does not begin with {prefix:?}", change.key);
-        let is_first = told.changes[..at].iter().all(|earlier| earlier.key != change.key);
+        let is_first = reported.changes[..at].iter().all(|earlier| earlier.key != change.key);
         if is_first && sequence > 1 {
-            let before = state_at(past, sequence - 1).get(&change.key, told.time.0);
+            let before = state_at(past, sequence - 1).get(&change.key, reported.time.0);
             let before = before.map(|entry| &entry.value[..]);
             let key = &change.key;
             assert_eq!(change.previous.as_deref(), before, "{context}: {key:?} before {sequence}");

@@ -42,7 +42,7 @@ fn filled() -> World {
     world
 }
 
-/// Repairs the image. The image must not change, and the new store must be sound and durable.
+/// Repairs the image. The image must not change, and the new store must be intact and durable.
 pub(crate) fn repaired(world: &World, image: &Image, context: &str) -> (SimDisk, RepairReport) {
     let disk = SimDisk::from_image(0, image);
     let options = world.options_on(&disk);
@@ -136,7 +136,7 @@ fn f03_repair_of_a_sound_store_gives_an_equal_one() {
         last,
         "the newest is still the newest"
     );
-    assert_eq!(store.oldest_batch(), Some(Sequence(1)), "sequences begin anew");
+    assert_eq!(store.oldest_batch(), Some(Sequence(1)), "sequences start again");
     assert!(store.sequence().0 < world.past.sequence());
     // The store id and the incarnation.
     let identity = |path: &str| disk.image()[&Path::new(path).join("identity")][48..80].to_vec();

@@ -122,7 +122,7 @@ fn f04_a_copy_of_the_catalog_that_is_gone_is_found_by_scrub_and_verify() {
     let [damage] = &report.damage[..] else { panic!("one place: {report:?}") };
     assert!(damage.file == copy && damage.what.contains("missing"), "{damage:?}");
     let store = options.open(STORE).unwrap();
-    assert_eq!(scrubbed(&world, &store).found, 0, "opening for writing made it anew");
+    assert_eq!(scrubbed(&world, &store).found, 0, "opening for writing rewrote it");
     world.disk.remove_file(&copy).unwrap();
     let stats = scrubbed(&world, &store);
     assert!(stats.found == 1 && stats.findings[0].file == copy, "{stats:?}");

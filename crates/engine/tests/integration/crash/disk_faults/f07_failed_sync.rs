@@ -117,7 +117,7 @@ fn f07_every_failing_sync_of_a_session_is_reported_or_harmless() {
             }
             struck += u32::from(result.is_err());
         }
-        assert!(struck > 0, "no failure of {op:?} was told");
+        assert!(struck > 0, "no failure of {op:?} was reported");
     }
 }
 

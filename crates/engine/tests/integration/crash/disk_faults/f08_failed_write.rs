@@ -37,11 +37,11 @@ fn f08_interrupted_sync_is_repeated_or_reported() {
         let mut world = World::opened(1);
         world.disk.inject(Fault { on: Op::Sync, nth, effect: Effect::Interrupted, repeat: Repeat::Once });
         let result = world.commit(&batch(1)).and_then(|()| world.commit(&batch(2)));
-        let told = result.err().map(|stop| stop.text);
-        assert!(told.as_ref().is_none_or(|text| text.contains("interrupted")), "{told:?}");
+        let reported = result.err().map(|stop| stop.text);
+        assert!(reported.as_ref().is_none_or(|text| text.contains("interrupted")), "{reported:?}");
         world.cut(Cut::Power);
         world.open().unwrap_or_else(|stop| panic!("sync {nth}: {stop}"));
-        assert!(told.is_some() || world.past.sequence() == 2, "sync {nth}: acknowledged and gone");
+        assert!(reported.is_some() || world.past.sequence() == 2, "sync {nth}: acknowledged and gone");
     }
 }
 

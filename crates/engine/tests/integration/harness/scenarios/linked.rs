@@ -18,7 +18,7 @@ const KEYS: u64 = 10;
 enum Change {
     Put(String, usize),
     Delete(String),
-    /// Writes the value of the first key anew, if there is one.
+    /// Writes the value of the first key again, if there is one.
     Rename(String, String),
 }
 
@@ -116,10 +116,10 @@ impl World {
         let first = log.last_index().max(log.purged()).map_or(0, |last| last + 1);
         assert!(first >= self.appended, "seed {}: the log has lost record {first}", self.seed);
         let end = first + 1 + self.rng.below(3);
-        let (log_step, told) = std::sync::mpsc::channel();
+        let (sender, receiver) = std::sync::mpsc::channel();
         let records = (first..end).map(|number| record(self.seed, number).0).collect();
-        log.append(first, records, move |result| log_step.send(result).unwrap())?;
-        told.recv().unwrap()?;
+        log.append(first, records, move |result| sender.send(result).unwrap())?;
+        receiver.recv().unwrap()?;
         self.appended = end;
         Ok(())
     }

@@ -198,8 +198,8 @@ impl Named {
         }
         assert!(is_whole || !report.is_complete(), "{context}: nothing is said to be missing");
         for name in store.namespaces().iter().filter(|name| name.starts_with("recovered-")) {
-            let told = |place: &pentad_engine::Damage| place.what.contains(&format!("{name:?}"));
-            assert!(report.left_out.iter().any(told), "{context}: {name} is not told: {report:?}");
+            let reported = |place: &pentad_engine::Damage| place.what.contains(&format!("{name:?}"));
+            assert!(report.left_out.iter().any(reported), "{context}: {name} is not reported: {report:?}");
             let seen = rows_of(&store.namespace(name).unwrap()).0;
             let is_of = |rows: &Rows| rows.keys().any(|key| seen.get(key) == rows.get(key));
             let before = nameless.len();
