@@ -197,7 +197,7 @@ fn each_entry(
     locations: Sorter<Location>,
     mut visit: impl FnMut(Entry) -> Result<()>,
 ) -> Result<()> {
-    let mut look = state.index.reader();
+    let mut reader = state.index.reader();
     let read = |Location { space, address }| {
         let entry = |entry: &index::Entry<'_>| Entry {
             space,
@@ -207,9 +207,9 @@ fn each_entry(
         state.index.show(address, entry).map_or(Ok(()), &mut visit)
     };
     locations.finish().merge_ahead(
-        |_, place| {
-            look.fetch(place.address);
-            place
+        |_, location| {
+            reader.fetch(location.address);
+            location
         },
         read,
     )
@@ -422,8 +422,8 @@ impl<'a> Copier<'a> {
         let sequence = Some(self.source.state().sequence_of(&entry.version));
         // The report has fields for file and offset, so the text need not repeat them.
         let text = error.to_string();
-        let place = format!("{} is damaged at offset {offset}: ", file.display());
-        let what = text.strip_prefix(&place).unwrap_or(&text).to_owned();
+        let prefix = format!("{} is damaged at offset {offset}: ", file.display());
+        let what = text.strip_prefix(&prefix).unwrap_or(&text).to_owned();
         self.report.left_out.push(Damage { file, offset, sequence, key, what });
         Ok(())
     }

@@ -68,11 +68,11 @@ impl Backups {
         let none =
             || Error::new(ErrorKind::StoreNotFound, format!("there are no backups at {}", dir.display()));
         let Contents::Repository(_) = identify(&*options.environment.disk, dir)? else { return Err(none()) };
-        let (held, options) = options.hold(dir, names::REPOSITORY)?;
-        let Contents::Repository(owner) = identify(&*options.environment.disk, &held)? else {
+        let (resolved, options) = options.hold(dir, names::REPOSITORY)?;
+        let Contents::Repository(owner) = identify(&*options.environment.disk, &resolved)? else {
             return Err(none());
         };
-        Ok(Self { dir: held, owner, options })
+        Ok(Self { dir: resolved, owner, options })
     }
 
     /// Opens the backups of `owner` in the directory `dir`, which is created if it is missing.
@@ -80,12 +80,12 @@ impl Backups {
         if let Contents::Nothing = identify(&*options.environment.disk, dir)? {
             options.environment.disk.create_dir(dir).map_err(|e| Error::io("create", dir, &e))?;
         }
-        let (held, options) = options.hold(dir, names::REPOSITORY)?;
+        let (resolved, options) = options.hold(dir, names::REPOSITORY)?;
         let disk = &*options.environment.disk;
-        let found = match identify(disk, &held)? {
+        let found = match identify(disk, &resolved)? {
             Contents::Repository(found) => found,
             Contents::Nothing | Contents::Empty => {
-                create(disk, &held, owner)?;
+                create(disk, &resolved, owner)?;
                 owner
             }
         };
@@ -97,7 +97,7 @@ impl Backups {
             let text = format!("{} holds the backups of {other}; name another directory", dir.display());
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
-        Ok(Self { dir: held, owner, options })
+        Ok(Self { dir: resolved, owner, options })
     }
 
     /// The backups, oldest first.

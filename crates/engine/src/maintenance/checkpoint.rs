@@ -387,7 +387,7 @@ impl Maintenance {
         writer.end_chunk()?;
         writer.begin(SectionKind::FrameStarts, [0; 3]);
         for (covered, segment) in segments {
-            let count = usize::try_from(covered.starts).expect("what was counted in memory");
+            let count = usize::try_from(covered.starts).expect("it was counted in memory");
             for start in segment.frame_starts().all().iter().take(count) {
                 writer.put(&start.to_le_bytes())?;
             }

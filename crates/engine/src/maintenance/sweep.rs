@@ -21,12 +21,11 @@ impl Maintenance {
     /// hold the compaction lock. Takes time in proportion to the ranges, plus a merge of the index.
     pub(super) fn sweep_ranges(&self) {
         let state = &self.state;
-        if self
-            .committer
-            .range_tombstones
+        let tombstones = &self.committer.range_tombstones;
+        if tombstones
             .list()
             .iter()
-            .all(|one| matches!(one.covered, CoveredEntries::InSegmentsBefore(_)))
+            .all(|tombstone| matches!(tombstone.covered, CoveredEntries::InSegmentsBefore(_)))
         {
             return;
         }
@@ -34,19 +33,20 @@ impl Maintenance {
         let oldest_snapshot = self.collect_dead();
         let swept = state.index.sweep_ranges(oldest_snapshot, &mut |version| state.count_dead(version));
         let newest = state.published.sequence();
-        let mut list = self.committer.range_tombstones.list();
-        for standing in list.iter_mut().filter(|one| swept.contains(&one.id)) {
-            standing.covered = CoveredEntries::InGarbageQueue(newest);
+        let mut list = tombstones.list();
+        for tombstone in list.iter_mut().filter(|tombstone| swept.contains(&tombstone.id)) {
+            tombstone.covered = CoveredEntries::InGarbageQueue(newest);
         }
         let Some(shared) = &self.committer.shared else { return };
         // Keys in the range may have been overwritten meanwhile, and the replaced versions are in the garbage
         // queue.
         let oldest_snapshot = self.collect_dead();
         let next = SegmentId(shared.next_segment.load(Ordering::Relaxed));
-        for standing in list.iter_mut() {
-            if matches!(standing.covered, CoveredEntries::InGarbageQueue(until) if until <= oldest_snapshot.sequence)
+        for tombstone in list.iter_mut() {
+            if let CoveredEntries::InGarbageQueue(until) = tombstone.covered
+                && until <= oldest_snapshot.sequence
             {
-                standing.covered = CoveredEntries::InSegmentsBefore(next);
+                tombstone.covered = CoveredEntries::InSegmentsBefore(next);
             }
         }
     }
@@ -60,25 +60,24 @@ impl Maintenance {
 
     /// Deletes range tombstones from the log once they cover no entry. Call this after a compaction.
     pub(super) fn retire_ranges(&self) -> Result<()> {
+        let tombstones = &self.committer.range_tombstones;
         let table = self.state.log.segments.held();
         let framed = table.all().filter(|segment| segment.kind.has_frames());
         let Some(oldest) = framed.map(|segment| segment.id).min() else { return Ok(()) };
-        let is_obsolete = |one: &LiveRangeTombstone| {
-            let is_clean = matches!(one.covered, CoveredEntries::InSegmentsBefore(clean) if clean <= oldest);
+        let is_obsolete = |tombstone: &LiveRangeTombstone| {
+            let is_clean =
+                matches!(tombstone.covered, CoveredEntries::InSegmentsBefore(clean) if clean <= oldest);
             is_clean || planted(NewerBug::RangeRetiredTooEarly)
         };
         let obsolete: Vec<LiveRangeTombstone> =
-            self.committer.range_tombstones.list().iter().filter(|one| is_obsolete(one)).cloned().collect();
+            tombstones.list().iter().filter(|tombstone| is_obsolete(tombstone)).cloned().collect();
         if obsolete.is_empty() {
             return Ok(());
         }
         let mut batch = Batch::new();
-        obsolete.iter().for_each(|one| batch.contents.delete_system(&one.key));
+        obsolete.iter().for_each(|tombstone| batch.contents.delete_system(&tombstone.key));
         self.committer.run(Job::Commit(Box::new(batch)))?;
-        self.committer
-            .range_tombstones
-            .list()
-            .retain(|one| obsolete.iter().all(|obsolete| obsolete.id != one.id));
+        tombstones.list().retain(|tombstone| obsolete.iter().all(|retired| retired.id != tombstone.id));
         Ok(())
     }
 

@@ -82,7 +82,7 @@ impl RangeLoader {
             index.recall_range(self.locate(range.clone(), segments)?);
         }
         let live_ranges: BTreeSet<RangeId> = index.range_ids().into_iter().collect();
-        let standing = keys.into_iter().map(|range| {
+        let tombstones = keys.into_iter().map(|range| {
             let covered = if live_ranges.contains(&range.id) {
                 CoveredEntries::InIndex
             } else {
@@ -90,7 +90,7 @@ impl RangeLoader {
             };
             LiveRangeTombstone { id: range.id, key: range.encode(), covered }
         });
-        Ok(LiveRangeTombstones::new(standing.collect()))
+        Ok(LiveRangeTombstones::new(tombstones.collect()))
     }
 
     /// Determines the view right before the commit of a tombstone.

@@ -8,7 +8,7 @@
 //! - A number is never reused. So nobody can see the entries that a dropped namespace leaves in the log: no
 //!   view at or after the drop looks for them.
 //! - The registration of a namespace is in the log before the first entry of the namespace.
-//! - If a registration was lost, no number is assigned and no name is reported as absent. `registrations`
+//! - If a registration was lost, no number is assigned and no name is reported as absent. `open::namespaces`
 //!   detects this.
 
 use std::collections::BTreeMap;

@@ -359,9 +359,9 @@ fn enable_feature(committer: &Committer, feature: Feature) -> Result<bool> {
     if state.log.feature_flags.is_enabled(feature) {
         return Ok(true);
     }
-    let say =
+    let enable =
         |_| state.log.feature_flags.enable(feature, &*state.environment.disk, &state.dir, &state.log.catalog);
-    committer.with_log_writer(|_| match state.log.reserve.run_with_reserve(say) {
+    committer.with_log_writer(|_| match state.log.reserve.run_with_reserve(enable) {
         Ok(()) => Ok(true),
         Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
         Err(failure) => Err(failure),

@@ -255,11 +255,11 @@ impl Maintenance {
         limiter: &RateLimiter<'_>,
     ) -> Result<()> {
         output.expect_entries(scan.len());
-        let (mut ahead, look) = (scan.kept().skip(2 * BURST), self.state.index.reader());
+        let (mut ahead, reader) = (scan.kept().skip(2 * BURST), self.state.index.reader());
         for (at, kept) in scan.kept().enumerate() {
             if at.is_multiple_of(BURST) {
                 for Kept { address, .. } in ahead.by_ref().take(BURST) {
-                    look.reach(address);
+                    reader.reach(address);
                     prefetch_provenance(address, &scan.sources);
                 }
             }
