@@ -1,4 +1,4 @@
-//! The return value of a progress callback: nothing, or whether to continue.
+//! Progress reports of long operations, and the ways to stop such an operation.
 
 use std::ops::ControlFlow;
 use std::time::Duration;

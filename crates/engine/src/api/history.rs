@@ -15,9 +15,10 @@ use crate::value::Value;
 use crate::write::future::CommitFuture;
 use crate::write::job::Job;
 
+/// # History and watches
 impl Store {
-    /// The store as it was after the commit `sequence`: a view like that of [`Store::snapshot`], which judges
-    /// deadlines at the time of that commit.
+    /// The store as it was after the commit `sequence`: a view like that of [`Store::snapshot`], which
+    /// evaluates deadlines at the time of that commit.
     ///
     /// A sequence is readable while the batch log retains its commit and the entries that were replaced since
     /// take no more than [`Options::history_bytes`](crate::Options::history_bytes);
@@ -25,7 +26,7 @@ impl Store {
     ///
     /// The newest commit is always readable, even if the store has no history: when it is empty, after an
     /// open from a checkpoint, or after a prune of everything. That commit stays readable while later ones
-    /// arrive, within the same limits. Its view judges deadlines at the time of the next commit, or now if
+    /// arrive, within the same limits. Its view evaluates deadlines at the time of the next commit, or now if
     /// there is none.
     ///
     /// ```
@@ -39,9 +40,10 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::NotRetained`] when the commit is too old or does not exist yet; the message names the
-    /// oldest or the newest readable sequence. [`ErrorKind::LimitExceeded`] as [`Store::snapshot`].
-    /// [`ErrorKind::Closed`].
+    /// [`ErrorKind::NotRetained`](crate::ErrorKind::NotRetained) when the commit is too old or does not exist
+    /// yet; the message names the oldest or the newest readable sequence.
+    /// [`ErrorKind::LimitExceeded`](crate::ErrorKind::LimitExceeded) as [`Store::snapshot`].
+    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn at(&self, sequence: Sequence) -> Result<Snapshot> {
         let state = self.state();
         state.lifecycle.check_open()?;
@@ -61,7 +63,7 @@ impl Store {
         self.state().oldest_view()
     }
 
-    /// Gives up the older sequences, so that compaction can free the entries that only they see. The newest
+    /// Discards the older sequences, so that compaction can free the entries that only they see. The newest
     /// commit and later ones are readable as usual. The batch log and open snapshots stay.
     ///
     /// ```
@@ -107,8 +109,9 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::NotRetained`], with the oldest retained commit, when `from` is no longer retained.
-    /// [`ErrorKind::InvalidInput`] when `from` is beyond the next commit. [`ErrorKind::Closed`].
+    /// [`ErrorKind::NotRetained`](crate::ErrorKind::NotRetained), with the oldest retained commit, when
+    /// `from` is no longer retained. [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) when `from`
+    /// is beyond the next commit. [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn watch(&self, filter: WatchFilter, from: impl Into<Option<Sequence>>) -> Result<Watch> {
         let state = self.state();
         state.lifecycle.check_open()?;
@@ -157,7 +160,8 @@ impl Store {
         Ok(self.writable()?.run(Job::Prune(before))?.deleted)
     }
 
-    /// [`Store::prune`] without blocking. [`Outcome::deleted`] is the number of dropped commits.
+    /// [`Store::prune`] without blocking. [`Outcome::deleted`](crate::Outcome::deleted) is the number of
+    /// dropped commits.
     pub fn submit_prune(&self, before: Sequence) -> CommitFuture {
         let job = self
             .writable()
@@ -194,12 +198,13 @@ impl Store {
     /// See [`Store::commit`]. After an error the new setting still applies, but dropped commits may return at
     /// the next open.
     pub fn set_retention(&self, retention: Retention) -> Result<u64> {
-        let committer = self.writable()?;
-        committer.state.lifecycle.check_writable()?;
-        let before = committer.state.batches.oldest_or_next();
-        *committer.state.retention.lock().unwrap_or_else(PoisonError::into_inner) = retention;
-        committer.state.apply_retention(committer.state.published.tail());
-        let retention_watermark = committer.state.batches.oldest_or_next();
+        let state = self.state();
+        self.writable()?;
+        state.lifecycle.check_writable()?;
+        let before = state.batches.oldest_or_next();
+        *state.retention.lock().unwrap_or_else(PoisonError::into_inner) = retention;
+        state.apply_retention(state.published.tail());
+        let retention_watermark = state.batches.oldest_or_next();
         self.prune(retention_watermark)?;
         Ok(retention_watermark.0.saturating_sub(before.0))
     }

@@ -8,10 +8,12 @@ use crate::maintenance::compaction::CompactReport;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::progress::{Answer, Progress};
 
+/// # Maintenance
 impl Store {
-    /// Writes what is still wanted of old segments again, in key order, and removes them. Segments with commits that the batch
-    /// log retains stay; [`Store::prune`] lets go of them. Reads and writes go on meanwhile. It needs room for all that lives
-    /// beside what is there; where the disk has less, what is all but dead goes first.
+    /// Rewrites the live entries of old segments in key order, and removes those segments. Segments with
+    /// retained commits stay until [`Store::prune`] drops the commits. Reads and writes continue meanwhile.
+    /// Compaction needs free space for a copy of the live data. If the disk has less, it begins with the
+    /// segments that are nearly all garbage.
     ///
     /// # Errors
     ///
@@ -20,17 +22,18 @@ impl Store {
         self.compact_with(&mut |_| ())
     }
 
-    /// [`Store::compact`], telling `progress` how far it is: the bytes written, of those that it expects to write.
+    /// [`Store::compact`], with reports to `progress`: the bytes written, and the bytes that it expects to
+    /// write.
     ///
     /// # Errors
     ///
-    /// As [`Store::compact`]; [`ErrorKind::Cancelled`] when `progress` answered
+    /// As [`Store::compact`]; [`ErrorKind::Cancelled`](crate::ErrorKind::Cancelled) when `progress` returned
     /// [`ControlFlow::Break`](std::ops::ControlFlow::Break), and then nothing has changed.
     pub fn compact_with<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<CompactReport> {
         let maintenance = self.maintenance();
-        let mut tell = |done| progress(done).flow();
-        let limiter = RateLimiter::with_progress(self.state(), &mut tell);
-        maintenance.state.lifecycle.poison_on_panic("compacting", || maintenance.compact(&limiter))
+        let mut report = |done| progress(done).flow();
+        let limiter = RateLimiter::with_progress(self.state(), &mut report);
+        self.state().lifecycle.poison_on_panic("compacting", || maintenance.compact(&limiter))
     }
 
     /// Writes a checkpoint of the indexes now, so that the next open reads only later frames. The store also
@@ -42,7 +45,7 @@ impl Store {
     /// When the disk is full or fails. The store and the previous checkpoint are then unchanged.
     pub fn checkpoint(&self) -> Result<()> {
         let maintenance = self.maintenance();
-        maintenance.state.lifecycle.poison_on_panic("writing a checkpoint", || maintenance.checkpoint())
+        self.state().lifecycle.poison_on_panic("writing a checkpoint", || maintenance.checkpoint())
     }
 
     /// Reads the whole store and verifies its checksums. Reads and writes continue meanwhile; compaction
@@ -50,15 +53,15 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// When a file cannot be read at all; damage that is found is in the report. [`ErrorKind::Cancelled`]
-    /// when `progress` stopped the work.
+    /// When a file cannot be read at all; damage that is found is in the report.
+    /// [`ErrorKind::Cancelled`](crate::ErrorKind::Cancelled) when `progress` stopped the work.
     pub fn verify<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<VerifyReport> {
         verify_open(self.state(), &mut |done| progress(done).flow())
     }
 
     /// Does the work of the background threads on the calling thread, for stores that run without threads:
-    /// records how far the log is durable and what has expired, compacts if most of the sealed log is dead,
-    /// sorts cold segments, writes a checkpoint, and scrubs a segment if one is due.
+    /// records how far the log is durable and which entries have expired, compacts if most of the sealed log
+    /// is dead, sorts cold segments, writes a checkpoint, and scrubs a segment if one is due.
     ///
     /// # Errors
     ///

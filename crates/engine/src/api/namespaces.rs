@@ -6,6 +6,10 @@ use crate::format::keyspace::Keyspace;
 use crate::state::namespaces::name_entry;
 use crate::write::batch::{Batch, StoreKeyspace};
 
+/// The longest name, in bytes.
+const NAME_BYTES_MAX: usize = 255;
+
+/// # Namespaces
 impl Store {
     /// A handle of the namespace `name`, which is created if it does not exist. The handle belongs to the
     /// same store but has its own keys: puts and batches, reads, ranges, pages, counts, snapshots,
@@ -126,9 +130,6 @@ fn check_name(name: &str) -> Result<()> {
     );
     Err(Error::new(ErrorKind::InvalidInput, text))
 }
-
-/// The longest name, in bytes.
-const NAME_BYTES_MAX: usize = 255;
 
 impl Batch {
     /// Applies the following operations and conditions to the keyspace of `handle`: a

@@ -12,17 +12,18 @@ use crate::options::Options;
 
 impl Options {
     /// Opens the store in the directory `path` for reading and writing. Creates the store if the directory is
-    /// missing or empty, unless [`Options::create`] forbids it. Entries such as `lost+found` and `.gitkeep` do
-    /// not count.
+    /// missing or empty, unless [`Options::create`] forbids it. Entries such as `lost+found` and `.gitkeep`
+    /// do not count.
     ///
     /// The store stays with the directory if that is moved, and refuses commits if it is removed. A forked
     /// child has no lock, so it cannot write through the handle of its parent.
     ///
     /// # Errors
     ///
-    /// - [`ErrorKind::NotAStore`]: the directory holds something else.
-    /// - [`ErrorKind::Locked`]: the store is open elsewhere.
-    /// - [`ErrorKind::Damaged`]: acknowledged bytes are missing or fail their checksum.
+    /// - [`ErrorKind::NotAStore`](crate::ErrorKind::NotAStore): the directory holds something else.
+    /// - [`ErrorKind::Locked`](crate::ErrorKind::Locked): the store is open elsewhere.
+    /// - [`ErrorKind::Damaged`](crate::ErrorKind::Damaged): acknowledged bytes are missing or fail their
+    ///   checksum.
     ///
     /// None of these changes anything on disk.
     pub fn open(&self, path: impl AsRef<Path>) -> Result<Store> {
@@ -41,7 +42,7 @@ impl Options {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Io`] when the process has no file descriptors or threads left.
+    /// [`ErrorKind::Io`](crate::ErrorKind::Io) when the process has no file descriptors or threads left.
     pub fn open_in_memory(&self) -> Result<Store> {
         self.check()?;
         let mut options = self.clone();
@@ -55,7 +56,7 @@ impl Options {
     ///
     /// # Errors
     ///
-    /// As [`Options::open`], and [`ErrorKind::StoreNotFound`].
+    /// As [`Options::open`], and [`ErrorKind::StoreNotFound`](crate::ErrorKind::StoreNotFound).
     pub fn open_read_only(&self, path: impl AsRef<Path>) -> Result<Store> {
         self.check()?;
         self.while_locked(|| OpenStore::open(path.as_ref(), self, true).map(Store::new))
@@ -72,15 +73,17 @@ impl Options {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::StoreNotFound`] and [`ErrorKind::Locked`]. [`ErrorKind::NotAStore`] and
-    /// [`ErrorKind::Damaged`] when no copy of the identity is left: without it, the bytes of this store
-    /// cannot be distinguished from foreign ones.
+    /// [`ErrorKind::StoreNotFound`](crate::ErrorKind::StoreNotFound) and
+    /// [`ErrorKind::Locked`](crate::ErrorKind::Locked). [`ErrorKind::NotAStore`](crate::ErrorKind::NotAStore)
+    /// and [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when no copy of the identity is left: without
+    /// it, the bytes of this store cannot be distinguished from foreign ones.
     pub fn open_damaged(&self, path: impl AsRef<Path>) -> Result<Store> {
         self.check()?;
         self.while_locked(|| OpenStore::open_damaged(path.as_ref(), self).map(Store::new))
     }
 }
 
+/// # Opening and closing
 impl Store {
     /// Opens the store at `path` with the default options. Creates it if nothing is there.
     ///
@@ -129,9 +132,7 @@ impl Store {
         self.writable()?;
         self.handle.close()
     }
-}
 
-impl Store {
     /// Whether [`Options::open_damaged`] has skipped acknowledged data. Values may then be older than the
     /// acknowledged ones, and deleted keys may be back. Damaged values do not count, because they are
     /// reported when they are read.

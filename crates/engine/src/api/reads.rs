@@ -4,6 +4,8 @@
 
 use std::ops::{Bound, RangeBounds};
 
+use bytes::Bytes;
+
 use super::store::Store;
 use crate::error::Result;
 use crate::format::keyspace::{bounds_of, prefix_bounds};
@@ -16,6 +18,7 @@ use crate::read::snapshot::Snapshot;
 use crate::read::value_reader::ValueReader;
 use crate::value::Value;
 
+/// # Reading
 impl Store {
     #[inline(always)]
     fn point_reader(&self) -> PointReader<'_> {
@@ -227,8 +230,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// As [`Store::get`], and [`ErrorKind::InvalidInput`] when another store made the token, or this one made
-    /// it for other bounds or the other direction.
+    /// As [`Store::get`], and [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) when another store
+    /// made the token, or this one made it for other bounds or the other direction.
     pub fn page<K: AsRef<[u8]>>(
         &self,
         bounds: impl RangeBounds<K>,
@@ -250,5 +253,14 @@ impl Store {
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn snapshot(&self) -> Result<Snapshot> {
         Snapshot::now(self.state(), self.keyspace)
+    }
+}
+
+impl IntoIterator for &Store {
+    type Item = Result<(Bytes, Value)>;
+    type IntoIter = Range;
+
+    fn into_iter(self) -> Range {
+        self.iter()
     }
 }

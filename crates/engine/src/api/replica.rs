@@ -1,16 +1,19 @@
-//! The methods for programs that replicate a store.
+//! The methods for programs that replicate a store: system entries, read-only handles and log positions.
 
 use bytes::Bytes;
 
 use super::store::Store;
 use crate::error::Result;
-use crate::numbers::LogOffset;
+use crate::numbers::{LogOffset, Timestamp};
 use crate::value::Value;
 
+/// # For replicas
+///
+/// These methods serve programs that replicate a store. Ordinary programs need none of them.
 impl Store {
     /// A handle of the same store and keyspace that refuses every change, and closing, with
-    /// [`ErrorKind::ReadOnly`]. It can read, watch, verify and take backups. Handles of namespaces that are
-    /// opened through it are read-only as well.
+    /// [`ErrorKind::ReadOnly`](crate::ErrorKind::ReadOnly). It can read, watch, verify and take backups.
+    /// Handles of namespaces that are opened through it are read-only as well.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
@@ -66,5 +69,13 @@ impl Store {
     /// The end of the log as of the last visible commit.
     pub fn tail(&self) -> LogOffset {
         self.state().published.tail()
+    }
+
+    /// The next store time at which an entry of any keyspace expires; `None` if no entry has a deadline. It
+    /// can be the deadline of an entry that has been replaced since; such a deadline is reported at most
+    /// once, and forgotten when it has passed. The call takes time in proportion to the deadlines that have
+    /// passed since the last call.
+    pub fn next_deadline(&self) -> Option<Timestamp> {
+        self.state().index.next_deadline(self.now())
     }
 }

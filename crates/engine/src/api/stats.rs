@@ -109,13 +109,15 @@ pub struct Stats {
     pub poisoned: bool,
 }
 
+/// # Statistics
 impl Store {
     /// Sizes and counts of the store. Does not touch the disk.
     pub fn stats(&self) -> Stats {
+        let state = self.state();
         let maintenance = self.maintenance();
         let (mut segments, mut streams, mut touched_bytes, mut hiding_bytes) = (0, 0, 0, 0);
         let (mut log_bytes, mut compacted_bytes, mut stream_bytes, mut linked_bytes) = (0, 0, 0, 0);
-        for segment in maintenance.state.log.segments.all() {
+        for segment in state.log.segments.all() {
             touched_bytes += segment.verified_values().memory_bytes()
                 + segment.frame_starts().memory_bytes()
                 + segment.page_sums().memory_bytes();
@@ -129,31 +131,30 @@ impl Store {
             *count += 1;
             *bytes += segment.end();
         }
-        let live_bytes = maintenance.state.live_bytes();
-        let oldest = maintenance.state.pins.oldest();
-        let [commits, groups, syncs, compactions] = maintenance.state.counters.read();
+        let live_bytes = state.live_bytes();
+        let oldest = state.pins.oldest();
+        let [commits, groups, syncs, compactions] = state.counters.read();
         let [compaction_read_bytes, compaction_written_bytes, compaction_reclaimed_bytes] =
-            maintenance.state.counters.compacted();
-        let mut upkeep_failures = maintenance.state.background_errors.failures();
-        upkeep_failures.extend(
-            maintenance.state.scratch.failure().map(|error| format!("moving the index into files: {error}")),
-        );
-        let running = maintenance.state.counters.compaction_progress();
+            state.counters.compacted();
+        let mut upkeep_failures = state.background_errors.failures();
+        upkeep_failures
+            .extend(state.scratch.failure().map(|error| format!("moving the index into files: {error}")));
+        let running = state.counters.compaction_progress();
         Stats {
             keys: self.len(),
             sequence: self.sequence(),
             oldest_batch: self.oldest_batch(),
             oldest_readable: self.oldest_readable(),
-            oldest_on_disk: maintenance.state.oldest_on_disk(),
+            oldest_on_disk: state.oldest_on_disk(),
             tail: self.tail(),
             disk_bytes: self.disk_bytes(),
-            reserve_bytes: maintenance.state.log.reserve.bytes(),
+            reserve_bytes: state.log.reserve.bytes(),
             checkpoint_bytes: maintenance.checkpoints.current().map_or(0, |(bytes, _)| bytes),
             checkpoint_age_bytes: maintenance.uncovered_bytes(self.tail()),
             checkpoint_failure: maintenance.checkpoints.failure(),
             live_bytes,
-            held_bytes: maintenance.state.index.held_bytes(),
-            snapshot_bytes: maintenance.state.snapshot_bytes(),
+            held_bytes: state.index.held_bytes(),
+            snapshot_bytes: state.snapshot_bytes(),
             dead_bytes: (log_bytes + compacted_bytes + linked_bytes).saturating_sub(live_bytes),
             hiding_bytes,
             log_bytes,
@@ -165,35 +166,34 @@ impl Store {
             commits,
             groups,
             syncs,
-            written_bytes: maintenance.state.counters.appended(self.tail()),
-            index_bytes: maintenance.state.index.memory_bytes() + touched_bytes,
-            index_file_bytes: maintenance.state.scratch.file_bytes(),
-            snapshots: maintenance.state.pins.count(),
+            written_bytes: state.counters.appended(self.tail()),
+            index_bytes: state.index.memory_bytes() + touched_bytes,
+            index_file_bytes: state.scratch.file_bytes(),
+            snapshots: state.pins.count(),
             oldest_snapshot: oldest.map(|(sequence, _)| sequence),
-            oldest_snapshot_age: oldest.map(|(_, since)| {
-                Duration::from_nanos(maintenance.state.time.now().0.saturating_sub(since.0))
-            }),
+            oldest_snapshot_age: oldest
+                .map(|(_, since)| Duration::from_nanos(state.time.now().0.saturating_sub(since.0))),
             compactions,
             compaction_read_bytes,
             compaction_written_bytes,
             compaction_reclaimed_bytes,
             compaction_progress: (running.total_bytes > 0).then_some(running),
-            recovered_tail_bytes: maintenance.state.counters.torn_bytes.load(Ordering::Relaxed),
+            recovered_tail_bytes: state.counters.torn_bytes.load(Ordering::Relaxed),
             upkeep_failures,
             scrub: maintenance.scrub.stats(),
-            namespaces_fault: maintenance.state.namespaces.fault().map(|fault| fault.to_string()),
-            poisoned: maintenance.state.lifecycle.poisoned.get().is_some(),
+            namespaces_fault: state.namespaces.fault().map(|fault| fault.to_string()),
+            poisoned: state.lifecycle.poisoned.get().is_some(),
         }
     }
 
     /// Bytes on disk: everything written to the store's files, dead entries included, and the reserve. The
     /// allocated but unwritten end of the last segment does not count.
     pub fn disk_bytes(&self) -> u64 {
+        let state = self.state();
         let maintenance = self.maintenance();
-        let segments: u64 = maintenance.state.log.segments.all().iter().map(|segment| segment.end()).sum();
-        let catalogs =
-            names::CATALOGS.len() as u64 * maintenance.state.log.catalog.current().encoded_length();
+        let segments: u64 = state.log.segments.all().iter().map(|segment| segment.end()).sum();
+        let catalogs = names::CATALOGS.len() as u64 * state.log.catalog.current().encoded_length();
         let checkpoint = maintenance.checkpoints.current().map_or(0, |(bytes, _)| bytes);
-        segments + catalogs + checkpoint + identity::LENGTH as u64 + maintenance.state.log.reserve.bytes()
+        segments + catalogs + checkpoint + identity::LENGTH as u64 + state.log.reserve.bytes()
     }
 }

@@ -38,6 +38,7 @@ impl fmt::Debug for Store {
     }
 }
 
+/// # The handle
 impl Store {
     pub(crate) fn new(store: OpenStore) -> Self {
         Self { handle: Arc::new(store), keyspace: Keyspace::OWN, reads_only: false }

@@ -5,18 +5,11 @@ use std::time::Duration;
 use super::store::Store;
 use crate::numbers::Timestamp;
 
+/// # Time
 impl Store {
     /// The current store time: the wall clock plus [`Store::clock_offset`]. It never runs backwards.
     pub fn now(&self) -> Timestamp {
         self.state().time.now()
-    }
-
-    /// The next store time at which an entry of any keyspace expires; `None` if no entry has a deadline. It
-    /// can be the deadline of an entry that has been replaced since; such a deadline is reported at most
-    /// once, and forgotten when it has passed. The call takes time in proportion to the deadlines that have
-    /// passed since the last call.
-    pub fn next_deadline(&self) -> Option<Timestamp> {
-        self.state().index.next_deadline(self.now())
     }
 
     /// How far [store time](Store::now) is ahead of the wall clock. It is zero unless the wall clock is at

@@ -3,10 +3,11 @@
 //!
 //! Invariant: a committed transaction has the same effect as if it had run alone at the moment of its commit.
 //! Validation compares when a key was written, not its value, so a value that changed and changed back is a
-//! conflict. Deadlines are judged at the time of the snapshot: a key that has expired since is no conflict.
+//! conflict. Deadlines are evaluated at the time of the snapshot: a key that has expired since is no
+//! conflict.
 //!
 //! The algorithm is validation at commit ("On Optimistic Methods for Concurrency Control", Kung and Robinson,
-//! 1981); the commit leader is its critical section.
+//! 1981); the group leader is its critical section.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -23,7 +24,8 @@ use crate::read::range::Range;
 use crate::read::snapshot::Snapshot;
 use crate::write::batch::{Batch, Expiry, Outcome, Payload, Reads, is_between};
 
-/// How many times [`Store::transact`] runs a transaction before it gives up.
+/// How many times [`Store::transact`] runs a transaction before it fails. The limit ends the starvation of a
+/// transaction that always conflicts.
 const ATTEMPTS: u32 = 100;
 
 /// A running transaction; see [`Store::transaction`].
@@ -62,6 +64,7 @@ impl Write {
     }
 }
 
+/// # Transactions
 impl Store {
     /// Begins a transaction. It reads the store as it is now, and its own writes.
     ///

@@ -14,6 +14,7 @@ use crate::write::future::CommitFuture;
 use crate::write::job::{Job, check_limits};
 use crate::write::stream::StreamWriter;
 
+/// # Writing
 impl Store {
     /// Stores `value` under `key` in a commit of its own and waits until it is as durable as the store's
     /// default demands. Clears a deadline that the key had.

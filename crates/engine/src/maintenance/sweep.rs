@@ -25,7 +25,7 @@ impl Maintenance {
         if tombstones
             .list()
             .iter()
-            .all(|tombstone| matches!(tombstone.covered, CoveredEntries::InSegmentsBefore(_)))
+            .all(|tombstone| matches!(tombstone.covered, CoveredEntries::BeforeSegment(_)))
         {
             return;
         }
@@ -46,7 +46,7 @@ impl Maintenance {
             if let CoveredEntries::InGarbageQueue(until) = tombstone.covered
                 && until <= oldest_snapshot.sequence
             {
-                tombstone.covered = CoveredEntries::InSegmentsBefore(next);
+                tombstone.covered = CoveredEntries::BeforeSegment(next);
             }
         }
     }
@@ -66,7 +66,7 @@ impl Maintenance {
         let Some(oldest) = framed.map(|segment| segment.id).min() else { return Ok(()) };
         let is_obsolete = |tombstone: &LiveRangeTombstone| {
             let is_clean =
-                matches!(tombstone.covered, CoveredEntries::InSegmentsBefore(clean) if clean <= oldest);
+                matches!(tombstone.covered, CoveredEntries::BeforeSegment(clean) if clean <= oldest);
             is_clean || planted(NewerBug::RangeRetiredTooEarly)
         };
         let obsolete: Vec<LiveRangeTombstone> =

@@ -1,10 +1,12 @@
-//! Reads retained commits: one by its sequence, or all in order.
+//! Reads the batch log: one retained commit by its sequence, or all in order.
+//!
+//! Invariant: a commit that is pruned and compacted during the read counts as not retained, never as damage.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::deleted_keys::Lists;
+use super::deleted_keys::DeletedKeyLists;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::keyspace::Keyspace;
 use crate::log::commit_search::CommitLocation;
@@ -34,22 +36,22 @@ impl StoreState {
         keyspace: Keyspace,
         sequence: Sequence,
     ) -> Result<Option<CommitRecord>> {
-        Ok(self.commit_record_near((keyspace, false), sequence, None)?.map(|(record, _)| record))
+        Ok(self.commit_record_with_hint((keyspace, false), sequence, None)?.map(|(record, _)| record))
     }
 
-    /// The same with a hint: `near` is the end of the previous commit. Also returns the end of this one. `of`
+    /// The same with a hint: `hint` is the end of the previous commit. Also returns the end of this one. `of`
     /// is a keyspace, and whether to include the keys that range tombstones deleted.
-    fn commit_record_near(
+    fn commit_record_with_hint(
         &self,
         of: (Keyspace, bool),
         sequence: Sequence,
-        near: Option<(SegmentId, u64)>,
+        hint: Option<(SegmentId, u64)>,
     ) -> Result<Option<(CommitRecord, (SegmentId, u64))>> {
         self.lifecycle.check_open()?;
         if sequence > self.published.sequence() {
             return Ok(None);
         }
-        let Some(place) = self.find_commit(sequence, near)? else { return Ok(None) };
+        let Some(place) = self.find_commit(sequence, hint)? else { return Ok(None) };
         let Some(segment) = self.log.segments.get(place.segment) else {
             // The commit was dropped and compacted since it was found.
             return Ok(None);
@@ -82,7 +84,7 @@ impl StoreState {
         let end = segment.end();
         let mut frames = FrameReader::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
         place.check(segment, self.log.identity.alignment.bytes())?;
-        let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), Lists::default());
+        let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), DeletedKeyLists::default());
         frames
             .entries(place.offset, &place.header, &mut |head, layout| {
                 let number = lists.note(head, layout);
@@ -119,12 +121,12 @@ pub struct Commits {
     next: Sequence,
     last: Sequence,
     /// The end of the last commit.
-    near: Option<(SegmentId, u64)>,
+    hint: Option<(SegmentId, u64)>,
 }
 
 impl Commits {
     pub(crate) fn new(state: Arc<StoreState>, keyspace: Keyspace, next: Sequence, last: Sequence) -> Self {
-        Self { state, keyspace, next, last, near: None }
+        Self { state, keyspace, next, last, hint: None }
     }
 }
 
@@ -137,16 +139,16 @@ impl Iterator for Commits {
         }
         let sequence = self.next;
         self.next = sequence.next();
-        Some(self.state.commit_record_near((self.keyspace, true), sequence, self.near.take()).and_then(
+        Some(self.state.commit_record_with_hint((self.keyspace, true), sequence, self.hint.take()).and_then(
             |found| {
-                let (record, near) = found.ok_or_else(|| {
+                let (record, hint) = found.ok_or_else(|| {
                     let oldest = self.state.batches.oldest_or_next();
                     Error::new(
                         ErrorKind::NotRetained,
                         format!("commit {sequence} was pruned; the oldest is {oldest}"),
                     )
                 })?;
-                self.near = Some(near);
+                self.hint = Some(hint);
                 Ok(record)
             },
         ))
@@ -164,7 +166,7 @@ mod tests {
     /// removes the frame and the stream. The reader once reported a damaged store instead of a missing
     /// commit.
     #[test]
-    fn f12_a_commit_that_is_given_up_while_it_is_read_is_not_damage() {
+    fn f12_a_commit_that_is_pruned_while_it_is_read_is_not_damage() {
         let dir = tempfile::tempdir().unwrap();
         let options = Options::new().retention(Retention::All).auto_compact(false);
         let store = options.open(dir.path().join("store")).unwrap();

@@ -19,14 +19,14 @@ use crate::state::store_state::StoreState;
 
 /// The lists of deleted keys among the entries of a frame.
 #[derive(Debug, Default)]
-pub(crate) struct Lists {
+pub(crate) struct DeletedKeyLists {
     /// The number of entries so far.
     entries: u32,
     /// The offsets of the lists.
     places: Vec<u64>,
 }
 
-impl Lists {
+impl DeletedKeyLists {
     /// Processes the next entry of the frame. Returns its number in the frame.
     pub(crate) fn note(&mut self, head: &EntryHead<'_>, layout: &Layout) -> u32 {
         if head.subject == Subject::System(DELETED_KEYS) && !head.is_tombstone() {
@@ -62,11 +62,11 @@ impl Lists {
             let subject = OwnedSubject::System(Bytes::from_static(DELETED_KEYS));
             let payload = state.payload_in(segment, place, &subject)?;
             let value = PayloadRef { policy: VerifyReads::Always, ..payload }.value()?;
-            let strange = || {
-                let text = "the list of the keys that a commit deleted is not what was written";
+            let corrupt = || {
+                let text = "the list of the keys that a commit deleted is corrupt";
                 Error::damaged(&segment.path, place, text)
             };
-            let list = DeletedKeys::new(&value).ok_or_else(strange)?;
+            let list = DeletedKeys::new(&value).ok_or_else(corrupt)?;
             while let Some((change, _)) = others.next_if(|(_, number)| **number < list.position) {
                 if is_next() {
                     changes.push(change);
@@ -81,7 +81,7 @@ impl Lists {
                 }
                 ControlFlow::Continue(())
             };
-            list.each(visit).ok_or_else(strange)?;
+            list.each(visit).ok_or_else(corrupt)?;
         }
         for (change, _) in others {
             if is_next() {

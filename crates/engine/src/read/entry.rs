@@ -1,4 +1,6 @@
-//! Leads from a version in the index to its entry in the log.
+//! Reads the value and the metadata of an entry, given its version in the index.
+//!
+//! Invariant: a value is returned only after the key of its entry has been compared with the requested one.
 
 use std::sync::Arc;
 
@@ -84,7 +86,7 @@ impl StoreState {
         self.stored_in(segment, offset, subject)?.expanded()
     }
 
-    /// The same without expanding it.
+    /// Like [`Self::payload_in`], but does not decompress the value.
     pub(crate) fn stored_in(
         &self,
         segment: &Arc<Segment>,
@@ -139,10 +141,8 @@ impl StoreState {
                     .ok_or_else(|| is_gone(SegmentKind::Stream, stream))
             }
             Place::None => {
-                let text = format!(
-                    "a tombstone stands where the value of {} belongs",
-                    escape_key(&name_of(subject))
-                );
+                let text =
+                    format!("found a tombstone, expected the value of {}", escape_key(&name_of(subject)));
                 Err(Error::damaged(&segment.path, offset, text))
             }
         }
@@ -189,9 +189,9 @@ impl StoreState {
         map: &'a StoreMap,
         offset: u64,
     ) -> Result<Subject<'a>> {
-        let is_believed = segment.verify_key(offset, self.log.identity.alignment.bytes());
+        let is_verified = segment.verify_key(offset, self.log.identity.alignment.bytes());
         let decoded =
-            segment.head_at(map, offset, self.log.identity.alignment.bytes()).filter(|_| is_believed);
+            segment.head_at(map, offset, self.log.identity.alignment.bytes()).filter(|_| is_verified);
         let (head, _) = decoded
             .ok_or_else(|| Error::damaged(&segment.path, offset, "the entry cannot be read any more"))?;
         Ok(head.subject)
@@ -205,10 +205,10 @@ impl StoreState {
         offset: u64,
         subject: &OwnedSubject,
     ) -> Result<(EntryHead<'a>, Layout)> {
-        let is_believed = segment.verify_key(offset, self.log.identity.alignment.bytes());
+        let is_verified = segment.verify_key(offset, self.log.identity.alignment.bytes());
         let decoded = segment
             .head_at(map, offset, self.log.identity.alignment.bytes())
-            .filter(|_| is_believed)
+            .filter(|_| is_verified)
             .filter(|(head, layout)| head.subject == subject.as_subject() && layout.end <= segment.end());
         decoded.ok_or_else(|| {
             let sequence = sequence_around(segment, self.log.identity.alignment.bytes(), offset);

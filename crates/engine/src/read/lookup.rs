@@ -16,6 +16,10 @@ use crate::numbers::Sequence;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
 
+/// The search for the newest entry reads at most this many commits, and then searches the index. The limit
+/// bounds the cost if the recent commits belong to other keyspaces or only delete.
+const RECENT_COMMITS_MAX: usize = 1024;
+
 /// The target of a point read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Target<'a> {
@@ -119,7 +123,7 @@ impl StoreState {
         // Searches the commits backwards, because the last one nearly always has a live entry. If compaction,
         // pruning or damage has left no frame to read, searches the index.
         let mut sequence = view.sequence;
-        for _ in 0..1024 {
+        for _ in 0..RECENT_COMMITS_MAX {
             if sequence.0 == 0 {
                 break;
             }

@@ -1,7 +1,7 @@
 //! All live entries, newest first.
 //!
 //! Invariant: the entries belong to one consistent view. The index finds them; the frames of their segments
-//! tell their order. The segments are held, so entries that compaction moves meanwhile stay readable at their
+//! give their order. The segments are held, so entries that compaction moves meanwhile stay readable at their
 //! old addresses.
 
 use std::ops::{Bound, ControlFlow};
@@ -44,7 +44,7 @@ pub struct Entries {
     pinned: PinnedView,
     table: Arc<Table>,
     /// Oldest first, so that the next entry can be popped.
-    left: Vec<(Rank, Address)>,
+    remaining: Vec<(Rank, Address)>,
 }
 
 impl Snapshot {
@@ -65,10 +65,10 @@ impl Snapshot {
         // Keeps entries from moving while their addresses are collected.
         let _compacting = state.exclude_compaction();
         let table = state.log.segments.held();
-        let mut left = self.addresses();
+        let mut remaining = self.addresses();
         // By address, because the segments are read one after the other.
-        left.sort_unstable_by_key(|(_, address)| *address);
-        let mut rest = &mut left[..];
+        remaining.sort_unstable_by_key(|(_, address)| *address);
+        let mut rest = &mut remaining[..];
         while let Some((_, first)) = rest.first() {
             let slot = first.segment_slot();
             let count = rest.partition_point(|(_, address)| address.segment_slot() == slot);
@@ -77,8 +77,8 @@ impl Snapshot {
             rank(state, segment, of_segment)?;
             rest = others;
         }
-        left.sort_unstable();
-        Ok(Entries { pinned: self.pinned.clone(), table, left })
+        remaining.sort_unstable();
+        Ok(Entries { pinned: self.pinned.clone(), table, remaining })
     }
 
     /// The addresses of all live entries, keyed and hash-only.
@@ -106,9 +106,9 @@ fn rank(state: &StoreState, segment: &Segment, places: &mut [(Rank, Address)]) -
     let (end, alignment) = (segment.end(), state.log.identity.alignment.bytes());
     let mut frames = FrameReader::up_to(segment, &map, alignment, end);
     let io = |e| Error::io("read", &segment.path, &e);
-    let mut left = places.iter_mut().peekable();
+    let mut remaining = places.iter_mut().peekable();
     let mut offset = segment_header::LENGTH;
-    while let Some((_, next)) = left.peek() {
+    while let Some((_, next)) = remaining.peek() {
         let wanted = next.offset();
         let header = match frames.header(offset).map_err(io)? {
             Some((header, _)) if offset < end => header,
@@ -122,7 +122,7 @@ fn rank(state: &StoreState, segment: &Segment, places: &mut [(Rank, Address)]) -
             let mut ordinal = 0;
             let visit = &mut |head: &crate::format::entry::EntryHead<'_>,
                               layout: &crate::format::entry::Layout| {
-                if let Some((rank, _)) = left.next_if(|(_, address)| address.offset() == layout.start) {
+                if let Some((rank, _)) = remaining.next_if(|(_, address)| address.offset() == layout.start) {
                     *rank = head
                         .moved
                         .map_or((header.sequence, ordinal), |moved| (moved.sequence, moved.ordinal));
@@ -130,7 +130,7 @@ fn rank(state: &StoreState, segment: &Segment, places: &mut [(Rank, Address)]) -
                 ordinal += 1;
             };
             frames.entries(offset, &header, visit).map_err(io)?;
-            if left.peek().is_some_and(|(_, address)| address.offset() < frame_end) {
+            if remaining.peek().is_some_and(|(_, address)| address.offset() < frame_end) {
                 return Err(Error::damaged(
                     &segment.path,
                     offset,
@@ -159,7 +159,7 @@ impl Entries {
                 (Some(key), key_hash(key))
             }
             Subject::System(_) => {
-                let text = "a system entry stands where one of the user's belongs";
+                let text = "found a system entry, expected a user's entry";
                 return Err(Error::damaged(&segment.path, address.offset(), text));
             }
         };
@@ -174,12 +174,12 @@ impl Iterator for Entries {
     type Item = Result<Entry>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (rank, address) = self.left.pop()?;
+        let (rank, address) = self.remaining.pop()?;
         Some(self.read(rank, address))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left.len(), Some(self.left.len()))
+        (self.remaining.len(), Some(self.remaining.len()))
     }
 }
 

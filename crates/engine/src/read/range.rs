@@ -1,12 +1,13 @@
 //! Ranges: the rows of one consistent view in key order, from both ends.
 //!
-//! A range takes the fast path (`quick_scan.rs`) as far as that goes, then a page of rows the long way, and
-//! so on.
+//! A range stays on the [`fast_path`] as long as it can. It then fetches a page of rows by the general path,
+//! and tries the fast path again. [`visit`] lends rows without copies, [`page`] continues a listing from a
+//! token, and [`estimate`] counts and splits ranges.
 //!
 //! Invariant: an idle range holds no memory map, so it does not keep the files that compaction removes.
 
 pub(crate) mod estimate;
-pub(crate) mod fast_path;
+mod fast_path;
 pub(crate) mod page;
 mod visit;
 
@@ -19,11 +20,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use self::fast_path::{Stop, next_row};
 use super::get::PointReader;
 use super::lookup::{Hit, Target};
-use super::snapshot::{PinnedView, Snapshot};
+use super::snapshot::PinnedView;
 use super::value_reader::ValueReader;
-use crate::api::store::Store;
 use crate::error::Result;
-use crate::format::keyspace::key_hash;
+use crate::format::keyspace::{Bounds, key_hash};
 use crate::index::{Direction, NewestVersions, Version};
 use crate::log::segment_table::Table;
 use crate::value::Value;
@@ -33,9 +33,6 @@ const PAGE_FIRST: usize = 16;
 const PAGE_MAX: usize = 256;
 /// Neighbouring keys share an allocation of this size. A caller that keeps one key keeps no more than this.
 const SHARED_BYTES: usize = 512;
-
-/// The bounds of a range, owned.
-type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 /// Rows in key order: ascending with `next`, descending with `next_back` or `rev()`.
 ///
@@ -51,11 +48,11 @@ pub struct Range {
     /// The full keys that were neither returned nor fetched yet.
     lower: Bound<Vec<u8>>,
     upper: Bound<Vec<u8>>,
-    /// The rows that each end has fetched the long way, in that order.
+    /// The rows that each end has fetched by the general path, in that order.
     front: VecDeque<Row>,
     back: VecDeque<Row>,
-    quick: Option<Quick>,
-    /// Room for the next keys.
+    fast: Option<FastPath>,
+    /// The buffer for the next keys.
     keys: BytesMut,
     page: usize,
     /// Whether the index has no rows left between those fetched from both ends.
@@ -72,20 +69,20 @@ struct Row {
 
 /// The fast path at one end, which has no fetched rows. It is valid until the other end moves.
 #[derive(Debug)]
-struct Quick {
+struct FastPath {
     direction: Direction,
     versions: NewestVersions,
     table: Weak<Table>,
 }
 
-/// Copies a key into `room`.
+/// Copies a key into `buffer`.
 #[inline(always)]
-fn shared_key(room: &mut BytesMut, key: &[u8]) -> Bytes {
-    if room.capacity() < key.len() {
-        *room = BytesMut::with_capacity(SHARED_BYTES.max(key.len()));
+fn shared_key(buffer: &mut BytesMut, key: &[u8]) -> Bytes {
+    if buffer.capacity() < key.len() {
+        *buffer = BytesMut::with_capacity(SHARED_BYTES.max(key.len()));
     }
-    room.extend_from_slice(key);
-    room.split_to(key.len()).freeze()
+    buffer.extend_from_slice(key);
+    buffer.split_to(key.len()).freeze()
 }
 
 impl Range {
@@ -93,7 +90,7 @@ impl Range {
         let (front, back, keys) = Default::default();
         let (lower, upper) = pinned.keyspace.bounds(bounds);
         let exhausted = !pinned.state.namespaces.is_visible(pinned.keyspace, pinned.view);
-        Self { pinned, lower, upper, front, back, quick: None, keys, page: PAGE_FIRST, exhausted }
+        Self { pinned, lower, upper, front, back, fast: None, keys, page: PAGE_FIRST, exhausted }
     }
 
     /// Only the keys. Values are not read, so damaged values cause no errors; damaged keys do.
@@ -133,9 +130,9 @@ impl Range {
         )
     }
 
-    /// Moves the bound of one end behind a key.
+    /// Moves the bound of one end past a key.
     #[inline(always)]
-    fn pass(&mut self, key: &[u8], direction: Direction) {
+    fn advance_past(&mut self, key: &[u8], direction: Direction) {
         match if direction == Direction::Forward { &mut self.lower } else { &mut self.upper } {
             Bound::Excluded(passed) => {
                 passed.clear();
@@ -147,17 +144,17 @@ impl Range {
 
     #[inline(always)]
     fn next_from(&mut self, direction: Direction) -> Option<Result<(Bytes, Value)>> {
-        if self.quick.is_none() {
-            self.begin_quickly(direction);
+        if self.fast.is_none() {
+            self.start_fast_path(direction);
         }
-        if let Some(quick) = &mut self.quick
-            && quick.direction == direction
+        if let Some(fast) = &mut self.fast
+            && fast.direction == direction
             && self.pinned.state.lifecycle.check_open().is_ok()
-            && let Some(table) = quick.table.upgrade()
+            && let Some(table) = fast.table.upgrade()
         {
-            match next_row(&mut quick.versions, &self.pinned, &table) {
+            match next_row(&mut fast.versions, &self.pinned, &table) {
                 Ok((key, place, _)) => {
-                    self.pass(key, direction);
+                    self.advance_past(key, direction);
                     let key = shared_key(&mut self.keys, self.pinned.keyspace.strip(key));
                     return Some(Ok((key, Value::new(place.map.clone(), place.start, place.length))));
                 }
@@ -167,20 +164,20 @@ impl Range {
         self.take_row(direction).map(|row| self.row(row?))
     }
 
-    /// Takes up the fast path, unless fetched rows are waiting.
-    fn begin_quickly(&mut self, direction: Direction) {
+    /// Starts the fast path, unless fetched rows are waiting.
+    fn start_fast_path(&mut self, direction: Direction) {
         if self.front.is_empty()
             && self.back.is_empty()
             && let Some(versions) = self.newest_versions(direction)
         {
             let table = Arc::downgrade(&self.pinned.state.log.segments.now());
-            self.quick = Some(Quick { direction, versions, table });
+            self.fast = Some(FastPath { direction, versions, table });
         }
     }
 
-    /// The next row of one end, the long way.
+    /// The next row of one end, by the general path.
     fn take_row(&mut self, direction: Direction) -> Option<Result<Row>> {
-        self.quick = None;
+        self.fast = None;
         // A closed store may have released its index, which must not look like the end of the range.
         if !self.exhausted
             && let Err(closed) = self.pinned.state.lifecycle.check_open()
@@ -220,7 +217,7 @@ impl Range {
         self.exhausted = rows.back().is_none_or(|last| !last.version.is_readable()) || rows.len() < self.page;
         self.page = (self.page * 2).min(PAGE_MAX);
         if let Some(last) = rows.back().map(|last| last.key.clone()) {
-            self.pass(&last, direction);
+            self.advance_past(&last, direction);
         }
     }
 
@@ -268,31 +265,6 @@ impl Range {
             // The value is large, damaged, or has moved.
             None => self.read(row, |hit| state.value_of(hit)),
         }
-    }
-}
-
-impl IntoIterator for &Store {
-    type Item = Result<(Bytes, Value)>;
-    type IntoIter = Range;
-
-    fn into_iter(self) -> Range {
-        self.iter()
-    }
-}
-
-impl Snapshot {
-    /// All rows in key order; see [`Store::iter`].
-    pub fn iter(&self) -> Range {
-        Range::new(self.pinned.clone(), (Bound::Unbounded, Bound::Unbounded))
-    }
-}
-
-impl IntoIterator for &Snapshot {
-    type Item = Result<(Bytes, Value)>;
-    type IntoIter = Range;
-
-    fn into_iter(self) -> Range {
-        self.iter()
     }
 }
 

@@ -1,7 +1,11 @@
 //! Snapshots: consistent views that stay the same while writes and compaction continue.
+//!
+//! Invariant: each [`PinnedView`] owns one pin, and releases it when it is dropped.
 
-use std::ops::RangeBounds;
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
+
+use bytes::Bytes;
 
 use super::entry::EntryInfo;
 use super::get::PointReader;
@@ -30,11 +34,28 @@ impl PinnedView {
         let view = state.pins.pin(|| state.view());
         Self { state: Arc::clone(state), view, keyspace }
     }
+
+    /// Pins the view at a commit, unless a version that it sees was dropped.
+    pub(crate) fn at(state: &Arc<StoreState>, keyspace: Keyspace, sequence: Sequence) -> Result<Self> {
+        let newest = state.published.sequence();
+        if sequence > newest {
+            let text = format!("commit {sequence} is not there yet; the newest is {newest}");
+            return Err(Error::new(ErrorKind::NotRetained, text));
+        }
+        let commit = if sequence < state.pins.history_begin() { None } else { state.view_at(sequence)? };
+        commit
+            .filter(|view| state.pins.pin_in_history(*view, state.time.now()))
+            .or_else(|| {
+                state.pins.pin_newest_or_base(sequence, state.batches.oldest_or_next(), || state.view())
+            })
+            .map(|view| Self { state: Arc::clone(state), view, keyspace })
+            .ok_or_else(|| state.not_readable(sequence))
+    }
 }
 
 impl Clone for PinnedView {
     fn clone(&self) -> Self {
-        self.state.pins.repeat(self.view);
+        self.state.pins.pin_again(self.view);
         Self { state: Arc::clone(&self.state), view: self.view, keyspace: self.keyspace }
     }
 }
@@ -43,21 +64,6 @@ impl Drop for PinnedView {
     fn drop(&mut self) {
         self.state.pins.unpin(self.view);
         self.state.release_files_if_due();
-    }
-}
-
-impl StoreState {
-    /// Fails if the limit on open snapshots is reached.
-    pub(crate) fn check_snapshots(&self) -> Result<()> {
-        let (held, max) = (self.pins.count(), self.options.snapshots_max);
-        if held < max {
-            return Ok(());
-        }
-        let text = format!(
-            "{held} snapshots and ranges of {} are in use, and at most {max} may be",
-            self.dir.display()
-        );
-        Err(Error::new(ErrorKind::LimitExceeded, text))
     }
 }
 
@@ -83,23 +89,23 @@ impl Snapshot {
         self.pinned.view.sequence
     }
 
-    /// The store time at which the snapshot judges deadlines.
+    /// The store time at which the snapshot evaluates deadlines.
     pub fn time(&self) -> Timestamp {
         self.pinned.view.time
     }
 
-    /// The same commit at the store time `time`, without the entries that have expired by then. An earlier time
-    /// than that of the snapshot changes nothing.
+    /// The same commit at the store time `time`, without the entries that have expired by then. An earlier
+    /// time than that of the snapshot changes nothing.
     #[must_use]
     pub fn later(&self, time: Timestamp) -> Self {
         let PinnedView { state, view, keyspace } = &self.pinned;
         let view = View { time: time.max(view.time), ..*view };
-        state.pins.repeat(view);
+        state.pins.pin_again(view);
         Self { pinned: PinnedView { state: Arc::clone(state), view, keyspace: *keyspace } }
     }
 
-    /// The same view of the namespace `name`, or of the store's own keyspace if the name is empty. `None` if there
-    /// is no such namespace now.
+    /// The same view of the namespace `name`, or of the store's own keyspace if the name is empty. `None` if
+    /// there is no such namespace now.
     ///
     /// # Errors
     ///
@@ -197,30 +203,38 @@ impl Snapshot {
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range {
         Range::new(self.pinned.clone(), prefix_bounds(prefix.as_ref()))
     }
-}
 
-impl PinnedView {
-    /// Pins the view at a commit, unless a version that it sees was dropped.
-    pub(crate) fn at(state: &Arc<StoreState>, keyspace: Keyspace, sequence: Sequence) -> Result<Self> {
-        let newest = state.published.sequence();
-        if sequence > newest {
-            let text = format!("commit {sequence} is not there yet; the newest is {newest}");
-            return Err(Error::new(ErrorKind::NotRetained, text));
-        }
-        let commit = if sequence < state.pins.history_begin() { None } else { state.view_at(sequence)? };
-        commit
-            .filter(|view| state.pins.pin_within(*view, state.time.now()))
-            .or_else(|| {
-                state.pins.pin_newest_or_base(sequence, state.batches.oldest_or_next(), || state.view())
-            })
-            .map(|view| Self { state: Arc::clone(state), view, keyspace })
-            .ok_or_else(|| state.not_readable(sequence))
+    /// As [`Store::to_wall_time`](crate::Store::to_wall_time).
+    pub fn to_wall_time(&self, deadline: Timestamp) -> Timestamp {
+        self.pinned.state.to_wall_time(deadline)
+    }
+
+    /// All rows in key order; see [`Store::iter`](crate::Store::iter).
+    pub fn iter(&self) -> Range {
+        Range::new(self.pinned.clone(), (Bound::Unbounded, Bound::Unbounded))
     }
 }
 
-impl Snapshot {
-    /// As [`Store::to_wall_time`].
-    pub fn to_wall_time(&self, deadline: Timestamp) -> Timestamp {
-        self.pinned.state.to_wall_time(deadline)
+impl IntoIterator for &Snapshot {
+    type Item = Result<(Bytes, Value)>;
+    type IntoIter = Range;
+
+    fn into_iter(self) -> Range {
+        self.iter()
+    }
+}
+
+impl StoreState {
+    /// Fails if the limit on open snapshots is reached.
+    pub(crate) fn check_snapshots(&self) -> Result<()> {
+        let (held, max) = (self.pins.count(), self.options.snapshots_max);
+        if held < max {
+            return Ok(());
+        }
+        let text = format!(
+            "{held} snapshots and ranges of {} are in use, and at most {max} may be",
+            self.dir.display()
+        );
+        Err(Error::new(ErrorKind::LimitExceeded, text))
     }
 }

@@ -18,6 +18,9 @@ use crate::options::VerifyReads;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
 
+/// The keys of all settings begin with this.
+pub(crate) const SETTINGS: &[u8] = b"pentad/settings/";
+
 /// The system entries with a prefix.
 #[derive(Debug, Default)]
 pub(crate) struct SystemKeys {
@@ -82,9 +85,6 @@ impl StoreState {
         Some(Hit { version, subject: OwnedSubject::System(Bytes::copy_from_slice(key)), hash })
     }
 }
-
-/// The keys of all settings begin with this.
-pub(crate) const SETTINGS: &[u8] = b"pentad/settings/";
 
 /// Whether a system entry holds a setting. Listings and reports leave these entries out.
 pub(crate) fn is_setting(key: &[u8]) -> bool {

@@ -1,10 +1,10 @@
 //! Reads without a pinned view or segment. Versions may be dropped or moved while they are being read.
 //!
-//! Invariant: the result was true at one moment during the call, for two reasons. The horizon is raised
-//! before versions are dropped, so a result for a view that the horizon has not passed is complete. And the
-//! index refers to the new copy of a moved entry before the old segment leaves the table, so a repeated
-//! lookup finds the copy. `unpinned_tests.rs` checks both with Loom, with simplified versions of the index
-//! and the table.
+//! Invariant: the result was true at one moment during the call, for two reasons. The oldest snapshot is
+//! raised before versions are dropped, so a result for a view that the oldest snapshot has not passed is
+//! complete. And the index refers to the new copy of a moved entry before the old segment leaves the table,
+//! so a repeated lookup finds the copy. `unpinned/tests.rs` checks both with Loom, with simplified versions
+//! of the index and the table.
 
 use std::ops::ControlFlow;
 
@@ -15,18 +15,18 @@ use crate::index::View;
 /// the index refers to a segment that does not exist, and the read reports that.
 const MOVES_MAX: u32 = 64;
 
-/// Looks up in the current, unpinned view. `stands` says whether a result is valid whatever was dropped
+/// Looks up in the current, unpinned view. `is_final` says whether a result is valid whatever was dropped
 /// meanwhile.
 pub(crate) fn look_up_unpinned<T>(
     view: impl Fn() -> View,
     look_up: impl Fn(View) -> Option<T>,
-    stands: impl Fn(&T) -> bool,
+    is_final: impl Fn(&T) -> bool,
     oldest_snapshot: impl Fn() -> View,
 ) -> Option<T> {
     loop {
         let view = view();
         let hit = look_up(view);
-        if hit.as_ref().is_some_and(&stands) {
+        if hit.as_ref().is_some_and(&is_final) {
             return hit;
         }
         let oldest_snapshot = oldest_snapshot();

@@ -8,7 +8,7 @@ use std::sync::PoisonError;
 use crate::env::lock::Mutex;
 use crate::error::{Error, ErrorKind, Result};
 
-/// The errors of the background threads, which nobody waits for. [`Stats`](crate::api::stats::Stats) reports them.
+/// The errors of the background threads, which nobody waits for. [`Stats`](crate::Stats) reports them.
 #[derive(Debug, Default)]
 pub(crate) struct BackgroundErrors {
     failures: Mutex<BTreeMap<&'static str, Error>>,
@@ -37,13 +37,13 @@ mod tests {
     use crate::error::{Error, ErrorKind};
 
     #[test]
-    fn a_failure_stands_until_the_work_succeeds_and_closing_is_none() {
-        let background_errors = BackgroundErrors::default();
+    fn an_error_stays_until_the_work_succeeds_and_a_close_is_no_error() {
+        let errors = BackgroundErrors::default();
         let failed = |kind| Err::<(), _>(Error::new(kind, "why"));
-        background_errors.record("compacting", failed(ErrorKind::DiskFull));
-        background_errors.record("recording marks", failed(ErrorKind::Closed));
-        assert_eq!(background_errors.failures(), ["compacting: why"]);
-        background_errors.record("compacting", Ok(()));
-        assert!(background_errors.failures().is_empty());
+        errors.record("compacting", failed(ErrorKind::DiskFull));
+        errors.record("scrubbing", failed(ErrorKind::Closed));
+        assert_eq!(errors.failures(), ["compacting: why"]);
+        errors.record("compacting", Ok(()));
+        assert!(errors.failures().is_empty());
     }
 }

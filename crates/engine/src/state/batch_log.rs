@@ -1,7 +1,7 @@
 //! The two ends of the batch log, which determine the retained commits.
 //!
 //! The commits themselves are frames in the log and are found there by sequence (`log/commit_search.rs`).
-//! Invariants: the floor never moves back, and a commit is added before it is published.
+//! Invariants: the retention watermark never moves back, and a commit is added before it is published.
 
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ pub(crate) struct BatchLog {
     retention_watermark: AtomicU64,
     /// The sequence of the next commit.
     next: AtomicU64,
-    /// The last known position of the oldest retained commit. Held while the floor is moved.
+    /// The last known position of the oldest retained commit. Held while the retention watermark is moved.
     oldest: Mutex<Option<CommitLocation>>,
 }
 
@@ -68,7 +68,8 @@ impl BatchLog {
         self.prune(Sequence(self.next().0.saturating_sub(count)));
     }
 
-    /// The last known position of the oldest retained commit, for a caller that moves the floor.
+    /// The last known position of the oldest retained commit, for a caller that moves the retention
+    /// watermark.
     pub(crate) fn oldest_place(&self) -> MutexGuard<'_, Option<CommitLocation>> {
         self.oldest.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,4 +1,6 @@
-//! Counters for the statistics.
+//! Counts commits, syncs and the work of compactions for the statistics.
+//!
+//! The counters are independent, so a reader may see them at slightly different moments.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -23,14 +25,14 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Notes a published group of `commits` commits, and the total number of syncs.
+    /// Records a published group of `commits` commits, and the total number of syncs.
     pub(crate) fn group(&self, commits: u64, syncs: u64) {
         self.commits.fetch_add(commits, Ordering::Relaxed);
         self.groups.fetch_add(1, Ordering::Relaxed);
         self.syncs.store(syncs, Ordering::Relaxed);
     }
 
-    /// Notes the end of the log after the open.
+    /// Records the end of the log after the open.
     pub(crate) fn opened(&self, tail: LogOffset) {
         self.opened_at.store(tail.0, Ordering::Relaxed);
     }
@@ -40,7 +42,7 @@ impl Counters {
         tail.0.saturating_sub(self.opened_at.load(Ordering::Relaxed))
     }
 
-    /// Notes the start of a compaction that reads `bytes` and will write about `live`.
+    /// Records the start of a compaction that reads `bytes` and will write about `live`.
     pub(crate) fn compaction_began(&self, bytes: u64, live: u64) {
         let [written, expected] = &self.compacting;
         written.store(0, Ordering::Relaxed);
@@ -48,19 +50,19 @@ impl Counters {
         self.compacted[0].fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Notes that the compaction has written `bytes` more.
+    /// Records that the compaction has written `bytes` more.
     pub(crate) fn compaction_wrote(&self, bytes: u64) {
         self.compacting[0].fetch_add(bytes, Ordering::Relaxed);
         self.compacted[1].fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Notes a finished compaction that has freed `reclaimed` bytes.
+    /// Records a finished compaction that has freed `reclaimed` bytes.
     pub(crate) fn compaction_swapped(&self, reclaimed: u64) {
         self.compactions.fetch_add(1, Ordering::Relaxed);
         self.compacted[2].fetch_add(reclaimed, Ordering::Relaxed);
     }
 
-    /// Notes that no compaction is running any more.
+    /// Records that no compaction is running any more.
     pub(crate) fn compaction_ended(&self) {
         self.compacting.iter().for_each(|bytes| bytes.store(0, Ordering::Relaxed));
     }

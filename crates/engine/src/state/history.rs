@@ -3,7 +3,7 @@
 //! Invariants:
 //! - The history begins with a commit that the batch log retains, and its beginning never moves back.
 //! - Versions that a view within the history sees, and versions that its first commit replaced, are not
-//!   dropped: the horizon treats the view before that commit as one in use (`pins.rs`).
+//!   dropped: the view before that commit counts as pinned (`pins.rs`).
 //! - The newest commit is always readable. When a history ends, that commit becomes the base of the next one,
 //!   and stays readable until retention or the limit on the size passes it.
 //! - The beginning of the history is in the catalog before anything older is removed from the disk.
@@ -14,11 +14,12 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::index::View;
 use crate::numbers::{LogOffset, Sequence};
 
-/// By default, at least this many bytes of replaced entries are kept for older sequences.
-const LEAST: u64 = 64 << 20;
-/// The beginning of the history may lag behind by this fraction of it, so that not every commit looks into
-/// the log.
-const LAG: u64 = 64;
+/// By default, the history keeps this many bytes of replaced entries, or a quarter of the live bytes if that
+/// is more. So a small store has a useful history too.
+const HISTORY_BYTES_MIN: u64 = 64 << 20;
+/// The beginning of the history may lag by its length divided by this, so that not every commit reads the
+/// log.
+const LAG_DIVISOR: u64 = 64;
 
 impl StoreState {
     /// The view after a visible commit; `None` if the commit is not retained.
@@ -40,6 +41,7 @@ impl StoreState {
         }))
     }
 
+    /// The error for a read at a sequence before the history.
     pub(crate) fn not_readable(&self, sequence: Sequence) -> Error {
         let oldest = self.oldest_view();
         let text = format!("the store as of commit {sequence} is not kept: retained from {oldest}");
@@ -55,12 +57,14 @@ impl StoreState {
         Error::new(ErrorKind::NotRetained, text)
     }
 
+    /// The first commit of the history; `None` if the history is empty.
     pub(crate) fn oldest_readable(&self) -> Option<Sequence> {
         let newest = self.published.sequence();
         let oldest = self.batches.oldest(newest)?.max(self.pins.history_begin());
         (oldest <= newest).then_some(oldest)
     }
 
+    /// The oldest sequence at which a view can be pinned.
     pub(crate) fn oldest_view(&self) -> Sequence {
         let base = self.pins.base(self.batches.oldest_or_next());
         base.or_else(|| self.oldest_readable()).unwrap_or_else(|| self.published.sequence())
@@ -80,14 +84,15 @@ impl StoreState {
         self.pins.end_history(self.batches.oldest_or_next(), || Some(self.view()));
     }
 
-    /// The same, unless a commit after `newest` is visible by now. The leader of that commit then decides anew.
+    /// The same, unless a commit after `newest` is visible by now. The leader of that commit then decides
+    /// anew.
     fn end_history_at(&self, newest: Sequence) {
         let now = || Some(self.view()).filter(|view| view.sequence == newest);
         self.pins.end_history(self.batches.oldest_or_next(), now);
     }
 
     /// Moves the beginning of the history as far as retention and the limit on its size require.
-    pub(crate) fn keep_history(&self) -> Result<()> {
+    pub(crate) fn trim_history(&self) -> Result<()> {
         let newest = self.published.sequence();
         let before = self.pins.history_begin();
         let mut begin = self.batches.oldest_or_next().max(before);
@@ -101,7 +106,7 @@ impl StoreState {
             // time of a later commit.
             begin = begin.max(self.index.due_for(surplus).unwrap_or(newest).next());
         }
-        if (begin.0 - before.0) <= (newest.0 - before.0) / LAG
+        if (begin.0 - before.0) <= (newest.0 - before.0) / LAG_DIVISOR
             && surplus == 0
             && self.pins.history().is_some()
         {
@@ -123,8 +128,8 @@ impl StoreState {
         Ok(())
     }
 
-    /// The first sequence that stays readable on disk if everything after the horizon is removed. Every
-    /// commit that was running when the horizon was last raised is visible by now.
+    /// The first sequence that stays readable on disk if everything after the oldest snapshot is removed.
+    /// Every commit that was running when the oldest snapshot was last raised is visible by now.
     pub(crate) fn history_on_disk(&self) -> Sequence {
         match self.pins.history() {
             Some(before) => before.next(),
@@ -132,11 +137,11 @@ impl StoreState {
         }
     }
 
-    /// The limit on the size of the history, if the options set one. While there is a watch, it leaves room
-    /// for the previous values that watches report.
+    /// The limit on the size of the history, if the options set one. While there is a watch, it allows for
+    /// the previous values that watches report.
     fn history_limit(&self) -> Option<u64> {
-        let least = if self.wakeups.has_watches() { WATCHED_BYTES } else { 0 };
-        self.history_bytes.map(|limit| limit.max(least))
+        let minimum = if self.wakeups.has_watches() { WATCHED_BYTES } else { 0 };
+        self.history_bytes.map(|limit| limit.max(minimum))
     }
 
     /// By how many bytes the versions kept for older views exceed the limit.
@@ -145,8 +150,8 @@ impl StoreState {
         let limit = match self.history_limit() {
             Some(limit) => limit,
             // The cheap test first: summing up the live bytes takes longer.
-            None if held <= LEAST => return 0,
-            None => LEAST.max(self.live_bytes().saturating_sub(held) / 4),
+            None if held <= HISTORY_BYTES_MIN => return 0,
+            None => HISTORY_BYTES_MIN.max(self.live_bytes().saturating_sub(held) / 4),
         };
         held.saturating_sub(limit)
     }

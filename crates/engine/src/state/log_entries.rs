@@ -1,4 +1,9 @@
-//! Gives the indexes access to the heads of entries in the log.
+//! Implements the index's [`Entries`] on the segments of the log.
+//!
+//! The index stores addresses, and reads keys and versions through this module. Plain entries take an inlined
+//! fast path; all others are decoded in full.
+//!
+//! Invariant: an entry whose key fails verification is reported as damaged, never as another key.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -201,10 +206,10 @@ fn show_in<R>(segment: &Segment, address: Address, alignment: u64, read: impl Fn
     }
     let (mut read, mut answer) = (Some(read), None);
     show_any(segment, address, alignment, &mut |entry| answer = read.take().map(|read| read(entry)));
-    answer.expect("an entry is shown, if only as damaged")
+    answer.expect("even a damaged entry is passed to the reader")
 }
 
-/// The layout, birth, key and value of an entry without unusual flags.
+/// The layout, commit position, key and value of an entry without unusual flags.
 #[inline(always)]
 fn plain_parts(
     segment: &Segment,

@@ -1,8 +1,18 @@
-//! The shared state of an open store.
+//! The state of an open store that reads, commits and maintenance share.
+//!
+//! Begin with [`store_state`]: `StoreState` owns the files, the index and every part below. Later folders add
+//! their methods to it.
+//!
+//! - Visibility: [`published`] holds the last visible commit, and [`pins`] holds the views that readers use.
+//!   Together with the store [`time`], they decide which versions the index must keep.
+//! - The past: [`batch_log`] holds the range of retained commits, and [`retention`] moves its beginning.
+//!   [`history`] decides how far back a read at an older sequence can go.
+//! - [`log_entries`] lets the index read keys from the log, and [`namespaces`] maps names to keyspaces.
+//! - [`lifecycle`] refuses work in a closed or poisoned store, and [`wakeups`] wakes the waiting watches.
+//! - [`counters`] and [`background_errors`] collect numbers and errors for the statistics.
 
 pub(crate) mod background_errors;
 pub(crate) mod batch_log;
-pub(crate) mod clock_offset;
 pub(crate) mod counters;
 pub(crate) mod history;
 pub(crate) mod lifecycle;

@@ -1,8 +1,8 @@
 //! Namespaces: named keyspaces in one store, which share its sequences and its log.
 //!
 //! System entries record the names and numbers of namespaces, and which commit dropped which number; this
-//! module keeps a copy in memory. A handle of a namespace is a [`Store`] that reads and writes the keys of
-//! the namespace.
+//! module keeps a copy in memory. A handle of a namespace is a [`Store`](crate::Store) that reads and writes
+//! the keys of the namespace.
 //!
 //! Invariants:
 //! - A number is never reused. So nobody can see the entries that a dropped namespace leaves in the log: no
@@ -34,7 +34,7 @@ pub(crate) const DROPPED: &[u8] = b"pentad/dropped/";
 #[derive(Debug, Default)]
 pub(crate) struct Namespaces {
     state: RwLock<State>,
-    /// Whether a namespace was ever dropped. Most stores need not look further.
+    /// Whether a namespace was ever dropped. If not, a read needs no lock.
     any_dropped: AtomicBool,
     /// Held while a namespace is registered.
     registering: Mutex<()>,
@@ -222,7 +222,7 @@ mod tests {
     use super::{Keyspace, Sequence, State};
 
     #[test]
-    fn a_number_that_anything_in_the_store_has_is_given_to_none() {
+    fn a_number_that_occurs_in_the_store_is_never_assigned_again() {
         let number = |number| Keyspace::numbered(number).unwrap();
         let mut state = State::default();
         assert_eq!(state.last(), Keyspace::OWN);
@@ -231,6 +231,6 @@ mod tests {
         state.dropped.insert(number(5), Dropped { by: Sequence(1), is_swept: true });
         assert_eq!(state.last(), number(5));
         state.highest = Some(number(7));
-        assert_eq!(state.last(), number(7), "of a namespace of which nothing else is known");
+        assert_eq!(state.last(), number(7), "the number of a namespace without a registration");
     }
 }

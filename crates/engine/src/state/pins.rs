@@ -1,7 +1,8 @@
 //! The views that snapshots and ranges use, and the history.
 //!
-//! Invariant: a view is pinned before its sequence can fall behind the horizon, because both happen under one
-//! lock. The same is true for an older view within the history. `pins_tests.rs` checks this with Loom.
+//! Invariant: a view is pinned before its sequence can fall behind the oldest snapshot, because both happen
+//! under one lock. The same is true for an older view within the history. `pins/tests.rs` checks this with
+//! Loom.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -17,11 +18,11 @@ type Pinned = (Sequence, LogOffset, Timestamp);
 /// The pinned views of a store, and its history.
 #[derive(Debug)]
 pub(crate) struct Pins {
-    held: Mutex<Held>,
+    held: Mutex<PinState>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct PinState {
     /// How often each view is pinned, and since when.
     views: BTreeMap<Pinned, (usize, Timestamp)>,
     /// The total number of pins.
@@ -40,7 +41,7 @@ struct Held {
 struct Base {
     sequence: Sequence,
     tail: LogOffset,
-    /// The base is readable until the floor of the batch log passes this commit.
+    /// The base is readable until the retention watermark passes this commit.
     retention_watermark_max: Sequence,
 }
 
@@ -50,7 +51,7 @@ impl Base {
     }
 }
 
-impl Held {
+impl PinState {
     fn readable_base(&self, retention_watermark: Sequence) -> Option<Base> {
         self.base.filter(|base| retention_watermark <= base.retention_watermark_max)
     }
@@ -64,10 +65,12 @@ impl Held {
 impl Pins {
     /// Begins without pins, and without a history before the commit `begin`.
     pub(crate) fn new(begin: Sequence) -> Self {
-        Self { held: Mutex::new(Held { views: BTreeMap::new(), count: 0, begin, before: None, base: None }) }
+        Self {
+            held: Mutex::new(PinState { views: BTreeMap::new(), count: 0, begin, before: None, base: None }),
+        }
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, PinState> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -80,19 +83,19 @@ impl Pins {
     }
 
     /// Pins an older view, unless it is older than the history. `now` is the current time.
-    pub(crate) fn pin_within(&self, view: View, now: Timestamp) -> bool {
+    pub(crate) fn pin_in_history(&self, view: View, now: Timestamp) -> bool {
         let mut held = self.held();
-        let is_within = held.before.is_some_and(|before| {
+        let is_in_history = held.before.is_some_and(|before| {
             before.sequence <= view.sequence && before.tail <= view.tail && before.time <= view.time
         });
-        if is_within {
+        if is_in_history {
             held.pin(view, now);
         }
-        is_within
+        is_in_history
     }
 
     /// Pins the view at `sequence` if that is the newest commit or the base of the history.
-    /// `retention_watermark` is the floor of the batch log, and `now` returns the present view.
+    /// `now` returns the present view.
     ///
     /// Entries that expired soon after the commit may be gone. So the view has the time of the next commit,
     /// or the present time while there is no history.
@@ -114,13 +117,13 @@ impl Pins {
         Some(view)
     }
 
-    /// The base of the history, if it is readable with this floor of the batch log.
+    /// The base of the history, if it is readable with this retention watermark.
     pub(crate) fn base(&self, retention_watermark: Sequence) -> Option<Sequence> {
         self.held().readable_base(retention_watermark).map(|base| base.sequence)
     }
 
     /// Pins an already pinned view once more.
-    pub(crate) fn repeat(&self, view: View) {
+    pub(crate) fn pin_again(&self, view: View) {
         self.held().pin(view, view.time);
     }
 
@@ -135,8 +138,8 @@ impl Pins {
         }
     }
 
-    /// Ends the history, and makes the present view the base of the next one. `retention_watermark` is the
-    /// floor of the batch log. Does nothing if `now` returns no view.
+    /// Ends the history, and makes the present view the base of the next one. Does nothing if `now` returns
+    /// no view.
     pub(crate) fn end_history(&self, retention_watermark: Sequence, now: impl FnOnce() -> Option<View>) {
         let mut held = self.held();
         let Some(View { sequence, tail, .. }) = now() else { return };

@@ -1,7 +1,7 @@
-//! Moves the floor of the batch log as the retention option says.
+//! Moves the retention watermark as the retention option says.
 //!
-//! Invariant: the floor never passes a commit inside the window. With a window of bytes, the floor may lag
-//! behind by 1/64 of the window, so that old pages of the log are read only now and then, and not at every
+//! Invariant: the retention watermark never passes a commit inside the window. With a window of bytes, it may
+//! lag by 1/64 of the window, so that old pages of the log are read only now and then, and not at every
 //! commit. It lags by up to a segment where the values lie in linked segments.
 
 use std::sync::PoisonError;
@@ -13,27 +13,28 @@ use crate::log::feature_flags::Feature;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
 use crate::options::Retention;
 
-/// The least that [`Retention::Automatic`] retains.
+/// [`Retention::Automatic`] retains this many bytes, or a quarter of the live bytes if that is more. So a
+/// small store has a useful batch log too.
 const AUTOMATIC_BYTES_MIN: u64 = 64 << 20;
 /// While there is a watch, at least this many bytes at the end of the log are retained, whatever the option
 /// says. So a watch that roughly keeps up never loses commits.
 pub(crate) const WATCHED_BYTES: u64 = 16 << 20;
-/// The floor may lag behind by this fraction of a window.
-const LAG: u64 = 64;
-/// How many commits to visit one by one before a binary search begins.
-const STEPS: usize = 16;
+/// The retention watermark may lag by the window divided by this, so that not every commit reads the log.
+const LAG_DIVISOR: u64 = 64;
+/// How many commits to visit one by one before a binary search begins. A short move needs no search.
+const LINEAR_STEPS: usize = 16;
 
 impl StoreState {
-    /// Moves the floor of the batch log as the retention says, and then the beginning of the history. If a
+    /// Moves the retention watermark as the retention says, and then the beginning of the history. If a
     /// frame on the way is unreadable, both stay before it, and the statistics report that.
     pub(crate) fn apply_retention(&self, tail: LogOffset) {
         let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
-        let moved = self.retain_within(retention, tail);
-        self.background_errors.record("moving the floor of the batch log", moved);
-        self.background_errors.record("moving the beginning of the history", self.keep_history());
+        let moved = self.drop_outside_window(retention, tail);
+        self.background_errors.record("applying the retention of the batch log", moved);
+        self.background_errors.record("moving the beginning of the history", self.trim_history());
     }
 
-    fn retain_within(&self, retention: Retention, tail: LogOffset) -> Result<()> {
+    fn drop_outside_window(&self, retention: Retention, tail: LogOffset) -> Result<()> {
         let is_watched = self.wakeups.has_watches();
         let watched_bytes = if is_watched { WATCHED_BYTES } else { 0 };
         let watched = if is_watched { self.window_start(tail, watched_bytes) } else { tail };
@@ -41,14 +42,14 @@ impl StoreState {
             Retention::All => Ok(()),
             Retention::Commits(count) if is_watched => {
                 let first = Sequence(self.batches.next().0.saturating_sub(count));
-                self.keep_from(|commit| commit.header.sequence < first && commit.log_offset < watched)
+                self.drop_while(|commit| commit.header.sequence < first && commit.log_offset < watched)
             }
             Retention::Commits(count) => {
                 self.batches.keep_newest(count);
                 Ok(())
             }
-            Retention::Bytes(bytes) => self.keep_bytes(tail, |_| bytes.max(watched_bytes)),
-            Retention::Automatic => self.keep_bytes(tail, |kept| {
+            Retention::Bytes(bytes) => self.drop_outside_bytes(tail, |_| bytes.max(watched_bytes)),
+            Retention::Automatic => self.drop_outside_bytes(tail, |kept| {
                 // The cheap test first: summing up the live bytes takes longer.
                 if kept <= AUTOMATIC_BYTES_MIN {
                     u64::MAX
@@ -60,7 +61,7 @@ impl StoreState {
             Retention::Age(age) => {
                 let ns = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
                 let since = Timestamp(self.time.now().0.saturating_sub(ns));
-                self.keep_from(|commit| {
+                self.drop_while(|commit| {
                     commit.header.time < since && (!is_watched || commit.log_offset < watched)
                 })
             }
@@ -68,11 +69,11 @@ impl StoreState {
     }
 
     /// Drops commits until only the window before `tail` is left. `window` gets the number of retained bytes.
-    fn keep_bytes(&self, tail: LogOffset, window: impl Fn(u64) -> u64) -> Result<()> {
+    fn drop_outside_bytes(&self, tail: LogOffset, window: impl Fn(u64) -> u64) -> Result<()> {
         let Some(oldest) = self.oldest_place(&mut self.batches.oldest_place())? else { return Ok(()) };
         let kept = tail.0.saturating_sub(oldest.log_offset.0) + self.linked_bytes_from(oldest.segment);
         let window = window(kept);
-        if kept <= window.saturating_add(window / LAG) {
+        if kept <= window.saturating_add(window / LAG_DIVISOR) {
             return Ok(());
         }
         if window == 0 {
@@ -81,7 +82,7 @@ impl StoreState {
             return Ok(());
         }
         let from = self.window_start(tail, window);
-        self.keep_from(|commit| commit.log_offset < from)
+        self.drop_while(|commit| commit.log_offset < from)
     }
 
     /// The bytes of the linked segments of the log, from a log segment on.
@@ -113,13 +114,13 @@ impl StoreState {
     }
 
     /// Drops the oldest commits, for which `is_before` is true.
-    fn keep_from(&self, is_before: impl Fn(&CommitLocation) -> bool) -> Result<()> {
+    fn drop_while(&self, is_before: impl Fn(&CommitLocation) -> bool) -> Result<()> {
         let mut held = self.batches.oldest_place();
         let mut found = self.oldest_place(&mut held)?;
         let search = CommitSearch::new(self.log.segments.held());
         let mut steps = 0;
         while let Some(place) = found.filter(|place| is_before(place)) {
-            found = if steps < STEPS {
+            found = if steps < LINEAR_STEPS {
                 search.next_from(place.segment, place.end())?
             } else {
                 search.first_not(&is_before)?
@@ -144,19 +145,19 @@ impl StoreState {
         Ok(*held)
     }
 
-    /// The position of a commit; `None` if it is not retained, or no longer. `near` is the end of the
+    /// The position of a commit; `None` if it is not retained, or no longer. `hint` is the end of the
     /// previous commit, if known.
     pub(crate) fn find_commit(
         &self,
         sequence: Sequence,
-        near: Option<(SegmentId, u64)>,
+        hint: Option<(SegmentId, u64)>,
     ) -> Result<Option<CommitLocation>> {
         if !self.batches.retains(sequence) {
             return Ok(None);
         }
         let search = CommitSearch::new(self.log.segments.held());
         let is_it = |place: &CommitLocation| place.header.sequence == sequence;
-        let mut found = match near {
+        let mut found = match hint {
             Some((segment, offset)) => search.next_from(segment, offset),
             None => Ok(None),
         };

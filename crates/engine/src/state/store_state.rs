@@ -1,4 +1,4 @@
-//! The state that all parts of an open store share, and the views of it.
+//! [`StoreState`], which owns the shared parts of an open store and creates views of it.
 //!
 //! Invariant: a view includes only published commits.
 
@@ -8,13 +8,13 @@ use std::sync::{Arc, PoisonError};
 
 use super::background_errors::BackgroundErrors;
 use super::batch_log::BatchLog;
-use super::clock_offset::ClockOffset;
 use super::counters::Counters;
 use super::lifecycle::Lifecycle;
 use super::log_entries::LogEntries;
 use super::namespaces::Namespaces;
 use super::pins::Pins;
 use super::published::Published;
+use super::time::ClockOffset;
 use super::time::StoreTime;
 use super::wakeups::Wakeups;
 use crate::env::lock::{Mutex, MutexGuard};
@@ -92,7 +92,7 @@ impl StoreState {
         self.pins.oldest_snapshot(|| self.view())
     }
 
-    /// The same with an earlier reading of the clock.
+    /// Like the previous method, with an earlier reading of the clock.
     pub(crate) fn horizon_at(&self, time: Timestamp) -> View {
         self.pins.oldest_snapshot(|| {
             let (sequence, tail) = self.published.both();
@@ -106,7 +106,7 @@ impl StoreState {
         self.note_expiries_at(self.time.now());
     }
 
-    /// The same with an earlier reading of the clock.
+    /// Like the previous method, with an earlier reading of the clock.
     pub(crate) fn note_expiries_at(&self, now: Timestamp) {
         if self.index.reap(now) > 0 {
             self.expiry_seen.store(true, Ordering::Release);
@@ -120,7 +120,7 @@ impl StoreState {
         self.index.len(now)
     }
 
-    /// Notes that no reader can reach an entry any more.
+    /// Records that no reader can reach an entry any more.
     pub(crate) fn count_dead(&self, version: &Extent) {
         if let Some(segment) = self.log.segments.now().in_slot(version.address.segment_slot()) {
             segment.count_live(-version.bytes.cast_signed());

@@ -1,12 +1,23 @@
-//! Store time, which never runs backwards and is never before a recorded time.
+//! Store time, the clock by which entries expire.
 //!
-//! Store time is the monotonic clock plus an offset. The offset is the greatest one that the wall clock or
-//! the log has ever required. So store time follows the wall clock forwards, and continues with the monotonic
-//! clock while the wall clock is behind. On a [`StoppedClock`](crate::env::StoppedClock), store time is the
-//! greatest time of any commit, and only commits with a time of their own advance it.
+//! Invariant: store time never runs backwards, and is never before a recorded time.
+//!
+//! [`StoreTime`] is the monotonic clock plus the greatest offset that the wall clock or the log has ever
+//! required. So it follows the wall clock forwards, and continues with the monotonic clock while the wall
+//! clock is behind. On a [`StoppedClock`](crate::env::StoppedClock), only commits with a time of their own
+//! advance it.
+//!
+//! [`ClockOffset`] keeps times to live running across opens. After one write under a clock that was years
+//! ahead, store time would stand still between two opens. So the store records how far it is ahead, and
+//! continues at the wall clock plus that offset.
+//!
+//! The wall clock may also be the wrong one, as on a machine that starts in 1970. Its correction must not
+//! count as elapsed time, or all entries would expire. So an offset ends when the wall clock has covered half
+//! of it. If the wall clock is still behind then, a new offset begins at the recorded store time.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
+use super::store_state::StoreState;
 use crate::env::Clock;
 use crate::env::sync::atomic::{AtomicU64, Ordering};
 use crate::numbers::Timestamp;
@@ -53,6 +64,64 @@ impl StoreTime {
             offset
         };
         Timestamp(monotonic.saturating_add(offset))
+    }
+}
+
+/// A wall clock that is behind by less needs no offset, so a small correction writes no setting.
+const OFFSET_NS_MIN: u64 = 10_000_000_000;
+/// An offset stays the same within this tolerance, so that a converted deadline comes back exactly.
+const TOLERANCE_NS: u64 = 1_000_000_000;
+
+/// How far store time is ahead of the wall clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ClockOffset {
+    pub(crate) ns: u64,
+    /// The wall clock when the offset began.
+    pub(crate) since_ns: u64,
+}
+
+impl ClockOffset {
+    fn applies_at(self, wall_ns: u64) -> bool {
+        self.ns > 0 && wall_ns < self.since_ns.saturating_add(self.ns / 2)
+    }
+}
+
+impl StoreState {
+    /// Continues with the offset of an earlier open, unless it has ended.
+    pub(crate) fn resume_clock_offset(&mut self, recorded: ClockOffset) {
+        if recorded.applies_at(self.environment.clock.wall_ns()) {
+            self.clock_offset = recorded.into();
+        }
+        self.follow_wall_clock();
+    }
+
+    /// Advances store time to the wall clock plus the offset, and returns the current offset.
+    pub(crate) fn follow_wall_clock(&self) -> ClockOffset {
+        let clock = &self.environment.clock;
+        if !clock.drives_store_time() {
+            return ClockOffset::default();
+        }
+        let mut offset = self.clock_offset.lock().unwrap_or_else(PoisonError::into_inner);
+        let wall_ns = clock.wall_ns();
+        if offset.applies_at(wall_ns) {
+            self.time.raise(Timestamp(wall_ns.saturating_add(offset.ns)));
+        }
+        // The wall clock is read last, so a pause of this thread cannot look like a clock that is behind.
+        let (now, since_ns) = (self.time.now(), clock.wall_ns());
+        let ns = now.0.saturating_sub(since_ns);
+        if ns.abs_diff(offset.ns) > TOLERANCE_NS {
+            *offset = if ns < OFFSET_NS_MIN { ClockOffset::default() } else { ClockOffset { ns, since_ns } };
+        }
+        *offset
+    }
+
+    /// Converts a deadline in store time to the wall clock.
+    pub(crate) fn to_wall_time(&self, deadline: Timestamp) -> Timestamp {
+        if deadline.0 == u64::MAX {
+            // This deadline stands for "never".
+            return deadline;
+        }
+        Timestamp(deadline.0.saturating_sub(self.follow_wall_clock().ns))
     }
 }
 

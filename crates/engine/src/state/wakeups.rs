@@ -1,9 +1,10 @@
 //! Wakes the threads and tasks that wait for the next commit.
 //!
+//! The group leader only sets a signal, and only if a watch waits. A separate thread wakes the watches, so
+//! the cost of a commit does not depend on their number.
+//!
 //! Invariant: a watch that registers before a commit is published is woken after it, or sees the commit when
-//! it checks once more. A writer only rings a bell, and only if somebody waits. A separate thread does the
-//! waking, so the writer's cost does not depend on the number of waiters. `wakeups_tests.rs` checks the
-//! invariant with Loom.
+//! it checks once more. `wakeups/tests.rs` checks this with Loom.
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,7 +15,7 @@ use std::time::Duration;
 use crate::env::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::env::sync::{Condvar, Mutex, MutexGuard};
 
-/// The waiting watches, and the bell that wakes them.
+/// The waiting watches, and the signal that wakes them.
 #[derive(Debug)]
 pub(crate) struct Wakeups {
     /// How many watches are open.
@@ -24,10 +25,10 @@ pub(crate) struct Wakeups {
     waiters: Mutex<Waiters>,
     /// Wakes the waiting threads.
     changed: Condvar,
-    /// A thread serves the bell. Without one, the thread that rings it does the waking.
+    /// Whether a thread serves the signal. Without one, [`Wakeups::notify`] wakes the watches itself.
     has_thread: AtomicBool,
-    bell: Mutex<Bell>,
-    rung: Condvar,
+    signal: Mutex<Signal>,
+    signalled: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -38,8 +39,8 @@ struct Waiters {
 }
 
 #[derive(Debug, Default)]
-struct Bell {
-    is_rung: bool,
+struct Signal {
+    is_pending: bool,
     is_stopped: bool,
 }
 
@@ -55,8 +56,8 @@ impl Default for Wakeups {
             waiters: Mutex::new(Waiters::default()),
             changed: Condvar::new(),
             has_thread: AtomicBool::new(false),
-            bell: Mutex::new(Bell::default()),
-            rung: Condvar::new(),
+            signal: Mutex::new(Signal::default()),
+            signalled: Condvar::new(),
         }
     }
 }
@@ -111,7 +112,8 @@ impl Wakeups {
         !timeout.timed_out()
     }
 
-    /// Stores the waker of a watch and replaces an older one. The caller must then check once more for news.
+    /// Stores the waker of a watch and replaces an older one. The caller must then check once more for
+    /// events.
     pub(crate) fn register(&self, watch: u64, waker: &Waker) {
         let mut waiters = lock(&self.waiters);
         if waiters.wakers.insert(watch, waker.clone()).is_none() {
@@ -119,7 +121,7 @@ impl Wakeups {
         }
     }
 
-    /// Reports that something was published. Costs next to nothing if nobody waits.
+    /// Notifies the watches of a commit or an expiry. Costs one atomic operation if none waits.
     pub(crate) fn notify(&self) {
         // A read-modify-write instead of a load, so that it has a place in the modification order of
         // `waiting`: either it sees the waiter, or the waiter sees the published commit.
@@ -130,10 +132,10 @@ impl Wakeups {
             self.wake_all();
             return;
         }
-        let mut bell = lock(&self.bell);
-        if !bell.is_rung {
-            bell.is_rung = true;
-            self.rung.notify_one();
+        let mut signal = lock(&self.signal);
+        if !signal.is_pending {
+            signal.is_pending = true;
+            self.signalled.notify_one();
         }
     }
 
@@ -148,7 +150,7 @@ impl Wakeups {
         wake_all(wakers.into_values());
     }
 
-    /// Makes the calling thread the one that serves the bell; `false` if another thread is.
+    /// Makes the calling thread the one that serves the signal; `false` if another thread does.
     pub(crate) fn attach_thread(&self) -> bool {
         !self.has_thread.swap(true, Ordering::AcqRel)
     }
@@ -158,16 +160,16 @@ impl Wakeups {
         self.has_thread.store(false, Ordering::Release);
     }
 
-    /// Wakes the waiters whenever the bell rings, until [`Wakeups::stop`].
+    /// Wakes the waiters whenever the signal is set, until [`Wakeups::stop`].
     pub(crate) fn serve(&self) {
         loop {
-            let mut bell = lock(&self.bell);
-            while !bell.is_rung && !bell.is_stopped {
-                bell = self.rung.wait(bell).unwrap_or_else(PoisonError::into_inner);
+            let mut signal = lock(&self.signal);
+            while !signal.is_pending && !signal.is_stopped {
+                signal = self.signalled.wait(signal).unwrap_or_else(PoisonError::into_inner);
             }
-            let is_stopped = bell.is_stopped;
-            bell.is_rung = false;
-            drop(bell);
+            let is_stopped = signal.is_stopped;
+            signal.is_pending = false;
+            drop(signal);
             self.wake_all();
             if is_stopped {
                 return;
@@ -177,8 +179,8 @@ impl Wakeups {
 
     /// Ends [`Wakeups::serve`] and wakes all waiters for the last time.
     pub(crate) fn stop(&self) {
-        lock(&self.bell).is_stopped = true;
-        self.rung.notify_one();
+        lock(&self.signal).is_stopped = true;
+        self.signalled.notify_one();
         self.wake_all();
     }
 }

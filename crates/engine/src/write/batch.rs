@@ -1,4 +1,7 @@
 //! Batches: the operations of one commit, their conditions, and their durability.
+//!
+//! This file has the public interface. [`operation`] stores the contents, [`payload`] converts the caller's
+//! values, and [`reads`] holds the read set of a transaction.
 
 mod operation;
 mod payload;
@@ -93,8 +96,8 @@ impl Batch {
         Self::default()
     }
 
-    /// An empty batch with room for this many operations and bytes of keys and values. Saves allocations when
-    /// large batches are filled often.
+    /// An empty batch with capacity for this many operations and bytes of keys and values. Saves allocations
+    /// when large batches are filled often.
     pub fn with_capacity(operations: usize, bytes: usize) -> Self {
         Self { contents: Contents::with_capacity(operations, bytes), ..Self::default() }
     }
@@ -206,8 +209,8 @@ impl Batch {
         self
     }
 
-    /// Applies the batch only if `bounds` hold exactly `keys` live keys, and no commit after `since` has written
-    /// one of them. [`Outcome::applied`] tells whether it did.
+    /// Applies the batch only if `bounds` hold exactly `keys` live keys, and no commit after `since` has
+    /// written one of them. [`Outcome::applied`] tells whether it did.
     ///
     /// With the count and the sequence of a snapshot, this means that the range still has the rows of that
     /// snapshot. The snapshot need not be held. The cost follows the number of keys.
@@ -253,13 +256,13 @@ impl Batch {
     /// Asks for the values that the puts and deletes of this batch replace: see [`Outcome::previous`].
     pub fn with_previous(&mut self) -> &mut Self {
         self.previous = true;
-        self.contents.summary.looks = true;
+        self.contents.summary.reads_state = true;
         self
     }
 
     /// Makes the batch fail unless the reads of a transaction still hold.
     pub(crate) fn require_unchanged(&mut self, reads: Reads) -> &mut Self {
-        self.contents.summary.looks = true;
+        self.contents.summary.reads_state = true;
         self.contents.summary.condition_bytes += reads.bytes();
         self.reads = Some(Box::new(reads));
         self
@@ -278,6 +281,21 @@ impl Batch {
         self
     }
 
+    /// The number of operations, without those on system entries.
+    pub fn len(&self) -> usize {
+        self.contents.operations.len() - self.contents.summary.keyspace_switches
+    }
+
+    /// Whether the batch has neither operations nor system entries.
+    pub fn is_empty(&self) -> bool {
+        self.contents.entries() == 0
+    }
+}
+
+/// # For replicas
+///
+/// These methods serve programs that replicate a store. Ordinary programs need none of them.
+impl Batch {
     /// Puts a *system entry*: data that a program built on the store keeps about it, outside every keyspace.
     /// The entry is written and recovered together with its commit. It appears in no range, count, batch log
     /// or watch, and it has neither older versions nor a deadline.
@@ -300,7 +318,7 @@ impl Batch {
     /// decided and before anything is written. [`Outcome::tail`] is then the end of the log before the
     /// commit.
     ///
-    /// If the disk has no room for the first attempt, `make` may run again with another outcome. Every other
+    /// If the disk is full at the first attempt, `make` may run again with another outcome. Every other
     /// commit waits for `make`, and a panic in it closes the store for writing.
     pub fn put_system_with(
         &mut self,
@@ -332,16 +350,6 @@ impl Batch {
     pub fn always(&mut self) -> &mut Self {
         self.always = true;
         self
-    }
-
-    /// The number of operations, without those on system entries.
-    pub fn len(&self) -> usize {
-        self.contents.operations.len() - self.contents.summary.turns
-    }
-
-    /// Whether the batch has neither operations nor system entries.
-    pub fn is_empty(&self) -> bool {
-        self.contents.entries() == 0
     }
 }
 

@@ -1,6 +1,6 @@
-//! The entrance to the write path: it queues jobs, and lends the end of the log to maintenance.
+//! [`Committer`], the entry point of the write path: it queues jobs, and lends the log writer to maintenance.
 //!
-//! Invariant: only the leader of the queue writes to the log.
+//! Invariant: only the current leader of the queue writes to the log.
 
 use std::sync::{Arc, PoisonError};
 
@@ -47,20 +47,21 @@ impl Committer {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `work` at the end of the log while nobody commits. If it fails fatally or panics, the store is
+    /// Runs `work` with the log writer while no group commits. If it fails fatally or panics, the store is
     /// poisoned.
     pub(crate) fn with_log_writer<T>(
         &self,
         work: impl FnOnce(&mut LogWriter) -> Result<T, WriteFailure>,
     ) -> Result<T> {
-        self.state.lifecycle.check_process()?;
+        let state = &*self.state;
+        state.lifecycle.check_process()?;
         self.queue.exclusive(|| {
-            self.state.lifecycle.poison_on_panic("writing to the log", || {
+            state.lifecycle.poison_on_panic("writing to the log", || {
                 let mut guard = self.writer();
                 // Only the leader knows that no write or sync has failed since. After a failed sync, a
                 // successful one proves nothing.
-                self.state.lifecycle.check_writable()?;
-                let writer = guard.as_mut().ok_or_else(|| self.state.lifecycle.closed_error())?;
+                state.lifecycle.check_writable()?;
+                let writer = guard.as_mut().ok_or_else(|| state.lifecycle.closed_error())?;
                 work(writer).map_err(|failure| self.note_failure(failure))
             })
         })
@@ -76,7 +77,7 @@ impl Committer {
         error
     }
 
-    /// Appends a mark, which records the time and how far the log is durable.
+    /// Appends a sync marker, which records the time and how far the log is durable.
     pub(crate) fn append_sync_marker(&self, writer: &mut LogWriter) -> Result<(), WriteFailure> {
         writer.append_sync_marker(self.state.time.now())
     }

@@ -1,10 +1,13 @@
 //! Evaluates batches: checks their conditions and converts their operations to the entries of a frame.
 //!
 //! A batch sees the published state and the earlier commits of its group, at the store time of its commit.
-//! That is the time of the group, unless the commits bring their own. `look` reads this state.
+//! That is the time of the group, unless the commit brings its own. [`current_state`] reads this state.
+//! [`keyspaces`], [`ranges`] and [`system`] evaluate namespaces, range operations and system entries.
+//!
+//! Invariant: later batches see nothing of a batch that fails or is not applied.
 
+pub(crate) mod current_state;
 mod keyspaces;
-mod look;
 mod ranges;
 mod system;
 
@@ -14,7 +17,7 @@ use bytes::Bytes;
 
 use super::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span};
 use super::item::{Item, ItemKey, ItemValue};
-use super::overlay::{Overlay, Owner};
+use super::overlay::{Overlay, PendingKey};
 use super::stream::StagedStream;
 use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result, escape_key};
@@ -38,9 +41,9 @@ pub(crate) struct Evaluation<'g> {
     time: Timestamp,
     overlay: Overlay<'g>,
     /// Whether a commit of the group reads the current state, so that the overlay is needed.
-    looks: bool,
+    reads_state: bool,
     /// Whether a commit limits the number of keys, so that added keys are counted.
-    counts: bool,
+    counts_keys: bool,
     /// How many keys the group has added to each keyspace so far, minus the deleted ones.
     added: HashMap<Keyspace, i64>,
     /// The last assigned sequence.
@@ -95,19 +98,20 @@ impl<'g> Plan<'g> {
         self.items.push(item);
     }
 
-    /// The fast path for plain puts into the store's own keyspace. They write no more than the batch holds, so
-    /// the limits were checked before it was queued.
+    /// The fast path for plain puts into the store's own keyspace. They write no more than the batch holds,
+    /// so the limits were checked before it was queued.
     fn take_plain(&mut self, rows: impl Iterator<Item = (&'g [u8], &'g [u8])>, alignment: u64) {
         self.items.extend(rows.map(|(key, value)| {
             let entry = FrameEntry::plain(key, value);
             self.bytes += entry.content_bytes();
             self.bytes_max += entry.bytes_max(alignment);
             let hash = key_hash(key);
-            Item { key: ItemKey::Key(key), hash, value: ItemValue::Given(value), deadline: None }
+            Item { key: ItemKey::Key(key), hash, value: ItemValue::Borrowed(value), deadline: None }
         }));
     }
 
-    /// Compresses the values. The limits count their original lengths, so all replicas refuse the same commits.
+    /// Compresses the values. The limits count their original lengths, so all replicas refuse the same
+    /// commits.
     fn compress(&mut self, compression: Compression) {
         if compression == Compression::None {
             return;
@@ -132,7 +136,7 @@ impl<'g> Plan<'g> {
 /// entries, one of them with a stored value of any length, and a delete by hash writes one entry per matching
 /// key.
 fn check_entries(plan: &Plan<'_>, batch: &Batch) -> Result<()> {
-    let beyond = |what: &str, actual: u64, limit: u64| {
+    let limit_error = |what: &str, actual: u64, limit: u64| {
         let text = format!("{what} is {actual} or more, and the limit is {limit}; nothing was written");
         Err(Error::new(ErrorKind::InvalidInput, text))
     };
@@ -140,12 +144,12 @@ fn check_entries(plan: &Plan<'_>, batch: &Batch) -> Result<()> {
         if batch.limits_ranges { (plan.range_keys, plan.range_bytes) } else { (0, 0) };
     let (entries, limit) = (plan.items.len() as u64 + in_ranges, BATCH_OPERATIONS_MAX as u64);
     if entries > limit {
-        return beyond("the number of entries that the batch writes", entries, limit);
+        return limit_error("the number of entries that the batch writes", entries, limit);
     }
     // A single value of the greatest length is allowed, whatever the length of its key.
     let bytes = plan.bytes + range_bytes;
     if batch.contents.entries() > 1 && bytes > BATCH_BYTES_MAX {
-        return beyond("the length in bytes of what the batch writes", bytes, BATCH_BYTES_MAX);
+        return limit_error("the length in bytes of what the batch writes", bytes, BATCH_BYTES_MAX);
     }
     Ok(())
 }
@@ -158,14 +162,14 @@ impl<'g> Evaluation<'g> {
         last_sequence: Sequence,
         batches: impl Iterator<Item = &'g Batch> + Clone,
     ) -> Self {
-        let counts = batches.clone().any(|batch| batch.keys_max.is_some());
+        let counts_keys = batches.clone().any(|batch| batch.keys_max.is_some());
         Self {
             state,
             view: View { time, ..state.view() },
             time,
             overlay: Overlay::default(),
-            looks: counts || batches.clone().any(|batch| batch.contents.summary.looks),
-            counts,
+            reads_state: counts_keys || batches.clone().any(|batch| batch.contents.summary.reads_state),
+            counts_keys,
             added: HashMap::new(),
             last_sequence,
             streams: Vec::new(),
@@ -196,7 +200,7 @@ impl<'g> Evaluation<'g> {
                 self.time = plan.time;
             }
             _ => {
-                self.overlay.take_back();
+                self.overlay.roll_back();
                 self.added = added;
                 self.streams.truncate(streams);
                 self.dropped.truncate(dropped);
@@ -206,13 +210,14 @@ impl<'g> Evaluation<'g> {
         planned
     }
 
+    /// Evaluates a batch. The caller rolls back the overlay if nothing is written.
     fn try_plan(&mut self, batch: &'g Batch) -> Result<Plan<'g>> {
         let contents = &batch.contents;
         for condition in &contents.conditions {
             self.enter(batch, condition.place, &[])?;
             let key = contents.bytes(condition.key);
-            if !self.holds(key, &condition.expect)? {
-                let refused = || Err(look::refusal(key, &condition.expect));
+            if !self.condition_holds(key, &condition.expect)? {
+                let refused = || Err(current_state::condition_error(key, &condition.expect));
                 return if condition.is_ensured { refused() } else { Ok(Plan::default()) };
             }
         }
@@ -229,10 +234,10 @@ impl<'g> Evaluation<'g> {
         let before = self.added_to(batch.keyspace);
         let mut plan = Plan { applied: true, time: self.view.time, ..Plan::default() };
         match contents.plain_puts() {
-            Some(rows) if !self.looks && !batch.previous && self.keyspace.is_own() => {
+            Some(rows) if !self.reads_state && !batch.previous && self.keyspace.is_own() => {
                 plan.take_plain(rows, self.state.log.identity.alignment.bytes());
             }
-            _ => self.operate_all(batch, &mut plan)?,
+            _ => self.plan_operations(batch, &mut plan)?,
         }
         if let Some(limit) = batch.keys_max
             && self.added_to(batch.keyspace) > before
@@ -257,13 +262,13 @@ impl<'g> Evaluation<'g> {
         Ok(plan)
     }
 
-    fn operate_all(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
+    fn plan_operations(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         let contents = &batch.contents;
         plan.items.reserve_exact(contents.operations.len());
         self.overlay.reserve(self.keyspace, contents.summary.deletes);
         for (at, operation) in contents.operations.iter().enumerate() {
-            if contents.summary.deletes > 1 && at.is_multiple_of(look::AHEAD) {
-                self.fetch_deleted(contents, &contents.operations[at..]);
+            if contents.summary.deletes > 1 && at.is_multiple_of(current_state::PREFETCH_OPERATIONS) {
+                self.prefetch_deleted(contents, &contents.operations[at..]);
             }
             if let Operation::Enter(place) = operation {
                 self.enter(batch, Some(*place), &plan.dropped)?;
@@ -272,20 +277,20 @@ impl<'g> Evaluation<'g> {
             // The batch may have entered the namespace before it dropped it, or the namespace may be the
             // keyspace of the handle. A drop names its namespace, so it is valid in any keyspace.
             if !matches!(operation, Operation::DropNamespace { .. }) {
-                self.check_undropped(&plan.dropped)?;
+                self.check_not_dropped(&plan.dropped)?;
             }
             if batch.previous
                 && let Operation::Put { key, .. } | Operation::Delete { key } = operation
             {
                 plan.previous.push(self.previous(contents.bytes(*key))?);
             }
-            self.operate(contents, operation, plan)?;
+            self.plan_operation(contents, operation, plan)?;
             check_entries(plan, batch)?;
         }
         Ok(())
     }
 
-    fn operate(
+    fn plan_operation(
         &mut self,
         contents: &'g Contents,
         operation: &'g Operation,
@@ -375,7 +380,7 @@ impl<'g> Evaluation<'g> {
             }
         };
         let counter = current.saturating_add(delta);
-        let value = ItemValue::Made(PayloadBytes::Owned(counter.to_string().into()));
+        let value = ItemValue::Owned(PayloadBytes::Owned(counter.to_string().into()));
         self.add(plan, self.item(key, value, None));
         plan.counter = Some(counter);
         Ok(())
@@ -401,8 +406,8 @@ impl<'g> Evaluation<'g> {
         });
         let mixed = keyspace.mixed(hash);
         let group = self.overlay.with_hash(keyspace, mixed).map(|owner| match owner {
-            Owner::Key(space, key) => ItemKey::Found(*space, Bytes::copy_from_slice(key)),
-            Owner::Hash(keyspace, hash) => ItemKey::hash(*keyspace, *hash),
+            PendingKey::Key(space, key) => ItemKey::Found(*space, Bytes::copy_from_slice(key)),
+            PendingKey::Hash(keyspace, hash) => ItemKey::hash(*keyspace, *hash),
         });
         let keys: Vec<_> = held.chain(group).collect();
         for key in keys {
@@ -412,7 +417,7 @@ impl<'g> Evaluation<'g> {
 
     #[inline]
     fn add(&mut self, plan: &mut Plan<'g>, item: Item<'g>) {
-        if self.looks {
+        if self.reads_state {
             self.note(&item);
         }
         plan.take(item, self.state.log.identity.alignment.bytes());
@@ -420,23 +425,23 @@ impl<'g> Evaluation<'g> {
 
     /// Records the item for later operations of the commit and later commits of the group.
     fn note(&mut self, item: &Item<'g>) {
-        if self.counts {
-            let was_there = i64::from(self.find(item.entry().subject, item.hash).is_some());
-            let is_there = i64::from(!matches!(item.value, ItemValue::Tombstone));
+        if self.counts_keys {
+            let existed = i64::from(self.find(item.entry().subject, item.hash).is_some());
+            let exists = i64::from(!matches!(item.value, ItemValue::Tombstone));
             let IndexKey { space, key, .. } = item.name();
-            *self.added.entry(space.keyspace(key)).or_default() += is_there - was_there;
+            *self.added.entry(space.keyspace(key)).or_default() += exists - existed;
         }
         self.overlay.record(item, self.last_sequence.next());
     }
 
     fn value(&mut self, contents: &'g Contents, value: &'g Content) -> Result<ItemValue<'g>> {
         let held = match value {
-            Content::Copied(span) => return Ok(ItemValue::Given(contents.bytes(*span))),
+            Content::Copied(span) => return Ok(ItemValue::Borrowed(contents.bytes(*span))),
             Content::Held(held) => held,
         };
         match &**held {
-            Held::Bytes(bytes) => Ok(ItemValue::Given(bytes)),
-            Held::Value(value) => Ok(ItemValue::Given(value)),
+            Held::Bytes(bytes) => Ok(ItemValue::Borrowed(bytes)),
+            Held::Value(value) => Ok(ItemValue::Borrowed(value)),
             Held::Shared(value) => Ok(ItemValue::Shared(value)),
             Held::Stream(stream) => {
                 if !stream.belongs_to(&self.state.log.catalog) {
@@ -481,8 +486,8 @@ mod tests {
     use crate::format::keyspace::key_hash;
     use crate::options::{Options, Retention};
 
-    /// A condition finds the entry of its key. Then compaction moves the entry and removes the segment, and the
-    /// condition reads the value. The commit once failed here and reported a damaged store.
+    /// A condition finds the entry of its key. Then compaction moves the entry and removes the segment, and
+    /// the condition reads the value. The commit once failed here and reported a damaged store.
     #[test]
     fn f11_an_entry_that_compaction_moves_is_found_where_it_went() {
         let dir = tempfile::tempdir().unwrap();

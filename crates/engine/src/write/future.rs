@@ -1,4 +1,6 @@
 //! Commits without blocking, as a plain future.
+//!
+//! Invariant: a dropped future never delays other callers. Its job, once queued, is still executed.
 
 use std::fmt;
 use std::pin::Pin;
@@ -8,7 +10,7 @@ use std::task::{Context, Poll};
 use super::batch::Outcome;
 use super::committer::Committer;
 use super::job::{Job, JobResult};
-use super::queue::{Closed, Offered, Place, Ticket};
+use super::queue::{Closed, Offered, Ticket, WaiterId};
 use crate::env::sync;
 use crate::error::{Error, Result};
 
@@ -26,8 +28,8 @@ pub struct CommitFuture {
 enum State {
     /// Refused before it was queued.
     Failed(Error),
-    /// Not queued yet. It may have a place among the futures that wait for room.
-    New(Arc<Committer>, Job, Option<Place>),
+    /// Not queued yet. It has an id if it waits for space in the queue.
+    New(Arc<Committer>, Job, Option<WaiterId>),
     Queued(Arc<Committer>, sync::Arc<Ticket<Job, JobResult>>),
     Done,
 }
@@ -48,12 +50,12 @@ impl Future for CommitFuture {
         loop {
             match std::mem::replace(&mut self.state, State::Done) {
                 State::Failed(error) => return Poll::Ready(Err(error)),
-                State::New(committer, job, place) => {
+                State::New(committer, job, waiter) => {
                     let bytes = job.bytes();
-                    match committer.queue.offer(job, bytes, place, context, &*committer) {
+                    match committer.queue.offer(job, bytes, waiter, context, &*committer) {
                         Ok(Offered::Queued(ticket)) => self.state = State::Queued(committer, ticket),
-                        Ok(Offered::Full(job, place)) => {
-                            self.state = State::New(committer, job, Some(place));
+                        Ok(Offered::Full(job, waiter)) => {
+                            self.state = State::New(committer, job, Some(waiter));
                             return Poll::Pending;
                         }
                         Err(Closed) => return Poll::Ready(Err(committer.state.lifecycle.closed_error())),
@@ -74,10 +76,10 @@ impl Future for CommitFuture {
 
 impl Drop for CommitFuture {
     fn drop(&mut self) {
-        if let State::New(committer, _, place) = &mut self.state
-            && let Some(place) = place.take()
+        if let State::New(committer, _, waiter) = &mut self.state
+            && let Some(waiter) = waiter.take()
         {
-            committer.queue.leave(place);
+            committer.queue.cancel_wait(waiter);
         }
     }
 }

@@ -43,8 +43,8 @@ pub(crate) enum ItemKey<'g> {
 #[derive(Clone, Debug)]
 pub(crate) enum ItemValue<'g> {
     Tombstone,
-    Given(&'g [u8]),
-    Made(PayloadBytes),
+    Borrowed(&'g [u8]),
+    Owned(PayloadBytes),
     /// Evaluated like a given value. The leader decides whether to copy it.
     Shared(&'g SharedValue),
     /// The stored form of a value. Only a finished plan has it.
@@ -70,8 +70,8 @@ impl Item<'_> {
         };
         let value = match &self.value {
             ItemValue::Tombstone => FrameValue::Tombstone,
-            ItemValue::Given(bytes) => FrameValue::Inline(bytes),
-            ItemValue::Made(bytes) => FrameValue::Inline(bytes),
+            ItemValue::Borrowed(bytes) => FrameValue::Inline(bytes),
+            ItemValue::Owned(bytes) => FrameValue::Inline(bytes),
             ItemValue::Shared(value) => FrameValue::Inline(&value.bytes),
             ItemValue::Compressed(bytes) => FrameValue::Compressed(bytes),
             ItemValue::External { segment, length, checksum } => {
@@ -81,7 +81,7 @@ impl Item<'_> {
         FrameEntry { subject, value, deadline: self.deadline, moved: None, revision: None }
     }
 
-    /// The same with its lineage.
+    /// The same with its key revision.
     #[inline(always)]
     pub(crate) fn entry_with(&self, revision: Option<KeyRevision>) -> FrameEntry<'_> {
         FrameEntry { revision, ..self.entry() }
@@ -138,7 +138,7 @@ impl From<OwnedValue> for ItemValue<'_> {
     fn from(value: OwnedValue) -> Self {
         match value {
             OwnedValue::Tombstone => Self::Tombstone,
-            OwnedValue::Inline(bytes) => Self::Made(bytes),
+            OwnedValue::Inline(bytes) => Self::Owned(bytes),
             OwnedValue::Compressed(bytes) => Self::Compressed(bytes),
             OwnedValue::Linked(_) => unreachable!("only recovery writes a linked value again"),
             OwnedValue::External { segment, length, checksum } => {

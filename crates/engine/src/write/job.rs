@@ -1,4 +1,4 @@
-//! The jobs of the commit queue.
+//! The jobs of the commit queue, and the limits that a batch must meet before it is queued.
 
 use super::batch::{Batch, Contents, Outcome};
 use crate::error::{Error, ErrorKind, Result};
@@ -7,14 +7,14 @@ use crate::log::writer::WritePurpose;
 use crate::numbers::Sequence;
 use crate::options::Options;
 
-/// A request to the commit leader.
+/// A request to the group leader.
 #[derive(Debug)]
 pub(crate) enum Job {
     /// Commit a batch.
     Commit(Box<Batch>),
     /// Make all earlier commits durable at level `Disk`.
     Sync,
-    /// Move the floor of the batch log up to this sequence.
+    /// Move the retention watermark up to this sequence.
     Prune(Sequence),
 }
 
@@ -48,7 +48,7 @@ impl Job {
 
 /// Refuses a batch that exceeds the limits, before it is queued.
 pub(crate) fn check_limits(batch: &Batch, options: &Options) -> Result<()> {
-    let beyond = |what: &str, actual: u64, limit: u64| {
+    let limit_error = |what: &str, actual: u64, limit: u64| {
         Err(Error::new(
             ErrorKind::InvalidInput,
             format!("{what} is {actual}, and the limit is {limit}; nothing was written"),
@@ -62,18 +62,18 @@ pub(crate) fn check_limits(batch: &Batch, options: &Options) -> Result<()> {
     let operations = batch.contents.entries();
     if operations > BATCH_OPERATIONS_MAX {
         let limit = BATCH_OPERATIONS_MAX as u64;
-        return beyond("the number of operations in the batch", operations as u64, limit);
+        return limit_error("the number of operations in the batch", operations as u64, limit);
     }
     if summary.longest_key > options.key_bytes_max {
         let limit = options.key_bytes_max as u64;
-        return beyond("the key's length in bytes", summary.longest_key as u64, limit);
+        return limit_error("the key's length in bytes", summary.longest_key as u64, limit);
     }
     if summary.longest_value > options.value_bytes_max {
-        return beyond("the value's length in bytes", summary.longest_value, options.value_bytes_max);
+        return limit_error("the value's length in bytes", summary.longest_value, options.value_bytes_max);
     }
     // A single value of the greatest length is allowed, whatever the length of its key.
     if operations > 1 && summary.bytes > BATCH_BYTES_MAX {
-        return beyond("the batch's length in bytes", summary.bytes, BATCH_BYTES_MAX);
+        return limit_error("the batch's length in bytes", summary.bytes, BATCH_BYTES_MAX);
     }
     Ok(())
 }
@@ -84,7 +84,7 @@ mod tests {
     use crate::write::batch::{Batch, Expect};
 
     #[test]
-    fn what_a_condition_compares_with_counts_in_the_queue() {
+    fn the_expected_value_of_a_condition_counts_in_the_queue() {
         let mut batch = Batch::new();
         batch.when("key", Expect::Absent);
         let small = Job::Commit(Box::new(batch.clone())).bytes();

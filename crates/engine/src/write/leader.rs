@@ -1,4 +1,4 @@
-//! The work of the commit leader on a group: evaluate, reserve, write, sync, apply, publish.
+//! The group leader's steps: evaluate, reserve, write, sync, apply, publish.
 //!
 //! Invariants: a commit becomes visible only when it has the requested durability. Sequences are published in
 //! order and without a hole. If a write or sync fails, every job of the group fails and the store accepts no
@@ -15,7 +15,7 @@ use super::job::{Job, JobResult};
 use super::planted;
 use super::publish::{Entries, Written};
 use super::queue::Leader;
-use super::revision::{Ancestry, revisions};
+use super::revision::{GroupEntry, revisions};
 use super::step::Step;
 use super::stream::StagedStream;
 use crate::error::{Error, ErrorKind, Result};
@@ -30,34 +30,34 @@ use crate::options::Durability;
 impl Leader<Job, JobResult> for Committer {
     fn lead(&self, jobs: &[Job]) -> Vec<JobResult> {
         if let [only] = jobs {
-            return self.lead_run(&[only]);
+            return self.commit_group(&[only]);
         }
         let mut results = Vec::with_capacity(jobs.len());
-        let mut run = Vec::new();
+        let mut group = Vec::new();
         for job in jobs {
-            // A commit with a stream ends its run, so that later commits find the stream in the catalog.
+            // A commit with a stream ends its group, so that later commits find the stream in the catalog.
             let mut ends = matches!(job, Job::Commit(batch) if batch.contents.summary.has_stream);
             if let Job::Commit(batch) = job
-                && self.may_delete_large_range(batch, &run)
+                && self.may_delete_large_range(batch, &group)
             {
                 // The other jobs run before or after this one, and see the range before or after the delete.
-                if !run.is_empty() {
-                    results.extend(self.lead_run(&std::mem::take(&mut run)));
+                if !group.is_empty() {
+                    results.extend(self.commit_group(&std::mem::take(&mut group)));
                 }
                 ends = true;
             }
-            run.push(job);
+            group.push(job);
             if ends {
-                results.extend(self.lead_run(&std::mem::take(&mut run)));
+                results.extend(self.commit_group(&std::mem::take(&mut group)));
             }
         }
-        if !run.is_empty() {
-            results.extend(self.lead_run(&run));
+        if !group.is_empty() {
+            results.extend(self.commit_group(&group));
         }
         results
     }
 
-    fn told(&self) {
+    fn group_finished(&self) {
         self.state.wakeups.notify();
     }
 
@@ -76,68 +76,69 @@ impl Leader<Job, JobResult> for Committer {
 }
 
 impl Committer {
-    fn lead_run<'g>(&'g self, jobs: &[&'g Job]) -> Vec<JobResult> {
+    /// Evaluates and writes jobs as one group. Returns their results in order.
+    fn commit_group<'g>(&'g self, jobs: &[&'g Job]) -> Vec<JobResult> {
+        let state = &*self.state;
         let mut guard = self.writer();
-        let ready = self
-            .state
+        let ready = state
             .lifecycle
             .check_writable()
-            .and_then(|()| guard.as_mut().ok_or_else(|| self.state.lifecycle.closed_error()));
+            .and_then(|()| guard.as_mut().ok_or_else(|| state.lifecycle.closed_error()));
         let writer = match ready {
             Ok(writer) => writer,
             Err(error) => return jobs.iter().map(|_| Err(error.clone())).collect(),
         };
-        let time = self.state.time.now();
+        let time = state.time.now();
         let batches = jobs.iter().filter_map(|&job| match job {
             Job::Commit(batch) => Some(&**batch),
             Job::Sync | Job::Prune(_) => None,
         });
-        let mut evaluation = Evaluation::new(&self.state, time, writer.state.last_sequence, batches);
+        let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches);
         let mut last_sequence = writer.state.last_sequence;
-        let mut retention_watermark = self.state.batches.oldest_or_next();
+        let mut retention_watermark = state.batches.oldest_or_next();
         let mut recorded = writer.state.retention_watermark;
-        let mut disk = false;
+        let mut needs_sync = false;
         let steps: Vec<Step<'_>> = jobs
             .iter()
             .map(|&job| match job {
                 Job::Commit(batch) => match evaluation.plan(batch) {
                     Ok(plan) => {
                         last_sequence = plan.sequence.unwrap_or(last_sequence);
-                        disk |= self.waits_for_disk(job);
+                        needs_sync |= self.waits_for_disk(job);
                         Step::Commit(plan)
                     }
                     Err(error) => Step::Refused(error),
                 },
                 Job::Sync => {
-                    disk = true;
+                    needs_sync = true;
                     Step::Sync
                 }
                 Job::Prune(before) => {
-                    disk = true;
+                    needs_sync = true;
                     let wanted = (*before).min(last_sequence.next()).max(retention_watermark);
                     let count = wanted.0 - retention_watermark.0;
                     retention_watermark = wanted;
-                    let is_news = retention_watermark > recorded;
+                    let needs_frame = retention_watermark > recorded;
                     recorded = recorded.max(retention_watermark);
-                    Step::Prune { retention_watermark, count, is_news }
+                    Step::Prune { retention_watermark, count, needs_frame }
                 }
             })
             .collect();
         let streams = evaluation.into_streams();
         // The job with the weakest claim on the disk reserve decides for the whole group.
         let purpose = jobs.iter().map(|job| job.purpose()).min().unwrap_or(WritePurpose::Maintenance);
-        let mut tail = self.state.published.tail();
-        match self.carry_out(writer, &steps, &streams, time, disk, purpose) {
+        let mut tail = state.published.tail();
+        match self.write_group(writer, &steps, &streams, time, needs_sync, purpose) {
             Ok(tails) => {
                 // Every commit returns a greater tail than the one before, also within a group.
                 let mut tails = tails.into_iter();
-                let mut tell = |step: Step<'_>| {
+                let mut result_of = |step: Step<'_>| {
                     if step.is_written() {
                         tail = tails.next().unwrap_or(tail);
                     }
                     step.result(tail)
                 };
-                steps.into_iter().map(&mut tell).collect()
+                steps.into_iter().map(&mut result_of).collect()
             }
             Err(failure) => {
                 drop(guard);
@@ -145,52 +146,52 @@ impl Committer {
                 if error.kind() != ErrorKind::DiskFull || jobs.iter().all(|job| job.purpose() == purpose) {
                     return jobs.iter().map(|_| Err(error.clone())).collect();
                 }
-                self.lead_relief(jobs, purpose, &error)
+                self.retry_with_reserve(jobs, purpose, &error)
             }
         }
     }
 
     /// If the disk was full for a group, runs only those of its jobs that may use more of the reserve.
-    fn lead_relief(&self, jobs: &[&Job], refused: WritePurpose, full: &Error) -> Vec<JobResult> {
-        let may = |job: &&Job| job.purpose() > refused;
-        let again: Vec<bool> = jobs.iter().map(may).collect();
-        let relieving: Vec<&Job> = jobs.iter().copied().filter(may).collect();
-        let mut done = self.lead_run(&relieving).into_iter();
-        let result = |again| if again { done.next() } else { None };
-        again.into_iter().map(result).map(|done| done.unwrap_or_else(|| Err(full.clone()))).collect()
+    fn retry_with_reserve(&self, jobs: &[&Job], refused: WritePurpose, full: &Error) -> Vec<JobResult> {
+        let is_eligible = |job: &&Job| job.purpose() > refused;
+        let retried: Vec<bool> = jobs.iter().map(is_eligible).collect();
+        let eligible: Vec<&Job> = jobs.iter().copied().filter(is_eligible).collect();
+        let mut done = self.commit_group(&eligible).into_iter();
+        let result = |retried| if retried { done.next() } else { None };
+        retried.into_iter().map(result).map(|done| done.unwrap_or_else(|| Err(full.clone()))).collect()
     }
 
     /// Writes the steps and makes them visible. Returns the end of the log after each commit.
-    fn carry_out(
+    fn write_group(
         &self,
         writer: &mut LogWriter,
         steps: &[Step<'_>],
         streams: &[StagedStream],
         time: Timestamp,
-        disk: bool,
+        needs_sync: bool,
         purpose: WritePurpose,
     ) -> Result<Vec<LogOffset>, WriteFailure> {
         let bytes: u64 = steps.iter().map(Step::bytes_max).sum();
         let mut written = Vec::new();
         let mut entries = Entries::default();
         if bytes > 0 {
-            self.announce(Feature::NamedEntries, steps, |plan| {
+            self.enable_feature(Feature::NamedEntries, steps, |plan| {
                 plan.items.iter().any(|item| item.key.is_system())
             })?;
-            self.announce(Feature::RangeTombstones, steps, |plan| !plan.ranges.is_empty())?;
-            self.announce(Feature::CompressedValues, steps, |plan| plan.is_compressed)?;
+            self.enable_feature(Feature::RangeTombstones, steps, |plan| !plan.ranges.is_empty())?;
+            self.enable_feature(Feature::CompressedValues, steps, |plan| plan.is_compressed)?;
             let records_revisions = self.enable_key_revisions(steps)?;
             let offers = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
             let linking =
                 self.reserve_and_link(writer, offers.flat_map(|plan| &plan.items), bytes, purpose)?;
             self.resolve(steps, &mut entries);
             if records_revisions {
-                let group = steps.iter().filter_map(Step::plan).flat_map(Ancestry::of);
+                let group = steps.iter().filter_map(Step::plan).flat_map(GroupEntry::of);
                 entries.revisions = revisions(&self.state.index, group, &entries.before);
             } else {
                 entries.revisions.resize(entries.before.len(), None);
             }
-            self.list_streams(writer, streams)?;
+            self.add_streams_to_catalog(writer, streams)?;
             let mut frames = writer.begin();
             let mut revisions = &entries.revisions[..];
             for step in steps {
@@ -226,7 +227,7 @@ impl Committer {
                         let tail = writer.active.segment.log_offset(frames.position());
                         written.push(Written { frame, sequence: *sequence, offset, tail });
                     }
-                    Step::Prune { retention_watermark, is_news: true, .. } => {
+                    Step::Prune { retention_watermark, needs_frame: true, .. } => {
                         let header = writer.next_header(FrameKind::RetentionWatermark, Sequence(0), time);
                         frames.plain_frame(header, &retention_watermark.0.to_le_bytes());
                         writer.state.retention_watermark = *retention_watermark;
@@ -241,35 +242,30 @@ impl Committer {
                     frames,
                     (steps, &written, &entries),
                     time,
-                    disk,
+                    needs_sync,
                 );
             }
             writer.write(frames)?;
         }
-        if disk {
+        if needs_sync {
             writer.sync()?;
         }
         self.make_visible(writer, steps, &written, &entries, time);
         Ok(written.into_iter().map(|written| written.tail).collect())
     }
 
-    /// Announces a feature in the identity before the first commit that `uses` it is written.
-    fn announce(
+    /// Enables a feature flag in the identity before the first commit that `uses` it is written.
+    fn enable_feature(
         &self,
         feature: Feature,
         steps: &[Step<'_>],
         uses: impl Fn(&Plan<'_>) -> bool,
     ) -> Result<(), WriteFailure> {
-        if self.state.log.feature_flags.is_enabled(feature) || !steps.iter().filter_map(Step::plan).any(uses)
-        {
+        let state = &*self.state;
+        if state.log.feature_flags.is_enabled(feature) || !steps.iter().filter_map(Step::plan).any(uses) {
             return Ok(());
         }
-        self.state.log.feature_flags.enable(
-            feature,
-            &*self.state.environment.disk,
-            &self.state.dir,
-            &self.state.log.catalog,
-        )
+        state.log.feature_flags.enable(feature, &*state.environment.disk, &state.dir, &state.log.catalog)
     }
 
     /// Whether a commit may delete a range that is large enough for a range tombstone. Costs a few searches
@@ -280,7 +276,7 @@ impl Committer {
             Job::Commit(batch) => batch.contents.entries(),
             Job::Sync | Job::Prune(_) => 0,
         };
-        let mut coming: Option<usize> = None;
+        let mut added: Option<usize> = None;
         let mut keyspace = batch.keyspace;
         batch.contents.operations.iter().any(|operation| match operation {
             Operation::Enter(place) => {
@@ -294,28 +290,29 @@ impl Committer {
                 let held = usize::try_from(self.state.index.count_about(keyspace.keys(), bounds))
                     .unwrap_or(usize::MAX);
                 // Earlier jobs of the group may add keys to the range.
-                let coming = *coming.get_or_insert_with(|| before.iter().map(entries).sum());
-                held.saturating_add(coming) >= enough
+                let added = *added.get_or_insert_with(|| before.iter().map(entries).sum());
+                held.saturating_add(added) >= enough
             }
             _ => false,
         })
     }
 
-    /// Announces lineages in the identity before the first one is written, which happens at the first commit
-    /// into a store of an older format. Returns whether they are announced.
+    /// Enables key revisions in the identity before the first one is written, which happens at the first
+    /// commit into a store of an older format. Returns whether they are enabled.
     fn enable_key_revisions(&self, steps: &[Step<'_>]) -> Result<bool, WriteFailure> {
+        let state = &*self.state;
         let is_commit = |step: &Step<'_>| step.plan().is_some_and(|plan| plan.sequence.is_some());
-        if self.state.log.feature_flags.is_enabled(Feature::KeyRevisions) || !steps.iter().any(is_commit) {
-            return Ok(self.state.log.feature_flags.is_enabled(Feature::KeyRevisions));
+        if state.log.feature_flags.is_enabled(Feature::KeyRevisions) || !steps.iter().any(is_commit) {
+            return Ok(state.log.feature_flags.is_enabled(Feature::KeyRevisions));
         }
-        match self.state.log.feature_flags.enable(
+        match state.log.feature_flags.enable(
             Feature::KeyRevisions,
-            &*self.state.environment.disk,
-            &self.state.dir,
-            &self.state.log.catalog,
+            &*state.environment.disk,
+            &state.dir,
+            &state.log.catalog,
         ) {
             Ok(()) => Ok(true),
-            // On a full disk, a delete must not fail because the announcement needs space. The next commit
+            // On a full disk, a delete must not fail because the feature flag needs space. The next commit
             // tries again.
             Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
             Err(failure) => Err(failure),
@@ -323,7 +320,12 @@ impl Committer {
     }
 
     /// Adds staged streams to the catalog and the segment table before a frame refers to them.
-    fn list_streams(&self, writer: &mut LogWriter, streams: &[StagedStream]) -> Result<(), WriteFailure> {
+    fn add_streams_to_catalog(
+        &self,
+        writer: &mut LogWriter,
+        streams: &[StagedStream],
+    ) -> Result<(), WriteFailure> {
+        let state = &*self.state;
         let new: Vec<&StagedStream> = {
             let mut seen = std::collections::BTreeSet::new();
             streams.iter().filter(|stream| !stream.is_listed() && seen.insert(stream.record().id)).collect()
@@ -334,7 +336,7 @@ impl Committer {
         // The catalog records the position of the log, which must not include frames that a power cut could
         // remove.
         writer.sync()?;
-        let listed = self.state.log.catalog.update(|catalog| {
+        let listed = state.log.catalog.update(|catalog| {
             writer.record_state(catalog);
             new.iter().for_each(|stream| catalog.add(stream.record().clone()));
         });
@@ -346,10 +348,10 @@ impl Committer {
         }
         listed?;
         let segments = new.iter().map(|stream| {
-            let disk = Arc::clone(&self.state.environment.disk);
-            Arc::new(Segment::stream(&self.state.dir, stream.record(), disk, stream.lease()))
+            let disk = Arc::clone(&state.environment.disk);
+            Arc::new(Segment::stream(&state.dir, stream.record(), disk, stream.lease()))
         });
-        self.state.log.segments.change(segments, &[]);
+        state.log.segments.change(segments, &[]);
         Ok(())
     }
 

@@ -4,7 +4,7 @@
 //! - The link is durable, and in both copies of the catalog, before a frame refers to it.
 //! - A log segment refers to one linked segment at most, and only the active one begins to refer to it. So
 //!   the two together are about as large as an ordinary segment, and compaction removes them together.
-//! - Copying is always possible. Room is reserved as for a copy, and a refused link fails no commit.
+//! - Copying is always possible. Space is reserved as for a copy, and a refused link fails no commit.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ fn offer_in<'i>(item: &'i Item<'_>) -> Option<&'i SharedValue> {
 }
 
 impl Committer {
-    /// Reserves room for a group, and links the last segment of a record log that its `items` offer.
+    /// Reserves space for a group, and links the last segment of a record log that its `items` offer.
     pub(super) fn reserve_and_link<'i>(
         &self,
         writer: &mut LogWriter,
@@ -77,8 +77,9 @@ impl Committer {
         bytes: u64,
         purpose: WritePurpose,
     ) -> Result<Option<Linking>, WriteFailure> {
-        let can_link = self.state.log.identity.alignment == Alignment::Compact
-            && self.state.options.compression == Compression::None;
+        let state = &*self.state;
+        let can_link = state.log.identity.alignment == Alignment::Compact
+            && state.options.compression == Compression::None;
         let Some(offer) = items.rev().find_map(offer_in).filter(|_| can_link) else {
             return writer.reserve(bytes, purpose).map(|()| None);
         };
@@ -94,11 +95,11 @@ impl Committer {
                     // The reference comes first, so that compaction never considers the segment unused.
                     log.refer(linked.id);
                     log.adopt(&linked);
-                    self.state.log.segments.change([linked], &[]);
-                    self.state.background_errors.record(LINKING, Ok(()));
+                    state.log.segments.change([linked], &[]);
+                    state.background_errors.record(LINKING, Ok(()));
                 }
                 Err(WriteFailure::Refused(error)) => {
-                    self.state.background_errors.record::<()>(LINKING, Err(error))
+                    state.background_errors.record::<()>(LINKING, Err(error))
                 }
                 Err(fatal) => return Err(fatal),
             }
@@ -128,28 +129,29 @@ impl Committer {
 
     /// Gives a segment of a record log a name in the store, and lists it in the catalog.
     fn link(&self, writer: &LogWriter, source: &Segment) -> Result<Arc<Segment>, WriteFailure> {
-        let (disk, map) = (&self.state.environment.disk, source.map().map_err(WriteFailure::Refused)?);
+        let state = &*self.state;
+        let (disk, map) = (&state.environment.disk, source.map().map_err(WriteFailure::Refused)?);
         let record = SegmentRecord::linked(writer.context.take_segment_id(), source.nonce);
-        let path = self.state.dir.join(names::segment(record.id, SegmentKind::Linked));
+        let path = state.dir.join(names::segment(record.id, SegmentKind::Linked));
         disk.link(&source.path, &path).map_err(|e| WriteFailure::Refused(Error::io("link", &path, &e)))?;
         let listed = self.check_nonce(&path, source.nonce).and_then(|()| {
             if !planted(Bug::NoDirectorySync) {
-                uninterrupted(|| disk.sync_dir(&self.state.dir))
-                    .map_err(|e| WriteFailure::Fatal(Error::io("sync the directory", &self.state.dir, &e)))?;
+                uninterrupted(|| disk.sync_dir(&state.dir))
+                    .map_err(|e| WriteFailure::Fatal(Error::io("sync the directory", &state.dir, &e)))?;
             }
-            self.state.log.feature_flags.enable(
+            state.log.feature_flags.enable(
                 Feature::LinkedSegments,
                 &**disk,
-                &self.state.dir,
-                &self.state.log.catalog,
+                &state.dir,
+                &state.log.catalog,
             )?;
-            self.state.log.catalog.update(|catalog| catalog.add(record.clone()))
+            state.log.catalog.update(|catalog| catalog.add(record.clone()))
         });
         // After a partial failure, one copy of the catalog may list the file, so it must stay.
         if matches!(listed, Err(WriteFailure::Refused(_))) {
             discard(disk, &path);
         }
-        listed.map(|()| Arc::new(Segment::mapped(&self.state.dir, &record, map)))
+        listed.map(|()| Arc::new(Segment::mapped(&state.dir, &record, map)))
     }
 
     /// Refuses a file that has taken the name of the segment since it was shared.

@@ -1,20 +1,28 @@
-//! Group commit: many callers, one leader at a time.
+//! The write path, with group commit: many callers wait, and one group leader writes for all of them.
 //!
-//! `queue` decides who leads, and `bell` wakes waiting threads. `panics` gives every caller a result even if
-//! the leader panics. `evaluate` converts batches to entries, based on the published state and on the earlier
-//! commits of the group (`overlay`). `revision` counts the versions of each key. `leader` writes and syncs
-//! the evaluated jobs (`step`), and `publish` makes them visible. `future` is the interface that does not
-//! block.
+//! Begin with [`leader`], which has the steps of a group in order. A commit passes through these modules:
+//!
+//! 1. The caller fills a [`batch`], and [`committer`] queues it as a [`job`]. [`future`] does the same
+//!    without blocking.
+//! 2. [`queue`] chooses the group leader and gives it the waiting jobs.
+//! 3. [`evaluate`] checks the conditions, and converts each job to a [`step`] with one [`item`] per entry.
+//!    The [`overlay`] holds the earlier commits of the group. [`revision`] counts the versions of each key.
+//! 4. [`leader`] writes the frames and syncs them.
+//! 5. [`publish`] updates the index and makes the commits visible.
+//!
+//! [`stream`] writes a long value to its own file before the commit, and [`linking`] refers to values that a
+//! record log has written. [`range_tombstones`] and [`settings`] track the store's own system entries.
+//! [`planted`] holds the bugs that the crash tests must catch.
 
 pub(crate) mod batch;
 pub(crate) mod committer;
-pub(crate) mod evaluate;
+mod evaluate;
 pub(crate) mod future;
 mod item;
 pub(crate) mod job;
-pub(crate) mod leader;
+mod leader;
 mod linking;
-pub(crate) mod overlay;
+mod overlay;
 mod planted;
 mod publish;
 pub(crate) mod queue;

@@ -27,16 +27,16 @@ pub(crate) struct Overlay<'g> {
     keys: HashMap<Cow<'g, [u8]>, Pending<'g>>,
     named: HashMap<Cow<'g, [u8]>, Pending<'g>>,
     hashes: HashMap<(Keyspace, u64), Pending<'g>>,
-    /// The subjects in these maps, including former ones, with the hashes that the index uses. Few groups delete
-    /// by hash, so the subjects wait in `unsorted` until one does.
-    by_hash: HashMap<u64, Vec<Owner<'g>>>,
-    unsorted: Vec<(u64, Owner<'g>)>,
-    undo: Vec<(Owner<'g>, Option<Pending<'g>>)>,
+    /// The subjects in these maps, including former ones, with the hashes that the index uses. Few groups
+    /// delete by hash, so the subjects wait in `unsorted` until one does.
+    by_hash: HashMap<u64, Vec<PendingKey<'g>>>,
+    unsorted: Vec<(u64, PendingKey<'g>)>,
+    undo: Vec<(PendingKey<'g>, Option<Pending<'g>>)>,
 }
 
 /// The key or hash of a pending entry.
 #[derive(Clone, Debug)]
-pub(crate) enum Owner<'g> {
+pub(crate) enum PendingKey<'g> {
     /// A key as the index names it.
     Key(Space, Cow<'g, [u8]>),
     Hash(Keyspace, u64),
@@ -55,12 +55,16 @@ impl<'g> Overlay<'g> {
 
     /// The subjects with this hash in a keyspace that the group has written. `hash` is the hash that the
     /// index uses.
-    pub(crate) fn with_hash(&mut self, keyspace: Keyspace, hash: u64) -> impl Iterator<Item = &Owner<'g>> {
+    pub(crate) fn with_hash(
+        &mut self,
+        keyspace: Keyspace,
+        hash: u64,
+    ) -> impl Iterator<Item = &PendingKey<'g>> {
         self.unsorted.drain(..).for_each(|(hash, owner)| self.by_hash.entry(hash).or_default().push(owner));
         let held = self.by_hash.get(&hash).map_or(&[][..], Vec::as_slice);
         held.iter().filter(move |owner| match owner {
-            Owner::Key(space, key) => space.keyspace(key) == keyspace,
-            Owner::Hash(held, _) => *held == keyspace,
+            PendingKey::Key(space, key) => space.keyspace(key) == keyspace,
+            PendingKey::Hash(held, _) => *held == keyspace,
         })
     }
 
@@ -75,7 +79,7 @@ impl<'g> Overlay<'g> {
         keys.keys().map(|key| &**key).filter(move |key| is_between(key, lower, upper))
     }
 
-    /// Makes room for so many more keys of a keyspace.
+    /// Reserves capacity for `count` more keys of a keyspace.
     pub(crate) fn reserve(&mut self, keyspace: Keyspace, count: usize) {
         if keyspace.is_own() { &mut self.keys } else { &mut self.named }.reserve(count);
     }
@@ -87,11 +91,11 @@ impl<'g> Overlay<'g> {
             value => Pending::Live { value: value.clone(), deadline: item.deadline, sequence },
         };
         let owner = match &item.key {
-            ItemKey::Key(key) => Owner::Key(Space::Keys, Cow::Borrowed(key)),
-            ItemKey::Found(space, key) => Owner::Key(*space, Cow::Owned(key.to_vec())),
+            ItemKey::Key(key) => PendingKey::Key(Space::Keys, Cow::Borrowed(key)),
+            ItemKey::Found(space, key) => PendingKey::Key(*space, Cow::Owned(key.to_vec())),
             ItemKey::Hash(_) | ItemKey::NamedHash(_) => match item.entry().subject {
-                Subject::NamedHash(namespace, hash) => Owner::Hash(namespace, hash),
-                _ => Owner::Hash(Keyspace::OWN, item.hash),
+                Subject::NamedHash(namespace, hash) => PendingKey::Hash(namespace, hash),
+                _ => PendingKey::Hash(Keyspace::OWN, item.hash),
             },
             // No later operation depends on system entries.
             ItemKey::System(_) | ItemKey::OwnSystem(_) => return,
@@ -103,11 +107,11 @@ impl<'g> Overlay<'g> {
         self.undo.push((owner, before));
     }
 
-    fn set(&mut self, owner: Owner<'g>, pending: Pending<'g>) -> Option<Pending<'g>> {
+    fn set(&mut self, owner: PendingKey<'g>, pending: Pending<'g>) -> Option<Pending<'g>> {
         match owner {
-            Owner::Key(Space::Named, full) => self.named.insert(full, pending),
-            Owner::Key(_, key) => self.keys.insert(key, pending),
-            Owner::Hash(keyspace, hash) => self.hashes.insert((keyspace, hash), pending),
+            PendingKey::Key(Space::Named, full) => self.named.insert(full, pending),
+            PendingKey::Key(_, key) => self.keys.insert(key, pending),
+            PendingKey::Hash(keyspace, hash) => self.hashes.insert((keyspace, hash), pending),
         }
     }
 
@@ -117,13 +121,13 @@ impl<'g> Overlay<'g> {
     }
 
     /// Undoes the changes of the current commit.
-    pub(crate) fn take_back(&mut self) {
+    pub(crate) fn roll_back(&mut self) {
         while let Some((owner, before)) = self.undo.pop() {
             match (before, owner) {
                 (Some(pending), owner) => drop(self.set(owner, pending)),
-                (None, Owner::Key(Space::Named, full)) => drop(self.named.remove(&full)),
-                (None, Owner::Key(_, key)) => drop(self.keys.remove(&key)),
-                (None, Owner::Hash(keyspace, hash)) => drop(self.hashes.remove(&(keyspace, hash))),
+                (None, PendingKey::Key(Space::Named, full)) => drop(self.named.remove(&full)),
+                (None, PendingKey::Key(_, key)) => drop(self.keys.remove(&key)),
+                (None, PendingKey::Hash(keyspace, hash)) => drop(self.hashes.remove(&(keyspace, hash))),
             }
         }
     }

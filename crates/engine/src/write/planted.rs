@@ -28,7 +28,7 @@ pub(super) fn publish_then_write(
     frames: FrameWriter<'_>,
     (steps, written, entries): (&[Step<'_>], &[Written], &Entries),
     time: Timestamp,
-    disk: bool,
+    needs_sync: bool,
 ) -> Result<Vec<LogOffset>, WriteFailure> {
     if planted(Bug::IndexBeforeLog) {
         committer.make_visible(writer, steps, written, entries, time);
@@ -36,7 +36,7 @@ pub(super) fn publish_then_write(
         committer.state.published.publish(writer.state.last_sequence, writer.tail());
     }
     writer.write(frames)?;
-    if disk {
+    if needs_sync {
         writer.sync()?;
     }
     if planted(Bug::IndexBeforeLog) {

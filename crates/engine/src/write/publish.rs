@@ -1,4 +1,4 @@
-//! The last step of a group: the leader enters the written entries into the indexes and publishes them.
+//! The last step of a group: the leader adds the written entries to the indexes and publishes them.
 //!
 //! Invariant: the indexes and the batch log know a commit before its sequence is published.
 
@@ -28,19 +28,19 @@ pub(super) struct Written {
     pub(super) tail: LogOffset,
 }
 
-/// Facts about the entries of a group, in the order of the log.
+/// Data about the entries of a group, in the order of the log.
 #[derive(Debug, Default)]
 pub(super) struct Entries {
     /// The version before each entry, as found before the group was written.
     pub(super) before: Vec<Option<PreviousVersion>>,
-    /// The lineage of each entry, if it must be written.
+    /// The key revision of each entry, if it must be written.
     pub(super) revisions: Vec<Option<KeyRevision>>,
     /// The new position of each entry.
     pub(super) standing: Vec<EntryPosition>,
 }
 
 impl Committer {
-    /// Enters the group into the indexes and publishes it.
+    /// Adds the group to the indexes and publishes it.
     pub(super) fn make_visible(
         &self,
         writer: &mut LogWriter,
@@ -49,6 +49,7 @@ impl Committer {
         entries: &Entries,
         began: Timestamp,
     ) {
+        let state = &*self.state;
         let segment = Arc::clone(&writer.active.segment);
         segment.set_end(writer.active.tail);
         let mut changes = Vec::with_capacity(entries.standing.len());
@@ -78,51 +79,50 @@ impl Committer {
             }
             segment.frame_starts().note(written.offset);
             if let Some(sequence) = written.sequence {
-                self.state.batches.push(sequence);
+                state.batches.push(sequence);
                 commits += 1;
             }
         }
         segment.count_live(live.cast_signed());
         let mut dead = DeadBytes::default();
-        if self.state.wakeups.has_watches() {
+        if state.wakeups.has_watches() {
             // Reports pending expiries before this group writes their keys again.
-            self.state.index.reap(writer.state.time);
+            state.index.reap(writer.state.time);
         }
         if !changes.is_empty() {
             // At most the time of the group, because its commits may become the first ones in the history.
-            let oldest_snapshot = self.state.horizon_at(began);
+            let oldest_snapshot = state.horizon_at(began);
             for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
                 self.note_ranges(step, segment.log_offset(written.offset));
             }
-            self.state.index.apply(&changes, oldest_snapshot, &mut |version| dead.note(version));
+            state.index.apply(&changes, oldest_snapshot, &mut |version| dead.note(version));
         }
         for plan in steps.iter().filter_map(Step::plan) {
             if let Some(by) = plan.sequence {
-                plan.dropped
-                    .iter()
-                    .for_each(|(keyspace, _)| self.state.namespaces.mark_dropped(*keyspace, by));
+                plan.dropped.iter().for_each(|(keyspace, _)| state.namespaces.mark_dropped(*keyspace, by));
             }
         }
         // Also on a stopped clock: a visible commit took place no later than now.
         let now = began.max(writer.state.time);
         if now > began {
-            self.state.time.raise(now);
+            state.time.raise(now);
         }
         if let Some(last) = written.last() {
-            // Users see a tail that only commits and system entries advance, not marks and floors.
-            self.state.published.publish(writer.state.last_sequence, last.tail);
+            // Users see a tail that only commits and system entries advance, not sync markers and retention
+            // watermarks.
+            state.published.publish(writer.state.last_sequence, last.tail);
         }
         for step in steps {
             if let Step::Prune { retention_watermark, .. } = step {
-                self.state.batches.prune(*retention_watermark);
+                state.batches.prune(*retention_watermark);
             }
         }
-        self.state.apply_retention(writer.tail());
-        self.state.counters.group(commits, writer.syncs);
-        self.state.note_expiries_at(now);
+        state.apply_retention(writer.tail());
+        state.counters.group(commits, writer.syncs);
+        state.note_expiries_at(now);
         let oldest_snapshot =
-            planted::horizon_past_readers(&self.state, steps).unwrap_or_else(|| self.state.horizon_at(now));
-        self.state.index.collect(oldest_snapshot, &mut |version| dead.note(version));
+            planted::horizon_past_readers(state, steps).unwrap_or_else(|| state.horizon_at(now));
+        state.index.collect(oldest_snapshot, &mut |version| dead.note(version));
         self.count_dead_bytes(dead);
     }
 
@@ -138,34 +138,9 @@ impl Committer {
             self.range_tombstones.push(key);
         }
     }
-}
 
-/// Dead bytes by slot. A group affects few segments.
-#[derive(Debug, Default)]
-pub(crate) struct DeadBytes {
-    by_slot: Vec<(usize, u64)>,
-    /// The last used element. The next entry is often in the same segment.
-    last: usize,
-}
-
-impl DeadBytes {
-    /// Adds an entry that no reader can reach any more.
-    pub(crate) fn note(&mut self, version: &Extent) {
-        let slot = version.address.segment_slot();
-        if self.by_slot.get(self.last).is_none_or(|(last, _)| *last != slot) {
-            let known = self.by_slot.iter().position(|(known, _)| *known == slot);
-            self.last = known.unwrap_or(self.by_slot.len());
-            if known.is_none() {
-                self.by_slot.push((slot, 0));
-            }
-        }
-        self.by_slot[self.last].1 += version.bytes;
-    }
-}
-
-impl Committer {
     /// Subtracts the collected bytes from the live bytes of their segments.
-    pub(crate) fn count_dead_bytes(&self, dead: DeadBytes) {
+    fn count_dead_bytes(&self, dead: DeadBytes) {
         if dead.by_slot.is_empty() {
             return;
         }
@@ -175,5 +150,28 @@ impl Committer {
                 segment.count_live(-bytes.cast_signed());
             }
         }
+    }
+}
+
+/// Dead bytes by slot. A group affects few segments.
+#[derive(Debug, Default)]
+struct DeadBytes {
+    by_slot: Vec<(usize, u64)>,
+    /// The last used element. The next entry is often in the same segment.
+    last: usize,
+}
+
+impl DeadBytes {
+    /// Adds an entry that no reader can reach any more.
+    fn note(&mut self, version: &Extent) {
+        let slot = version.address.segment_slot();
+        if self.by_slot.get(self.last).is_none_or(|(last, _)| *last != slot) {
+            let known = self.by_slot.iter().position(|(known, _)| *known == slot);
+            self.last = known.unwrap_or(self.by_slot.len());
+            if known.is_none() {
+                self.by_slot.push((slot, 0));
+            }
+        }
+        self.by_slot[self.last].1 += version.bytes;
     }
 }

@@ -3,39 +3,40 @@
 //! Invariants:
 //! - There is at most one leader at a time.
 //! - Every admitted ticket gets exactly one result, even if the leader panics.
-//! - If the queue is not empty and nobody leads, somebody has been told to lead, so no wakeup is lost.
+//! - If the queue is not empty and nobody leads, a waiter has been notified to lead, so no wakeup is lost.
 //! - Nothing ever waits for one particular future, because a future may be dropped, or never be polled again,
 //!   at any moment.
 //!
-//! `queue_tests.rs` checks these with Loom.
+//! `queue/tests.rs` checks these with Loom.
 //!
 //! The mutex of the queue is held only for moments, never during a write or a sync, so threads of an
 //! asynchronous runtime may lock it. Wakers are called, and wakers and jobs are dropped, without a lock and
 //! not by a leader: foreign code in them may poll again at once, or drop the last handle of the store and so
 //! close it.
 
-pub(crate) mod condvar;
-pub(crate) mod panics;
+mod condvar;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll, Waker};
 
-use self::condvar::Bell;
-use self::panics::results_of;
+use self::condvar::CountedCondvar;
 use crate::env::sync::{Arc, Mutex, MutexGuard, spin, yield_now};
+use crate::state::lifecycle::panic_message;
 use crate::state::wakeups::wake_all;
 
-/// A group takes waiting jobs up to this many bytes, but at least one job.
+/// A group takes waiting jobs up to this many bytes, but at least one job. The limit bounds how long a short
+/// job waits for the others of its group.
 const GROUP_BYTES_MAX: u64 = 8 << 20;
 
-/// How often a leader waits for further callers although nobody came the last time.
-const IN_VAIN_MAX: usize = 2;
+/// A leader stops waiting for further callers after this many yields without a new job. Each yield delays the
+/// whole group.
+const IDLE_YIELDS_MAX: usize = 2;
 
-/// A caller that needs no sync looks at the queue this often before it sleeps, with a pause of a few microseconds.
-/// A short commit takes less time than a wakeup.
-const LOOKS_MAX: usize = if cfg!(loom) { 2 } else { 12 };
-const SPINS_PER_LOOK: usize = if cfg!(loom) { 0 } else { 96 };
+/// A caller that needs no sync checks the queue this often before it sleeps, with a pause of a few
+/// microseconds. A short commit takes less time than a wakeup.
+const SPIN_ROUNDS_MAX: usize = if cfg!(loom) { 2 } else { 12 };
+const SPINS_PER_ROUND: usize = if cfg!(loom) { 0 } else { 96 };
 
 /// Executes groups of jobs `J` and returns a result `R` for each job.
 pub(crate) trait Leader<J, R> {
@@ -43,7 +44,7 @@ pub(crate) trait Leader<J, R> {
     fn lead(&self, jobs: &[J]) -> Vec<R>;
 
     /// Called when the callers have their results and the next group may begin.
-    fn told(&self) {}
+    fn group_finished(&self) {}
 
     /// Whether this job needs a sync. If so, it pays to wait a moment for more jobs that share the sync.
     fn waits_for_disk(&self, _job: &J) -> bool {
@@ -60,9 +61,9 @@ pub(crate) trait Leader<J, R> {
 pub(crate) struct Queue<J, R> {
     state: Mutex<State<J, R>>,
     /// Wakes the commit thread.
-    thread: Bell,
-    /// Wakes callers that wait for room, and maintenance that waits for the leadership.
-    changed: Bell,
+    thread: CountedCondvar,
+    /// Wakes callers that wait for space, and maintenance that waits for the leadership.
+    changed: CountedCondvar,
     bytes_max: u64,
 }
 
@@ -74,17 +75,17 @@ struct State<J, R> {
     leading: bool,
     /// The recent number of blocking callers: those in the last group, and those that came while it was
     /// executed.
-    crowd: usize,
+    expected_callers: usize,
     /// The number of waiting callers of [`Queue::exclusive`]. They go first.
     exclusive: usize,
     closed: bool,
     /// Whether a commit thread serves the queue.
-    served: bool,
+    has_commit_thread: bool,
     stopping: bool,
-    /// Wakers of futures that wait for room, by place. All are woken together, so a dropped future cannot
-    /// keep the wakeup from another one.
-    room: BTreeMap<u64, Waker>,
-    next_place: u64,
+    /// Wakers of futures that wait for space, by their ids. All are woken together, so a dropped future
+    /// cannot keep the wakeup from another one.
+    space_waiters: BTreeMap<u64, Waker>,
+    next_waiter_id: u64,
 }
 
 /// A job in the queue.
@@ -95,7 +96,7 @@ pub(crate) struct Ticket<J, R> {
     /// Whether a thread waits on `turn` for this ticket; otherwise a future does.
     blocking: bool,
     waits_for_disk: bool,
-    turn: Bell,
+    turn: CountedCondvar,
 }
 
 #[derive(Debug)]
@@ -109,17 +110,17 @@ struct Slot<J, R> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Closed;
 
-/// The place of a future that waits for room. [`Queue::leave`] gives it back.
+/// Identifies a future that waits for space in the queue. [`Queue::cancel_wait`] releases it.
 #[derive(Debug)]
-pub(crate) struct Place(u64);
+pub(crate) struct WaiterId(u64);
 
 /// The result of offering a job from a future.
 #[derive(Debug)]
 pub(crate) enum Offered<J, R> {
     /// The job is in the queue.
     Queued(Arc<Ticket<J, R>>),
-    /// There is no room. The waker is called when there is some. Returns the job.
-    Full(J, Place),
+    /// The queue is full. The waker is called when it has space. Returns the job.
+    Full(J, WaiterId),
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -133,22 +134,27 @@ impl<J, R> Queue<J, R> {
             waiting: VecDeque::new(),
             bytes: 0,
             leading: false,
-            crowd: 0,
+            expected_callers: 0,
             exclusive: 0,
             closed: false,
-            served: false,
+            has_commit_thread: false,
             stopping: false,
-            room: BTreeMap::new(),
-            next_place: 0,
+            space_waiters: BTreeMap::new(),
+            next_waiter_id: 0,
         };
-        Self { state: Mutex::new(state), thread: Bell::new(), changed: Bell::new(), bytes_max }
+        Self {
+            state: Mutex::new(state),
+            thread: CountedCondvar::new(),
+            changed: CountedCondvar::new(),
+            bytes_max,
+        }
     }
 
     /// Runs `job`: leads its group, or waits for the leader.
     pub(crate) fn run(&self, job: J, bytes: u64, leader: &dyn Leader<J, R>) -> Result<R, Closed> {
-        let mut state = self.wait_for_room(leader);
+        let mut state = self.wait_for_space(leader);
         let ticket = state.admit(job, bytes, true, leader).ok_or(Closed)?;
-        Ok(self.see_through(state, &ticket, leader).1)
+        Ok(self.wait_for_result(state, &ticket, leader).1)
     }
 
     /// Runs the jobs of one caller in order. They are queued together, so they share a group as far as its
@@ -159,95 +165,96 @@ impl<J, R> Queue<J, R> {
         bytes_of: impl Fn(&J) -> u64,
         leader: &dyn Leader<J, R>,
     ) -> Result<Vec<R>, Closed> {
-        let mut state = self.wait_for_room(leader);
+        let mut state = self.wait_for_space(leader);
         let admitted = jobs.into_iter().map(|job| {
             let bytes = bytes_of(&job);
             state.admit(job, bytes, true, leader).ok_or(Closed)
         });
         let tickets = admitted.collect::<Result<Vec<_>, Closed>>()?;
         let mut results = Vec::with_capacity(tickets.len());
-        // In the order of the queue: if a later job is told to lead, the earlier ones have their results.
+        // In the order of the queue: if a later job is notified to lead, the earlier ones have their results.
         for ticket in &tickets {
             let result;
-            (state, result) = self.see_through(state, ticket, leader);
+            (state, result) = self.wait_for_result(state, ticket, leader);
             results.push(result);
         }
         Ok(results)
     }
 
-    fn wait_for_room(&self, leader: &dyn Leader<J, R>) -> MutexGuard<'_, State<J, R>> {
+    fn wait_for_space(&self, leader: &dyn Leader<J, R>) -> MutexGuard<'_, State<J, R>> {
         let mut state = lock(&self.state);
-        while !state.closed && !state.has_room(self.bytes_max) {
-            // The designated leader may be a future that nobody polls, so the caller that needs room leads
+        while !state.closed && !state.has_space(self.bytes_max) {
+            // The designated leader may be a future that nobody polls, so the caller that needs space leads
             // itself.
-            state = self.lead_or(&self.changed, state, leader);
+            state = self.lead_or_wait(&self.changed, state, leader);
         }
         state
     }
 
     /// Leads or waits until the ticket of a blocking caller has its result.
-    fn see_through<'a>(
+    fn wait_for_result<'a>(
         &'a self,
         mut state: MutexGuard<'a, State<J, R>>,
         ticket: &Ticket<J, R>,
         leader: &dyn Leader<J, R>,
     ) -> (MutexGuard<'a, State<J, R>>, R) {
-        let mut looks = if ticket.waits_for_disk { 0 } else { LOOKS_MAX };
-        let mut is_led = false;
+        let mut spin_rounds = if ticket.waits_for_disk { 0 } else { SPIN_ROUNDS_MAX };
+        let mut has_leader = false;
         loop {
             if let Some(result) = lock(&ticket.slot).result.take() {
                 return (state, result);
             }
-            // After a leader has stepped down, it gets one more pause. If it comes back, both jobs share a group,
-            // and the state of the writer stays in the cache of one processor. Only the first in line spins.
-            let was_led = std::mem::replace(&mut is_led, !state.may_lead());
-            if looks > 0 && (is_led || was_led) && state.waiting.len() <= 1 {
-                looks -= 1;
+            // After a leader has stepped down, it gets one more pause. If it comes back, both jobs share a
+            // group, and the state of the writer stays in the cache of one processor. Only the first waiter
+            // spins.
+            let had_leader = std::mem::replace(&mut has_leader, !state.may_lead());
+            if spin_rounds > 0 && (has_leader || had_leader) && state.waiting.len() <= 1 {
+                spin_rounds -= 1;
                 drop(state);
-                std::iter::repeat_n((), SPINS_PER_LOOK).for_each(|()| spin());
+                std::iter::repeat_n((), SPINS_PER_ROUND).for_each(|()| spin());
                 state = lock(&self.state);
             } else {
-                looks = 0;
-                state = self.lead_or(&ticket.turn, state, leader);
+                spin_rounds = 0;
+                state = self.lead_or_wait(&ticket.turn, state, leader);
             }
         }
     }
 
-    /// Queues the job of a future without waiting. `place` is the place at which the future waited for room,
-    /// if it did.
+    /// Queues the job of a future without waiting. `waiter` is the id under which the future waited for
+    /// space, if it did.
     pub(crate) fn offer(
         &self,
         job: J,
         bytes: u64,
-        place: Option<Place>,
+        waiter: Option<WaiterId>,
         context: &mut Context<'_>,
         leader: &dyn Leader<J, R>,
     ) -> Result<Offered<J, R>, Closed> {
         let waker = context.waker().clone();
         let mut state = lock(&self.state);
-        while !state.closed && !state.has_room(self.bytes_max) {
-            if state.served || !state.may_lead() {
-                let Place(place) = place.unwrap_or_else(|| state.new_place());
-                let replaced = state.room.insert(place, waker);
+        while !state.closed && !state.has_space(self.bytes_max) {
+            if state.has_commit_thread || !state.may_lead() {
+                let WaiterId(waiter) = waiter.unwrap_or_else(|| state.new_waiter_id());
+                let replaced = state.space_waiters.insert(waiter, waker);
                 drop(state);
                 drop(replaced);
-                return Ok(Offered::Full(job, Place(place)));
+                return Ok(Offered::Full(job, WaiterId(waiter)));
             }
             state = self.lead_group(state, leader);
         }
-        let woken = place.and_then(|Place(place)| state.room.remove(&place));
+        let woken = waiter.and_then(|WaiterId(waiter)| state.space_waiters.remove(&waiter));
         let admitted = state.admit(job, bytes, false, leader).ok_or(Closed);
-        if admitted.is_ok() && state.served && state.may_lead() {
-            self.thread.ring();
+        if admitted.is_ok() && state.has_commit_thread && state.may_lead() {
+            self.thread.notify_one();
         }
         drop(state);
         drop(woken);
         admitted.map(Offered::Queued)
     }
 
-    /// Gives back the place of a future that no longer waits for room.
-    pub(crate) fn leave(&self, Place(place): Place) {
-        let waker = lock(&self.state).room.remove(&place);
+    /// Removes the waker of a future that no longer waits for space.
+    pub(crate) fn cancel_wait(&self, WaiterId(waiter): WaiterId) {
+        let waker = lock(&self.state).space_waiters.remove(&waiter);
         drop(waker);
     }
 
@@ -268,7 +275,7 @@ impl<J, R> Queue<J, R> {
             drop(slot);
             drop(replaced);
             let state = lock(&self.state);
-            if state.served || !state.may_lead() || state.waiting.is_empty() {
+            if state.has_commit_thread || !state.may_lead() || state.waiting.is_empty() {
                 return Poll::Pending;
             }
             drop(self.lead_group(state, leader));
@@ -277,9 +284,9 @@ impl<J, R> Queue<J, R> {
 
     /// Serves futures until [`Queue::stop`]. This is the main loop of the commit thread.
     pub(crate) fn serve(&self, leader: &dyn Leader<J, R>) {
-        let _retire = Retire { queue: self };
+        let _guard = ServeGuard { queue: self };
         let mut state = lock(&self.state);
-        state.served = true;
+        state.has_commit_thread = true;
         loop {
             if !state.waiting.is_empty() && state.may_lead() {
                 state = self.lead_group(state, leader);
@@ -291,15 +298,15 @@ impl<J, R> Queue<J, R> {
         }
     }
 
-    /// Announces a commit thread, so that no future leads before the thread has started.
+    /// Registers a commit thread, so that no future leads before the thread has started.
     pub(crate) fn expect_thread(&self) {
-        lock(&self.state).served = true;
+        lock(&self.state).has_commit_thread = true;
     }
 
     /// Ends [`Queue::serve`] once the queue is empty.
     pub(crate) fn stop(&self) {
         lock(&self.state).stopping = true;
-        self.thread.ring_for_all();
+        self.thread.notify_all();
     }
 
     /// Runs `work` while nobody leads. It goes before waiting jobs.
@@ -312,7 +319,7 @@ impl<J, R> Queue<J, R> {
         state.exclusive -= 1;
         state.leading = true;
         drop(state);
-        let _step_down = StepDown { queue: self };
+        let _step_down = StepDownGuard { queue: self };
         work()
     }
 
@@ -320,24 +327,24 @@ impl<J, R> Queue<J, R> {
     pub(crate) fn close(&self, leader: &dyn Leader<J, R>) {
         let mut state = lock(&self.state);
         state.closed = true;
-        self.changed.ring_for_all();
-        let wakers = state.take_room();
+        self.changed.notify_all();
+        let wakers = state.take_space_waiters();
         drop(state);
         wake_all(wakers);
         let mut state = lock(&self.state);
         while state.leading || !state.waiting.is_empty() {
-            state = self.lead_or(&self.changed, state, leader);
+            state = self.lead_or_wait(&self.changed, state, leader);
         }
     }
 
-    /// Leads a group if possible, else waits for `bell`.
-    fn lead_or<'a>(
+    /// Leads a group if possible, or else waits on `condvar`.
+    fn lead_or_wait<'a>(
         &'a self,
-        bell: &Bell,
+        condvar: &CountedCondvar,
         state: MutexGuard<'a, State<J, R>>,
         leader: &dyn Leader<J, R>,
     ) -> MutexGuard<'a, State<J, R>> {
-        if state.may_lead() { self.lead_group(state, leader) } else { bell.wait(state) }
+        if state.may_lead() { self.lead_group(state, leader) } else { condvar.wait(state) }
     }
 
     /// Takes a group, leads it and distributes the results. Never unwinds.
@@ -347,7 +354,7 @@ impl<J, R> Queue<J, R> {
         leader: &dyn Leader<J, R>,
     ) -> MutexGuard<'a, State<J, R>> {
         state.leading = true;
-        let mut state = self.gather(state);
+        let mut state = self.wait_for_callers(state);
         let group = state.take_group();
         drop(state);
         let jobs: Vec<J> = group.iter().filter_map(|ticket| lock(&ticket.slot).job.take()).collect();
@@ -363,14 +370,14 @@ impl<J, R> Queue<J, R> {
         let callers = |tickets: &mut dyn Iterator<Item = &Arc<Ticket<J, R>>>| {
             tickets.filter(|ticket| ticket.blocking).count()
         };
-        state.crowd = callers(&mut group.iter()) + callers(&mut state.waiting.iter());
-        wakers.extend(state.take_room());
-        // The next leader is told first, because the disk is idle until it begins.
+        state.expected_callers = callers(&mut group.iter()) + callers(&mut state.waiting.iter());
+        wakers.extend(state.take_space_waiters());
+        // The next leader is notified first, because the disk is idle until it begins.
         self.step_down(state, wakers);
-        // Waiting callers look for their results under the lock and release it to wait, so this ring reaches
-        // them. The lock is not held here, because they would wake up only to wait for it.
-        group.iter().filter(|ticket| ticket.blocking).for_each(|ticket| ticket.turn.ring());
-        leader.told();
+        // Waiting callers check for their results under the lock and release it to wait, so this notification
+        // reaches them. The lock is not held here, because they would wake up only to wait for it.
+        group.iter().filter(|ticket| ticket.blocking).for_each(|ticket| ticket.turn.notify_one());
+        leader.group_finished();
         // Like a waker, a job may own the last handle of the store, whose drop closes the store, or may
         // panic.
         drop(catch_unwind(AssertUnwindSafe(|| drop(jobs))));
@@ -380,11 +387,11 @@ impl<J, R> Queue<J, R> {
     /// Waits a moment for the callers that have just got results, so that their next jobs share this sync.
     /// The wait is shorter than a sync, and a sync without them would be followed by another one. Ends when
     /// nobody comes any more, and after a limited time.
-    fn gather<'a>(&'a self, mut state: MutexGuard<'a, State<J, R>>) -> MutexGuard<'a, State<J, R>> {
-        let crowd = state.crowd;
-        let mut in_vain = 0;
-        while state.waiting.len() < crowd
-            && in_vain < IN_VAIN_MAX
+    fn wait_for_callers<'a>(&'a self, mut state: MutexGuard<'a, State<J, R>>) -> MutexGuard<'a, State<J, R>> {
+        let expected_callers = state.expected_callers;
+        let mut idle_yields = 0;
+        while state.waiting.len() < expected_callers
+            && idle_yields < IDLE_YIELDS_MAX
             && state.exclusive == 0
             && state.waiting.iter().any(|ticket| ticket.waits_for_disk)
         {
@@ -392,74 +399,47 @@ impl<J, R> Queue<J, R> {
             drop(state);
             yield_now();
             state = lock(&self.state);
-            in_vain = if state.waiting.len() > before { 0 } else { in_vain + 1 };
+            idle_yields = if state.waiting.len() > before { 0 } else { idle_yields + 1 };
         }
         state
     }
 
-    /// Gives up the leadership, tells the next leader, and calls the wakers.
+    /// Gives up the leadership, notifies the next leader, and calls the wakers.
     fn step_down(&self, mut state: MutexGuard<'_, State<J, R>>, mut wakers: Vec<Waker>) {
         state.leading = false;
-        self.pass_on(&state, &mut wakers);
+        self.notify_next_leader(&state, &mut wakers);
         drop(state);
         wake_all(wakers);
     }
 
-    /// Tells the next leader, unless somebody leads.
-    fn pass_on(&self, state: &State<J, R>, wakers: &mut Vec<Waker>) {
+    /// Notifies the next leader, unless the queue has a leader.
+    fn notify_next_leader(&self, state: &State<J, R>, wakers: &mut Vec<Waker>) {
         if state.leading {
             return;
         }
-        // Maintenance, and callers that close the queue or wait for room, wait on this bell for any change of
-        // leadership.
-        self.changed.ring_for_all();
+        // Maintenance, and callers that close the queue or wait for space, wait on this condition variable
+        // for any change of leadership.
+        self.changed.notify_all();
         let Some(next) = state.waiting.front() else { return };
         if next.blocking {
-            next.turn.ring();
-        } else if state.served {
-            self.thread.ring();
+            next.turn.notify_one();
+        } else if state.has_commit_thread {
+            self.thread.notify_one();
         } else {
             // The first future may have been dropped or may never be polled again, so all are woken, and the
             // first to come leads.
             for ticket in &state.waiting {
-                ticket.turn.ring();
+                ticket.turn.notify_one();
                 wakers.extend(lock(&ticket.slot).waker.take());
             }
         }
     }
 }
 
-/// Gives up the leadership after work that is not a group, even if that work panics.
-struct StepDown<'a, J, R> {
-    queue: &'a Queue<J, R>,
-}
-
-impl<J, R> Drop for StepDown<'_, J, R> {
-    fn drop(&mut self) {
-        self.queue.step_down(lock(&self.queue.state), Vec::new());
-    }
-}
-
-/// Ends the service of the commit thread. From then on, waiting futures lead themselves.
-struct Retire<'a, J, R> {
-    queue: &'a Queue<J, R>,
-}
-
-impl<J, R> Drop for Retire<'_, J, R> {
-    fn drop(&mut self) {
-        let mut state = lock(&self.queue.state);
-        state.served = false;
-        let mut wakers = state.take_room();
-        self.queue.pass_on(&state, &mut wakers);
-        drop(state);
-        wake_all(wakers);
-    }
-}
-
 impl<J, R> State<J, R> {
-    /// Admits a job of any length while there is any room. So short jobs cannot overtake a long one for ever,
-    /// and a job that exceeds the limit is admitted eventually.
-    fn has_room(&self, bytes_max: u64) -> bool {
+    /// Admits a job of any length while there is any space. So short jobs cannot overtake a long one for
+    /// ever, and a job that exceeds the limit is admitted eventually.
+    fn has_space(&self, bytes_max: u64) -> bool {
         self.bytes == 0 || self.bytes < bytes_max
     }
 
@@ -479,7 +459,7 @@ impl<J, R> State<J, R> {
         }
         let waits_for_disk = leader.waits_for_disk(&job);
         let slot = Mutex::new(Slot { job: Some(job), result: None, waker: None });
-        let ticket = Arc::new(Ticket { slot, bytes, blocking, waits_for_disk, turn: Bell::new() });
+        let ticket = Arc::new(Ticket { slot, bytes, blocking, waits_for_disk, turn: CountedCondvar::new() });
         self.bytes += bytes;
         self.waiting.push_back(Arc::clone(&ticket));
         Some(ticket)
@@ -498,14 +478,55 @@ impl<J, R> State<J, R> {
         group
     }
 
-    fn new_place(&mut self) -> Place {
-        self.next_place += 1;
-        Place(self.next_place)
+    fn new_waiter_id(&mut self) -> WaiterId {
+        self.next_waiter_id += 1;
+        WaiterId(self.next_waiter_id)
     }
 
-    fn take_room(&mut self) -> Vec<Waker> {
-        std::mem::take(&mut self.room).into_values().collect()
+    fn take_space_waiters(&mut self) -> Vec<Waker> {
+        std::mem::take(&mut self.space_waiters).into_values().collect()
     }
+}
+
+/// Gives up the leadership after work that is not a group, even if that work panics.
+struct StepDownGuard<'a, J, R> {
+    queue: &'a Queue<J, R>,
+}
+
+impl<J, R> Drop for StepDownGuard<'_, J, R> {
+    fn drop(&mut self) {
+        self.queue.step_down(lock(&self.queue.state), Vec::new());
+    }
+}
+
+/// Ends the service of the commit thread. From then on, waiting futures lead themselves.
+struct ServeGuard<'a, J, R> {
+    queue: &'a Queue<J, R>,
+}
+
+impl<J, R> Drop for ServeGuard<'_, J, R> {
+    fn drop(&mut self) {
+        let mut state = lock(&self.queue.state);
+        state.has_commit_thread = false;
+        let mut wakers = state.take_space_waiters();
+        self.queue.notify_next_leader(&state, &mut wakers);
+        drop(state);
+        wake_all(wakers);
+    }
+}
+
+/// The results of a group, even if the leader panics.
+fn results_of<J, R>(jobs: &[J], leader: &dyn Leader<J, R>) -> Vec<R> {
+    let count = jobs.len();
+    let led = catch_unwind(AssertUnwindSafe(|| {
+        let results = leader.lead(jobs);
+        assert_eq!(results.len(), count, "one result for each job");
+        results
+    }));
+    led.unwrap_or_else(|panic| {
+        let message = panic_message(&*panic);
+        (0..count).map(|_| leader.panicked(message)).collect()
+    })
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub(crate) enum CoveredEntries {
     /// In the garbage queue, until every view in use includes this commit.
     InGarbageQueue(Sequence),
     /// Only in segments before this one.
-    InSegmentsBefore(SegmentId),
+    BeforeSegment(SegmentId),
 }
 
 /// The range tombstones in the log.

@@ -1,8 +1,8 @@
-//! Determines the lineage of each entry of a group: which version of its key it is.
+//! Determines the key revision of each entry of a group: which version of its key it is.
 //!
 //! Invariant: a value continues the count of the newest entry of its key that its commit finds, possibly in
 //! the same group or the same commit. If that entry is a tombstone or has expired, the key is new. So
-//! lineages follow from the log alone, and not from the way in which commits were grouped.
+//! key revisions follow from the log alone, and not from the way in which commits were grouped.
 
 use super::evaluate::Plan;
 use super::item::{Item, ItemValue};
@@ -13,13 +13,13 @@ use crate::planted::{Bug, planted};
 
 /// An entry of a group with its commit.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ancestry<'p> {
+pub(super) struct GroupEntry<'p> {
     item: &'p Item<'p>,
     sequence: Sequence,
     time: Timestamp,
 }
 
-impl<'p> Ancestry<'p> {
+impl<'p> GroupEntry<'p> {
     /// The entries of one written commit.
     pub(super) fn of(plan: &'p Plan<'_>) -> impl Iterator<Item = Self> {
         let (sequence, time) = (plan.sequence.unwrap_or_default(), plan.time);
@@ -36,17 +36,17 @@ impl<'p> Ancestry<'p> {
     }
 }
 
-/// The lineages of the entries of a group; `None` for the first version of a key and for a tombstone.
+/// The key revisions of the entries of a group; `None` for the first version of a key and for a tombstone.
 /// `before` has the version of each key in the index before the group.
 pub(super) fn revisions<'p, E: Entries>(
     index: &Index<E>,
-    entries: impl Iterator<Item = Ancestry<'p>>,
+    entries: impl Iterator<Item = GroupEntry<'p>>,
     before: &[Option<PreviousVersion>],
 ) -> Vec<Option<KeyRevision>> {
     let mut group = Vec::with_capacity(before.len());
     entries.for_each(|entry| group.push(entry));
     let mut revisions: Vec<Option<KeyRevision>> = Vec::with_capacity(group.len());
-    let mut seen = Seen::of(group.len());
+    let mut last_entries = LastEntries::of(group.len());
     let look = index.one_shot_reader();
     for (number, entry) in group.iter().enumerate() {
         let name = entry.item.name();
@@ -55,7 +55,8 @@ pub(super) fn revisions<'p, E: Entries>(
             let other = group[other].item.name();
             other.space == space && other.key == key
         };
-        let earlier = seen.replace(hash, number, is_same).filter(|_| !planted(Bug::CountFromBeforeTheGroup));
+        let earlier =
+            last_entries.replace(hash, number, is_same).filter(|_| !planted(Bug::CountFromBeforeTheGroup));
         revisions.push(match (earlier, &before[number]) {
             _ if !entry.is_value() => None,
             (Some(earlier), _) => {
@@ -74,30 +75,30 @@ pub(super) fn revisions<'p, E: Entries>(
 
 /// The last entry of each key in the group, in a hash table with open addressing that is at most a quarter
 /// full.
-struct Seen {
+struct LastEntries {
     /// The number of each entry and the upper bits of its hash; [`Self::NONE`] in a free slot.
-    places: Vec<(u32, u32)>,
+    slots: Vec<(u32, u32)>,
 }
 
-impl Seen {
+impl LastEntries {
     const NONE: u32 = u32::MAX;
 
     /// A table for a group of `count` entries. A single entry needs no table.
     fn of(count: usize) -> Self {
-        let places = if count < 2 { 0 } else { (4 * count).next_power_of_two() };
-        Self { places: vec![(Self::NONE, 0); places] }
+        let slots = if count < 2 { 0 } else { (4 * count).next_power_of_two() };
+        Self { slots: vec![(Self::NONE, 0); slots] }
     }
 
     /// Inserts the entry `number`. Returns the earlier entry of the same key, if there is one.
     fn replace(&mut self, hash: u64, number: usize, is_same: impl Fn(usize) -> bool) -> Option<usize> {
-        let mask = self.places.len().checked_sub(1)?;
+        let mask = self.slots.len().checked_sub(1)?;
         let upper = u32::try_from(hash >> 32).expect("32 bits are left");
         let mut at = usize::try_from(hash & mask as u64).expect("below the number of places");
         loop {
-            let (other, bits) = self.places[at];
+            let (other, bits) = self.slots[at];
             let earlier = usize::try_from(other).ok().filter(|_| other != Self::NONE);
             if earlier.is_none_or(|earlier| bits == upper && is_same(earlier)) {
-                self.places[at] = (u32::try_from(number).expect("a group has fewer entries"), upper);
+                self.slots[at] = (u32::try_from(number).expect("a group has fewer entries"), upper);
                 return earlier;
             }
             at = (at + 1) & mask;
@@ -107,7 +108,7 @@ impl Seen {
 
 #[cfg(test)]
 mod tests {
-    use super::Seen;
+    use super::LastEntries;
 
     #[test]
     fn the_last_entry_of_a_key_is_found_whatever_else_has_its_hash() {
@@ -115,16 +116,16 @@ mod tests {
         let hashes = [7, 7, 7 | 1 << 40, 7 | 1 << 41, 8, 8 | 1 << 40, 0, u64::MAX];
         let keys: Vec<(u64, u32)> =
             (0..64).map(|n| (hashes[n % hashes.len()], u32::try_from(n / 16).unwrap())).collect();
-        let mut seen = Seen::of(keys.len());
+        let mut last_entries = LastEntries::of(keys.len());
         for (number, (hash, _)) in keys.iter().enumerate() {
             let expected = (0..number).rev().find(|&earlier| keys[earlier] == keys[number]);
             let is_same = |other: usize| keys[other] == keys[number];
-            assert_eq!(seen.replace(*hash, number, is_same), expected, "entry {number}");
+            assert_eq!(last_entries.replace(*hash, number, is_same), expected, "entry {number}");
         }
     }
 
     #[test]
-    fn an_entry_alone_has_none_before_it() {
-        assert_eq!(Seen::of(1).replace(5, 0, |_| panic!("there is nothing to compare with")), None);
+    fn a_single_entry_has_no_earlier_one() {
+        assert_eq!(LastEntries::of(1).replace(5, 0, |_| panic!("there is nothing to compare with")), None);
     }
 }

@@ -1,7 +1,7 @@
 //! Remembers the settings that decide what a store keeps, in system entries.
 //!
-//! Invariant: an open without a setting of its own drops nothing that the remembered setting keeps. If the entry
-//! of a setting is unreadable, the store keeps everything.
+//! Invariant: an open without a setting of its own drops nothing that the remembered setting keeps. If the
+//! entry of a setting is unreadable, the store keeps everything.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use super::job::Job;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{Durability, Retention};
 use crate::read::system_entries::SETTINGS;
-use crate::state::clock_offset::ClockOffset;
 use crate::state::store_state::StoreState;
+use crate::state::time::ClockOffset;
 
 /// The name of this work in [`Stats::upkeep_failures`](crate::Stats::upkeep_failures).
 pub(crate) const RECORDING: &str = "recording the settings";
@@ -124,15 +124,16 @@ impl Committer {
 
     /// Durably records the settings that differ from the log. Usually there is none.
     pub(crate) fn record_settings(&self) -> Result<()> {
-        if self.state.lifecycle.check_writable().is_err() {
+        let state = &*self.state;
+        if state.lifecycle.check_writable().is_err() {
             return Ok(());
         }
         let mut settings = self.settings.lock().unwrap_or_else(PoisonError::into_inner);
-        let offset = self.state.follow_wall_clock();
+        let offset = state.follow_wall_clock();
         let wanted = [
-            self.state.options.retention.map(encode),
-            self.state.options.history_bytes.map(|bytes| [bytes, 0]),
-            self.state.environment.clock.drives_store_time().then_some([offset.ns, offset.since_ns]),
+            state.options.retention.map(encode),
+            state.options.history_bytes.map(|bytes| [bytes, 0]),
+            state.environment.clock.drives_store_time().then_some([offset.ns, offset.since_ns]),
         ];
         // A store with the default retention and a right clock needs no entry.
         let implied = [Some(encode(Retention::Automatic)), None, Some([0, 0])];

@@ -15,11 +15,12 @@ pub(super) enum Step<'g> {
     Refused(Error),
     Commit(Plan<'g>),
     Sync,
-    /// `is_news` is false if the log implies the floor already: retention moves the floor without a frame.
+    /// `needs_frame` is false if the log implies the retention watermark already: retention moves the
+    /// retention watermark without a frame.
     Prune {
         retention_watermark: Sequence,
         count: u64,
-        is_news: bool,
+        needs_frame: bool,
     },
 }
 
@@ -31,7 +32,7 @@ impl<'g> Step<'g> {
                 let frames = if planted::items_in_one_frame(plan).len() < plan.items.len() { 2 } else { 1 };
                 frames * frame::LENGTH + plan.bytes_max
             }
-            Self::Prune { is_news: true, .. } => frame::LENGTH + 8,
+            Self::Prune { needs_frame: true, .. } => frame::LENGTH + 8,
             _ => 0,
         }
     }

@@ -187,8 +187,8 @@ impl io::Write for StreamWriter {
         if self.chunk.len() as u64 == CHUNK_BYTES {
             self.write_chunk().map_err(|e| Error::io("write to", &self.guard.path, &e))?;
         }
-        let room = CHUNK_SIZE - self.chunk.len();
-        let taken = room.min(buffer.len());
+        let free = CHUNK_SIZE - self.chunk.len();
+        let taken = free.min(buffer.len());
         self.chunk.extend_from_slice(&buffer[..taken]);
         Ok(taken)
     }
@@ -242,7 +242,7 @@ impl StagedStream {
         self.staged.guard.listed.load(Ordering::Acquire)
     }
 
-    /// Notes that the catalog lists the segment, so that the file stays.
+    /// Records that the catalog lists the segment, so that the file stays.
     pub(crate) fn set_listed(&self) {
         self.staged.guard.listed.store(true, Ordering::Release);
     }

@@ -151,7 +151,7 @@ impl<const N: usize> TableKey for [u8; N] {
 }
 
 /// Text and bytes: callers pass references, rows return owned values.
-macro_rules! lent {
+macro_rules! by_reference {
     ($($type:ty, $given:ty, $read:ty: |$key:ident| $write:expr, |$bytes:ident| $own:expr;)+) => {$(
         impl TableKey for $type {
             type Given<'k> = &'k $given;
@@ -174,7 +174,7 @@ macro_rules! lent {
     )+};
 }
 
-lent! {
+by_reference! {
     &str, str, String: |key| key.as_bytes(), |bytes| String::from_utf8(bytes).ok();
     String, str, String: |key| key.as_bytes(), |bytes| Self::from_utf8(bytes).ok();
     &[u8], [u8], Vec<u8>: |key| key, |bytes| Some(bytes);
@@ -287,7 +287,7 @@ mod tests {
         assert_eq!(
             <(&str, u8)>::read(&mut &b"a\0\x02"[..], true),
             None,
-            "what stands behind a NUL is neither"
+            "the byte after a NUL is neither an escape nor an end"
         );
         assert_eq!(<(&str, u8)>::read(&mut &b"a"[..], true), None, "the text has no end");
         assert_eq!(u32::read(&mut &b"abc"[..], true), None);

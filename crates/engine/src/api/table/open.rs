@@ -19,56 +19,57 @@ use crate::write::batch::{Batch, Expiry, Outcome};
 /// A table in a store; see [`TableDefinition`]. Each write is a commit of its own.
 #[derive(Clone, Debug)]
 pub struct Table<'a, K, V> {
-    place: &'a Store,
+    target: &'a Store,
     definition: TableDefinition<K, V>,
 }
 
 /// A table in a snapshot; see [`TableDefinition`].
 #[derive(Clone, Debug)]
 pub struct SnapshotTable<'a, K, V> {
-    place: &'a Snapshot,
+    target: &'a Snapshot,
     definition: TableDefinition<K, V>,
 }
 
 /// A table in a transaction; see [`TableDefinition`]. Its writes are committed with the transaction.
 #[derive(Debug)]
 pub struct TransactionTable<'a, K, V> {
-    place: &'a mut Transaction,
+    target: &'a mut Transaction,
     definition: TableDefinition<K, V>,
 }
 
 /// A table in a batch, for writing; see [`TableDefinition`].
 #[derive(Debug)]
 pub struct BatchTable<'a, K, V> {
-    place: &'a mut Batch,
+    target: &'a mut Batch,
     definition: TableDefinition<K, V>,
 }
 
+/// # Tables
 impl Store {
     /// Opens a table.
     pub fn table<K: TableKey, V>(&self, definition: TableDefinition<K, V>) -> Table<'_, K, V> {
-        Table { place: self, definition }
+        Table { target: self, definition }
     }
 }
 
 impl Snapshot {
     /// Opens a table.
     pub fn table<K: TableKey, V>(&self, definition: TableDefinition<K, V>) -> SnapshotTable<'_, K, V> {
-        SnapshotTable { place: self, definition }
+        SnapshotTable { target: self, definition }
     }
 }
 
 impl Transaction {
     /// Opens a table.
     pub fn table<K: TableKey, V>(&mut self, definition: TableDefinition<K, V>) -> TransactionTable<'_, K, V> {
-        TransactionTable { place: self, definition }
+        TransactionTable { target: self, definition }
     }
 }
 
 impl Batch {
     /// Opens a table for writing.
     pub fn table<K: TableKey, V>(&mut self, definition: TableDefinition<K, V>) -> BatchTable<'_, K, V> {
-        BatchTable { place: self, definition }
+        BatchTable { target: self, definition }
     }
 }
 
@@ -84,13 +85,13 @@ macro_rules! reading {
             /// cannot be decoded as this type.
             pub fn get(&self, key: K::Given<'_>) -> Result<Option<V>> {
                 let key = self.definition.key(&key);
-                let value = self.place.get(&key)?;
+                let value = self.target.get(&key)?;
                 value.map(|value| self.definition.read_value(&key, &value)).transpose()
             }
 
             /// All rows in key order, from either end.
             pub fn iter(&self) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
-                self.rows(self.place.range(self.definition.all()))
+                self.rows(self.target.range(self.definition.all()))
             }
 
             /// The rows with keys in `bounds`, in key order, from either end.
@@ -98,12 +99,12 @@ macro_rules! reading {
                 &self,
                 bounds: impl RangeBounds<K::Given<'k>>,
             ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
-                self.rows(self.place.range(self.definition.range(&bounds)))
+                self.rows(self.target.range(self.definition.range(&bounds)))
             }
 
             /// The rows whose keys begin with `head`: the first part of a tuple, or the beginning of a text.
             pub fn prefix(&self, head: K::Head<'_>) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
-                self.rows(self.place.range(self.definition.prefix(&head)))
+                self.rows(self.target.range(self.definition.prefix(&head)))
             }
 
             fn rows(&self, rows: Range) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
@@ -140,7 +141,7 @@ impl<K: TableKey, V: Serialize> Table<'_, K, V> {
         expiry: impl Into<Expiry>,
     ) -> Result<Outcome> {
         let (key, value) = self.definition.row(&key, value.borrow())?;
-        self.place.put_expiring(key, value, expiry)
+        self.target.put_expiring(key, value, expiry)
     }
 }
 
@@ -151,7 +152,7 @@ impl<K: TableKey, V> Table<'_, K, V> {
     ///
     /// As [`Store::commit`].
     pub fn delete(&self, key: K::Given<'_>) -> Result<Outcome> {
-        self.place.delete(self.definition.key(&key))
+        self.target.delete(self.definition.key(&key))
     }
 }
 
@@ -163,13 +164,13 @@ impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
     /// As [`Table::get`].
     pub fn get(&mut self, key: K::Given<'_>) -> Result<Option<V>> {
         let key = self.definition.key(&key);
-        let value = self.place.get(&key)?;
+        let value = self.target.get(&key)?;
         value.map(|value| self.definition.read_value(&key, &value)).transpose()
     }
 
     /// All rows in key order; see [`Transaction::range`].
     pub fn iter(&mut self) -> impl Iterator<Item = Result<(K::Read, V)>> + use<K, V> {
-        let rows = self.place.range(self.definition.all());
+        let rows = self.target.range(self.definition.all());
         self.rows(rows)
     }
 
@@ -178,13 +179,13 @@ impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
         &mut self,
         bounds: impl RangeBounds<K::Given<'k>>,
     ) -> impl Iterator<Item = Result<(K::Read, V)>> {
-        let rows = self.place.range(self.definition.range(&bounds));
+        let rows = self.target.range(self.definition.range(&bounds));
         self.rows(rows)
     }
 
     /// The rows whose keys begin with `head`; see [`Table::prefix`].
     pub fn prefix(&mut self, head: K::Head<'_>) -> impl Iterator<Item = Result<(K::Read, V)>> {
-        let rows = self.place.range(self.definition.prefix(&head));
+        let rows = self.target.range(self.definition.prefix(&head));
         self.rows(rows)
     }
 
@@ -221,7 +222,7 @@ macro_rules! writing {
                 expiry: impl Into<Expiry>,
             ) -> Result<&mut Self> {
                 let (key, value) = self.definition.row(&key, value.borrow())?;
-                self.place.put_expiring(key, value, expiry);
+                self.target.put_expiring(key, value, expiry);
                 Ok(self)
             }
         }
@@ -229,7 +230,7 @@ macro_rules! writing {
         impl<K: TableKey, V> $table<'_, K, V> {
             /// Deletes the row of `key`, if it exists, with the commit.
             pub fn delete(&mut self, key: K::Given<'_>) -> &mut Self {
-                self.place.delete(self.definition.key(&key));
+                self.target.delete(self.definition.key(&key));
                 self
             }
         }

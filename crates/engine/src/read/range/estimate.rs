@@ -119,16 +119,14 @@ impl StoreState {
         }
         count
     }
-}
 
-fn borrowed((lower, upper): &(Bound<Vec<u8>>, Bound<Vec<u8>>)) -> (Bound<&[u8]>, Bound<&[u8]>) {
-    (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice))
-}
-
-impl StoreState {
     /// The number of live entries in a keyspace at a view in use. For a namespace this takes time in
     /// proportion to them.
     pub(crate) fn len_in(&self, keyspace: Keyspace, view: View) -> u64 {
         if keyspace.is_own() { self.len_at(view.time) } else { self.count_live(keyspace, view) }
     }
+}
+
+fn borrowed((lower, upper): &Bounds) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice))
 }

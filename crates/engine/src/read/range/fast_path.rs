@@ -1,6 +1,7 @@
 //! The fast path of ranges: keys whose newest version the view sees, with a verified value in one piece.
 //!
-//! Invariant: it returns the same rows as `Index::scan`, and stops before the first key that it cannot judge.
+//! Invariant: it returns the same rows as `Index::scan`, and stops before the first key that it cannot
+//! decide.
 
 use crate::format::address::Address;
 use crate::format::entry::Subject;
@@ -10,14 +11,15 @@ use crate::log::segment_table::Table;
 use crate::read::snapshot::PinnedView;
 use crate::state::log_entries::{any_head, entry_of, fetch_in, plain_row};
 
-/// After this many dead keys in a row the long way continues, because it notes the gap for later ranges.
-const DEAD_MAX: usize = 4;
+/// After this many dead keys in a row the general path continues, because it records the gap for later
+/// ranges.
+const DEAD_KEYS_MAX: usize = 4;
 
 /// Why there is no next row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
     End,
-    /// The long way has to continue behind the last row.
+    /// The general path must continue after the last row.
     Unsure,
 }
 
@@ -29,7 +31,7 @@ pub(crate) fn next_row<'t>(
     table: &'t Table,
 ) -> Result<(&'t [u8], MappedValue<'t>, &'t [u8]), Stop> {
     let state = &*pinned.state;
-    for _ in 0..DEAD_MAX {
+    for _ in 0..DEAD_KEYS_MAX {
         let Some(address) = versions.next(&state.index, |address| fetch_in(table, address)) else {
             return Err(if versions.is_complete() { Stop::End } else { Stop::Unsure });
         };
@@ -46,7 +48,7 @@ pub(crate) fn next_row<'t>(
     Err(Stop::Unsure)
 }
 
-/// Judges an entry with flags. `Some(None)` if its key is deleted or has expired.
+/// Decides the visibility of an entry with flags. `Some(None)` if its key is deleted or has expired.
 #[inline(never)]
 fn any_row<'t>(
     pinned: &PinnedView,

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::Range;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::bytes::{length_u64, u64_at};
-use crate::format::keyspace::Keyspace;
+use crate::format::keyspace::{Bounds, Keyspace};
 use crate::read::snapshot::Snapshot;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
@@ -83,8 +83,6 @@ impl fmt::Debug for PageToken {
     }
 }
 
-type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
-
 impl Page {
     /// Reads at most `limit` rows of `bounds`, after the last key of the page that gave `token`.
     pub(crate) fn read(
@@ -97,7 +95,7 @@ impl Page {
     ) -> Result<Self> {
         let rest = match token {
             None => bounds.clone(),
-            Some(token) => state.bounds_behind(keyspace, bounds, order, token)?,
+            Some(token) => state.bounds_after(keyspace, bounds, order, token)?,
         };
         if limit == 0 {
             // The page has no last key, so the listing stays where it was.
@@ -133,7 +131,7 @@ impl Page {
 
 impl StoreState {
     /// The part of the bounds that is after a token.
-    fn bounds_behind(
+    fn bounds_after(
         &self,
         keyspace: Keyspace,
         bounds: &Bounds,
@@ -147,10 +145,10 @@ impl StoreState {
             );
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
-        let behind = Bound::Excluded(token.key.clone());
+        let after = Bound::Excluded(token.key.clone());
         Ok(match order {
-            Order::Forward => (behind, bounds.1.clone()),
-            Order::Backward => (bounds.0.clone(), behind),
+            Order::Forward => (after, bounds.1.clone()),
+            Order::Backward => (bounds.0.clone(), after),
         })
     }
 

@@ -64,7 +64,7 @@ impl Range {
         if let Some(end) = self.visit_fetched(first, &mut visit)? {
             return Ok(Some(end));
         }
-        if let Some(end) = self.visit_quickly(direction, &mut visit)? {
+        if let Some(end) = self.visit_fast_path(direction, &mut visit)? {
             return Ok(Some(end));
         }
         if !self.exhausted
@@ -89,7 +89,7 @@ impl Range {
         Ok(None)
     }
 
-    fn visit_quickly<B>(
+    fn visit_fast_path<B>(
         &mut self,
         direction: Direction,
         visit: &mut impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
@@ -108,7 +108,7 @@ impl Range {
             last = Some(key);
         };
         if let Some(key) = last {
-            self.pass(key, direction);
+            self.advance_past(key, direction);
         }
         Ok(None)
     }
@@ -143,8 +143,8 @@ impl Range {
         outcome
     }
 
-    /// The value of a key that the view sees, the long way: for a large value, a stream, or a value that
-    /// fails its checksum.
+    /// The value of a key that the view sees, by the general path: for a large value, a stream, or a value
+    /// that fails its checksum.
     fn value_of(&self, key: &[u8]) -> Result<Value> {
         match PointReader::at(&self.pinned).value(Target::Key(key))? {
             Some(value) => Ok(value),

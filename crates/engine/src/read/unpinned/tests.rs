@@ -87,13 +87,13 @@ impl Moved {
         self.table.fetch_and(!(1 << from), Ordering::AcqRel);
     }
 
-    fn is_there(&self, segment: u64) -> bool {
+    fn exists(&self, segment: u64) -> bool {
         self.table.load(Ordering::Acquire) & (1 << segment) != 0
     }
 
     fn read(&self, segment: u64) -> Result<u64, Error> {
         let gone = || Error::new(ErrorKind::Damaged, "the segment of an entry is gone");
-        if self.is_there(segment) { Ok(segment) } else { Err(gone()) }
+        if self.exists(segment) { Ok(segment) } else { Err(gone()) }
     }
 }
 
@@ -108,14 +108,14 @@ fn loom_an_entry_that_is_moved_is_found_where_it_is() {
                 entry.compact(2, 3);
             })
         };
-        let looks = AtomicU64::new(0);
+        let lookups = AtomicU64::new(0);
         let found = read_unmoved(
             || {
-                assert!(looks.fetch_add(1, Ordering::Relaxed) < 3, "two moves take at most three looks");
+                assert!(lookups.fetch_add(1, Ordering::Relaxed) < 3, "two moves take at most three lookups");
                 Ok(Some(*entry.place.lock().unwrap()))
             },
             |&segment| match entry.read(segment) {
-                Err(_) if !entry.is_there(segment) => ControlFlow::Continue(()),
+                Err(_) if !entry.exists(segment) => ControlFlow::Continue(()),
                 result => ControlFlow::Break(result),
             },
             |&segment| entry.read(segment),
@@ -128,7 +128,7 @@ fn loom_an_entry_that_is_moved_is_found_where_it_is() {
     });
 }
 
-/// A commit puts a stream while a compaction looks for unused streams. The commit notes the stream in its
+/// A commit puts a stream while a compaction looks for unused streams. The commit records the stream in its
 /// segment before it releases the lease, and the compaction checks the lease before the notes.
 #[test]
 fn loom_a_stream_that_a_commit_has_just_put_is_not_taken_for_unused() {

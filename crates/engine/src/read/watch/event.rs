@@ -43,7 +43,7 @@ pub struct WatchedChange {
     pub value: Option<Value>,
     /// The store time at which the value expires, if it has a deadline.
     pub deadline: Option<Timestamp>,
-    /// The value right before the commit, if [`Watch::with_previous`](crate::read::watch::Watch::with_previous) asked for
+    /// The value right before the commit, if [`Watch::with_previous`](crate::Watch::with_previous) asked for
     /// it. `None` if the key was absent or had expired.
     pub previous: Option<Value>,
 }

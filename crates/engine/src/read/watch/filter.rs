@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-/// The keys whose changes a [`Watch`](crate::read::watch::Watch) reports.
+/// The keys whose changes a [`Watch`](crate::Watch) reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WatchFilter {

@@ -5,8 +5,8 @@ use std::task::{Context, Poll};
 
 use futures_core::Stream;
 
+use super::cursor::Watch;
 use super::event::WatchEvent;
-use super::stream::Watch;
 use crate::error::Result;
 
 /// A [`Watch`] as an asynchronous stream, for any runtime or none. It is a separate type because a watch is

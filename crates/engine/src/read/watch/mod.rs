@@ -1,17 +1,20 @@
 //! Change streams: all retained and all new commits, in order, each exactly once.
 //!
-//! Invariant: a [`Watch`] reads commits from the log by sequence, whether they are old or new. So there is
-//! neither a gap nor a repeat between replay and live changes, no queue that a slow reader could fill, and no
-//! work for a writer: it rings a bell after its callers have their results. Expiries have no sequence and are
-//! not in the log; a bounded list in the index reports them.
+//! Begin with [`cursor`], which holds the position of a [`Watch`](crate::Watch). [`record`] reads a commit
+//! from the log, [`filter`] selects its keys, and [`event`] defines the result. [`into_stream`] adapts a
+//! watch to `futures`.
+//!
+//! Invariant: a watch reads both old and new commits from the log, by sequence. So no gap or repeat separates
+//! replay from live changes, and a slow reader fills no queue. The group leader only sends a notification,
+//! after its callers have their results. Expiries are not in the log; the index keeps a bounded list of them.
 
+mod cursor;
 mod event;
 mod filter;
 mod into_stream;
 mod record;
-mod stream;
 
+pub use cursor::Watch;
 pub use event::{WatchEvent, WatchedChange, WatchedCommit};
 pub use filter::WatchFilter;
 pub use into_stream::WatchStream;
-pub use stream::Watch;

@@ -17,7 +17,7 @@ use crate::log::commit_search::CommitLocation;
 use crate::log::frame_reader::FrameReader;
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Sequence};
-use crate::read::deleted_keys::Lists;
+use crate::read::deleted_keys::DeletedKeyLists;
 use crate::read::lookup::Target;
 use crate::state::store_state::StoreState;
 
@@ -25,42 +25,42 @@ use crate::state::store_state::StoreState;
 const CHANGES_MAX: usize = BATCH_OPERATIONS_MAX;
 
 /// The position of the frame after a commit.
-pub(super) type Near = (SegmentId, u64);
+pub(super) type PositionHint = (SegmentId, u64);
 
-/// The result of looking for a commit.
+/// The result of the lookup of a commit.
 #[derive(Debug)]
 pub(super) enum CommitLookup {
     /// The commit, and the position at which to look for the next one first; no position if changes of this
     /// one are left.
-    Commit(WatchedCommit, Option<Near>),
+    Commit(WatchedCommit, Option<PositionHint>),
     /// The commit is no longer retained.
     Pruned,
     /// The commit is retained, but the previous values are not.
-    PreviousGivenUp,
+    PreviousNotRetained,
 }
 
 impl StoreState {
-    /// Reads a published commit for a watch, beginning after the first `told` changes.
+    /// Reads a published commit for a watch, beginning after the first `reported` changes.
     pub(super) fn watched_commit(
         &self,
         (keyspace, filter): (Keyspace, &WatchFilter),
-        (sequence, told): (Sequence, usize),
-        near: Option<Near>,
+        (sequence, reported): (Sequence, usize),
+        hint: Option<PositionHint>,
         with_previous: bool,
     ) -> Result<CommitLookup> {
-        let Some(place) = self.find_commit(sequence, near)? else { return Ok(CommitLookup::Pruned) };
+        let Some(place) = self.find_commit(sequence, hint)? else { return Ok(CommitLookup::Pruned) };
         let Some(segment) = self.log.segments.get(place.segment) else { return Ok(CommitLookup::Pruned) };
-        let (mut commit, goes_on) = match self.changes_of(&segment, &place, (keyspace, filter), told) {
+        let (mut commit, has_more) = match self.changes_of(&segment, &place, (keyspace, filter), reported) {
             Ok(commit) => commit,
             // A stream segment is removed together with the last segment that refers to it.
             Err(_) if self.log.segments.get(place.segment).is_none() => return Ok(CommitLookup::Pruned),
             Err(error) => return Err(error),
         };
         if with_previous && !commit.changes.is_empty() && !self.add_previous(keyspace, &mut commit, &place)? {
-            return Ok(CommitLookup::PreviousGivenUp);
+            return Ok(CommitLookup::PreviousNotRetained);
         }
-        let near = (!goes_on).then(|| (place.segment, place.end()));
-        Ok(CommitLookup::Commit(commit, near))
+        let hint = (!has_more).then(|| (place.segment, place.end()));
+        Ok(CommitLookup::Commit(commit, hint))
     }
 
     fn changes_of(
@@ -68,12 +68,12 @@ impl StoreState {
         segment: &std::sync::Arc<Segment>,
         place: &CommitLocation,
         (keyspace, filter): (Keyspace, &WatchFilter),
-        told: usize,
+        reported: usize,
     ) -> Result<(WatchedCommit, bool)> {
         let map = segment.map()?;
         let end = segment.end();
         let mut frames = FrameReader::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
-        let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), Lists::default());
+        let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), DeletedKeyLists::default());
         frames
             .entries(place.offset, &place.header, &mut |head, layout| {
                 let number = lists.note(head, layout);
@@ -86,9 +86,9 @@ impl StoreState {
                 }
             })
             .map_err(|e| Error::io("read", &segment.path, &e))?;
-        let (of, window) = ((self, segment, keyspace), told..told + CHANGES_MAX);
+        let (of, window) = ((self, segment, keyspace), reported..reported + CHANGES_MAX);
         let is_wanted = |key: &[u8]| filter.matches(key);
-        let goes_on = lists.add_to(of, &mut found, &numbers, &window, is_wanted, |key| (key, None, None))?;
+        let has_more = lists.add_to(of, &mut found, &numbers, &window, is_wanted, |key| (key, None, None))?;
         let changes = found.into_iter().map(|(key, at, deadline)| {
             let subject = keyspace.keys().owned_subject(&keyspace.full(&key));
             let value = at.map(|at| self.payload_in(segment, at, &subject)?.value()).transpose()?;
@@ -96,7 +96,7 @@ impl StoreState {
         });
         let changes = changes.collect::<Result<_>>()?;
         let commit = WatchedCommit { sequence: place.header.sequence, time: place.header.time, changes };
-        Ok((commit, goes_on))
+        Ok((commit, has_more))
     }
 
     /// Adds the previous values; `false` if they are no longer kept.
@@ -108,7 +108,7 @@ impl StoreState {
     ) -> Result<bool> {
         let view =
             View { sequence: Sequence(commit.sequence.0 - 1), tail: place.log_offset, time: commit.time };
-        if !self.pins.pin_within(view, self.time.now()) {
+        if !self.pins.pin_in_history(view, self.time.now()) {
             return Ok(false);
         }
         let added = self.add_previous_at(keyspace, commit, view);
@@ -118,10 +118,10 @@ impl StoreState {
 
     fn add_previous_at(&self, keyspace: Keyspace, commit: &mut WatchedCommit, view: View) -> Result<()> {
         // If a commit changes a key twice, the first change made the previous value of the second.
-        let mut within: HashMap<Bytes, usize> = HashMap::new();
+        let mut last_change: HashMap<Bytes, usize> = HashMap::new();
         for at in 0..commit.changes.len() {
             let key = commit.changes[at].key.clone();
-            let previous = match within.insert(key.clone(), at) {
+            let previous = match last_change.insert(key.clone(), at) {
                 Some(earlier) => {
                     let earlier = &commit.changes[earlier];
                     earlier.value.clone().filter(|_| earlier.deadline.is_none_or(|at| at > commit.time))

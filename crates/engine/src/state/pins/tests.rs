@@ -31,7 +31,7 @@ impl Overwritten {
         View { sequence: self.published.sequence(), ..View::default() }
     }
 
-    /// Makes a commit, and then drops all versions below the one that the oldest view sees, like the commit
+    /// Makes a commit, and then drops all versions below the one that the oldest view sees, like the group
     /// leader.
     fn commit(&self, sequence: u64) {
         self.published.publish(Sequence(sequence), LogOffset(0));
@@ -50,7 +50,7 @@ impl Overwritten {
 }
 
 #[test]
-fn loom_f12_a_pinned_view_keeps_what_it_sees_until_it_is_given_back() {
+fn loom_f12_a_pinned_view_keeps_its_versions_until_it_is_released() {
     loom::model(|| {
         let store = Overwritten::new();
         let writer = {
@@ -59,7 +59,7 @@ fn loom_f12_a_pinned_view_keeps_what_it_sees_until_it_is_given_back() {
         };
         let view = store.pins.pin(|| store.view());
         store.assert_sees(view);
-        store.pins.repeat(view);
+        store.pins.pin_again(view);
         store.pins.unpin(view);
         store.assert_sees(view);
         writer.join().unwrap();
@@ -67,12 +67,12 @@ fn loom_f12_a_pinned_view_keeps_what_it_sees_until_it_is_given_back() {
         store.pins.unpin(view);
         assert_eq!(store.pins.count(), 0);
         store.commit(4);
-        assert_eq!(store.oldest.load(Ordering::Relaxed), 4, "what nobody pins any more goes");
+        assert_eq!(store.oldest.load(Ordering::Relaxed), 4, "unpinned versions are dropped");
     });
 }
 
 #[test]
-fn loom_f12_a_view_of_the_past_is_had_whole_or_not_at_all() {
+fn loom_f12_an_older_view_is_pinned_completely_or_refused() {
     loom::model(|| {
         let store = Overwritten::new();
         store.pins.begin_history(store.view());
@@ -87,7 +87,7 @@ fn loom_f12_a_view_of_the_past_is_had_whole_or_not_at_all() {
             })
         };
         let past = View { sequence: Sequence(1), ..View::default() };
-        if store.pins.pin_within(past, Timestamp(0)) {
+        if store.pins.pin_in_history(past, Timestamp(0)) {
             store.assert_sees(past);
             writer.join().unwrap();
             store.assert_sees(past);
@@ -95,14 +95,14 @@ fn loom_f12_a_view_of_the_past_is_had_whole_or_not_at_all() {
         } else {
             writer.join().unwrap();
         }
-        assert!(!store.pins.pin_within(past, Timestamp(0)) && store.pins.count() == 0);
+        assert!(!store.pins.pin_in_history(past, Timestamp(0)) && store.pins.count() == 0);
         store.commit(5);
         assert_eq!(store.oldest.load(Ordering::Relaxed), 3, "only the base of the next history is held");
     });
 }
 
 #[test]
-fn loom_f12_views_pinned_by_two_threads_are_given_back_one_by_one() {
+fn loom_f12_views_pinned_by_two_threads_are_released_separately() {
     loom::model(|| {
         let store = Overwritten::new();
         let other = {

@@ -8,7 +8,7 @@ use super::Published;
 use crate::numbers::{LogOffset, Sequence};
 
 #[test]
-fn loom_whoever_sees_a_sequence_finds_its_commit_and_its_end_of_the_log() {
+fn loom_a_published_sequence_implies_its_commit_and_its_end_of_the_log() {
     loom::model(|| {
         let published = Arc::new(Published::new(Sequence(0), LogOffset(100)));
         // Represents the indexes and the batch log, whose accesses have no ordering of their own here.

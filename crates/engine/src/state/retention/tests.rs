@@ -1,4 +1,4 @@
-//! Tests the floor of the batch log with every kind of window, with changing segments, and after reopening.
+//! Tests the retention watermark with every kind of window, with changing segments, and after reopening.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +89,8 @@ fn a_window_of_time_is_exact() {
         put(&store, number);
         world.clock.advance(SECOND_NS);
     }
-    // Commit n took place n - 1 seconds after the first one, and the last commit has moved the floor.
+    // Commit n took place n - 1 seconds after the first one, and the last commit has moved the retention
+    // watermark.
     check(&store, Sequence(450));
     world.clock.advance(20 * SECOND_NS);
     store.compact().unwrap();
@@ -97,7 +98,7 @@ fn a_window_of_time_is_exact() {
 }
 
 #[test]
-fn without_a_window_nothing_goes_and_a_window_of_nothing_keeps_nothing() {
+fn retention_all_keeps_every_commit_and_an_empty_window_keeps_none() {
     let all = world(Retention::All);
     let store = all.options.open(STORE).unwrap();
     (1..=300).for_each(|number| put(&store, number));

@@ -29,15 +29,15 @@ fn loom_f17_store_time_never_runs_backwards_from_thread_to_thread() {
     loom::model(|| {
         let wall = PlainArc::new(Wall(AtomicU64::new(10)));
         let time = Arc::new(StoreTime::new(PlainArc::<Wall>::clone(&wall), Timestamp(0)));
-        let told = Arc::new(AtomicU64::new(0));
+        let observed = Arc::new(AtomicU64::new(0));
         let threads = [20, 30].map(|set| {
-            let (wall, time, told) = (PlainArc::clone(&wall), Arc::clone(&time), Arc::clone(&told));
+            let (wall, time, observed) = (PlainArc::clone(&wall), Arc::clone(&time), Arc::clone(&observed));
             thread::spawn(move || {
                 wall.0.store(set, Ordering::Relaxed);
-                let before = told.load(Ordering::Acquire);
+                let before = observed.load(Ordering::Acquire);
                 let Timestamp(now) = time.now();
                 assert!(now >= before, "{now} comes after {before}");
-                told.fetch_max(now, Ordering::AcqRel);
+                observed.fetch_max(now, Ordering::AcqRel);
             })
         });
         for thread in threads {
@@ -45,7 +45,7 @@ fn loom_f17_store_time_never_runs_backwards_from_thread_to_thread() {
         }
         wall.0.store(5, Ordering::Relaxed);
         assert!(
-            time.now().0 >= told.load(Ordering::Acquire),
+            time.now().0 >= observed.load(Ordering::Acquire),
             "the wall clock went back, and the store with it"
         );
     });

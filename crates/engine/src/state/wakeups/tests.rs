@@ -28,7 +28,7 @@ impl World {
 }
 
 #[test]
-fn loom_whoever_waits_for_a_commit_is_woken_by_it() {
+fn loom_a_commit_wakes_every_waiting_watch() {
     loom::model(|| {
         let world = Arc::new(World::default());
         let writer = {
@@ -43,7 +43,7 @@ fn loom_whoever_waits_for_a_commit_is_woken_by_it() {
 }
 
 #[test]
-fn loom_the_thread_that_wakes_hears_the_bell_and_ends_when_it_is_stopped() {
+fn loom_the_wakeup_thread_serves_the_signal_until_it_is_stopped() {
     loom::model(|| {
         let world = Arc::new(World::default());
         assert!(world.wakeups.attach_thread() && !world.wakeups.attach_thread());

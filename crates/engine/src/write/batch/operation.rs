@@ -25,10 +25,11 @@ const COPIED_OWNED_MAX: usize = 512;
 /// Longer borrowed values get their own allocation, so that the buffer does not have to move for them.
 const COPIED_BORROWED_MAX: usize = 32 << 10;
 
-/// Room behind the first key, so that a short value needs no second allocation.
+/// Spare capacity after the first key, so that a short value needs no second allocation.
 const SPARE_BYTES: usize = 256;
 
-/// How many rows ahead a value is prefetched, and how many cache lines of it.
+/// How many rows ahead a value is prefetched, and how many cache lines of it. The cache miss then overlaps
+/// with the copying of the rows before it.
 const ROWS_AHEAD: usize = 8;
 const LINES_AHEAD: usize = 3;
 
@@ -129,25 +130,25 @@ pub(crate) struct SystemOperation {
 #[derive(Clone, Debug)]
 pub(crate) enum SystemValue {
     Given(Content),
-    Made(Made),
+    Computed(Computed),
     Delete,
 }
 
 /// Computes a value from the outcome of its batch.
 #[derive(Clone)]
-pub(crate) struct Made(Arc<MakeValue>);
+pub(crate) struct Computed(Arc<MakeValue>);
 
 type MakeValue = dyn Fn(&Outcome) -> Vec<u8> + Send + Sync;
 
-impl Made {
+impl Computed {
     pub(crate) fn of(&self, outcome: &Outcome) -> Vec<u8> {
         (self.0)(outcome)
     }
 }
 
-impl fmt::Debug for Made {
+impl fmt::Debug for Computed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Made")
+        f.write_str("Computed")
     }
 }
 
@@ -176,7 +177,7 @@ pub(crate) struct Summary {
     /// The longest value, in bytes.
     pub(crate) longest_value: u64,
     /// How many operations only switch the keyspace.
-    pub(crate) turns: usize,
+    pub(crate) keyspace_switches: usize,
     /// How many operations put a copied value without an expiry.
     plain_puts: usize,
     /// How many operations are deletes.
@@ -188,7 +189,7 @@ pub(crate) struct Summary {
     /// Whether a value is part of a shared record.
     pub(crate) has_shared: bool,
     /// Whether an operation or condition reads the current state.
-    pub(crate) looks: bool,
+    pub(crate) reads_state: bool,
 }
 
 impl Contents {
@@ -284,13 +285,13 @@ impl Contents {
 
     pub(super) fn rename(&mut self, from: &[u8], to: &[u8]) {
         let (from, to) = (self.key(from), self.key(to));
-        self.summary.looks = true;
+        self.summary.reads_state = true;
         self.operations.push(Operation::Rename { from, to });
     }
 
     pub(super) fn increment(&mut self, key: &[u8], delta: i64) {
         let key = self.key(key);
-        self.summary.looks = true;
+        self.summary.reads_state = true;
         self.operations.push(Operation::Increment { key, delta });
     }
 
@@ -302,7 +303,7 @@ impl Contents {
 
     pub(super) fn set_expiry(&mut self, key: &[u8], expiry: Expiry) {
         let key = self.key(key);
-        self.summary.looks = true;
+        self.summary.reads_state = true;
         self.operations.push(Operation::SetExpiry { key, expiry });
     }
 
@@ -312,18 +313,18 @@ impl Contents {
             Expect::Absent | Expect::Present | Expect::Unmodified(_) => 0,
         };
         self.summary.condition_bytes += (key.len() + compared) as u64;
-        self.summary.looks = true;
+        self.summary.reads_state = true;
         let key = self.copy(key);
         self.conditions.push(Condition { place: self.place, key, expect, is_ensured });
     }
 
     pub(super) fn require_range(&mut self, bounds: Bounds, keys: u64, since: Sequence) {
         self.summary.condition_bytes += bytes_of(&bounds);
-        self.summary.looks = true;
+        self.summary.reads_state = true;
         self.range_conditions.push(RangeCondition { place: self.place, bounds, keys, since });
     }
 
-    /// Notes the key of a user's system entry.
+    /// Records the key of a user's system entry.
     pub(super) fn note_system_key(&mut self, key: &[u8]) {
         self.summary.is_reserved |= key.starts_with(b"pentad/");
     }
@@ -331,7 +332,7 @@ impl Contents {
     pub(crate) fn enter(&mut self, place: StoreKeyspace) {
         if self.place != Some(place) {
             self.place = Some(place);
-            self.summary.turns += 1;
+            self.summary.keyspace_switches += 1;
             self.operations.push(Operation::Enter(place));
         }
     }
@@ -348,7 +349,7 @@ impl Contents {
     }
 
     pub(super) fn put_system_with(&mut self, key: &[u8], make: Arc<MakeValue>) {
-        let (key, value) = (self.key(key), SystemValue::Made(Made(make)));
+        let (key, value) = (self.key(key), SystemValue::Computed(Computed(make)));
         self.system.push(SystemOperation { key, value });
     }
 
@@ -359,12 +360,12 @@ impl Contents {
 
     /// The number of operations, including those on system entries.
     pub(crate) fn entries(&self) -> usize {
-        self.operations.len() - self.summary.turns + self.system.len()
+        self.operations.len() - self.summary.keyspace_switches + self.system.len()
     }
 
     fn note_delete(&mut self) {
         self.summary.deletes += 1;
-        self.summary.looks = true;
+        self.summary.reads_state = true;
     }
 
     /// A bound may be longer than a key.
@@ -427,7 +428,7 @@ mod tests {
     use super::{COPIED_BORROWED_MAX, Contents, Expiry, ROWS_AHEAD};
 
     #[test]
-    fn rows_put_together_are_what_they_are_one_by_one() {
+    fn put_all_equals_one_put_per_row() {
         // Counts around the prefetch distance, with copied and uncopied values, and with a repeated key.
         for count in [0, 1, ROWS_AHEAD, ROWS_AHEAD + 1, 3 * ROWS_AHEAD] {
             let value = |at: usize| vec![7; if at == 5 { COPIED_BORROWED_MAX + 1 } else { 40 * at }];

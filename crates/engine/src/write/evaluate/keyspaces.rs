@@ -26,7 +26,7 @@ impl<'g> Evaluation<'g> {
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
         self.keyspace = place.map_or(batch.keyspace, |place| place.keyspace);
-        self.check_undropped(dropped)?;
+        self.check_not_dropped(dropped)?;
         if self.keyspace.is_own()
             || (self.state.namespaces.exists(self.keyspace) && !self.dropped.contains(&self.keyspace))
         {
@@ -55,7 +55,7 @@ impl<'g> Evaluation<'g> {
 
     /// Refuses operations in a namespace that the same batch has dropped. They would be accepted, and nobody
     /// would ever see them.
-    pub(super) fn check_undropped(&self, dropped: &[(Keyspace, Vec<u8>)]) -> Result<()> {
+    pub(super) fn check_not_dropped(&self, dropped: &[(Keyspace, Vec<u8>)]) -> Result<()> {
         if !dropped.iter().any(|(keyspace, _)| *keyspace == self.keyspace) {
             return Ok(());
         }

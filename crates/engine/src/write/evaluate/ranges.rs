@@ -22,7 +22,7 @@ pub(crate) struct RangeDelete {
     pub(crate) key: RangeKey,
     /// The encoded list of the deleted keys.
     pub(super) keys: Vec<u8>,
-    /// The changes to the accounts of the index, which the index takes over.
+    /// The changes to the index's counts of keys and bytes.
     pub(crate) losses: RefCell<DeletedTotals>,
 }
 
@@ -42,13 +42,13 @@ impl<'g> Evaluation<'g> {
             _ => usize::MAX,
         };
         let mut keys: Vec<Bytes> = Vec::new();
-        let is_whole = self.each_between(&span, |_, entry| {
+        let is_readable = self.each_between(&span, |_, entry| {
             keys.push(Bytes::copy_from_slice(entry.key));
             // One key beyond the limit is enough to refuse the batch.
             let is_enough = keys.len() >= enough || plan.items.len() + keys.len() > BATCH_OPERATIONS_MAX;
             if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        self.check_whole(is_whole)?;
+        self.check_readable(is_readable)?;
         if keys.len() >= enough {
             drop(keys);
             return self.delete_large_range(plan, span);
@@ -72,7 +72,7 @@ impl<'g> Evaluation<'g> {
         let position = u32::try_from(plan.items.len()).expect("a commit has fewer entries");
         let mut own: Vec<Bytes> = self.own_between(&span).collect();
         own.sort_unstable();
-        let is_whole = self.each_between(&span, |address, entry| {
+        let is_readable = self.each_between(&span, |address, entry| {
             losses.note(space, entry.key, Version::of(address, entry));
             if own.binary_search_by(|own| (**own).cmp(entry.key)).is_err() {
                 plan.range_bytes += entry.key.len() as u64;
@@ -81,7 +81,7 @@ impl<'g> Evaluation<'g> {
             // A single value of the greatest length is allowed.
             if list.bytes() > BATCH_BYTES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        self.check_whole(is_whole)?;
+        self.check_readable(is_readable)?;
         if list.bytes() > BATCH_BYTES_MAX {
             let text = format!(
                 "the keys that the range deletes take {} bytes or more, and the limit is {BATCH_BYTES_MAX}; nothing was written",
@@ -95,7 +95,7 @@ impl<'g> Evaluation<'g> {
         }
         plan.deleted += list.count();
         plan.range_keys += list.count();
-        if self.counts {
+        if self.counts_keys {
             *self.added.entry(keyspace).or_default() -= list.count().cast_signed();
         }
         self.ranges.push(span.clone());
@@ -112,10 +112,10 @@ impl<'g> Evaluation<'g> {
         span: &KeySpan,
         mut visit: impl FnMut(Address, &Entry<'_>) -> ControlFlow<()>,
     ) -> bool {
-        let mut is_whole = true;
+        let mut is_readable = true;
         self.state.index.scan(span.space, span.bounds(), self.view, Direction::Forward, |address, entry| {
             if entry.is_damaged {
-                is_whole = false;
+                is_readable = false;
                 return ControlFlow::Break(());
             }
             if self.ranges.iter().any(|range| range.holds(entry.space, entry.key)) {
@@ -123,11 +123,11 @@ impl<'g> Evaluation<'g> {
             }
             visit(address, entry)
         });
-        is_whole
+        is_readable
     }
 
-    fn check_whole(&self, is_whole: bool) -> Result<()> {
-        if is_whole {
+    fn check_readable(&self, is_readable: bool) -> Result<()> {
+        if is_readable {
             return Ok(());
         }
         let text = format!(
@@ -149,11 +149,11 @@ impl<'g> Evaluation<'g> {
         let mut keys: Vec<Bytes> = self.own_between(&span).collect();
         // Each key of the group is listed at most twice, and may be dead.
         let enough = condition.keys.saturating_add(2 * keys.len() as u64);
-        let is_whole = self.each_between(&span, |_, entry| {
+        let is_readable = self.each_between(&span, |_, entry| {
             keys.push(Bytes::copy_from_slice(entry.key));
             if keys.len() as u64 > enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        self.check_whole(is_whole)?;
+        self.check_readable(is_readable)?;
         keys.sort_unstable();
         keys.dedup();
         let mut live = 0;

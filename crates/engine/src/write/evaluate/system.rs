@@ -17,7 +17,7 @@ impl<'g> Evaluation<'g> {
     pub(super) fn plan_system(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         for (keyspace, name_entry) in plan.dropped.clone() {
             let (key, value) = dropped_entry(keyspace, plan.sequence.unwrap_or_default());
-            let value = ItemValue::Made(PayloadBytes::Owned(value.into()));
+            let value = ItemValue::Owned(PayloadBytes::Owned(value.into()));
             for (key, value) in [(name_entry, ItemValue::Tombstone), (key, value)] {
                 let hash = Space::System.hash(&key);
                 let item = Item { key: ItemKey::OwnSystem(key), hash, value, deadline: None };
@@ -42,10 +42,10 @@ impl<'g> Evaluation<'g> {
             let value = match &operation.value {
                 SystemValue::Delete => ItemValue::Tombstone,
                 SystemValue::Given(content) => self.value(&batch.contents, content)?,
-                SystemValue::Made(made) => {
+                SystemValue::Computed(made) => {
                     let value = made.of(&outcome);
                     self.check_length(value.len() as u64)?;
-                    ItemValue::Made(PayloadBytes::Owned(value.into()))
+                    ItemValue::Owned(PayloadBytes::Owned(value.into()))
                 }
             };
             let key = batch.contents.bytes(operation.key);
@@ -66,7 +66,7 @@ impl<'g> Evaluation<'g> {
             let item = Item { key: ItemKey::OwnSystem(key), hash, value, deadline: None };
             plan.take(item, self.state.log.identity.alignment.bytes());
         };
-        let made = |bytes: Vec<u8>| ItemValue::Made(PayloadBytes::Owned(bytes.into()));
+        let made = |bytes: Vec<u8>| ItemValue::Owned(PayloadBytes::Owned(bytes.into()));
         for (range, number) in ranges.iter_mut().zip(0..) {
             range.key.id = (sequence, number);
             take(DELETED_KEYS.to_vec(), made(std::mem::take(&mut range.keys)));

@@ -93,7 +93,7 @@ fn a_value_that_holds_the_last_handle_of_the_store_closes_it_when_it_is_let_go()
         background: false,
     };
     let options = Options::new().segment_bytes(8192).environment(environment);
-    let (done, told) = std::sync::mpsc::channel();
+    let (done, result) = std::sync::mpsc::channel();
     let (of_thread, here) = (options.clone(), done);
     let thread = std::thread::Builder::new().spawn(move || {
         let store = of_thread.open("/store").unwrap();
@@ -106,7 +106,7 @@ fn a_value_that_holds_the_last_handle_of_the_store_closes_it_when_it_is_let_go()
         here.send(matches!(polled, std::task::Poll::Ready(Ok(_)))).unwrap();
     });
     let committed =
-        told.recv_timeout(std::time::Duration::from_secs(30)).expect("it does not wait for itself");
+        result.recv_timeout(std::time::Duration::from_secs(30)).expect("it does not wait for itself");
     assert!(committed);
     thread.unwrap().join().unwrap();
     let store = options.open("/store").expect("the lock was given back");

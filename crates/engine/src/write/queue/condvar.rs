@@ -1,7 +1,7 @@
-//! A condition variable that makes no system call while nobody waits.
+//! A condition variable that makes no system call while no thread waits.
 //!
-//! Invariant: a thread rings only after it has held the lock since the awaited change. Waiters check for the
-//! change under the same lock, so a waiter that did not see the change has been counted before the ring, and
+//! Invariant: a thread notifies only after it has held the lock since the awaited change. Waiters check for
+//! the change under the same lock. So a waiter that missed the change is counted before the notification, and
 //! no wakeup is lost.
 
 use crate::env::sync::atomic::{AtomicUsize, Ordering};
@@ -9,18 +9,18 @@ use crate::env::sync::{Condvar, MutexGuard};
 
 /// A condition variable that counts its waiters.
 #[derive(Debug)]
-pub(super) struct Bell {
+pub(super) struct CountedCondvar {
     condvar: Condvar,
     /// The number of waiters. Relaxed, because the lock orders the accesses.
     waiting: AtomicUsize,
 }
 
-impl Bell {
+impl CountedCondvar {
     pub(super) fn new() -> Self {
         Self { condvar: Condvar::new(), waiting: AtomicUsize::new(0) }
     }
 
-    /// Waits for a ring. Spurious wakeups are possible, so the caller checks again.
+    /// Waits for a notification. Spurious wakeups are possible, so the caller checks again.
     pub(super) fn wait<'a, T>(&self, guard: MutexGuard<'a, T>) -> MutexGuard<'a, T> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let guard = self.condvar.wait(guard).unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -29,14 +29,14 @@ impl Bell {
     }
 
     /// Wakes one waiter, if there is one.
-    pub(super) fn ring(&self) {
+    pub(super) fn notify_one(&self) {
         if self.waiting.load(Ordering::Relaxed) > 0 {
             self.condvar.notify_one();
         }
     }
 
     /// Wakes all waiters.
-    pub(super) fn ring_for_all(&self) {
+    pub(super) fn notify_all(&self) {
         if self.waiting.load(Ordering::Relaxed) > 0 {
             self.condvar.notify_all();
         }

@@ -20,7 +20,7 @@ struct Doubler {
 
 impl Doubler {
     fn enter(&self) {
-        assert!(!self.leading.swap(true, Ordering::Relaxed), "two lead at a time");
+        assert!(!self.leading.swap(true, Ordering::Relaxed), "there are two leaders");
     }
 
     fn leave(&self) {
@@ -52,60 +52,60 @@ impl Leader<u64, Option<u64>> for Doubler {
 }
 
 /// Drives a future like an executor with one task: polls only after a wakeup.
-struct Bell {
-    rung: Mutex<bool>,
+struct TestWaker {
+    woken: Mutex<bool>,
     changed: Condvar,
 }
 
-impl Wake for Bell {
+impl Wake for TestWaker {
     fn wake(self: PlainArc<Self>) {
-        *self.rung.lock().unwrap() = true;
+        *self.woken.lock().unwrap() = true;
         self.changed.notify_one();
     }
 }
 
-impl Bell {
+impl TestWaker {
     fn new() -> PlainArc<Self> {
-        PlainArc::new(Self { rung: Mutex::new(false), changed: Condvar::new() })
+        PlainArc::new(Self { woken: Mutex::new(false), changed: Condvar::new() })
     }
 
     fn wait(&self) {
-        let mut rung = self.rung.lock().unwrap();
-        while !*rung {
-            rung = self.changed.wait(rung).unwrap();
+        let mut woken = self.woken.lock().unwrap();
+        while !*woken {
+            woken = self.changed.wait(woken).unwrap();
         }
-        *rung = false;
+        *woken = false;
     }
 }
 
 /// A submitted job, completed by wakeups alone.
 fn submit(queue: &Jobs, leader: &Doubler, job: u64, bytes: u64) -> Result<Option<u64>, Closed> {
-    let bell = Bell::new();
-    let waker = Waker::from(PlainArc::clone(&bell));
+    let task = TestWaker::new();
+    let waker = Waker::from(PlainArc::clone(&task));
     let mut context = Context::from_waker(&waker);
-    let mut place = None;
+    let mut waiter = None;
     let ticket = loop {
-        match queue.offer(job, bytes, place.take(), &mut context, leader)? {
+        match queue.offer(job, bytes, waiter.take(), &mut context, leader)? {
             Offered::Queued(ticket) => break ticket,
-            Offered::Full(_, kept) => place = Some(kept),
+            Offered::Full(_, kept) => waiter = Some(kept),
         }
-        bell.wait();
+        task.wait();
     };
     loop {
         match queue.poll(&ticket, &mut context, leader) {
             Poll::Ready(result) => return Ok(result),
-            Poll::Pending => bell.wait(),
+            Poll::Pending => task.wait(),
         }
     }
 }
 
 /// A future that is polled once and then dropped in whatever state it is.
 fn submit_and_drop(queue: &Jobs, leader: &Doubler, job: u64, bytes: u64) {
-    let waker = Waker::from(Bell::new());
+    let waker = Waker::from(TestWaker::new());
     let mut context = Context::from_waker(&waker);
     match queue.offer(job, bytes, None, &mut context, leader) {
         Ok(Offered::Queued(ticket)) => drop(queue.poll(&ticket, &mut context, leader)),
-        Ok(Offered::Full(_, place)) => queue.leave(place),
+        Ok(Offered::Full(_, waiter)) => queue.cancel_wait(waiter),
         Err(Closed) => {}
     }
 }
@@ -138,7 +138,7 @@ fn loom_callers_get_their_own_results_under_one_leader() {
 
 /// While a caller waits for its first job, another one may execute the rest.
 #[test]
-fn loom_a_caller_of_many_jobs_gets_all_results_whoever_leads() {
+fn loom_a_caller_of_many_jobs_gets_all_results_under_any_leader() {
     loom::model(|| {
         let (queue, leader) = shared(100);
         let other = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(3, 1, leader), Ok(Some(6))));
@@ -152,7 +152,7 @@ fn loom_a_caller_of_many_jobs_gets_all_results_whoever_leads() {
 
 /// The leader of the second group remembers the caller of the first one and gives it a chance to come back.
 #[test]
-fn loom_a_leader_that_gathers_waits_for_nobody_in_vain() {
+fn loom_a_leader_stops_waiting_for_callers_that_do_not_come() {
     loom::model(|| {
         let (queue, leader) = shared(1000);
         let second = spawn(&queue, &leader, |queue, leader| {
@@ -166,7 +166,7 @@ fn loom_a_leader_that_gathers_waits_for_nobody_in_vain() {
 }
 
 #[test]
-fn loom_callers_that_wait_for_room_get_in() {
+fn loom_callers_that_wait_for_space_are_admitted() {
     loom::model(|| {
         let (queue, leader) = shared(1);
         let second = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(2, 5, leader), Ok(Some(4))));
@@ -219,7 +219,7 @@ fn loom_a_thread_that_stops_leaves_no_future_behind() {
 }
 
 #[test]
-fn loom_a_dropped_future_eats_no_wake_up() {
+fn loom_a_dropped_future_loses_no_wakeup() {
     loom::model(|| {
         let (queue, leader) = shared(100);
         let dropped = spawn(&queue, &leader, |queue, leader| submit_and_drop(queue, leader, 1, 1));
@@ -236,7 +236,7 @@ fn loom_a_dropped_future_eats_no_wake_up() {
 }
 
 #[test]
-fn loom_a_future_dropped_while_it_waits_for_room_eats_no_wake_up() {
+fn loom_a_future_dropped_while_it_waits_for_space_loses_no_wakeup() {
     loom::model(|| {
         let (queue, leader) = shared(1);
         let dropped = spawn(&queue, &leader, |queue, leader| submit_and_drop(queue, leader, 1, 1));
@@ -248,7 +248,7 @@ fn loom_a_future_dropped_while_it_waits_for_room_eats_no_wake_up() {
 }
 
 #[test]
-fn loom_maintenance_goes_alone_and_gives_the_leadership_on() {
+fn loom_maintenance_runs_alone_and_passes_the_leadership_on() {
     loom::model(|| {
         let (queue, leader) = shared(100);
         let maintenance = spawn(&queue, &leader, |queue, leader| {
@@ -265,7 +265,7 @@ fn loom_maintenance_goes_alone_and_gives_the_leadership_on() {
 }
 
 #[test]
-fn loom_closing_waits_for_what_was_let_in_and_lets_nothing_in_after() {
+fn loom_a_close_waits_for_admitted_jobs_and_admits_no_more() {
     loom::model(|| {
         let (queue, leader) = shared(1);
         let caller = spawn(&queue, &leader, |queue, leader| match queue.run(2, 1, leader) {

@@ -1,4 +1,4 @@
-//! Tests of single situations, each with its story.
+//! Tests of the queue in single scenarios, with real threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -7,10 +7,10 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use crate::env::lock::Mutex;
-use crate::write::queue::{Closed, Leader, Offered, Place, Queue, Ticket};
+use crate::write::queue::{Closed, Leader, Offered, Queue, Ticket, WaiterId};
 
 /// Everything here takes milliseconds, so a thread that waits this long waits for ever.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 type Jobs = Queue<u64, Result<u64, String>>;
 
@@ -23,7 +23,7 @@ struct Doubler {
 
 impl Leader<u64, Result<u64, String>> for Doubler {
     fn lead(&self, jobs: &[u64]) -> Vec<Result<u64, String>> {
-        assert!(!self.leading.swap(true, Ordering::SeqCst), "two lead at a time");
+        assert!(!self.leading.swap(true, Ordering::SeqCst), "there are two leaders");
         self.groups.lock().unwrap().push(jobs.to_vec());
         self.leading.store(false, Ordering::SeqCst);
         assert!(!jobs.contains(&13), "job 13");
@@ -36,25 +36,25 @@ impl Leader<u64, Result<u64, String>> for Doubler {
 }
 
 #[derive(Default)]
-struct Bell {
-    rung: AtomicUsize,
+struct TestWaker {
+    woken: AtomicUsize,
 }
 
-impl Wake for Bell {
+impl Wake for TestWaker {
     fn wake(self: Arc<Self>) {
-        self.rung.fetch_add(1, Ordering::SeqCst);
+        self.woken.fetch_add(1, Ordering::SeqCst);
     }
 }
 
-impl Bell {
-    fn rung(&self) -> usize {
-        self.rung.load(Ordering::SeqCst)
+impl TestWaker {
+    fn woken(&self) -> usize {
+        self.woken.load(Ordering::SeqCst)
     }
 }
 
-fn bell() -> (Arc<Bell>, Waker) {
-    let bell = Arc::<Bell>::default();
-    (Arc::clone(&bell), Waker::from(bell))
+fn test_waker() -> (Arc<TestWaker>, Waker) {
+    let task = Arc::<TestWaker>::default();
+    (Arc::clone(&task), Waker::from(task))
 }
 
 fn offer(queue: &Jobs, job: u64, bytes: u64, waker: &Waker) -> Offered<u64, Result<u64, String>> {
@@ -64,17 +64,17 @@ fn offer(queue: &Jobs, job: u64, bytes: u64, waker: &Waker) -> Offered<u64, Resu
 fn queued(queue: &Jobs, job: u64, bytes: u64, waker: &Waker) -> QueuedTicket {
     match offer(queue, job, bytes, waker) {
         Offered::Queued(ticket) => ticket,
-        Offered::Full(..) => panic!("there is room for job {job}"),
+        Offered::Full(..) => panic!("there is space for job {job}"),
     }
 }
 
-fn full(queue: &Jobs, job: u64, bytes: u64, waker: &Waker) -> Place {
+fn full(queue: &Jobs, job: u64, bytes: u64, waker: &Waker) -> WaiterId {
     match offer(queue, job, bytes, waker) {
-        Offered::Full(back, place) => {
+        Offered::Full(back, waiter) => {
             assert_eq!(back, job, "the job comes back");
-            place
+            waiter
         }
-        Offered::Queued(_) => panic!("there is no room for job {job}"),
+        Offered::Queued(_) => panic!("there is no space for job {job}"),
     }
 }
 
@@ -85,15 +85,15 @@ fn poll(queue: &Jobs, ticket: &QueuedTicket, waker: &Waker, leader: &Doubler) ->
 }
 
 /// Runs `work` on another thread and fails if it takes too long.
-fn in_time<T: Send + 'static>(what: &str, work: impl FnOnce() -> T + Send + 'static) -> T {
+fn with_timeout<T: Send + 'static>(what: &str, work: impl FnOnce() -> T + Send + 'static) -> T {
     let (done, result) = channel();
     let thread = std::thread::Builder::new().spawn(move || done.send(work()).unwrap()).unwrap();
-    let result = result.recv_timeout(PATIENCE).unwrap_or_else(|error| panic!("{what}: {error}"));
+    let result = result.recv_timeout(TIMEOUT).unwrap_or_else(|error| panic!("{what}: {error}"));
     thread.join().unwrap();
     result
 }
 
-/// Leads on a separate thread until told to stop.
+/// Leads on a separate thread until the sender stops it.
 fn lead_meanwhile(queue: &Arc<Jobs>) -> (Sender<()>, std::thread::JoinHandle<()>) {
     let (end, ended): (_, Receiver<()>) = channel();
     let (begin, begun) = channel();
@@ -106,20 +106,20 @@ fn lead_meanwhile(queue: &Arc<Jobs>) -> (Sender<()>, std::thread::JoinHandle<()>
             });
         })
         .unwrap();
-    begun.recv_timeout(PATIENCE).unwrap();
+    begun.recv_timeout(TIMEOUT).unwrap();
     (end, thread)
 }
 
 #[test]
-fn a_caller_leads_his_own_job_and_a_poll_leads_where_no_thread_serves() {
+fn a_caller_leads_its_own_job_and_a_poll_leads_without_a_commit_thread() {
     let queue = Jobs::new(100);
     let leader = Doubler::default();
     assert_eq!(queue.run(4, 1, &leader), Ok(Ok(8)));
-    let (bell, waker) = bell();
+    let (task, waker) = test_waker();
     let ticket = queued(&queue, 5, 1, &waker);
     assert_eq!(poll(&queue, &ticket, &waker, &leader), Poll::Ready(Ok(10)));
     assert_eq!(*leader.groups.lock().unwrap(), [[4], [5]]);
-    assert!(bell.rung() <= 1, "the poll that leads needs no wake-up, and certainly not two");
+    assert!(task.woken() <= 1, "the poll that leads needs no wake-up, and certainly not two");
 }
 
 #[test]
@@ -131,24 +131,24 @@ fn jobs_of_one_caller_are_one_group_as_far_as_its_bytes_go() {
     let half = crate::write::queue::GROUP_BYTES_MAX / 2;
     assert_eq!(queue.run_all(vec![4, 5, 6], |_| half, &leader), Ok(vec![Ok(8), Ok(10), Ok(12)]));
     assert_eq!(*leader.groups.lock().unwrap(), [vec![1, 2, 3], vec![4, 5], vec![6]]);
-    assert_eq!(queue.run(7, 1, &leader), Ok(Ok(14)), "the room was given back");
+    assert_eq!(queue.run(7, 1, &leader), Ok(Ok(14)), "the space was released");
     queue.close(&leader);
     assert_eq!(queue.run_all(vec![8], |_| 1, &leader), Err(Closed));
 }
 
 #[test]
-fn what_waits_together_is_one_group_in_order() {
+fn waiting_jobs_form_one_group_in_order() {
     let queue = Arc::new(Jobs::new(100));
     let leader = Doubler::default();
     let (end, thread) = lead_meanwhile(&queue);
-    let (bell, waker) = bell();
+    let (task, waker) = test_waker();
     let tickets: Vec<_> = (1..=3).map(|job| queued(&queue, job, 1, &waker)).collect();
     for ticket in &tickets {
         assert!(poll(&queue, ticket, &waker, &leader).is_pending());
     }
     end.send(()).unwrap();
     thread.join().unwrap();
-    assert_eq!(bell.rung(), 3, "without a thread every future is told, because any may be given up");
+    assert_eq!(task.woken(), 3, "without a thread every future is woken, because any may be dropped");
     assert_eq!(poll(&queue, &tickets[2], &waker, &leader), Poll::Ready(Ok(6)));
     assert_eq!(*leader.groups.lock().unwrap(), [[1, 2, 3]]);
     assert_eq!(poll(&queue, &tickets[0], &waker, &leader), Poll::Ready(Ok(2)));
@@ -160,32 +160,32 @@ fn a_dropped_future_in_front_does_not_keep_the_wake_up_from_the_one_behind() {
     let queue = Arc::new(Jobs::new(100));
     let leader = Doubler::default();
     let (end, thread) = lead_meanwhile(&queue);
-    let (_, lost) = bell();
+    let (_, lost) = test_waker();
     let front = queued(&queue, 1, 1, &lost);
     assert!(poll(&queue, &front, &lost, &leader).is_pending());
-    let (bell, waker) = bell();
+    let (task, waker) = test_waker();
     let behind = queued(&queue, 2, 1, &waker);
     assert!(poll(&queue, &behind, &waker, &leader).is_pending());
     drop(front);
     end.send(()).unwrap();
     thread.join().unwrap();
-    assert_eq!(bell.rung(), 1, "the one behind is told");
+    assert_eq!(task.woken(), 1, "the second future is woken");
     assert_eq!(poll(&queue, &behind, &waker, &leader), Poll::Ready(Ok(4)));
     assert_eq!(*leader.groups.lock().unwrap(), [[1, 2]], "the dropped one is committed as well");
 }
 
-/// The job of a dropped future stays in the queue. A caller that needed its room once waited for ever,
+/// The job of a dropped future stays in the queue. A caller that needed its space once waited for ever,
 /// because nobody else was there to execute the job.
 #[test]
-fn a_caller_makes_the_room_that_he_needs() {
+fn a_caller_that_needs_space_executes_the_waiting_jobs() {
     let queue = Arc::new(Jobs::new(10));
     let (end, thread) = lead_meanwhile(&queue);
-    let (_, waker) = bell();
+    let (_, waker) = test_waker();
     drop(queued(&queue, 1, 10, &waker));
     end.send(()).unwrap();
     thread.join().unwrap();
     let callers = Arc::clone(&queue);
-    let result = in_time("the caller gets in", move || callers.run(2, 10, &Doubler::default()));
+    let result = with_timeout("the caller gets in", move || callers.run(2, 10, &Doubler::default()));
     assert_eq!(result, Ok(Ok(4)));
     drop(queued(&queue, 3, 10, &waker));
     let next = queued(&queue, 4, 10, &waker);
@@ -193,30 +193,30 @@ fn a_caller_makes_the_room_that_he_needs() {
 }
 
 #[test]
-fn futures_that_wait_for_room_are_all_told_and_leave_nothing_behind() {
+fn futures_that_wait_for_space_are_all_woken_and_leak_no_waker() {
     let queue = Arc::new(Jobs::new(10));
     let leader = Doubler::default();
     let (end, thread) = lead_meanwhile(&queue);
-    let (_, waker) = bell();
+    let (_, waker) = test_waker();
     let first = queued(&queue, 1, 10, &waker);
-    let (given_up, given_up_waker) = bell();
-    let (patient, patient_waker) = bell();
-    let place = full(&queue, 2, 1, &given_up_waker);
+    let (dropped, dropped_waker) = test_waker();
+    let (patient, patient_waker) = test_waker();
+    let waiter = full(&queue, 2, 1, &dropped_waker);
     let mut kept = Some(full(&queue, 3, 1, &patient_waker));
     for _ in 0..100 {
         let offered = queue.offer(3, 1, kept.take(), &mut Context::from_waker(&patient_waker), &leader);
         match offered {
-            Ok(Offered::Full(3, place)) => kept = Some(place),
+            Ok(Offered::Full(3, waiter)) => kept = Some(waiter),
             other => panic!("{other:?}"),
         }
     }
     assert_eq!(Arc::strong_count(&patient), 3, "one waker is held however often a future is polled");
-    queue.leave(place);
-    assert_eq!(Arc::strong_count(&given_up), 2, "none is held of a future that was dropped");
+    queue.cancel_wait(waiter);
+    assert_eq!(Arc::strong_count(&dropped), 2, "none is held of a future that was dropped");
     end.send(()).unwrap();
     thread.join().unwrap();
     assert_eq!(poll(&queue, &first, &waker, &leader), Poll::Ready(Ok(2)));
-    assert_eq!((given_up.rung(), patient.rung()), (0, 1));
+    assert_eq!((dropped.woken(), patient.woken()), (0, 1));
     match queue.offer(3, 1, kept, &mut Context::from_waker(&patient_waker), &leader) {
         Ok(Offered::Queued(ticket)) => {
             assert_eq!(poll(&queue, &ticket, &patient_waker, &leader), Poll::Ready(Ok(6)));
@@ -226,13 +226,13 @@ fn futures_that_wait_for_room_are_all_told_and_leave_nothing_behind() {
 }
 
 #[test]
-fn a_long_job_gets_in_while_there_is_any_room() {
+fn a_long_job_is_admitted_while_there_is_any_space() {
     let queue = Arc::new(Jobs::new(10));
     let (end, thread) = lead_meanwhile(&queue);
-    let (_, waker) = bell();
+    let (_, waker) = test_waker();
     queued(&queue, 1, 9, &waker);
     queued(&queue, 2, 1000, &waker);
-    queue.leave(full(&queue, 3, 1, &waker));
+    queue.cancel_wait(full(&queue, 3, 1, &waker));
     end.send(()).unwrap();
     thread.join().unwrap();
 }
@@ -242,7 +242,7 @@ fn f25_a_leader_that_panics_leaves_nobody_waiting() {
     let queue = Arc::new(Jobs::new(100));
     let leader = Arc::new(Doubler::default());
     let (end, thread) = lead_meanwhile(&queue);
-    let (bell, waker) = bell();
+    let (task, waker) = test_waker();
     let future = queued(&queue, 12, 1, &waker);
     assert!(poll(&queue, &future, &waker, &leader).is_pending());
     let callers: Vec<_> = [13, 14]
@@ -257,13 +257,13 @@ fn f25_a_leader_that_panics_leaves_nobody_waiting() {
     end.send(()).unwrap();
     thread.join().unwrap();
     for caller in callers {
-        let result = in_time("a caller hears of the panic", move || caller.join().unwrap());
+        let result = with_timeout("a caller gets the error of the panic", move || caller.join().unwrap());
         assert_eq!(result, Ok(Err("job 13".to_owned())));
     }
-    assert!(bell.rung() > 0);
+    assert!(task.woken() > 0);
     assert_eq!(poll(&queue, &future, &waker, &leader), Poll::Ready(Err("job 13".to_owned())));
     assert_eq!(queue.run(1, 1, &*leader), Ok(Ok(2)), "the leadership was given back");
-    assert_eq!(queue.state.lock().unwrap().bytes, 0, "and the room");
+    assert_eq!(queue.state.lock().unwrap().bytes, 0, "the space was released");
 }
 
 #[test]
@@ -273,18 +273,18 @@ fn f25_the_commit_thread_outlives_a_panic_of_its_leader() {
     let served = Arc::clone(&queue);
     let thread = std::thread::Builder::new().spawn(move || served.serve(&Doubler::default())).unwrap();
     for (job, expected) in [(13, Err("job 13".to_owned())), (1, Ok(2))] {
-        let (bell, waker) = bell();
+        let (task, waker) = test_waker();
         let ticket = queued(&queue, job, 1, &waker);
         let result = loop {
             match poll(&queue, &ticket, &waker, &Doubler::default()) {
                 Poll::Ready(result) => break result,
-                Poll::Pending => while bell.rung() == 0 && queue.state.lock().unwrap().served {},
+                Poll::Pending => while task.woken() == 0 && queue.state.lock().unwrap().has_commit_thread {},
             }
         };
         assert_eq!(result, expected);
     }
     queue.stop();
-    in_time("the thread ends", move || thread.join().unwrap());
+    with_timeout("the thread ends", move || thread.join().unwrap());
 }
 
 #[test]
@@ -309,17 +309,17 @@ impl Wake for Closer {
 /// lock.
 #[test]
 fn a_waker_may_close_the_queue() {
-    for waits_for_room in [false, true] {
+    for waits_for_space in [false, true] {
         let queue = Arc::new(Jobs::new(10));
         let closer = Arc::new(Closer(Arc::clone(&queue), AtomicBool::new(false)));
         let closed = Arc::clone(&closer);
-        in_time("the waker returns", move || {
+        with_timeout("the waker returns", move || {
             let (end, thread) = lead_meanwhile(&queue);
             let waker = Waker::from(closer);
-            let bytes = if waits_for_room { 10 } else { 1 };
-            let (_, quiet) = bell();
+            let bytes = if waits_for_space { 10 } else { 1 };
+            let (_, quiet) = test_waker();
             let first = queued(&queue, 1, bytes, &quiet);
-            if waits_for_room {
+            if waits_for_space {
                 full(&queue, 2, 1, &waker);
             } else {
                 let ticket = queued(&queue, 2, 1, &waker);
@@ -335,9 +335,9 @@ fn a_waker_may_close_the_queue() {
 }
 
 /// A waker that panics, as a defective executor's may.
-struct Grenade;
+struct PanickingWaker;
 
-impl Wake for Grenade {
+impl Wake for PanickingWaker {
     fn wake(self: Arc<Self>) {
         panic!("in a waker");
     }
@@ -347,41 +347,44 @@ impl Wake for Grenade {
 fn a_waker_that_panics_hurts_nobody_else() {
     let queue = Arc::new(Jobs::new(100));
     let (end, thread) = lead_meanwhile(&queue);
-    let grenade = Waker::from(Arc::new(Grenade));
-    let first = queued(&queue, 1, 1, &grenade);
-    assert!(poll(&queue, &first, &grenade, &Doubler::default()).is_pending());
-    let (bell, waker) = bell();
+    let panicking = Waker::from(Arc::new(PanickingWaker));
+    let first = queued(&queue, 1, 1, &panicking);
+    assert!(poll(&queue, &first, &panicking, &Doubler::default()).is_pending());
+    let (task, waker) = test_waker();
     let second = queued(&queue, 2, 1, &waker);
     assert!(poll(&queue, &second, &waker, &Doubler::default()).is_pending());
     end.send(()).unwrap();
     thread.join().unwrap();
-    assert_eq!(bell.rung(), 1);
+    assert_eq!(task.woken(), 1);
     assert_eq!(queue.run(3, 1, &Doubler::default()), Ok(Ok(6)));
     assert_eq!(poll(&queue, &second, &waker, &Doubler::default()), Poll::Ready(Ok(4)));
 }
 
 #[test]
-fn closing_finishes_what_waits_and_refuses_the_rest() {
+fn a_close_finishes_the_waiting_jobs_and_refuses_new_ones() {
     let queue = Arc::new(Jobs::new(10));
     let leader = Doubler::default();
     let (end, thread) = lead_meanwhile(&queue);
-    let (_, waker) = bell();
+    let (_, waker) = test_waker();
     let ticket = queued(&queue, 1, 10, &waker);
-    let (room, room_waker) = bell();
-    let place = full(&queue, 2, 1, &room_waker);
+    let (waiting, waiting_waker) = test_waker();
+    let waiter = full(&queue, 2, 1, &waiting_waker);
     let blocked = Arc::clone(&queue);
     let caller = std::thread::Builder::new().spawn(move || blocked.run(3, 1, &Doubler::default())).unwrap();
     let closing = Arc::clone(&queue);
     let closer = std::thread::Builder::new().spawn(move || closing.close(&Doubler::default())).unwrap();
-    assert_eq!(in_time("who waits for room hears", move || caller.join().unwrap()), Err(Closed));
-    while room.rung() == 0 {
+    assert_eq!(
+        with_timeout("a caller that waits for space returns", move || caller.join().unwrap()),
+        Err(Closed)
+    );
+    while waiting.woken() == 0 {
         std::thread::yield_now();
     }
-    let offered = queue.offer(2, 1, Some(place), &mut Context::from_waker(&room_waker), &leader);
+    let offered = queue.offer(2, 1, Some(waiter), &mut Context::from_waker(&waiting_waker), &leader);
     assert_eq!(offered.unwrap_err(), Closed);
     end.send(()).unwrap();
     thread.join().unwrap();
-    in_time("the close returns", move || closer.join().unwrap());
+    with_timeout("the close returns", move || closer.join().unwrap());
     assert_eq!(poll(&queue, &ticket, &waker, &leader), Poll::Ready(Ok(2)));
     assert_eq!(queue.run(4, 1, &leader), Err(Closed));
 }

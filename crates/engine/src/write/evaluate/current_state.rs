@@ -15,8 +15,8 @@ use crate::write::batch::{Contents, Expect, Operation};
 use crate::write::item::ItemValue;
 use crate::write::overlay::Pending;
 
-/// How many operations have their entries prefetched together.
-pub(super) const AHEAD: usize = 32;
+/// How many operations have their entries prefetched together, so that their cache misses overlap.
+pub(super) const PREFETCH_OPERATIONS: usize = 32;
 
 /// A live entry.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub(super) enum EntryPlace<'g> {
 }
 
 /// The error for a condition of [`Batch::ensure`](crate::Batch::ensure) that does not hold.
-pub(super) fn refusal(key: &[u8], expect: &Expect) -> Error {
+pub(super) fn condition_error(key: &[u8], expect: &Expect) -> Error {
     let key = escape_key(key);
     let found = match expect {
         Expect::Absent => format!("{key} is there"),
@@ -45,7 +45,8 @@ pub(super) fn refusal(key: &[u8], expect: &Expect) -> Error {
 }
 
 impl<'g> Evaluation<'g> {
-    pub(super) fn holds(&self, key: &[u8], expect: &Expect) -> Result<bool> {
+    /// Whether `key` is in the expected state.
+    pub(super) fn condition_holds(&self, key: &[u8], expect: &Expect) -> Result<bool> {
         let found = self.find_key(key);
         Ok(match (expect, found) {
             (Expect::Absent, found) => found.is_none(),
@@ -57,9 +58,9 @@ impl<'g> Evaluation<'g> {
     }
 
     /// Prefetches the entries that the next operations delete, so that their cache misses overlap.
-    pub(super) fn fetch_deleted(&self, contents: &Contents, next: &[Operation]) {
+    pub(super) fn prefetch_deleted(&self, contents: &Contents, next: &[Operation]) {
         let index = &self.state.index;
-        let begun = next.iter().take(AHEAD).filter_map(|operation| match operation {
+        let begun = next.iter().take(PREFETCH_OPERATIONS).filter_map(|operation| match operation {
             Operation::Delete { key } | Operation::DeleteAny { key } => {
                 Some(index.begin(self.keyspace.hash(contents.bytes(*key))))
             }
@@ -103,7 +104,7 @@ impl<'g> Evaluation<'g> {
 
     /// Calls `read` with a version, and again with its new address if compaction has moved it since the
     /// lookup.
-    fn where_it_is<T>(
+    fn read_with_retry<T>(
         &self,
         version: &Version,
         key: &[u8],
@@ -127,7 +128,7 @@ impl<'g> Evaluation<'g> {
     pub(super) fn value_to_move(&self, key: &[u8], at: &EntryPlace<'g>) -> Result<ItemValue<'g>> {
         match at {
             EntryPlace::Group(value, _) => Ok(value.clone()),
-            EntryPlace::Index(version) => self.where_it_is(version, key, |version, subject| {
+            EntryPlace::Index(version) => self.read_with_retry(version, key, |version, subject| {
                 Ok(self.state.owned_value_at(version, subject)?.into())
             }),
         }
@@ -137,7 +138,7 @@ impl<'g> Evaluation<'g> {
     pub(super) fn sequence_of(&self, key: &[u8], found: &LiveEntry<'g>) -> Result<Sequence> {
         match &found.at {
             EntryPlace::Group(_, sequence) => Ok(*sequence),
-            EntryPlace::Index(version) => self.where_it_is(version, key, |version, _| {
+            EntryPlace::Index(version) => self.read_with_retry(version, key, |version, _| {
                 let segment = self.state.segment_of(version);
                 let sequence = self.state.sequence_of(version);
                 if sequence.0 > 0 {
@@ -149,6 +150,7 @@ impl<'g> Evaluation<'g> {
         }
     }
 
+    /// Whether the value of an entry equals `expected`.
     pub(super) fn value_is(&self, key: &[u8], found: &LiveEntry<'g>, expected: &[u8]) -> Result<bool> {
         match &found.at {
             EntryPlace::Group(ItemValue::External { length, .. }, _) if *length != expected.len() as u64 => {
@@ -158,8 +160,9 @@ impl<'g> Evaluation<'g> {
             EntryPlace::Group(..) => self.with_bytes(key, found, |bytes| *bytes == *expected),
             EntryPlace::Index(version) => {
                 // If the lengths differ, the value need not be read.
-                let payload = self
-                    .where_it_is(version, key, |version, subject| self.state.payload_at(version, subject))?;
+                let payload = self.read_with_retry(version, key, |version, subject| {
+                    self.state.payload_at(version, subject)
+                })?;
                 if payload.length() != expected.len() as u64 {
                     return Ok(false);
                 }
@@ -172,8 +175,8 @@ impl<'g> Evaluation<'g> {
     pub(super) fn previous(&self, key: &[u8]) -> Result<Option<Bytes>> {
         let Some(found) = self.find_key(key) else { return Ok(None) };
         if let EntryPlace::Index(version) = &found.at {
-            let payload =
-                self.where_it_is(version, key, |version, subject| self.state.payload_at(version, subject))?;
+            let payload = self
+                .read_with_retry(version, key, |version, subject| self.state.payload_at(version, subject))?;
             return Ok(Some(payload.value()?.into()));
         }
         self.with_bytes(key, &found, Bytes::copy_from_slice).map(Some)
@@ -187,8 +190,8 @@ impl<'g> Evaluation<'g> {
         read: impl FnOnce(&[u8]) -> T,
     ) -> Result<T> {
         Ok(match &found.at {
-            EntryPlace::Group(ItemValue::Given(bytes), _) => read(bytes),
-            EntryPlace::Group(ItemValue::Made(bytes), _) => read(bytes),
+            EntryPlace::Group(ItemValue::Borrowed(bytes), _) => read(bytes),
+            EntryPlace::Group(ItemValue::Owned(bytes), _) => read(bytes),
             EntryPlace::Group(ItemValue::Shared(value), _) => read(&value.bytes),
             EntryPlace::Group(ItemValue::Tombstone, _) => read(&[]),
             EntryPlace::Group(ItemValue::Compressed(_), _) => {
@@ -198,8 +201,9 @@ impl<'g> Evaluation<'g> {
                 read(&self.external(*segment, *length, *checksum, key)?)
             }
             EntryPlace::Index(version) => {
-                let payload = self
-                    .where_it_is(version, key, |version, subject| self.state.payload_at(version, subject))?;
+                let payload = self.read_with_retry(version, key, |version, subject| {
+                    self.state.payload_at(version, subject)
+                })?;
                 read(&payload.value()?)
             }
         })

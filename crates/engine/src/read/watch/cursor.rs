@@ -12,14 +12,14 @@ use bytes::Bytes;
 
 use super::event::WatchEvent;
 use super::filter::WatchFilter;
-use super::record::{CommitLookup, Near};
+use super::record::{CommitLookup, PositionHint};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::keyspace::Keyspace;
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
 use crate::state::store_state::StoreState;
 
-/// A stream of changes; see [`Store::watch`].
+/// A stream of changes; see [`Store::watch`](crate::Store::watch).
 ///
 /// As an iterator it waits for the next event and ends after an error; in a closed store the last item is
 /// [`ErrorKind::Closed`]. [`Watch::try_next`] does not wait, [`Watch::next_timeout`] waits for a limited
@@ -31,9 +31,9 @@ pub struct Watch {
     filter: WatchFilter,
     /// The first commit that has not been reported yet, and the position at which to look for it first.
     next: Sequence,
-    near: Option<Near>,
+    hint: Option<PositionHint>,
     /// How many changes of `next` have been reported, if they do not fit into one event.
-    told: usize,
+    reported: usize,
     /// How many expiries this watch has passed, counted from the first one that the index ever reported.
     expiries: u64,
     with_previous: bool,
@@ -52,9 +52,9 @@ impl Watch {
     ) -> Result<Self> {
         let watch = Self::new(Arc::clone(state), (keyspace, filter), from);
         state.lifecycle.check_open()?;
-        let coming = state.published.sequence().next();
-        if watch.next > coming {
-            let text = format!("commit {} is not there yet; the next one will be {coming}", watch.next);
+        let next_commit = state.published.sequence().next();
+        if watch.next > next_commit {
+            let text = format!("commit {} is not there yet; the next one will be {next_commit}", watch.next);
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
         if watch.next < state.batches.oldest_or_next() {
@@ -76,8 +76,8 @@ impl Watch {
             keyspace,
             filter,
             next,
-            near: None,
-            told: 0,
+            hint: None,
+            reported: 0,
             expiries,
             with_previous: false,
             is_over: false,
@@ -86,8 +86,8 @@ impl Watch {
     }
 
     /// Adds to every change the value that the key had before it, as far back as older sequences can be read
-    /// ([`Store::oldest_readable`]). While there is a watch, at least 16 MiB of replaced entries are kept for
-    /// this, whatever the options say.
+    /// ([`Store::oldest_readable`](crate::Store::oldest_readable)). While there is a watch, at least 16 MiB
+    /// of replaced entries are kept for this, whatever the options say.
     #[must_use]
     pub fn with_previous(mut self) -> Self {
         self.with_previous = true;
@@ -106,7 +106,7 @@ impl Watch {
     pub fn skip_lost(&mut self) -> Sequence {
         let begin = if self.with_previous { self.state.pins.history_begin() } else { Sequence(0) };
         self.next = self.next.max(self.state.batches.oldest_or_next()).max(begin);
-        self.told = 0;
+        self.reported = 0;
         self.expiries = self.state.index.expiry_log_end();
         self.is_over = false;
         self.next
@@ -141,8 +141,8 @@ impl Watch {
             if let Some(event) = self.try_next()? {
                 return Ok(Some(event));
             }
-            let gone = Duration::from_nanos(clock.monotonic_ns().saturating_sub(began));
-            let left = time.saturating_sub(gone);
+            let elapsed = Duration::from_nanos(clock.monotonic_ns().saturating_sub(began));
+            let left = time.saturating_sub(elapsed);
             if self.is_over || left.is_zero() || !self.state.wakeups.wait(|| self.is_due(), Some(left)) {
                 return self.try_next();
             }
@@ -185,25 +185,25 @@ impl Watch {
                 self.is_over = self.state.lifecycle.read_only;
                 return Ok(None);
             }
-            if planted(Bug::WatchGap) && self.near.is_none() && self.next < newest {
+            if planted(Bug::WatchGap) && self.hint.is_none() && self.next < newest {
                 self.next = newest;
             }
             match self.state.watched_commit(
                 (self.keyspace, &self.filter),
-                (self.next, self.told),
-                self.near,
+                (self.next, self.reported),
+                self.hint,
                 self.with_previous,
             )? {
                 CommitLookup::Pruned => return Err(self.lost()),
-                CommitLookup::PreviousGivenUp => return Err(self.previous_lost()),
+                CommitLookup::PreviousNotRetained => return Err(self.previous_lost()),
                 CommitLookup::Commit(commit, None) => {
-                    self.told += commit.changes.len();
+                    self.reported += commit.changes.len();
                     return Ok(Some(WatchEvent::Commit(commit)));
                 }
-                CommitLookup::Commit(commit, Some(near)) => {
-                    self.told = 0;
-                    let repeats = planted(Bug::WatchRepeat) && self.next == newest && self.near.is_some();
-                    self.near = (!repeats).then_some(near);
+                CommitLookup::Commit(commit, Some(hint)) => {
+                    self.reported = 0;
+                    let repeats = planted(Bug::WatchRepeat) && self.next == newest && self.hint.is_some();
+                    self.hint = (!repeats).then_some(hint);
                     if !repeats {
                         self.next = self.next.next();
                     }
@@ -244,7 +244,8 @@ impl Watch {
 
     fn previous_lost(&self) -> Error {
         let oldest = self.state.batches.oldest_or_next().max(self.state.pins.history_begin());
-        let text = format!("what commit {} replaced was given up; resume at {oldest}", self.next);
+        let text =
+            format!("the previous values of commit {} are no longer kept; resume at {oldest}", self.next);
         Error::new(ErrorKind::NotRetained, text)
     }
 }
