@@ -62,7 +62,7 @@ impl Entries for LogEntries {
     #[inline]
     fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
         let table = self.segments.now();
-        Some(show_in(table.in_slot(address.segment_slot())?, address, self.alignment, read))
+        Some(with_entry_in(table.in_slot(address.segment_slot())?, address, self.alignment, read))
     }
 
     fn scratch(&self) -> &Scratch {
@@ -200,12 +200,17 @@ pub(crate) fn fetch_in(table: &Table, address: Address) {
 
 /// Calls `read` with the entry at an address of this segment.
 #[inline]
-fn show_in<R>(segment: &Segment, address: Address, alignment: u64, read: impl FnOnce(&Entry<'_>) -> R) -> R {
+fn with_entry_in<R>(
+    segment: &Segment,
+    address: Address,
+    alignment: u64,
+    read: impl FnOnce(&Entry<'_>) -> R,
+) -> R {
     if let Some(entry) = plain_entry(segment, address.offset(), alignment) {
         return read(&entry);
     }
     let (mut read, mut answer) = (Some(read), None);
-    show_any(segment, address, alignment, &mut |entry| answer = read.take().map(|read| read(entry)));
+    with_any_entry(segment, address, alignment, &mut |entry| answer = read.take().map(|read| read(entry)));
     answer.expect("even a damaged entry is passed to the reader")
 }
 
@@ -282,7 +287,7 @@ pub(crate) fn any_head(
 }
 
 #[cold]
-fn show_any(segment: &Segment, address: Address, alignment: u64, read: &mut dyn FnMut(&Entry<'_>)) {
+fn with_any_entry(segment: &Segment, address: Address, alignment: u64, read: &mut dyn FnMut(&Entry<'_>)) {
     let plain = VersionKind::Value { deadline: None };
     let Some((head, layout)) = any_head(segment, address, alignment) else {
         let (space, key, commit_position) = (Space::Keys, &b""[..], CommitPosition::Sequence(Sequence(0)));

@@ -87,13 +87,13 @@ impl StoreState {
         View { sequence, tail, time: self.time.now() }
     }
 
-    /// The oldest view in use.
+    /// The oldest view in use. The index may drop the versions that only older views see.
     pub(crate) fn oldest_snapshot(&self) -> View {
         self.pins.oldest_snapshot(|| self.view())
     }
 
     /// Like the previous method, with an earlier reading of the clock.
-    pub(crate) fn horizon_at(&self, time: Timestamp) -> View {
+    pub(crate) fn oldest_snapshot_at(&self, time: Timestamp) -> View {
         self.pins.oldest_snapshot(|| {
             let (sequence, tail) = self.published.both();
             View { sequence, tail, time }

@@ -363,15 +363,15 @@ impl Committer {
         entries.standing.reserve_exact(count);
         entries.before = self.state.index.resolve(&names);
         let ranges = || steps.iter().filter_map(Step::plan).flat_map(|plan| &plan.ranges);
-        let hidden = self.state.index.range_tombstones();
-        if hidden.is_empty() && ranges().next().is_none() {
+        let tombstones = self.state.index.range_tombstones();
+        if tombstones.is_empty() && ranges().next().is_none() {
             return;
         }
         // A key that was deleted with its range counts as new, also for the commit that deletes the range. If
         // that commit had put the key itself before, the key has a tombstone of its own.
         for (before, IndexKey { space, key, .. }) in entries.before.iter_mut().zip(names) {
             let is_deleted = before.as_ref().is_some_and(|before| {
-                hidden.hides_from_any(space, key, &before.version)
+                tombstones.hides_from_any(space, key, &before.version)
                     || ranges().any(|range| range.key.span.holds(space, key))
             });
             if is_deleted {

@@ -73,7 +73,7 @@ pub(super) fn frame_the_rest<'a>(
 
 /// With [`Bug::PrunePastReader`], the view that a prune takes for the oldest one in use.
 #[inline]
-pub(super) fn horizon_past_readers(state: &StoreState, steps: &[Step<'_>]) -> Option<View> {
+pub(super) fn oldest_snapshot_past_readers(state: &StoreState, steps: &[Step<'_>]) -> Option<View> {
     let is_planted =
         planted(Bug::PrunePastReader) && steps.iter().any(|step| matches!(step, Step::Prune { .. }));
     is_planted.then(|| state.view())

@@ -91,7 +91,7 @@ impl Committer {
         }
         if !changes.is_empty() {
             // At most the time of the group, because its commits may become the first ones in the history.
-            let oldest_snapshot = state.horizon_at(began);
+            let oldest_snapshot = state.oldest_snapshot_at(began);
             for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
                 self.note_ranges(step, segment.log_offset(written.offset));
             }
@@ -120,8 +120,8 @@ impl Committer {
         state.apply_retention(writer.tail());
         state.counters.group(commits, writer.syncs);
         state.note_expiries_at(now);
-        let oldest_snapshot =
-            planted::horizon_past_readers(state, steps).unwrap_or_else(|| state.horizon_at(now));
+        let oldest_snapshot = planted::oldest_snapshot_past_readers(state, steps)
+            .unwrap_or_else(|| state.oldest_snapshot_at(now));
         state.index.collect(oldest_snapshot, &mut |version| dead.note(version));
         self.count_dead_bytes(dead);
     }

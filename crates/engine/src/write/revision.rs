@@ -47,7 +47,7 @@ pub(super) fn revisions<'p, E: Entries>(
     entries.for_each(|entry| group.push(entry));
     let mut revisions: Vec<Option<KeyRevision>> = Vec::with_capacity(group.len());
     let mut last_entries = LastEntries::of(group.len());
-    let look = index.one_shot_reader();
+    let reader = index.one_shot_reader();
     for (number, entry) in group.iter().enumerate() {
         let name = entry.item.name();
         let IndexKey { space, key, hash } = name;
@@ -65,7 +65,7 @@ pub(super) fn revisions<'p, E: Entries>(
                 of.is_found_at(entry.time).then(|| revision().next())
             }
             (None, Some(before)) if before.version.is_live_at(entry.time) => {
-                Some(index.revision(&name, before, &look).next())
+                Some(index.revision(&name, before, &reader).next())
             }
             (None, _) => None,
         });

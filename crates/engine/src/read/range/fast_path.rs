@@ -20,7 +20,7 @@ const DEAD_KEYS_MAX: usize = 4;
 pub(crate) enum Stop {
     End,
     /// The general path must continue after the last row.
-    Unsure,
+    Undecided,
 }
 
 /// The next row: its full key, the position of its value, and the value.
@@ -33,19 +33,19 @@ pub(crate) fn next_row<'t>(
     let state = &*pinned.state;
     for _ in 0..DEAD_KEYS_MAX {
         let Some(address) = versions.next(&state.index, |address| fetch_in(table, address)) else {
-            return Err(if versions.is_complete() { Stop::End } else { Stop::Unsure });
+            return Err(if versions.is_complete() { Stop::End } else { Stop::Undecided });
         };
         let (key, place) = match plain_row(table, address, state.log.identity.alignment.bytes(), &pinned.view)
         {
             Some(row) => row,
-            None => match any_row(pinned, table, address).ok_or(Stop::Unsure)? {
+            None => match any_row(pinned, table, address).ok_or(Stop::Undecided)? {
                 Some(row) => row,
                 None => continue,
             },
         };
-        return Ok((key, place, place.verified(state.options.verify_reads).ok_or(Stop::Unsure)?));
+        return Ok((key, place, place.verified(state.options.verify_reads).ok_or(Stop::Undecided)?));
     }
-    Err(Stop::Unsure)
+    Err(Stop::Undecided)
 }
 
 /// Decides the visibility of an entry with flags. `Some(None)` if its key is deleted or has expired.

@@ -60,14 +60,14 @@ impl<'g> Evaluation<'g> {
     /// Prefetches the entries that the next operations delete, so that their cache misses overlap.
     pub(super) fn prefetch_deleted(&self, contents: &Contents, next: &[Operation]) {
         let index = &self.state.index;
-        let begun = next.iter().take(PREFETCH_OPERATIONS).filter_map(|operation| match operation {
+        let pending = next.iter().take(PREFETCH_OPERATIONS).filter_map(|operation| match operation {
             Operation::Delete { key } | Operation::DeleteAny { key } => {
                 Some(index.begin(self.keyspace.hash(contents.bytes(*key))))
             }
             _ => None,
         });
-        let mut look = index.reader();
-        Vec::from_iter(begun).iter_mut().for_each(|begun| index.prefetch_entry(begun, &mut look));
+        let mut reader = index.reader();
+        Vec::from_iter(pending).iter_mut().for_each(|pending| index.prefetch_entry(pending, &mut reader));
     }
 
     /// The live entry of a key in the current keyspace.
