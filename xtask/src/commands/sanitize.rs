@@ -67,7 +67,7 @@ const THREAD: Sanitizer = Sanitizer {
     tests: &["concurrency::", "cancellation::"],
     long: &[],
     skip: &[],
-    unit: "commit::",
+    unit: "write::",
 };
 
 const ADDRESS: Sanitizer = Sanitizer {

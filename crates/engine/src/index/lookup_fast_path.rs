@@ -23,7 +23,7 @@ pub(crate) enum Newest<'l> {
 /// A lookup in progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingLookup<'i> {
-    pub(crate) hash: u64,
+    hash: u64,
     started: Option<PendingProbe<'i>>,
     first: Probe,
 }

@@ -34,15 +34,6 @@ pub(crate) struct PointReader<'a> {
     view: Option<&'a View>,
 }
 
-/// The answer of the fast path.
-#[derive(Debug)]
-enum Fast<T> {
-    Found(T),
-    Absent,
-    /// The general path must answer.
-    Undecided,
-}
-
 /// A verified value.
 #[derive(Debug)]
 enum Found<'a> {
@@ -95,16 +86,17 @@ impl<'a> PointReader<'a> {
     #[inline(always)]
     pub(crate) fn contains(self, key: &[u8]) -> Result<bool> {
         let (index, hash) = (&self.state.index, key_hash(key));
-        let (hidden, look) = (index.range_tombstones(), index.one_shot_reader());
+        let (ranges, log) = (index.range_tombstones(), index.one_shot_reader());
         let newest =
-            if self.keyspace.is_own() { index.newest_plain(key, hash, &look) } else { Newest::Unsure };
-        let is_found = match self.fast_path(key, hash, &newest, &hidden, |_| Some(())) {
-            Fast::Found(()) => true,
-            Fast::Absent => false,
-            Fast::Undecided => self.look_up(Target::Key(key)).is_some(),
+            if self.keyspace.is_own() { index.newest_plain(key, hash, &log) } else { Newest::Unsure };
+        let exists = match newest {
+            Newest::Absent => Some(false),
+            Newest::Plain(_, entry) => self.key_exists(&entry, &ranges),
+            Newest::Unsure => self.with_newest(key, hash, |_, exists| exists).unwrap_or(Some(false)),
         };
+        let exists = exists.unwrap_or_else(|| self.look_up(Target::Key(key)).is_some());
         // Checked last, because a close may have released the index meanwhile.
-        self.state.lifecycle.check_open().map(|()| is_found)
+        self.state.lifecycle.check_open().map(|()| exists)
     }
 
     /// The values of `keys`, in their order.
@@ -162,22 +154,49 @@ impl<'a> PointReader<'a> {
         }
     }
 
+    /// The fast path. Its inlined beginning answers for a plain entry: a value of the store's own keyspace
+    /// without a deadline.
     #[inline(always)]
     fn read_one<R>(self, key: &[u8], read: impl FnOnce(Found<'_>) -> R) -> Result<Option<R>> {
         self.state.lifecycle.check_open()?;
         let (index, hash) = (&self.state.index, key_hash(key));
-        let (hidden, look) = (index.range_tombstones(), index.one_shot_reader());
-        let newest = match self.keyspace.is_own() {
-            true => index.newest_plain_with(key, hash, &look, |address| self.ask_disk_for(address)),
-            false => Newest::Unsure,
-        };
+        if self.keyspace.is_own() {
+            let (ranges, log) = (index.range_tombstones(), index.one_shot_reader());
+            match index.newest_plain_with(key, hash, &log, |address| self.ask_disk_for(address)) {
+                Newest::Absent => return self.absent(),
+                Newest::Plain(_, entry) => {
+                    if let Some(found) = self.live_value(&entry, &ranges) {
+                        return Ok(Some(read(found)));
+                    }
+                }
+                Newest::Unsure => {}
+            }
+        }
+        Self::read_any(self.state, self.keyspace, self.view, key, hash, read)
+    }
+
+    /// Continues the fast path for a newest entry of any kind, and then takes the general path. It gets the fields
+    /// of the reader one by one, so that the inlined caller can keep them in registers.
+    #[cold]
+    fn read_any<R>(
+        state: &'a StoreState,
+        keyspace: Keyspace,
+        view: Option<&'a View>,
+        key: &[u8],
+        hash: u64,
+        read: impl FnOnce(Found<'_>) -> R,
+    ) -> Result<Option<R>> {
+        let reader = Self { state, keyspace, view };
         let mut read = Some(read);
         let mut once = |found: Found<'_>| read.take().map(|read| read(found));
-        match self.fast_path(key, hash, &newest, &hidden, |entry| once(self.verified(entry)?)) {
-            Fast::Found(result) => Ok(Some(result)),
-            // A close may have released the index meanwhile.
-            Fast::Absent => self.state.lifecycle.check_open().map(|()| None),
-            Fast::Undecided => Ok(self.value(Target::Key(key))?.and_then(|value| once(Found::Owned(value)))),
+        let answer = reader.with_newest(key, hash, |entry, exists| match exists? {
+            true => reader.verified(entry).map(&mut once),
+            false => Some(None),
+        });
+        match answer {
+            None => reader.absent(),
+            Some(Some(answer)) => Ok(answer),
+            Some(None) => Ok(reader.value(Target::Key(key))?.and_then(|value| once(Found::Owned(value)))),
         }
     }
 
@@ -185,105 +204,88 @@ impl<'a> PointReader<'a> {
     /// overlap.
     fn read_many<K: AsRef<[u8]>>(self, keys: &[K], mut each: impl FnMut(Option<Found<'_>>)) -> Result<()> {
         self.state.lifecycle.check_open()?;
+        let one_by_one = |key: &[u8]| self.get(key).map(|value| value.map(Found::Owned));
         if !self.keyspace.is_own() {
-            return keys
-                .iter()
-                .try_for_each(|key| self.get(key.as_ref()).map(|value| each(value.map(Found::Owned))));
+            return keys.iter().try_for_each(|key| one_by_one(key.as_ref()).map(&mut each));
         }
         let index = &self.state.index;
-        let (hidden, mut look) = (index.range_tombstones(), index.reader());
-        let mut begun = [PendingLookup::default(); TOGETHER];
+        let (ranges, mut log) = (index.range_tombstones(), index.reader());
+        let mut lookups = [PendingLookup::default(); TOGETHER];
         for keys in keys.chunks(TOGETHER) {
-            if !look.is_current() {
-                look.renew();
+            if !log.is_current() {
+                log.renew();
             }
-            for (begun, key) in begun.iter_mut().zip(keys) {
-                *begun = index.begin(key_hash(key.as_ref()));
+            for (lookup, key) in lookups.iter_mut().zip(keys) {
+                *lookup = index.begin(key_hash(key.as_ref()));
             }
-            begun.iter_mut().take(keys.len()).for_each(|begun| index.prefetch_entry(begun, &mut look));
-            for (key, begun) in keys.iter().map(AsRef::as_ref).zip(&begun) {
-                let newest = index.finish(begun, key, &look);
-                let lend = |entry: &Entry<'_>| self.verified(entry).map(|found| each(Some(found)));
-                match self.fast_path(key, begun.hash, &newest, &hidden, lend) {
-                    Fast::Found(()) => {}
-                    Fast::Absent => each(None),
-                    Fast::Undecided => each(self.value(Target::Key(key))?.map(Found::Owned)),
+            lookups.iter_mut().take(keys.len()).for_each(|lookup| index.prefetch_entry(lookup, &mut log));
+            for (key, lookup) in keys.iter().map(AsRef::as_ref).zip(&lookups) {
+                match index.finish(lookup, key, &log) {
+                    Newest::Plain(_, entry) if let Some(found) = self.live_value(&entry, &ranges) => {
+                        each(Some(found))
+                    }
+                    Newest::Absent => each(None),
+                    Newest::Plain(..) | Newest::Unsure => each(one_by_one(key)?),
                 }
             }
         }
         Ok(())
     }
 
-    /// Answers from the newest entry of a key. `newest` is that entry, if the inlined lookup could decode it.
-    /// `take` gets the entry if it is live. The caller must take `hidden` before it looks up the entry.
+    /// Calls `read` with the newest entry of `key` and its [`Self::key_exists`]; `None` if the key has no entry.
     #[inline(always)]
-    fn fast_path<T>(
+    fn with_newest<T>(
         self,
         key: &[u8],
         hash: u64,
-        newest: &Newest<'_>,
-        hidden: &RangeTombstoneSet,
-        take: impl FnMut(&Entry<'_>) -> Option<T>,
-    ) -> Fast<T> {
-        match newest {
-            Newest::Plain(_, entry) => self.decide(entry, hidden, take),
-            Newest::Absent => Fast::Absent,
-            Newest::Unsure => self.decode_and_decide(key, hash, hidden, take),
-        }
-    }
-
-    /// Finds a newest entry of any kind, such as one with a deadline or one in a namespace.
-    #[cold]
-    #[inline(never)]
-    fn decode_and_decide<T>(
-        self,
-        key: &[u8],
-        hash: u64,
-        hidden: &RangeTombstoneSet,
-        mut take: impl FnMut(&Entry<'_>) -> Option<T>,
-    ) -> Fast<T> {
+        mut read: impl FnMut(&Entry<'_>, Option<bool>) -> T,
+    ) -> Option<T> {
         let Self { state, keyspace, .. } = self;
-        let decide = |_, entry: &Entry<'_>| {
-            self.decide(entry, hidden, |entry| {
-                // The view that decided may be older than this one. So a namespace that this one shows
-                // existed for both.
-                state.namespaces.is_visible(keyspace, self.commits()).then(|| take(entry))?
-            })
-        };
-        state
-            .index
-            .see_newest(keyspace.keys(), &keyspace.full(key), keyspace.mixed(hash), decide)
-            .unwrap_or(Fast::Absent)
+        let ranges = state.index.range_tombstones();
+        state.index.see_newest(keyspace.keys(), &keyspace.full(key), keyspace.mixed(hash), |_, entry| {
+            // Checked after the entry: if the namespace exists now, it existed then.
+            let has_keyspace = || keyspace.is_own() || state.namespaces.is_visible(keyspace, self.commits());
+            read(entry, self.key_exists(entry, &ranges).filter(|_| has_keyspace()))
+        })
     }
 
+    /// Whether a key exists, by its newest entry; `None` if the general path must decide. The caller must take
+    /// `ranges` before it looks up the entry.
     #[inline(always)]
-    fn decide<T>(
-        self,
-        entry: &Entry<'_>,
-        hidden: &RangeTombstoneSet,
-        mut take: impl FnMut(&Entry<'_>) -> Option<T>,
-    ) -> Fast<T> {
+    fn key_exists(self, entry: &Entry<'_>, ranges: &RangeTombstoneSet) -> Option<bool> {
         if entry.is_damaged {
-            return Fast::Undecided;
+            return None;
         }
         // The published state is read only after the entry was found. If it includes the entry, the entry was
         // published and the newest of its key at some moment of the call.
         let now = || self.view.map_or_else(|| self.state.time.now(), |view| view.time);
-        match entry.visibility_at(self.commits(), hidden, now) {
-            Visibility::Live => take(entry).map_or(Fast::Undecided, Fast::Found),
-            Visibility::Dead if entry.kind == VersionKind::Tombstone => Fast::Absent,
+        match entry.visibility_at(self.commits(), ranges, now) {
+            Visibility::Live => Some(true),
+            Visibility::Dead if entry.kind == VersionKind::Tombstone => Some(false),
             // A put may have replaced the entry before it expired, or in the commit that deleted its range.
-            Visibility::Dead | Visibility::TooNew => Fast::Undecided,
+            Visibility::Dead | Visibility::TooNew => None,
         }
+    }
+
+    #[inline(always)]
+    fn live_value<'e>(self, entry: &Entry<'e>, ranges: &RangeTombstoneSet) -> Option<Found<'e>> {
+        if self.key_exists(entry, ranges)? { self.verified(entry) } else { None }
+    }
+
+    /// Reports a key without an entry, unless a close has released the index meanwhile.
+    #[inline(always)]
+    fn absent<R>(self) -> Result<Option<R>> {
+        self.state.lifecycle.check_open().map(|()| None)
     }
 
     /// The commits that the read sees. The time of the result has no meaning.
     #[inline(always)]
     fn commits(self) -> View {
-        self.view.copied().unwrap_or_else(|| {
-            let (sequence, tail) = self.state.published.both();
-            View { sequence, tail, ..View::default() }
-        })
+        if let Some(view) = self.view {
+            return *view;
+        }
+        let (sequence, tail) = self.state.published.both();
+        View { sequence, tail, ..View::default() }
     }
 
     /// The value of an entry, if it lies in one piece and passes its checksum.
