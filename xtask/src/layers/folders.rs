@@ -29,35 +29,47 @@ pub(super) struct Order {
     pub(super) modules: &'static [&'static str],
 }
 
-pub(super) const ORDERS: &[Order] = &[Order {
-    source: "crates/engine/src",
-    folder: &[],
-    modules: &[
-        "numbers",
-        "error",
-        "progress",
-        "planted",
-        "env",
-        "value",
-        "format",
-        "compression",
-        "options",
-        "log",
-        "record_log",
-        "index",
-        "state",
-        "read",
-        "write",
-        "check",
-        "maintenance",
-        "open",
-        "api",
-        "backup",
-        "repair",
-        "replica",
-        "fuzzing",
-    ],
-}];
+pub(super) const ORDERS: &[Order] = &[
+    Order {
+        source: "crates/engine/src",
+        folder: &[],
+        modules: &[
+            "numbers",
+            "error",
+            "progress",
+            "planted",
+            "env",
+            "value",
+            "format",
+            "compression",
+            "options",
+            "log",
+            "record_log",
+            "index",
+            "state",
+            "read",
+            "write",
+            "check",
+            "maintenance",
+            "open",
+            "api",
+            "backup",
+            "repair",
+            "replica",
+            "fuzzing",
+        ],
+    },
+    Order {
+        source: "crates/engine/src",
+        folder: &["index"],
+        modules: &["hash", "expiry", "gc", "ordered", "state"],
+    },
+    Order {
+        source: "crates/engine/src",
+        folder: &["index", "ordered"],
+        modules: &["run", "sort", "merge", "gaps", "list", "cursor", "ordered_index", "walk"],
+    },
+];
 
 /// Compares the files of `tree` with `orders`.
 pub(super) fn findings(tree: &Tree, orders: &[Order]) -> Vec<Finding> {

@@ -56,7 +56,7 @@ impl Entry<'_> {
 /// belong to no commit, so it uses the number of its frame.
 pub(crate) type Rank = (Sequence, u32);
 
-/// The log as the index reads it.
+/// The index's access to the entries of the log.
 pub(crate) trait Entries: Debug + Send + Sync {
     /// Calls `read` with the entry at `address`. Returns `None` if its segment was removed.
     fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R>;

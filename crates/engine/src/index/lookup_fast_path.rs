@@ -103,7 +103,7 @@ impl<E: Entries> Index<E> {
             // It was the newest entry of its key when it was found.
             Probe::At(address) => match reader.plain(address) {
                 Some(entry) if entry.key == key => Newest::Plain(address, entry),
-                Some(_) => self.plain_behind_others(key, hash, reader),
+                Some(_) => self.plain_after_others(key, hash, reader),
                 None => Newest::Unsure,
             },
             // Otherwise the key may be in a collision bucket.
@@ -114,12 +114,12 @@ impl<E: Entries> Index<E> {
 
     /// Continues a lookup whose first candidate belongs to another key, about one lookup in seventy.
     #[inline(never)]
-    fn plain_behind_others<'l>(&self, key: &[u8], hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
+    fn plain_after_others<'l>(&self, key: &[u8], hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
         let hash_of_another = |address| {
             let other = reader.plain(address).filter(|entry| entry.key != key)?;
             Some(key_hash(other.key))
         };
-        match self.slots.first_behind_others(hash, hash_of_another) {
+        match self.slots.first_after_others(hash, hash_of_another) {
             Probe::At(address) => match reader.plain(address) {
                 Some(entry) if entry.key == key => Newest::Plain(address, entry),
                 _ => Newest::Unsure,

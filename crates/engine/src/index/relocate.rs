@@ -126,9 +126,9 @@ impl<E: Entries> Index<E> {
         space: Space,
         entries: &mut [T],
         address: impl Fn(&T) -> Address,
-        piece: impl Fn(&mut T) -> &mut KeyWord,
+        key_word: impl Fn(&mut T) -> &mut KeyWord,
     ) {
-        sort(entries, &self.keys_of(space), address, piece);
+        sort(entries, &self.keys_of(space), address, key_word);
     }
 
     /// Records that compaction copied the entry at `from` to `to`, where it takes `bytes`.

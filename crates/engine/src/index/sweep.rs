@@ -20,6 +20,9 @@ use crate::format::space::Space;
 use crate::numbers::Sequence;
 use crate::planted::{NewerBug, planted};
 
+/// The number of keys that are swept under one hold of the lock.
+const SLICE: usize = 256;
+
 impl<E: Entries> Index<E> {
     /// Removes every key of a namespace, and calls `dropped` for each freed version. The records stay in the
     /// runs until their segments are removed. The cost is proportional to the keys.
@@ -199,6 +202,3 @@ impl<E: Entries> Index<E> {
         std::mem::take(&mut *self.ranges.deleted())
     }
 }
-
-/// The number of keys that are swept under one hold of the lock.
-const SLICE: usize = 256;

@@ -159,10 +159,10 @@ fn decode(bytes: &[u8]) -> Option<(Words, &[u8])> {
         }
         let mut left = held[number];
         while left != 0 {
-            let (entry, behind) = rest.split_first_chunk()?;
+            let (entry, remaining) = rest.split_first_chunk()?;
             let slot = left.trailing_zeros() as usize;
             line[slot % LINE_SLOTS] = Slot::of_entry(u64::from_le_bytes(*entry)).unwrap_or(Slot::EMPTY);
-            (rest, left) = (behind, left & (left - 1));
+            (rest, left) = (remaining, left & (left - 1));
         }
     }
     Some((words, rest))
@@ -195,9 +195,9 @@ mod tests {
         assert!(is_whole(&bytes, 3) && !is_whole(&bytes, 2) && !is_whole(&bytes, 4));
         let mut rest = &bytes[..];
         for page in &pages {
-            let (read, behind) = decode(rest).unwrap();
+            let (read, remaining) = decode(rest).unwrap();
             assert_eq!(read, *page);
-            rest = behind;
+            rest = remaining;
         }
         assert!(rest.is_empty());
         for cut in 0..bytes.len() {

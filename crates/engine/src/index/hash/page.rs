@@ -69,7 +69,7 @@ pub(super) fn home(mixed: Mixed) -> usize {
 
 /// The line `distance` lines after another, wrapping around.
 #[inline]
-pub(super) fn behind(line: usize, distance: usize) -> usize {
+pub(super) fn after(line: usize, distance: usize) -> usize {
     (line + distance) % LINES
 }
 
@@ -134,7 +134,7 @@ impl Page {
             if !continues {
                 return None;
             }
-            let words = self.line(behind(home, distance));
+            let words = self.line(after(home, distance));
             continues = is_closed(&words);
             Some((distance, words))
         })
@@ -144,7 +144,7 @@ impl Page {
     #[inline]
     pub(super) fn free_position(&self, home: usize) -> Option<(SlotPosition, usize)> {
         (0..LINES).find_map(|distance| {
-            let line = behind(home, distance);
+            let line = after(home, distance);
             Some((SlotPosition { line, slot: first_free(&self.line(line))? }, distance))
         })
     }
@@ -153,7 +153,7 @@ impl Page {
     #[inline(always)]
     pub(super) fn first(&self, home: usize, fingerprint: Fingerprint) -> Option<Address> {
         for distance in 0..LINES {
-            let words = self.line(behind(home, distance));
+            let words = self.line(after(home, distance));
             if let Some(slot) = fingerprint.among(&words).next() {
                 return Some(words[slot % LINE_SLOTS].address());
             }
@@ -174,7 +174,7 @@ impl Page {
         mut is_match: impl FnMut(Address) -> bool,
     ) -> Option<Address> {
         for distance in 0..LINES {
-            let words = self.line(behind(home, distance));
+            let words = self.line(after(home, distance));
             for slot in matching(&words) {
                 let address = words[slot % LINE_SLOTS].address();
                 if is_match(address) {
@@ -228,7 +228,7 @@ impl Page {
 
     /// Whether an entry has, or may have, passed a line on its way from home.
     fn is_passed(&self, line: usize) -> bool {
-        self.probe(behind(line, 1)).take(LINES - 1).any(|(between, words)| {
+        self.probe(after(line, 1)).take(LINES - 1).any(|(between, words)| {
             let needed = (between + 1).min(FAR);
             words.iter().any(|slot| slot.is_entry() && slot.distance() >= needed)
         })

@@ -8,7 +8,7 @@
 use std::hint::select_unpredictable;
 
 use super::filter::Filter;
-use super::page::{LAST, LINE_SLOTS, LINES, Page, Words, before, behind, first_free, home, is_closed};
+use super::page::{LAST, LINE_SLOTS, LINES, Page, Words, after, before, first_free, home, is_closed};
 use super::secret::Mixed;
 use super::slot::{FAR, Fingerprint, KNOWN_MIN, Slot};
 use crate::format::address::Address;
@@ -100,9 +100,9 @@ fn mark_passed(passed: &mut [bool; LINES], page: &Page, line: usize, distance: u
 /// Puts an entry into the first free slot from its home on. The entries come from one page, so they always
 /// fit.
 fn put(page: &mut Plan, filled: &mut [usize; LINES], entry: Slot, home: usize) {
-    let distance = (0..LINES).find(|distance| filled[behind(home, *distance)] < LINE_SLOTS);
+    let distance = (0..LINES).find(|distance| filled[after(home, *distance)] < LINE_SLOTS);
     let distance = distance.expect("no more entries move than a page has slots");
-    let line = behind(home, distance);
+    let line = after(home, distance);
     page[line][filled[line]] = entry.at_distance(distance);
     filled[line] += 1;
 }

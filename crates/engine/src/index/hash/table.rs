@@ -8,7 +8,7 @@ mod checkpoint;
 use super::directory::{Directory, PAGES_MAX};
 use super::filter::Filter;
 use super::freeze::Freeze;
-use super::page::{LINE_SLOTS, PAGE_SLOTS, Page, SlotPosition, behind, home};
+use super::page::{LINE_SLOTS, PAGE_SLOTS, Page, SlotPosition, after, home};
 use super::secret::{Mixed, Secret};
 use super::slot::{Fingerprint, Slot};
 use super::split::Split;
@@ -222,7 +222,7 @@ impl SlotTable {
 
     /// Like [`Self::first`], but skips the entries of other keys. `hash_of_another` returns the hash of an
     /// entry if its key is readable and is not the sought key.
-    pub(crate) fn first_behind_others(
+    pub(crate) fn first_after_others(
         &self,
         hash: u64,
         mut hash_of_another: impl FnMut(Address) -> Option<u64>,
@@ -255,7 +255,7 @@ impl SlotTable {
     #[inline]
     pub(crate) fn fetch(&self, hash: u64) {
         let started = self.start_ahead(hash);
-        started.page.prefetch(behind(home(started.mixed), 1));
+        started.page.prefetch(after(home(started.mixed), 1));
     }
 
     /// Starts [`Self::first`], and prefetches the memory that it will read.
@@ -395,7 +395,7 @@ impl SlotTable {
         let fingerprint = Fingerprint::new(mixed, place.consumed);
         let mut same = 0;
         for (distance, words) in page.probe(home(mixed)) {
-            let line = behind(home(mixed), distance);
+            let line = after(home(mixed), distance);
             for slot in fingerprint.among(&words) {
                 let word = words[slot];
                 let Some(own) = hash_of(word.address()).into() else { continue };
@@ -461,7 +461,7 @@ fn search(
 ) -> Search {
     let mut refused = 0;
     for (distance, words) in page.probe(home) {
-        let line = behind(home, distance);
+        let line = after(home, distance);
         for slot in fingerprint.among(&words) {
             let address = words[slot % LINE_SLOTS].address();
             if is_match(address) {

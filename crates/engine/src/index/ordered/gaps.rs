@@ -115,9 +115,9 @@ impl Gaps {
             }
             let (start, gap) = (start.clone(), Gap { dead: gap.dead / 2, ..gap.clone() });
             held.gaps.remove(&start);
-            let behind = [key, b"\0"].concat();
-            if behind < gap.end {
-                held.gaps.insert(behind, gap.clone());
+            let successor = [key, b"\0"].concat();
+            if successor < gap.end {
+                held.gaps.insert(successor, gap.clone());
             }
             if *start < *key {
                 held.gaps.insert(start, Gap { end: key.to_vec(), ..gap });

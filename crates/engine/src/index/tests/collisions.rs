@@ -10,15 +10,15 @@ fn f15_two_keys_with_one_hash_and_the_entry_stored_under_it_stay_apart() {
     let mut store = Store::default();
     let (keys, hash) = (flooded_keys(3), flooded_hash());
     // The eight bytes of the hash are an ordinary key as well, with a hash of its own.
-    let spelled = hash.to_be_bytes();
+    let encoded = hash.to_be_bytes();
     store.write(&[keyed(&keys[0], PLAIN)]);
     store.write(&[keyed(&keys[1], PLAIN)]);
-    store.write(&[(Space::Hashes, &spelled, PLAIN)]);
-    store.write(&[keyed(&spelled, PLAIN)]);
+    store.write(&[(Space::Hashes, &encoded, PLAIN)]);
+    store.write(&[keyed(&encoded, PLAIN)]);
     let now = store.view(4, 0);
     assert_eq!([0, 1, 2].map(|number| store.get(&keys[number], 4, 0)), [Some(1), Some(2), None]);
     assert_eq!(store.index.get_hash_only(hash, now).map(|found| found.bytes), Some(3));
-    assert_eq!(store.get(&spelled, 4, 0), Some(4));
+    assert_eq!(store.get(&encoded, 4, 0), Some(4));
     let newest = |sequence| {
         let found = store.index.newest_with_hash(hash, store.view(sequence, 0));
         found.map(|(space, _, found)| (space, found.bytes))

@@ -62,7 +62,7 @@ fn f12_a_view_before_the_oldest_snapshot_gets_no_outdated_version() {
             store.log.remove(1);
         }
         let found = store.index.get(b"k", hash_of(Space::Keys, b"k"), late);
-        assert_eq!(found, None, "the horizon is {:?}", store.index.oldest_snapshot());
+        assert_eq!(found, None, "the oldest snapshot is {:?}", store.index.oldest_snapshot());
         assert_eq!(store.get(b"k", 3, 0), Some(17));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use crate::index::hash::SlotTable;
-use crate::index::hash::page::{LAST, LINES, Page, behind, home, is_closed};
+use crate::index::hash::page::{LAST, LINES, Page, after, home, is_closed};
 use crate::index::hash::slot::{FAR, Fingerprint, Slot};
 
 /// Checks every slot of a table that holds these addresses, each with its hash.
@@ -55,8 +55,8 @@ fn check_entry(
     assert!(Fingerprint::new(mixed, place.consumed).matches(slot), "an entry with wrong bits");
     assert!((1..=12).contains(&slot.known()), "a fingerprint of {} bits", slot.known());
     let mut distance = 0;
-    while behind(home(mixed), distance) != line {
-        let on_the_way = behind(home(mixed), distance);
+    while after(home(mixed), distance) != line {
+        let on_the_way = after(home(mixed), distance);
         assert!(is_closed(&page.line(on_the_way)), "an entry behind an open line");
         passed[on_the_way] = true;
         distance += 1;

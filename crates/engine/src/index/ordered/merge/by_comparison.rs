@@ -44,7 +44,7 @@ pub(crate) fn merge<K: Keys, V: MergeFilter>(
     let (mut current, mut history) =
         (Output::new(runs, records, keys.scratch()), Output::new(runs, 0, keys.scratch()));
     let mut placer = Placer::new(runs, scope);
-    let deleted = DeletedRanges::behind(current.writer.prefix(), filter);
+    let deleted = DeletedRanges::after_prefix(current.writer.prefix(), filter);
     let (mut versions, mut done) = (Vec::new(), 0_usize);
     loop {
         done += 1;

@@ -63,7 +63,7 @@ pub(crate) fn merge<K: Keys, V: MergeFilter>(
         current: Output::new(&sources, records, keys.scratch()),
         history: Output::new(&sources, 0, keys.scratch()),
         to_read: Vec::new(),
-        deleted: DeletedRanges::behind(&runs[0].prefix[..sources.depth], filter),
+        deleted: DeletedRanges::after_prefix(&runs[0].prefix[..sources.depth], filter),
     };
     let mut from = vec![0; runs.len()];
     let slice = keys.tuning().slice_records;

@@ -16,7 +16,7 @@ pub(crate) struct DeletedRanges {
 
 impl DeletedRanges {
     /// The deleted ranges among the keys that begin with `prefix`, as key words after that prefix.
-    pub(crate) fn behind(prefix: &[u8], filter: &impl MergeFilter) -> Self {
+    pub(crate) fn after_prefix(prefix: &[u8], filter: &impl MergeFilter) -> Self {
         let key_word = |bound: &[u8]| PartialKey::of(&bound[prefix.len()..]).key_word;
         let bounds = |(lower, upper): (&[u8], Option<&[u8]>)| {
             let first = match compare_to_prefix(lower, prefix) {
@@ -82,7 +82,7 @@ mod tests {
         for prefix in [&b""[..], b"lo", b"log:"] {
             for lower in [&b""[..], b"a", b"log:", b"log:12345678", b"m"] {
                 for upper in [None, Some(&b"b"[..]), Some(b"log:123456789"), Some(b"log;"), Some(b"zz")] {
-                    let deleted = DeletedRanges::behind(prefix, &Range(lower, upper));
+                    let deleted = DeletedRanges::after_prefix(prefix, &Range(lower, upper));
                     for key in keys.iter().filter(|key| key.starts_with(prefix)) {
                         let is_in = lower <= *key && upper.is_none_or(|upper| *key < upper);
                         let may_be = deleted.may_hold(PartialKey::of(&key[prefix.len()..]).key_word);
@@ -91,7 +91,7 @@ mod tests {
                 }
             }
         }
-        let far = DeletedRanges::behind(b"log:", &Range(b"a", Some(b"b")));
+        let far = DeletedRanges::after_prefix(b"log:", &Range(b"a", Some(b"b")));
         assert!(far.is_empty(), "no key of the run is deleted");
     }
 }

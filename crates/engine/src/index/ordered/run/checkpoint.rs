@@ -46,14 +46,14 @@ impl RunLayout {
     }
 
     fn offsets(self) -> Offsets {
-        let behind = |start: u64, bytes: u64| align_up(start + bytes, ALIGN);
-        let pointers = behind(0, 8 * self.records);
-        let fences = behind(pointers, 8 * self.records);
-        let blocks = behind(fences, 8 * self.blocks());
-        let samples = behind(blocks, 8 * self.blocks());
-        let arena = behind(samples, 8 * self.blocks().div_ceil(BLOCK as u64));
-        let prefix = behind(arena, self.arena_bytes);
-        Offsets { pointers, fences, blocks, samples, arena, prefix, end: behind(prefix, self.prefix_bytes) }
+        let after = |start: u64, bytes: u64| align_up(start + bytes, ALIGN);
+        let pointers = after(0, 8 * self.records);
+        let fences = after(pointers, 8 * self.records);
+        let blocks = after(fences, 8 * self.blocks());
+        let samples = after(blocks, 8 * self.blocks());
+        let arena = after(samples, 8 * self.blocks().div_ceil(BLOCK as u64));
+        let prefix = after(arena, self.arena_bytes);
+        Offsets { pointers, fences, blocks, samples, arena, prefix, end: after(prefix, self.prefix_bytes) }
     }
 
     /// The size of the whole run, a multiple of 64. Returns `None` if the lengths are impossible.

@@ -76,7 +76,7 @@ pub(crate) struct Realigner {
     /// How far the new depth lies before the old one.
     before: usize,
     /// How far it lies after the old one. At least one of the two is 0.
-    behind: usize,
+    after: usize,
 }
 
 impl Realigner {
@@ -84,7 +84,7 @@ impl Realigner {
     pub(crate) fn new(block_prefix: BlockPrefix<'_>, depth: usize) -> Self {
         let length = block_prefix.len();
         let front = if depth < length { block_prefix.front(depth) } else { 0 };
-        Self { front, before: length.saturating_sub(depth), behind: depth.saturating_sub(length) }
+        Self { front, before: length.saturating_sub(depth), after: depth.saturating_sub(length) }
     }
 
     /// The partial key at the new depth. If that depth is greater than the old one, the key must end within
@@ -99,12 +99,12 @@ impl Realigner {
             let shifted = if self.before < WIDTH { key_word >> (8 * self.before) } else { 0 };
             #[expect(clippy::cast_possible_truncation, reason = "nine at most")]
             PartialKey { key_word: self.front | shifted, length_code: length_code as u8 }
-        } else if self.behind > 0 {
-            let shifted = if self.behind < WIDTH { key_word << (8 * self.behind) } else { 0 };
+        } else if self.after > 0 {
+            let shifted = if self.after < WIDTH { key_word << (8 * self.after) } else { 0 };
             #[expect(clippy::cast_possible_truncation, reason = "nine at most")]
             PartialKey {
                 key_word: shifted,
-                length_code: usize::from(length_code).saturating_sub(self.behind) as u8,
+                length_code: usize::from(length_code).saturating_sub(self.after) as u8,
             }
         } else {
             partial_key

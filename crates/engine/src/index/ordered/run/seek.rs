@@ -52,9 +52,9 @@ impl<'k, K: Keys> SeekReader<'k, K> {
 /// Whether some records certainly have a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Certainty {
-    /// They have it.
+    /// The records have the key.
     Surely,
-    /// Those that are damaged may have it.
+    /// The damaged records among them may have the key.
     Perhaps,
 }
 

@@ -248,9 +248,9 @@ impl<'r> Reader<'r> {
     ) -> Result<Option<T>, E> {
         while !self.rest.is_empty() {
             if self.rest.len() < self.unrequested.len() + STEP_BYTES {
-                let (step, behind) = self.unrequested.split_at(STEP_BYTES.min(self.unrequested.len()));
+                let (step, later) = self.unrequested.split_at(STEP_BYTES.min(self.unrequested.len()));
                 will_read_now(step);
-                self.unrequested = behind;
+                self.unrequested = later;
             }
             let (item, is_copied) = self.record().expect("the records were written a moment ago");
             self.found = if is_copied { None } else { key_of(&item)? };
