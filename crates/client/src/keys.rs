@@ -8,6 +8,7 @@ use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 
 use crate::batch::{Batch, bytes};
 use crate::caller::Caller;
+use crate::namespace::Within;
 use crate::view::View;
 use crate::wire::{
     BatchRequest, Bounds, Consistency, DescribeRequest, DescribeResponse, Estimate, ExtentRequest,
@@ -15,7 +16,6 @@ use crate::wire::{
     PruneBatches, PruneBatchesRequest, RangeRequest, RangeResponse, Row, WriteRequest, WriteResult, call,
     reply,
 };
-use crate::within::Within;
 
 /// How many calls for deadlines are in flight at a time.
 const DESCRIBES_MAX: usize = 256;

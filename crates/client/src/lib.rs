@@ -35,12 +35,12 @@ mod keys;
 pub mod keyspace;
 mod kv_backend;
 mod limits;
+mod namespace;
 pub mod security;
 mod staging;
 mod tokens;
 mod view;
 pub mod wire;
-mod within;
 
 pub use batch::{Batch, Expect, Expiry};
 pub use caller::{Caller, InterfaceLimits};
@@ -55,11 +55,11 @@ pub use limits::{
     KEY_BYTES_MAX, MESSAGE_BYTES_MAX, OPERATIONS_MAX, PAGE_BYTES_MAX, PROTOCOL_VERSION, VALUE_BYTES_MAX,
     WRITE_BYTES_MAX,
 };
+pub use namespace::Within;
 pub use security::Security;
 pub use tokens::Tokens;
 pub use view::View;
 pub use wire::{Consistency, Failure, FailureKind};
-pub use within::Within;
 
 pub use bytes::Bytes;
 pub use pentad_traits::{

@@ -5,10 +5,10 @@
 
 use std::fmt;
 
-use pentad_client::wire::{self, FailureKind};
+use pentad_client::wire;
+use pentad_client::wire::{Failure, FailureKind};
 use pentad_traits::ErrorCode;
-
-use crate::requests::failure_of;
+use tonic::Status;
 
 /// A result of a node.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -190,6 +190,50 @@ impl From<Error> for String {
     fn from(error: Error) -> Self {
         error.to_string()
     }
+}
+
+/// The failure that callers get for an error of the engine.
+pub(crate) fn failure_of(error: &pentad_engine::Error) -> Failure {
+    use pentad_engine::ErrorKind as Engine;
+
+    let kind = match error.kind() {
+        Engine::InvalidInput => FailureKind::InvalidInput,
+        Engine::KeyNotFound => FailureKind::KeyNotFound,
+        Engine::LimitExceeded => FailureKind::LimitExceeded,
+        Engine::WrongType => FailureKind::WrongType,
+        Engine::NotRetained => FailureKind::Pruned,
+        Engine::DiskFull => FailureKind::DiskFull,
+        Engine::NotAStore if error.is_newer_format() => FailureKind::Unsupported,
+        Engine::Damaged | Engine::NotAStore | Engine::StoreNotFound => FailureKind::Damaged,
+        Engine::Closed | Engine::Poisoned | Engine::ReadOnly | Engine::Cancelled => FailureKind::Stopped,
+        Engine::Conflict => FailureKind::Unavailable,
+        Engine::Locked => FailureKind::Unspecified,
+        _ => FailureKind::Io,
+    };
+    let failure = Failure::new(kind, error.to_string());
+    match (error.kind(), error.io_kind()) {
+        (Engine::Io, Some(std::io::ErrorKind::PermissionDenied)) => {
+            failure.with_code(ErrorCode::StoragePermissionDenied)
+        }
+        (Engine::Poisoned, _) => failure.with_code(ErrorCode::StorageIoError),
+        _ => failure,
+    }
+}
+
+/// The failure behind an error of the keyspace.
+pub(crate) fn failure_in(error: &pentad_keyspace::Error) -> Failure {
+    let known = error.cause::<Failure>().cloned().or_else(|| error.cause().map(failure_of));
+    known.unwrap_or_else(|| Failure::new(FailureKind::Io, error.to_string()))
+}
+
+/// The status of a failed call. The details hold the complete error.
+pub(crate) fn status_of(error: Error) -> Status {
+    Failure::from(error).into()
+}
+
+/// The error that a status contains.
+pub(crate) fn error_of(status: &Status) -> Error {
+    Failure::from(status.clone()).into()
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
-//! The way into a node for clients that speak another protocol than its own.
+//! Serves clients that speak another protocol, such as Redis or etcd.
 //!
-//! Invariant: these clients pass the same checks as all others. Connections are encrypted where the node has certificates, a token is needed
-//! where the node asks for one, and the token's scopes and rate are checked for each call.
+//! Invariants:
+//! - These clients pass the same checks as all others. A node with certificates encrypts their connections. A
+//!   node that asks for tokens checks the scopes and the rate of the token for each call.
+//! - The `may_` methods of [`Guest`] read no key of the request, so a refusal reveals nothing about it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,27 +13,27 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
-use pentad_client::wire::complete::{self as wire, WatchRequest, WatchResponse};
-use pentad_client::wire::{call, reply};
+use pentad_client::security::Scope;
+use pentad_client::wire::complete::{WatchRequest, WatchResponse};
+use pentad_client::wire::{call, complete as wire, reply};
 use pentad_client::{Caller, CompleteCaller, Failure, FailureKind, InterfaceLimits};
 use pentad_engine::Store;
-use pentad_keyspace::Keyspace;
+use pentad_keyspace::{KeyRange, Keyspace};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::access::Access;
+use crate::env;
 use crate::error::{Error, Result};
+use crate::handler::{Admitted, Answers as _};
 use crate::keyspace::{Host, Replica};
-use crate::node::{Node, Shared, listen_on};
-use crate::seams;
-use crate::server::{
-    Accepted, Admitted, Answers as _, Guard, Handshakes, Listener, NO_TOKEN, Purpose, Transport,
-};
+use crate::node::Node;
+use crate::server::{Guard, NO_TOKEN};
+use crate::state::Shared;
 use crate::telemetry::Reason;
-
-mod rights;
+use crate::transport::{Accepted, Handshakes, Listener, Purpose, Transport, listen_on};
 
 /// How long a client may take for the TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
@@ -303,8 +305,8 @@ impl Node {
                 Gateway { shared, guard, peer: None, limits, runtime: Handle::current() },
             );
             let (working, insider) = (Arc::clone(&protocol), gateway.clone());
-            seams::spawn(async move { working.work(insider).await });
-            seams::spawn(accept(listener, protocol, gateway));
+            env::spawn(async move { working.work(insider).await });
+            env::spawn(accept(listener, protocol, gateway));
             Ok(bound)
         })
         .await
@@ -326,7 +328,7 @@ async fn accept<P: Protocol>(listener: TcpListener, protocol: Arc<P>, gateway: G
         let open = gateway.shared.telemetry.connections.one();
         let (protocol, handshakes) = (Arc::clone(&protocol), handshakes.clone());
         let gateway = Gateway { peer: Some(peer), ..gateway.clone() };
-        seams::spawn(async move {
+        env::spawn(async move {
             if let Some(stream) = encrypted(stream, handshakes).await {
                 protocol.serve(Connection { stream, peer }, gateway).await;
             }
@@ -339,4 +341,44 @@ async fn encrypted(stream: TcpStream, handshakes: Option<Arc<Handshakes>>) -> Op
     let Some(handshakes) = handshakes else { return Some(Transport::Plain(stream)) };
     let (stream, _) = tokio::time::timeout(HANDSHAKE_MAX, handshakes.greet(stream)).await.ok()??;
     Some(Transport::Encrypted(Box::new(stream)))
+}
+
+#[expect(clippy::missing_errors_doc, reason = "each method describes its refusal")]
+impl Guest {
+    /// Fails unless the token may read these keys of a namespace.
+    pub fn may_read(
+        &self,
+        namespace: &str,
+        ranges: impl IntoIterator<Item = KeyRange>,
+    ) -> pentad_keyspace::Result<()> {
+        Ok(self.access.check_ranges(&[Scope::Read], namespace, ranges)?)
+    }
+
+    /// Fails unless the token may write these keys of a namespace.
+    pub fn may_write(
+        &self,
+        namespace: &str,
+        ranges: impl IntoIterator<Item = KeyRange>,
+    ) -> pentad_keyspace::Result<()> {
+        Ok(self.access.check_ranges(&[Scope::Write], namespace, ranges)?)
+    }
+
+    /// Fails unless the token may both write and read these keys of a namespace.
+    pub fn may_update(
+        &self,
+        namespace: &str,
+        ranges: impl IntoIterator<Item = KeyRange>,
+    ) -> pentad_keyspace::Result<()> {
+        Ok(self.access.check_ranges(&[Scope::Write, Scope::Read], namespace, ranges)?)
+    }
+
+    /// Fails unless the token may prune the batch log.
+    pub fn may_prune(&self) -> pentad_keyspace::Result<()> {
+        Ok(self.access.check_scope(Some(Scope::Admin))?)
+    }
+
+    /// Counts a call that does not go through [`Guest::keyspace`], and fails if the token makes too many.
+    pub fn may_call(&self) -> pentad_keyspace::Result<()> {
+        Ok(self.access.count()?)
+    }
 }

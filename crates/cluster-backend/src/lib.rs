@@ -28,28 +28,35 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod calls;
 mod client_api;
 mod clock;
 mod command;
 mod disk;
+mod env;
 mod error;
 mod gateway;
+mod handler;
+mod health;
 mod http;
+mod identity;
 mod keyspace;
 mod kv_backend;
+mod maintenance;
+mod membership;
 mod node;
 mod peers;
 mod planted;
 mod raft;
 mod random;
-mod requests;
-mod seams;
+mod reads;
 mod server;
 #[cfg(test)]
 mod simulation;
+mod state;
 mod store_engine;
 mod telemetry;
-mod troubles;
+mod transport;
 
 pub use error::{Error, ErrorKind, Result};
 pub use gateway::{Connection, Gateway, Guest, Protocol};

@@ -9,7 +9,7 @@ use pentad_client::wire::complete::cluster_client::ClusterClient;
 use pentad_client::wire::complete::peer_client::PeerClient;
 use tonic::transport::Endpoint;
 
-use crate::seams::Channel;
+use crate::env::Channel;
 
 /// Longest message between nodes in bytes. An append holds at least one entry, and an entry can be as large
 /// as the largest write.
@@ -74,6 +74,9 @@ pub(crate) fn client(channel: Channel) -> PeerClient<Channel> {
 pub(crate) fn cluster_client(channel: Channel) -> ClusterClient<Channel> {
     ClusterClient::new(channel)
 }
+
+/// The versions of the protocol between nodes that this program supports.
+pub(crate) const VERSIONS: [u32; 1] = [1];
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,7 @@
 //! Random bytes from the operating system, for ids that must be unique and for file names.
 
+use crate::env;
 use crate::error::{Error, ErrorKind, Result};
-use crate::seams;
 
 /// A random id of 16 bytes.
 pub(crate) fn id() -> Result<[u8; 16]> {
@@ -17,7 +17,7 @@ pub(crate) fn number() -> Result<u64> {
 }
 
 fn fill(bytes: &mut [u8]) -> Result<()> {
-    seams::environment().random.fill(bytes).map_err(|error| {
+    env::environment().random.fill(bytes).map_err(|error| {
         Error::new(ErrorKind::Io, format!("the operating system gave no random bytes: {error}"))
     })
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::background::{Background, drive};
-use super::connecting::connect;
+use super::discovery::connect;
 use super::handle::Client;
 use crate::caller::InterfaceLimits;
 use crate::security::Security;

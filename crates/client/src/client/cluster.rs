@@ -15,7 +15,7 @@ use super::address::Route;
 use super::attempts::is_passing;
 use super::backoff::Backoff;
 use super::backup::BackupStream;
-use super::connecting::status;
+use super::discovery::status;
 use super::handle::Client;
 use super::link::Link;
 use crate::caller::Caller as _;

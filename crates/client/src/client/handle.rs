@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use super::background::Background;
 use super::builder::ClientBuilder;
 use super::cluster::Cluster;
-use super::directory::Directory;
+use super::known_nodes::Directory;
 use super::newest_first::NewestFirst;
 use super::session::Session;
 use super::watch::{Watch, WatchFilter, WatchFrom};

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
+use super::call_stream::Outbound;
 use super::handle::Client;
-use super::line::Outbound;
 use super::link::Link;
 use crate::wire::complete::{Nothing, ViewCall, ViewRequest, call, view_request};
 

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use super::address::{Dialer, Route};
 use super::backoff::Backoff;
-use super::line::{Line, Lost, Outbound};
+use super::call_stream::{Line, Lost, Outbound};
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::wire::complete::cluster_client::ClusterClient;
 use crate::wire::complete::keys_client::KeysClient;

@@ -1,14 +1,17 @@
-//! The network client: one handle for a cluster, which works on while nodes fail and leaders change.
+//! The network client: one handle for a cluster, which keeps working while nodes fail and leaders change.
 //!
-//! - `handle.rs`: the [`Client`] itself; `builder.rs` has its options, and `interfaces.rs` its five traits.
-//! - `calling.rs`: executes one call, node by node, until its deadline. `attempts.rs` derives the outcome of
-//!   a write from the attempts.
-//! - `directory.rs`: the known nodes and the probable leader.
-//! - `link.rs`: the connection to one node. `line.rs`: the stream on it, which carries many calls and replies
-//!   at a time.
-//! - `background.rs`: a private runtime, for callers that have none or that block.
-//! - `hold.rs`: the nodes that hold a view, and its release.
-//! - `session.rs`: numbers the writes, so that they can be repeated safely.
+//! | file | contents |
+//! | --- | --- |
+//! | `handle`, `builder`, `interfaces` | the [`Client`], its options, and its five traits |
+//! | `discovery`, `known_nodes` | finds the nodes and the probable leader, and remembers them |
+//! | `retry`, `backoff` | executes one call, node by node, until its deadline |
+//! | `attempts` | derives the outcome of a write from its attempts |
+//! | `session` | numbers the writes, so that they can be repeated safely |
+//! | `address`, `link`, `call_stream` | the connection to one node, and the stream of calls on it |
+//! | `background` | a private runtime, for callers that have none or that block |
+//! | `hold` | the nodes that hold a view, and its release |
+//! | `watch`, `newest_first` | streams of changes, and of entries by age |
+//! | `cluster`, `maintenance`, `backup` | calls for operators |
 
 mod address;
 mod attempts;
@@ -16,17 +19,17 @@ mod background;
 mod backoff;
 mod backup;
 mod builder;
-mod calling;
+mod call_stream;
 mod cluster;
-mod connecting;
-mod directory;
+mod discovery;
 mod handle;
 mod hold;
 mod interfaces;
-mod line;
+mod known_nodes;
 mod link;
 mod maintenance;
 mod newest_first;
+mod retry;
 mod session;
 mod watch;
 

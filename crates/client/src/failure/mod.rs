@@ -1,8 +1,8 @@
 //! Failures: their constructors, their conversion to the errors of the traits, and their encoding in a gRPC
 //! status.
 
+mod constructors;
 mod errors;
-mod making;
 mod status;
 
 pub(crate) use status::{heard, never_left};

@@ -12,7 +12,7 @@ use pentad_keyspace::{
     View, async_trait,
 };
 
-use super::reading::{Reading, lookups};
+use super::paged_read::{Reading, lookups};
 use super::retained::Retained;
 use crate::Client;
 use crate::client::Hold;

@@ -4,14 +4,14 @@
 //! | --- | --- |
 //! | `remote` | the keyspace of a client |
 //! | `held` | a view that a node holds |
-//! | `reading` | one read on a view, page by page |
+//! | `paged_read` | one read on a view, page by page |
 //! | `retained` | a view that no node holds, for nodes without held views |
 //! | `watch` | watches and the batch log |
 //! | `calls`, `turn`, `write`, `upload` | the parts that a node shares with a client |
 
 pub mod calls;
 mod held;
-mod reading;
+mod paged_read;
 mod remote;
 mod retained;
 pub mod turn;

@@ -11,7 +11,7 @@ use pentad_keyspace::{
 };
 
 use super::held::{Held, info_of, or_older, rows, scan_of};
-use super::reading::{Reading, lookups};
+use super::paged_read::{Reading, lookups};
 use super::retained::{Retained, describe, key_of, keys_of, too_old};
 use super::watch::{self, RemoteWatch};
 use super::{calls, turn, write};

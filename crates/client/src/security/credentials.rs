@@ -22,7 +22,6 @@ use super::presented::Presented;
 use super::secrets::redact;
 use super::settings::Security;
 use super::validity::not_after;
-use super::{CLIENT_PROTOCOL, NODE_PROTOCOL};
 
 /// The maximum age of the files' contents when a client connects.
 const FRESH: Duration = Duration::from_secs(1);
@@ -363,3 +362,9 @@ fn unfit(certificate: &Read, key: &Read, error: &rustls::Error) -> String {
         error => format!("{certificate} and {key} cannot be used: {error}"),
     }
 }
+
+/// The ALPN protocol of nodes, which then have to present a certificate.
+pub const NODE_PROTOCOL: &[u8] = b"pentad-node";
+
+/// The ALPN protocol of clients: plain HTTP/2.
+pub const CLIENT_PROTOCOL: &[u8] = b"h2";

@@ -13,7 +13,6 @@
 //! | `presented` | checks whether others accept the certificates of a node |
 //! | `connector` | encrypted connections to nodes |
 //! | `fault` | explains failed handshakes, with the remedy |
-//! | `protocols` | the ALPN protocols of clients and nodes |
 //! | `validity` | reads the expiry of a certificate |
 //! | `secrets` | removes tokens and keys from messages |
 //! | `token` | tokens, and the records that nodes store of them |
@@ -24,7 +23,6 @@ mod credentials;
 mod fault;
 mod files;
 mod presented;
-mod protocols;
 mod secrets;
 mod settings;
 mod token;
@@ -32,10 +30,10 @@ mod validity;
 
 pub use chain::{check_address, check_chain};
 pub use connector::{Connector, Encrypted};
+pub use credentials::{CLIENT_PROTOCOL, NODE_PROTOCOL};
 pub use credentials::{Credentials, News, Role};
 pub use fault::{Fault, explain};
 pub use files::{CA, CA_KEY, NODE, NODE_CA, NODE_CA_KEY, NODE_KEY, SERVER, SERVER_KEY, TOKEN};
-pub use protocols::{CLIENT_PROTOCOL, NODE_PROTOCOL};
 pub use secrets::redact;
 pub use settings::Security;
 pub use token::{Grant, Scope, TOKENS, Token, TokenRecord};

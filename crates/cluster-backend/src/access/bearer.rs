@@ -11,9 +11,10 @@ use pentad_client::security::{Scope, TOKENS, Token, TokenRecord, date};
 use pentad_client::wire::complete::{NamespacesResponse, StatusResponse, WriteRequest, call};
 use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::KeyRange;
+use pentad_traits::ErrorCode;
+use tonic::{Code, Status};
 
 use super::rate::{Rate, Rates};
-use super::refusal::denied;
 use super::scope;
 use crate::telemetry::Reason;
 
@@ -228,4 +229,24 @@ impl Access {
 /// Only administrators have access to the namespace with the token records.
 pub(super) fn is_closed(namespace: &str) -> bool {
     namespace == TOKENS
+}
+
+/// The advice for a client without a valid token.
+const REMEDY: &str = "pass a token with --token-file or PENTAD_TOKEN; `pentad token create` makes one";
+
+/// The failure of a call that the client may not make. The code identifies it for programs.
+pub(super) fn denied(why: String) -> Failure {
+    Failure::new(FailureKind::Unspecified, format!("{why}; {REMEDY}"))
+        .with_code(ErrorCode::StoragePermissionDenied)
+}
+
+/// The refusal of a request without a token.
+pub(crate) fn unnamed() -> Status {
+    refuse(Code::Unauthenticated, denied("this node serves no client without a token".to_owned()))
+}
+
+/// Sends a failure with the status `code`, and leaves the rest unchanged.
+pub(crate) fn refuse(code: Code, failure: Failure) -> Status {
+    let status = Status::from(failure);
+    Status::with_details(code, status.message(), status.details().to_vec().into())
 }

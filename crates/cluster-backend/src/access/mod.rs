@@ -1,14 +1,17 @@
 //! Access control: the tokens of clients.
 //!
-//! The record of each token is stored in a namespace, so every node decides by its own replica. `bearer`
-//! looks up the token of a client anew for each call, `scope` decides what a record permits, `rate` limits
-//! the calls of a token, and `refusal` has the errors for rejected requests.
+//! A namespace stores the record of each token, so every node decides by its own replica.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `bearer` | looks up the token of a client for each call, and builds the refusals |
+//! | `scope` | decides which calls a record permits |
+//! | `rate` | limits the calls per second of a token |
 
 mod bearer;
 mod rate;
-mod refusal;
 mod scope;
 
 pub(crate) use bearer::{Access, Bearer, TokenStore};
+pub(crate) use bearer::{refuse, unnamed};
 pub(crate) use rate::Rates;
-pub(crate) use refusal::{refuse, unnamed};

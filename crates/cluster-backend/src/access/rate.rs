@@ -1,7 +1,8 @@
-//! How many calls a token may make in a second on this node.
+//! Limits the calls per second of each token on this node.
 //!
-//! Invariant: a token that was silent may make one second's calls at once, and then one each time a call's share of a second has passed.
-//! Uses the generic cell rate algorithm: one number for each token, changed without a lock.
+//! Invariant: an idle token may make the calls of one second in a burst, and further calls only at the
+//! configured rate. This is the generic cell rate algorithm: one number for each token, changed without a
+//! lock.
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;

@@ -266,5 +266,4 @@ fn is_within(bounds: &Bounds, prefix: &[u8]) -> bool {
 }
 
 #[cfg(test)]
-#[path = "scope_tests.rs"]
 mod tests;

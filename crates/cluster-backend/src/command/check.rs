@@ -6,7 +6,7 @@ use prost::Message as _;
 
 use super::write::{expiry_of, not_alone, unknown};
 use crate::error::{Error, ErrorKind, Result};
-use crate::requests::engine_bounds;
+use crate::reads::engine_bounds;
 
 /// The length of the id of an upload.
 const UPLOAD_ID_BYTES: usize = 16;

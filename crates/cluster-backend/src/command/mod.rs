@@ -3,15 +3,13 @@
 //! Invariant: the batch depends on the command alone, so all replicas apply the same changes.
 
 mod check;
-mod fixed;
-mod large;
+pub(crate) mod leader;
 mod long_values;
-mod result;
 mod write;
 
 pub(crate) use check::{check_write, decode_part};
-pub(crate) use fixed::fix_times;
-pub(crate) use large::may_delete_many;
+pub(crate) use leader::fix_times;
+pub(crate) use leader::may_delete_many;
 pub(crate) use long_values::{long_put, long_puts};
-pub(crate) use result::write_result;
+pub(crate) use write::write_result;
 pub(crate) use write::{StagedValues, batch_of};

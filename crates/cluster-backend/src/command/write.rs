@@ -1,15 +1,18 @@
-//! Converts a write to a batch of the engine.
+//! Converts a write to a batch of the engine, and the outcome of the batch to a message.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::wire::complete::{self as wire, condition, expiry::When, operation::Kind};
-use pentad_engine::{Batch, Expect, Expiry, Sequence, SharedRecord, StagedStream, Store, Timestamp};
+use pentad_client::wire::complete as wire;
+use pentad_client::wire::complete::expiry::When;
+use pentad_client::wire::complete::operation::Kind;
+use pentad_client::wire::complete::{Previous, WriteResult, condition};
+use pentad_engine::{Batch, Expect, Expiry, Outcome, Sequence, SharedRecord, StagedStream, Store, Timestamp};
 
 use super::long_put;
 use crate::error::{Error, ErrorKind, Result};
-use crate::requests::engine_bounds;
+use crate::reads::engine_bounds;
 
 /// Finds the keyspace of a name. With `None` the batch stays in its keyspace.
 type Find<'f> = &'f dyn Fn(&str) -> Result<Option<Store>>;
@@ -156,4 +159,17 @@ pub(super) fn unknown(what: &str) -> Error {
         ErrorKind::Unsupported,
         format!("a write has an unknown kind of {what}; is the client newer than the node?"),
     )
+}
+
+/// The result of a write. It omits everything that differs between nodes, such as the tail of the log.
+pub(crate) fn write_result(outcome: &Outcome) -> WriteResult {
+    WriteResult {
+        applied: outcome.applied,
+        sequence: outcome.sequence.map(u64::from),
+        deleted: outcome.deleted,
+        counter: outcome.counter,
+        renewed: outcome.renewed,
+        previous: outcome.previous.iter().map(|value| Previous { value: value.clone() }).collect(),
+        ..WriteResult::default()
+    }
 }

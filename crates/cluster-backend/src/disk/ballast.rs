@@ -5,7 +5,7 @@
 
 use std::io;
 
-use crate::seams::DiskPath;
+use crate::env::DiskPath;
 
 /// The smallest reserve in bytes.
 const BYTES_MIN: u64 = 1 << 20;

@@ -3,11 +3,11 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `room` | measures the free space, and decides whether puts are accepted |
+//! | `space` | measures the free space, and decides whether puts are accepted |
 //! | `ballast` | reserves blocks for the next start |
 
 mod ballast;
-mod room;
+pub(crate) mod space;
 
 pub(crate) use ballast::Ballast;
-pub(crate) use room::DiskRoom;
+pub(crate) use space::DiskRoom;

@@ -1,6 +1,6 @@
 //! The HTTP listener: one request for each connection, with limits on the number and duration of connections.
 
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpStream;
 
-use super::answers::answer;
+use super::routes::answer;
+use crate::env;
 use crate::error::{Error, ErrorKind, Result};
-use crate::node::Shared;
-use crate::seams;
-use crate::server::{Accepted, Listener, Purpose};
+use crate::state::Shared;
+use crate::transport::{Accepted, Listener, Purpose};
 
 /// Maximum number of connections; more are closed immediately.
 const CONNECTIONS_MAX: usize = 64;
@@ -48,7 +48,7 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
             "metrics and the status page are at http://{address}/, for everybody who reaches that address"
         ),
     }
-    seams::spawn(accept(Arc::clone(shared), listener));
+    env::spawn(accept(Arc::clone(shared), listener));
     Ok(())
 }
 
@@ -58,7 +58,7 @@ async fn accept(shared: Arc<Shared>, listener: tokio::net::TcpListener) {
     loop {
         let Accepted { stream, place, .. } = listener.accept().await;
         let shared = Arc::clone(&shared);
-        seams::spawn(async move {
+        env::spawn(async move {
             // A client that is too slow or does not use HTTP needs no response.
             drop(tokio::time::timeout(CONNECTION_MAX, serve(shared, stream)).await);
             drop(place);

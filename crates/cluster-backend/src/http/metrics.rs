@@ -9,8 +9,8 @@ use pentad_engine::Stats;
 
 use super::exposition::Exposition;
 use crate::disk::DiskRoom;
-use crate::node::Shared;
 use crate::raft::{Group, State};
+use crate::state::Shared;
 use crate::telemetry::{CALLS, Process, Reason};
 
 /// The present values of all metrics.
@@ -174,7 +174,7 @@ fn members(out: &mut Exposition, shared: &Shared, state: &State) {
     let others = || state.members.iter().filter(|member| member.info.id != me);
     let mut family = out.gauges("pentad_raft_member_is_reachable", "Whether a member answers the leader.");
     for member in others() {
-        let is_reachable = member.heard.is_some_and(|heard| heard < silent_max);
+        let is_reachable = member.is_responsive(silent_max);
         family.sample(&[("member", &member.info.id.to_string())], u8::from(is_reachable));
     }
     let mut family = out.gauges(

@@ -6,21 +6,21 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `listener` | connections and their limits |
-//! | `answers` | maps each path to its response |
+//! | `routes` | maps each path to its response |
 //! | `metrics` | all metrics with their names and units |
 //! | `exposition` | the text format of Prometheus |
-//! | `facts` | collects the data for the status page |
+//! | `page_data` | collects the data for the status page |
 //! | `page`, `page.css`, `page.js` | the status page |
 //! | `markup` | builds HTML and escapes text |
 //! | `amounts` | formats numbers for people |
 
 mod amounts;
-mod answers;
 mod exposition;
-mod facts;
 mod listener;
 mod markup;
 mod metrics;
 mod page;
+pub(crate) mod page_data;
+pub(crate) mod routes;
 
 pub(crate) use listener::{bind, start};

@@ -3,13 +3,9 @@
 use pentad_client::wire::{Role, Writability};
 
 use super::amounts::{at_most, bytes, count, rate, time};
-use super::facts::{Facts, Member};
 use super::markup::Markup;
+use super::page_data::{Facts, Member};
 use crate::telemetry::Severity;
-
-#[cfg(test)]
-#[path = "page_tests.rs"]
-mod tests;
 
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
@@ -183,3 +179,6 @@ fn events(page: &mut Markup, facts: &Facts) {
     }
     page.raw("</section>\n");
 }
+
+#[cfg(test)]
+mod tests;

@@ -20,7 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::host::Host;
 use super::pages::Cursor;
 use super::view::ReplicaView;
-use crate::requests::failure_in;
+use crate::error::failure_in;
 
 /// The most views of one stream. Reads that are in progress count too.
 const STREAM_VIEWS_MAX: usize = 8_192;

@@ -12,7 +12,9 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use pentad_client::wire::complete::{self as wire, call, reply, within_request::Kind as Read};
+use pentad_client::wire::complete as wire;
+use pentad_client::wire::complete::within_request::Kind as Read;
+use pentad_client::wire::complete::{call, reply};
 use pentad_client::{Caller, CompleteCaller, Failure, FailureKind, InterfaceLimits};
 use pentad_engine::Store;
 use pentad_keyspace::{Consistency, Items, KeyRange, Lookup};
@@ -20,9 +22,9 @@ use tokio::runtime::Handle;
 use tokio::task::unconstrained;
 
 use crate::access::Access;
-use crate::node::Shared;
-use crate::requests::failure_in;
-use crate::server::{Admitted, Answers as _};
+use crate::error::failure_in;
+use crate::handler::{Admitted, Answers as _};
+use crate::state::Shared;
 use crate::telemetry::Timer;
 
 /// After this many reads that have not waited, a thread lets its other tasks run.

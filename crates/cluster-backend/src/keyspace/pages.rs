@@ -22,7 +22,7 @@ use prost::Message as _;
 use tokio::sync::Semaphore;
 
 use super::view::ReplicaView;
-use crate::requests::engine_bounds;
+use crate::reads::engine_bounds;
 
 /// The position of a read between two pages.
 #[derive(Default)]

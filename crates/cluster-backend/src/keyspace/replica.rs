@@ -20,7 +20,7 @@ use pentad_local_backend::Directory;
 use super::host::Host;
 use super::view::{ROWS_PER_CHECK, ReplicaView};
 use super::watch::ReplicaWatch;
-use crate::requests::keyspace;
+use crate::reads::keyspace;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Replica {

@@ -18,8 +18,9 @@ use pentad_local_backend::DirectoryView;
 use super::host::Host;
 use super::replica::Replica;
 use crate::access::Access;
+use crate::error::failure_of;
 use crate::raft::{offset_of, offset_of_commits};
-use crate::requests::{failure_of, keyspace, no_namespace};
+use crate::reads::{keyspace, no_namespace};
 
 /// The token of a listing is checked again after this many rows.
 pub(super) const ROWS_PER_CHECK: u64 = 256;

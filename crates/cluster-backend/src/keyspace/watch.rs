@@ -16,7 +16,7 @@ use pentad_local_backend::Directory;
 use tokio::task::{JoinHandle, unconstrained};
 
 use super::host::Host;
-use crate::requests::keyspace;
+use crate::reads::keyspace;
 use crate::telemetry::OpenOne;
 
 /// The interval of progress reports.

@@ -1,59 +1,38 @@
-//! The options of a node, and its start.
+//! `NodeBuilder`: the options of a node, with working defaults. `start.rs` starts the node.
 
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::num::NonZeroU32;
 use std::path::PathBuf;
-use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use pentad_client::InterfaceLimits;
-use pentad_client::security::{Credentials, NODE, Role, Security, check_address};
-use pentad_engine::{Compression, Options, Retention};
-use tokio::runtime::{Builder, Runtime};
+use pentad_client::security::Security;
+use pentad_engine::{Compression, Retention};
 
-use super::comparing;
-use super::directory::DataDirectory;
-use super::handle::Node;
-use super::identity::{Identity, Me, Stage};
-use super::read_index::ReadIndexes;
-use super::shared::{Limits, Shared};
-use super::steward;
-use super::survivor::check_recovered;
-use crate::error::{Error, ErrorKind, Result};
-use crate::http;
-use crate::peers;
-use crate::raft::{GroupDirectory, LogSettings, Timing};
-use crate::seams;
-use crate::server::{self, ServiceLimits};
-
-#[cfg(test)]
-mod simulated;
-
-/// How long a node that is its own cluster may take to become the leader.
-const START_MAX: Duration = Duration::from_secs(30);
+use crate::raft::{LogSettings, Timing};
+use crate::state::{Limits, ServiceLimits};
 
 /// The options of a node, with working defaults.
 #[derive(Clone, Debug)]
 #[must_use = "a node runs when it is started"]
 pub struct NodeBuilder {
-    dir: PathBuf,
-    listen: Option<String>,
-    http: Option<String>,
-    advertise: Option<String>,
-    join: Vec<String>,
-    waits: bool,
-    is_new_cluster: bool,
-    becomes_voter: bool,
-    has_moved: bool,
-    comparison: Option<Duration>,
-    timing: Timing,
-    limits: Limits,
-    retention: Option<Retention>,
-    compression: Compression,
-    index_memory_bytes: Option<u64>,
-    security: Security,
-    threads: usize,
-    interface: InterfaceLimits,
+    pub(super) dir: PathBuf,
+    pub(super) listen: Option<String>,
+    pub(super) http: Option<String>,
+    pub(super) advertise: Option<String>,
+    pub(super) join: Vec<String>,
+    pub(super) waits: bool,
+    pub(super) is_new_cluster: bool,
+    pub(super) becomes_voter: bool,
+    pub(super) has_moved: bool,
+    pub(super) comparison: Option<Duration>,
+    pub(super) timing: Timing,
+    pub(super) limits: Limits,
+    pub(super) retention: Option<Retention>,
+    pub(super) compression: Compression,
+    pub(super) index_memory_bytes: Option<u64>,
+    pub(super) security: Security,
+    pub(super) threads: usize,
+    pub(super) interface: InterfaceLimits,
 }
 
 impl NodeBuilder {
@@ -282,257 +261,4 @@ impl NodeBuilder {
         self.threads = threads.max(1);
         self
     }
-
-    /// Starts the node on threads of its own, and blocks the calling thread until it has started.
-    ///
-    /// A cluster of one then accepts calls. In a new directory this takes three seconds; see
-    /// [`NodeBuilder::new_cluster`]. A node that joins a cluster accepts calls once it is a member; see
-    /// [`Node::ready`].
-    ///
-    /// # Errors
-    ///
-    /// - [`ErrorKind::InvalidInput`]: the address is reachable from other machines but there are no
-    ///   certificates, the certificates are unusable, or an address has no port;
-    /// - [`ErrorKind::Refused`]: another process runs the node;
-    /// - [`ErrorKind::Mismatch`]: the directory or the address belongs to another node;
-    /// - [`ErrorKind::Damaged`]: the log of a member is missing;
-    /// - other kinds if a file or socket cannot be opened.
-    pub fn start(self) -> Result<Node> {
-        let credentials = Credentials::load(&self.security, Role::Node)
-            .map_err(|text| Error::new(ErrorKind::InvalidInput, text))?;
-        let is_encrypted = credentials.is_some();
-        let addresses =
-            self.listen.as_deref().map(|listen| addresses_of(listen, is_encrypted)).transpose()?;
-        for address in self.join.iter().chain(&self.advertise) {
-            peers::check_address(address).map_err(|text| Error::new(ErrorKind::InvalidInput, text))?;
-        }
-        let has_own_port = addresses.iter().flatten().any(|address| address.port() != 0);
-        let directory = DataDirectory::open(&self.dir)?;
-        let listener = addresses.as_deref().map(bind).transpose()?;
-        let http = self.http.as_deref().map(http::bind).transpose()?;
-        let http_bound = http.as_ref().and_then(|listener| listener.local_addr().ok());
-        let address = self.address(listener.as_ref())?;
-        if let Some(credentials) = credentials.as_ref().filter(|_| !address.is_empty()) {
-            // The other nodes would refuse such a certificate.
-            let checked = check_address(&credentials.directory().join(NODE), &address);
-            checked.map_err(|text| Error::new(ErrorKind::InvalidInput, text))?;
-        }
-        // This comes first, because it frees the disk space that is reserved for the start.
-        let mut options = Options::new().compression(self.compression);
-        if let Some(bytes) = self.index_memory_bytes {
-            options = options.index_memory_bytes(bytes);
-        }
-        let group = GroupDirectory::open_with(directory.group(), self.retention, options)?;
-        let me = self.identity(&directory.identity(), &address)?;
-        if let Some(credentials) = credentials {
-            me.encrypts_with(credentials);
-        }
-        let runtime = self.runtime()?;
-        let mut limits = self.limits;
-        // A store that compresses writes other bytes than the log has.
-        limits.log.one_copy &= self.compression == Compression::None;
-        let shared = Shared::new(me, group, self.timing, limits)?;
-        let interface = self.interface;
-        let bound = listener.as_ref().and_then(|listener| listener.local_addr().ok());
-        if let Some(bound) = bound {
-            shared.me.listens_on(bound.ip());
-        }
-
-        let (done, answer) = mpsc::sync_channel(1);
-        let starting = Arc::clone(&shared);
-        runtime.spawn(async move {
-            // The caller's thread may be gone.
-            drop(done.send(self.run(&starting, listener, http, has_own_port).await));
-        });
-        let broken_off = |_| Err(Error::new(ErrorKind::Stopped, "the start of the node was broken off"));
-        if let Err(error) = answer.recv().unwrap_or_else(broken_off) {
-            // The next attempt needs the port. Tokio forbids this wait on a worker of the caller's runtime.
-            shared.begin_closing();
-            let ending = std::thread::spawn(|| runtime.shutdown_timeout(Duration::from_secs(10)));
-            ending.join().expect("ending a runtime does not panic");
-            return Err(error);
-        }
-        Ok(Node::new(shared, runtime, directory, Bound { listen: bound, http: http_bound }, interface))
-    }
-
-    async fn run(
-        self,
-        shared: &Arc<Shared>,
-        listener: Option<TcpListener>,
-        http: Option<TcpListener>,
-        has_own_port: bool,
-    ) -> Result<()> {
-        // No cluster can know a port that was chosen just now.
-        let may_be_known = has_own_port && !self.is_new_cluster;
-        shared.read_indexes.get_or_init(|| ReadIndexes::start(shared));
-        // HTTP comes first, because it also reports why a node is not ready yet.
-        if let Some(listener) = http {
-            http::start(shared, listener)?;
-        }
-        if let Some(listener) = listener {
-            server::start(shared, listener)?;
-        }
-        let stage = shared.me.now().stage;
-        match stage {
-            Stage::Waiting if !self.join.is_empty() => {
-                let (shared, addresses, becomes_voter) =
-                    (Arc::clone(shared), self.join.clone(), self.becomes_voter);
-                seams::spawn(async move {
-                    if let Err(error) = shared.join(&addresses, becomes_voter).await {
-                        shared.fail(error);
-                    }
-                });
-            }
-            Stage::Waiting if self.waits => {}
-            Stage::Founding if !shared.me.now().founders.is_empty() => {
-                let shared = Arc::clone(shared);
-                seams::spawn(async move {
-                    if let Err(error) = shared.go_on_founding().await {
-                        shared.fail(error);
-                    }
-                });
-            }
-            Stage::Waiting | Stage::Founding => {
-                if stage == Stage::Waiting && may_be_known {
-                    shared.listen_for_members().await?;
-                }
-                shared.found().await?;
-            }
-            Stage::Joined | Stage::Member | Stage::Recovering => {
-                if !self.join.is_empty() {
-                    tracing::info!(
-                        node = shared.me.now().node_id,
-                        "the node belongs to a cluster already, and joins no other"
-                    );
-                }
-                shared.start_group().await?;
-            }
-        }
-        self.settle_address(shared).await?;
-        steward::start(shared);
-        if let Some(pause) = self.comparison {
-            seams::spawn(comparing::run(Arc::clone(shared), pause));
-        }
-        if may_be_known {
-            let shared = Arc::clone(shared);
-            seams::spawn(async move { shared.end_when_claimed().await });
-        }
-        Ok(())
-    }
-
-    /// Waits until a cluster of one has a leader, and updates its address. In a larger cluster, checks that
-    /// the members know this node at its address.
-    async fn settle_address(&self, shared: &Arc<Shared>) -> Result<()> {
-        let Ok(group) = shared.group() else {
-            return Ok(());
-        };
-        let me = shared.me.now();
-        let members = group.known_members().await?;
-        let known = members.iter().find(|member| member.id == me.node_id);
-        let is_alone = members.len() == 1 && known.is_some();
-        if !is_alone {
-            if let Some(member) = known
-                && member.address != me.address
-            {
-                if self.has_moved {
-                    return shared.move_from(member, &self.join).await;
-                }
-                let text = format!(
-                    "this is node {} of a cluster that knows it at {}, not at {}: is the directory a copy? Listen on that address, say \
-                     --moved if the node has moved here, or remove the node from the cluster and add an empty directory",
-                    me.node_id, member.address, me.address
-                );
-                return Err(Error::new(ErrorKind::Mismatch, text));
-            }
-            return Ok(());
-        }
-        if group.wait_for(START_MAX, crate::raft::State::is_leader).await.is_none() {
-            let why = group.state().stopped.unwrap_or_else(|| "it does not say why".into());
-            return Err(Error::new(
-                ErrorKind::Unavailable,
-                format!("the node does not lead its cluster of one: {why}"),
-            ));
-        }
-        if known.is_some_and(|member| *member != me.as_member(true)) {
-            group.set_member(me.as_member(true)).await?;
-        }
-        Ok(())
-    }
-
-    fn runtime(&self) -> Result<Runtime> {
-        let built = Builder::new_multi_thread()
-            .worker_threads(self.threads)
-            .thread_name("pentad-node")
-            .enable_all()
-            .build();
-        built.map_err(|error| Error::io("start the threads of the node", &error))
-    }
-
-    /// The address for other nodes; empty if they cannot reach this one.
-    fn address(&self, listener: Option<&TcpListener>) -> Result<String> {
-        let Some(listener) = listener else {
-            return Ok(String::new());
-        };
-        if let Some(address) = &self.advertise {
-            return Ok(address.clone());
-        }
-        let bound = listener.local_addr().map_err(|error| Error::io("look at the socket", &error))?;
-        if bound.ip().is_unspecified() {
-            let text = format!(
-                "others cannot reach the node at {bound}, which stands for all addresses of this machine: say with --advertise by which HOST:PORT \
-                 they do"
-            );
-            return Err(Error::new(ErrorKind::InvalidInput, text));
-        }
-        Ok(bound.to_string())
-    }
-
-    /// The identity in the file at `path`, or a new one.
-    fn identity(&self, path: &seams::DiskPath, address: &str) -> Result<Arc<Me>> {
-        let Some(me) = Me::load(path)? else {
-            return Me::create(path, Identity::new(address.to_owned())?);
-        };
-        check_recovered(&me, &self.dir)?;
-        // Whether a member may move is checked later, when its cluster is known.
-        me.change(|me| {
-            address.clone_into(&mut me.address);
-            Ok(())
-        })?;
-        Ok(me)
-    }
-}
-
-/// Resolves the addresses to listen on. Without encryption, none of them may be reachable from other
-/// machines.
-fn addresses_of(listen: &str, is_encrypted: bool) -> Result<Vec<SocketAddr>> {
-    let refused =
-        |why: String| Error::new(ErrorKind::InvalidInput, format!("cannot listen on {listen}: {why}"));
-    let resolved = listen.to_socket_addrs().map_err(|error| refused(format!("{error}; say host:port")))?;
-    let addresses: Vec<SocketAddr> = resolved.collect();
-    match addresses.iter().find(|address| !is_encrypted && !address.ip().is_loopback()) {
-        None => Ok(addresses),
-        Some(beyond) => Err(refused(format!(
-            "others reach {}, and without certificates (--certs) a node listens on 127.0.0.1 or [::1] only",
-            beyond.ip()
-        ))),
-    }
-}
-
-/// Listens on an address of which other machines reach nothing without encryption.
-pub(crate) fn listen_on(address: &str, is_encrypted: bool) -> Result<TcpListener> {
-    bind(&addresses_of(address, is_encrypted)?)
-}
-
-fn bind(addresses: &[SocketAddr]) -> Result<TcpListener> {
-    let failed = |error: std::io::Error| Error::io(format!("listen on {addresses:?}"), &error);
-    let listener = TcpListener::bind(addresses).map_err(failed)?;
-    listener.set_nonblocking(true).map_err(failed)?;
-    Ok(listener)
-}
-
-/// The addresses that the node listens on.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Bound {
-    pub(super) listen: Option<SocketAddr>,
-    pub(super) http: Option<SocketAddr>,
 }

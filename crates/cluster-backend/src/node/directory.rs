@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 
 use pentad_engine::seams::{Lock, is_incidental};
 
+use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};
-use crate::seams::DiskPath;
 
 /// A data directory, locked by this process.
 #[derive(Debug)]

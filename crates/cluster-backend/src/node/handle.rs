@@ -12,12 +12,13 @@ use pentad_engine::Store;
 use pentad_keyspace::{Interfaces, Keyspace};
 use tokio::runtime::Runtime;
 
-use super::builder::{Bound, NodeBuilder};
+use super::builder::NodeBuilder;
 use super::directory::DataDirectory;
-use super::shared::Shared;
 use crate::access::Access;
+use crate::env;
 use crate::error::{Error, ErrorKind, Result};
 use crate::keyspace::{Host, Replica};
+use crate::state::Shared;
 
 /// How long a stopping leader waits for another node to take over.
 const PASS_ON_MAX: Duration = Duration::from_secs(10);
@@ -128,7 +129,7 @@ impl Node {
         let reply = self.running.handle.spawn(async move { shared.answer(call).await }).await;
         reply.unwrap_or_else(|_| {
             let failure = closed().with_unknown_outcome().into();
-            crate::server::reply(number, wire::complete::reply::Kind::Failure(failure))
+            crate::calls::reply_to(number, wire::complete::reply::Kind::Failure(failure))
         })
     }
 
@@ -356,4 +357,35 @@ impl fmt::Debug for Node {
 
 fn closed() -> Error {
     Error::new(ErrorKind::Stopped, "the node was shut down")
+}
+
+impl Shared {
+    /// Transfers the leadership and leaves the group. The node keeps serving until then: the next leader
+    /// needs its vote, has to announce itself here, and may not have a connection to this node yet.
+    pub(crate) async fn stop(self: &Arc<Self>, limit: Duration) {
+        let Ok(group) = self.group() else {
+            self.begin_closing();
+            return;
+        };
+        let state = group.state();
+        let has_others = state.members.iter().filter(|member| member.is_voter).count() > 1;
+        if state.is_leader() && has_others {
+            match env::timeout(limit, self.transfer(None)).await {
+                Ok(Ok(leader)) => tracing::info!(node = leader.id, "another node leads now"),
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "the node stops while it leads; the others elect a leader")
+                }
+                Err(_) => tracing::warn!("the lead did not pass on in time; the others elect a leader"),
+            }
+        }
+        self.begin_closing();
+        group.stop().await;
+    }
+}
+
+/// The addresses that the node listens on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bound {
+    pub(super) listen: Option<SocketAddr>,
+    pub(super) http: Option<SocketAddr>,
 }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use pentad_client::wire;
 
 use super::directory::DataDirectory;
-use super::identity::{Me, Stage};
 use crate::error::{Error, ErrorKind, Result};
+use crate::identity::{Me, Stage};
 use crate::raft::{GroupDirectory, StoppedGroup};
 use crate::random;
 

@@ -159,5 +159,4 @@ impl Wire for SnapshotMeta {
 }
 
 #[cfg(test)]
-#[path = "convert_tests.rs"]
 mod tests;

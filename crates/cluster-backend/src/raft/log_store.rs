@@ -24,11 +24,11 @@ use pentad_engine::{RecordLog, RecordLogOptions};
 use prost::Message as _;
 use tokio::sync::oneshot;
 
-use super::announcements::Announcements;
 use super::convert::Wire;
+use super::network::commit_notices::Announcements;
 use super::types::{Entry, LogId, Payload, Types, Vote};
+use crate::env::DiskPath;
 use crate::planted::{Bug, planted};
-use crate::seams::DiskPath;
 use crate::telemetry::Durations;
 
 #[cfg(test)]

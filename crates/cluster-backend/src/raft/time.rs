@@ -152,5 +152,4 @@ impl Known {
 }
 
 #[cfg(test)]
-#[path = "time_tests.rs"]
 mod tests;

@@ -91,7 +91,7 @@ openraft::declare_raft_types!(
         Term = u64,
         LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>,
         ErrorSource = Cause,
-        AsyncRuntime = crate::seams::RaftRuntime,
+        AsyncRuntime = crate::env::RaftRuntime,
 );
 
 /// The leader that created an entry. Ordered by term, then by id.

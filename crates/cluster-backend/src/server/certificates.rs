@@ -9,8 +9,8 @@ use pentad_client::security::{CA, Credentials, NODE_CA, News, date};
 use tokio::time::Instant;
 
 use crate::clock::Reading;
-use crate::node::Shared;
-use crate::seams;
+use crate::env;
+use crate::state::Shared;
 
 /// The pause between two checks of the files.
 const LOOK: Duration = Duration::from_secs(1);
@@ -19,13 +19,6 @@ const SOON_SECONDS: u64 = 30 * 86_400;
 /// The pause between two reports.
 const REMIND: Duration = Duration::from_secs(86_400);
 
-impl Shared {
-    /// Why clients refuse the certificate of this node; `None` if they accept it, or if there is none.
-    pub(crate) fn certificate_fault(&self) -> Option<String> {
-        self.telemetry.certificate_fault.load().as_deref().cloned()
-    }
-}
-
 /// Loads new files and checks the certificates as long as the node runs.
 pub(super) fn keep(shared: Arc<Shared>, credentials: Arc<Credentials>) {
     for path in credentials.open_to_all() {
@@ -33,7 +26,7 @@ pub(super) fn keep(shared: Arc<Shared>, credentials: Arc<Credentials>) {
         tracing::warn!(%path, "every user of this machine can read this secret; take the right away with `chmod o-r`");
     }
     check(&shared, &credentials);
-    seams::spawn(async move {
+    env::spawn(async move {
         let (mut reminded, mut reminded_at) = (Vec::new(), Instant::now());
         loop {
             let looked = Arc::clone(&credentials);

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use pentad_client::wire::complete::{self as wire, cluster_server::Cluster};
+use pentad_client::wire::complete as wire;
+use pentad_client::wire::complete::cluster_server::Cluster;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::admitted::access_of;
-use super::asked::PASSED_ON;
-use super::backing_up::{self, Pieces};
-use super::status::status_of;
-use crate::error::Result;
-use crate::node::Shared;
+use super::backup;
+use super::backup::Pieces;
+use crate::error::{Result, status_of};
+use crate::handler::access_of;
+use crate::membership::PASSED_ON;
+use crate::state::Shared;
 
 pub(super) struct ClusterService {
     pub(super) shared: Arc<Shared>,
@@ -102,6 +103,6 @@ impl Cluster for ClusterService {
         &self,
         request: Request<Streaming<wire::BackupRequest>>,
     ) -> Result<Response<Pieces>, Status> {
-        backing_up::send(&self.shared, request.into_inner()).await.map(Response::new)
+        backup::send(&self.shared, request.into_inner()).await.map(Response::new)
     }
 }

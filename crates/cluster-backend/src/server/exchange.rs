@@ -1,7 +1,7 @@
 //! The stream `Exchange`: carries many calls and replies at a time, with the replies in any order.
 //!
 //! Invariants:
-//! - A stream has at most [`CALLS_MAX`] calls in progress, and their bytes fit into the [room](super::room).
+//! - A stream has at most [`CALLS_MAX`] calls in progress, and their bytes fit into the [room](crate::server::call_budget).
 //!   HTTP/2 flow control holds back the sender of further calls.
 //! - Replies that are ready at the same time share a message of up to 1 MiB. No message is built before the
 //!   transport asks for it, so a client that does not read occupies the memory of one message at most.
@@ -21,10 +21,10 @@ use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
-use super::Answers;
-use super::answers::reply;
-use super::room::{Held, StreamRoom};
-use crate::seams;
+use super::call_budget::{Held, StreamRoom};
+use crate::calls::reply_to;
+use crate::env;
+use crate::handler::Answers;
 
 /// Maximum number of calls in progress on one stream.
 const CALLS_MAX: usize = 4_096;
@@ -90,7 +90,7 @@ impl<A: Answers> Exchange<A> {
             end: None,
             asked: Instant::now(),
         }));
-        seams::spawn(give_up_unread(Arc::downgrade(&work), UNREAD_MAX));
+        env::spawn(give_up_unread(Arc::downgrade(&work), UNREAD_MAX));
         Self { work }
     }
 }
@@ -251,9 +251,8 @@ fn fitting(answer: Reply, is_write: bool) -> Reply {
     let text =
         format!("an answer of {bytes} bytes does not fit into a message: {REPLY_BYTES_MAX} are the limit");
     let failure = Failure { outcome_unknown: is_write, ..Failure::invalid(text) };
-    reply(answer.number, reply::Kind::Failure(failure))
+    reply_to(answer.number, reply::Kind::Failure(failure))
 }
 
 #[cfg(test)]
-#[path = "exchange_tests.rs"]
 mod tests;

@@ -23,30 +23,39 @@ use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Answers;
-use super::admitted::Admitted;
+use super::call_budget::Room;
 use super::exchange::Exchange;
 use super::long_changes::fitted;
-use super::room::Room;
-use crate::keyspace::ViewRoom;
+use super::with_views::WithViews;
+use crate::handler::{Admitted, Answers};
+use crate::keyspace::{HeldViews, ViewRoom};
+use crate::state::Shared;
 
 /// Maximum number of concurrent listings by age on a node. Each reads the whole log first, and needs 24 bytes
 /// of memory for every entry.
 const LISTINGS_MAX: usize = 4;
 
-/// The service over `answers`, with all message limits set.
-pub(crate) fn keys_server<A: Answers>(answers: A) -> KeysServer<impl Keys> {
+/// The service over `answers`, with all message limits set. `node` reads the views that clients hold.
+pub(crate) fn keys_server<A: Answers>(answers: A, node: Option<Arc<Shared>>) -> KeysServer<impl Keys> {
     let limits = answers.limits();
     let watches = Arc::new(Semaphore::new(limits.watches));
     let listings = Arc::new(Semaphore::new(LISTINGS_MAX));
     let views = ViewRoom::new(Arc::clone(&listings));
-    KeysServer::new(KeysService { answers, watches, listings, views, room: Room::new(limits.call_bytes) })
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    KeysServer::new(KeysService {
+        answers,
+        node,
+        watches,
+        listings,
+        views,
+        room: Room::new(limits.call_bytes),
+    })
+    .max_decoding_message_size(MESSAGE_BYTES_MAX)
+    .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 struct KeysService<A> {
     answers: A,
+    node: Option<Arc<Shared>>,
     watches: Arc<Semaphore>,
     listings: Arc<Semaphore>,
     views: ViewRoom,
@@ -54,6 +63,12 @@ struct KeysService<A> {
 }
 
 impl<A: Answers> KeysService<A> {
+    /// The handler for a request that may hold views.
+    fn with_views<T>(&self, request: &Request<T>) -> WithViews<A> {
+        let (answers, views) = (Admitted::new(&self.answers, request), HeldViews::new(self.views.clone()));
+        WithViews { answers, views, node: self.node.clone() }
+    }
+
     /// Executes one call, within the time that its client waits.
     async fn answer<T: Message>(
         &self,
@@ -100,7 +115,7 @@ impl<A: Answers> Keys for KeysService<A> {
     type WatchStream = Watching;
     type WatchWithinStream = Watching;
     type NewestFirstStream = ResponseStream<<Admitted<A> as Answers>::NewestFirst>;
-    type ExchangeStream = Exchange<Admitted<A>>;
+    type ExchangeStream = Exchange<WithViews<A>>;
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
         match self.answer(request, call::Kind::Get).await? {
@@ -200,7 +215,7 @@ impl<A: Answers> Keys for KeysService<A> {
     async fn ask(&self, request: Request<Call>) -> Result<Response<Reply>, Status> {
         let _held = self.room.take(request.get_ref().encoded_len()).await;
         let waits_ms = timeout_ms(&request);
-        let answers = Admitted::new(&self.answers, &request).holding(&self.views);
+        let answers = self.with_views(&request);
         let mut call = request.into_inner();
         if call.timeout_ms == 0 {
             call.timeout_ms = waits_ms;
@@ -230,7 +245,7 @@ impl<A: Answers> Keys for KeysService<A> {
         &self,
         request: Request<Streaming<Calls>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let answers = Admitted::new(&self.answers, &request).holding(&self.views);
+        let answers = self.with_views(&request);
         Ok(Response::new(Exchange::new(answers, request.into_inner(), self.room.of_stream())))
     }
 }

@@ -5,11 +5,12 @@
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use pentad_client::wire::{Change, WatchResponse, WatchedCommit, watch_response::Event};
+use pentad_client::wire::watch_response::Event;
+use pentad_client::wire::{Change, WatchResponse, WatchedCommit};
 use pentad_client::{Failure, PAGE_BYTES_MAX};
 use prost::Message as _;
 
-use crate::requests::{ANSWER_BYTES_MAX, check_answer};
+use crate::reads::{ANSWER_BYTES_MAX, check_answer};
 
 pub(super) fn fitted(
     messages: impl Stream<Item = Result<WatchResponse, Failure>>,

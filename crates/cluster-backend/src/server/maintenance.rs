@@ -8,17 +8,18 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pentad_client::wire;
 use pentad_client::wire::maintenance_response::Event;
-use pentad_client::wire::{self, Consistency, MaintenanceResponse, maintenance_server::Maintenance};
+use pentad_client::wire::maintenance_server::Maintenance;
+use pentad_client::wire::{Consistency, MaintenanceResponse};
 use pentad_engine::{CompactReport, Damage, Progress, Store, VerifyReport};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::status::status_of;
-use crate::error::{Error, ErrorKind, Result};
-use crate::node::Shared;
-use crate::seams;
+use crate::env;
+use crate::error::{Error, ErrorKind, Result, status_of};
+use crate::state::Shared;
 
 /// The interval of progress reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -47,9 +48,9 @@ impl MaintenanceService {
         let work = work(Job { shared: Arc::clone(&self.shared), turn: Arc::clone(&self.turn), progress });
         let (sender, responses) = mpsc::channel(1);
         let mut closing = self.shared.closing.subscribe();
-        seams::spawn(async move {
+        env::spawn(async move {
             let response = |event| Ok(MaintenanceResponse { event: Some(event) });
-            let (mut work, mut ticks) = (pin!(work), seams::interval(REPORT_EVERY));
+            let (mut work, mut ticks) = (pin!(work), env::interval(REPORT_EVERY));
             let result = loop {
                 tokio::select! {
                     result = &mut work => break result,
@@ -106,7 +107,7 @@ impl Job {
     async fn compact(self, request: wire::CompactRequest) -> Result<Vec<Event>> {
         let shared = Arc::clone(&self.shared);
         if request.catch_up {
-            shared.store_for(Consistency::Linearizable, seams::now() + CATCH_UP_MAX).await?;
+            shared.store_for(Consistency::Linearizable, env::now() + CATCH_UP_MAX).await?;
         }
         let report = self.run(|store, observer| store.compact_with(observer)).await?;
         let (before, after) = (report.bytes_before, report.bytes_after);
@@ -116,7 +117,7 @@ impl Job {
             .info(format!("a requested compaction has replaced {before} bytes by {after}"));
         // The last snapshot has links to the old segments, so they still take their space.
         match shared.group()?.snapshot_anew().await {
-            // On a full disk `disk_keeper.rs` takes this snapshot, with the help of the ballast.
+            // On a full disk `maintenance/disk_space.rs` takes this snapshot, with the help of the ballast.
             Err(error) if error.kind() != ErrorKind::DiskFull => {
                 let text = format!(
                     "the store is compacted, but its old files stay until the next snapshot: {error}"
@@ -148,7 +149,7 @@ impl Job {
     ) -> Result<T> {
         let turn = self.turn.lock_owned().await;
         let (group, progress) = (self.shared.group()?, self.progress);
-        let worked = seams::spawn_blocking(move || {
+        let worked = env::spawn_blocking(move || {
             let _turn = turn;
             let store = group.view().store();
             let is_replaced = || !Arc::ptr_eq(&group.view().store(), &store);

@@ -1,39 +1,34 @@
-//! The network services of a node: those of `pentad.v1`, health and reflection.
+//! The gRPC services of a node: those of `pentad.v1`, health and reflection.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `serve` | starts the server with its services and limits |
+//! | `authentication` | checks the token of a request |
+//! | `certificates` | reloads certificates, and warns before they expire |
+//! | `keys` | the service `Keys` |
+//! | `exchange`, `call_budget` | its stream of calls, and the limit on their bytes |
+//! | `with_views` | its calls on held views |
+//! | `long_changes` | splits long changes of a watch into messages |
+//! | `cluster`, `backup` | the service `Cluster`, and its stream for backups |
+//! | `maintenance` | the service `Maintenance` |
+//! | `peer` | the service `Peer` |
 
-mod admitted;
-mod answering;
-mod answers;
-mod asked;
-mod backing_up;
+mod authentication;
+mod backup;
+mod call_budget;
 mod certificates;
 mod cluster;
 mod exchange;
-mod guard;
-mod handshake;
-mod incoming;
 mod keys;
-mod limits;
-mod listener;
 mod long_changes;
 mod maintenance;
 mod peer;
-mod room;
 mod serve;
 #[cfg(test)]
 pub(crate) mod simulated;
-mod status;
-mod summaries;
 #[cfg(test)]
 mod tests;
-mod transport;
+mod with_views;
 
-pub(crate) use admitted::Admitted;
-pub(crate) use answers::{Answers, reply, unknown_kind};
-pub(crate) use guard::{Guard, NO_TOKEN};
-pub(crate) use handshake::Handshakes;
-pub(crate) use keys::keys_server;
-pub(crate) use limits::ServiceLimits;
-pub(crate) use listener::{Accepted, Listener, Purpose};
-pub(crate) use serve::start;
-pub(crate) use status::error_of;
-pub(crate) use transport::Transport;
+pub(crate) use authentication::{Guard, NO_TOKEN};
+pub(crate) use serve::serve;

@@ -7,15 +7,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt};
-use pentad_client::wire::complete::{self as wire, peer_server::Peer};
+use futures_util::Stream;
+use futures_util::StreamExt as _;
+use pentad_client::wire::complete as wire;
+use pentad_client::wire::complete::peer_server::Peer;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::status::{error_of, status_of};
-use crate::error::{Error, ErrorKind};
-use crate::node::{Shared, VERSIONS};
+use crate::env;
+use crate::error::{Error, ErrorKind, error_of, status_of};
+use crate::peers::VERSIONS;
 use crate::raft::{Certainty, Group, Inbound};
-use crate::seams;
+use crate::state::Shared;
 
 pub(super) struct PeerService {
     pub(super) shared: Arc<Shared>,
@@ -73,7 +75,7 @@ impl Peer for PeerService {
             Ok(group) => group,
             Err(error) => {
                 // The first message names the member that the sender expects at this address.
-                if let Ok(Some(Ok(first))) = seams::timeout(FIRST_MAX, messages.next()).await {
+                if let Ok(Some(Ok(first))) = env::timeout(FIRST_MAX, messages.next()).await {
                     self.shared.hear_sender(first.header.as_ref());
                 }
                 return Err(status_of(error));

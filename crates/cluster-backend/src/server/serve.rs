@@ -11,19 +11,18 @@ use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::Server;
 use tonic::{Request, Status};
 
+use super::authentication::Guard;
 use super::certificates;
 use super::cluster::ClusterService;
-use super::guard::Guard;
-use super::handshake::Side;
-use super::incoming::{Standing, incoming};
-use super::listener::warn_of_few_descriptors;
+use super::keys::keys_server;
 use super::maintenance::MaintenanceService;
 use super::peer::PeerService;
+use crate::env;
 use crate::error::{Error, ErrorKind, Result};
-use crate::node::Shared;
 use crate::peers::MESSAGE_BYTES_MAX;
-use crate::seams;
+use crate::state::Shared;
 use crate::telemetry::{Reason, Refusals};
+use crate::transport::{Side, Standing, incoming, warn_of_few_descriptors};
 
 /// Maximum bytes of the headers of a request.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
@@ -31,7 +30,7 @@ const HEADER_BYTES_MAX: u32 = 16 << 10;
 const CLUSTER_BYTES_MAX: usize = 1 << 20;
 
 /// Serves on `listener` until the node shuts down.
-pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
+pub(crate) fn serve(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener).map_err(|error| Error::io("serve", &error))?;
     let credentials = shared.me.credentials().cloned();
     let guard = Guard::new(shared);
@@ -71,7 +70,7 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
         .add_service(InterceptedService::new(reflection, for_clients.clone()))
         .add_service(InterceptedService::new(older_reflection, for_clients.clone()))
         .add_service(InterceptedService::new(
-            guard.before(super::keys_server(Arc::clone(shared))),
+            guard.before(keys_server(Arc::clone(shared), Some(Arc::clone(shared)))),
             for_clients.clone(),
         ))
         .add_service(InterceptedService::new(guard.before(cluster), for_clients.clone()))
@@ -79,7 +78,7 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
         .add_service(InterceptedService::new(peer, for_nodes));
     let mut closing = shared.closing.subscribe();
     let shared = Arc::clone(shared);
-    seams::spawn(async move {
+    env::spawn(async move {
         tell_health(&shared, &health);
         let closed = async move { drop(closing.wait_for(|closing| *closing).await) };
         let served = server.serve_with_incoming_shutdown(connections, closed).await;
@@ -132,7 +131,7 @@ const SERVICES: [&str; 4] = ["", "pentad.v1.Keys", "pentad.v1.Cluster", "pentad.
 /// `Cluster` and `Peer` always serve, because a node without a cluster needs them to join one.
 fn tell_health(shared: &Arc<Shared>, health: &tonic_health::server::HealthReporter) {
     let (shared, health) = (Arc::clone(shared), health.clone());
-    seams::spawn(async move {
+    env::spawn(async move {
         loop {
             let has_leader = shared.group().is_ok_and(|group| group.state().leader.is_some());
             let answers = has_leader && shared.check_belongs().is_ok();

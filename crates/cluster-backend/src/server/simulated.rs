@@ -6,11 +6,11 @@ use http::{Request, Response};
 use pentad_client::wire::complete::cluster_server::ClusterServer;
 use pentad_client::wire::complete::peer_server::PeerServer;
 use tonic::body::Body;
-use tower_service::Service;
+use tower_service::Service as _;
 
 use super::cluster::ClusterService;
 use super::peer::PeerService;
-use crate::node::Shared;
+use crate::state::Shared;
 
 /// Answers one gRPC request.
 pub(crate) async fn serve(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {

@@ -20,7 +20,8 @@ use super::process::Process;
 use super::storage::Storage;
 use super::tasks::{spawn_here, spawn_in};
 use super::timers::pass;
-use crate::node::{Node, Shared};
+use crate::node::Node;
+use crate::state::Shared;
 
 /// The directory of every node, and its Raft log.
 const DIRECTORY: &str = "/simulated";

@@ -22,7 +22,7 @@ use super::cluster::{cluster, machine_at};
 use super::executor::{MS, below, chance, count, fingerprint, here, time_ns};
 use super::tasks::{spawn_here, spawn_in};
 use super::timers::pass;
-use crate::seams::real;
+use crate::env::real;
 use crate::server::simulated::serve;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -10,10 +10,10 @@ use pentad_engine::seams::sim::{SimDisk, SimRandom};
 use super::clock::{Clock, EngineClock};
 use super::executor::{self, below, fingerprint, process};
 use super::storage::Storage;
+use crate::env::real;
 use crate::error::Error;
-use crate::node::Shared;
 use crate::raft::Group;
-use crate::seams::real;
+use crate::state::Shared;
 
 /// The machine of the clients, the faults and the checks. It has no faults itself.
 pub(super) const OBSERVER: usize = 0;

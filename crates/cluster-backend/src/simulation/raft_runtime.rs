@@ -11,8 +11,8 @@ use rand::rngs::SmallRng;
 
 use super::executor::{below, is_running};
 use super::{tasks, timers};
+use crate::env::real::RaftRuntime as Real;
 use crate::random;
-use crate::seams::real::RaftRuntime as Real;
 
 #[derive(Debug)]
 pub(crate) struct RaftRuntime(Real);

@@ -12,7 +12,7 @@ use pentad_engine::seams::sim::SimDisk;
 
 use super::executor::{self, MS, below, here, process};
 use super::timers::pass;
-use crate::seams::DiskPath;
+use crate::env::DiskPath;
 
 /// The size that the disk reports.
 pub(super) const TOTAL_BYTES: u64 = 64 << 20;

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::executor::{self, here, is_running};
 use super::process::Process;
 use super::storage::store_latency;
-use crate::seams::real;
+use crate::env::real;
 
 /// The result of a task. The task continues if this is dropped.
 pub(crate) enum JoinHandle<T> {

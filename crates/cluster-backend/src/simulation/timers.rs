@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use super::executor::{TimerId, cancel_timer, here, is_running, process, set_timer, time_ns};
-use crate::seams::real;
+use crate::env::real;
 
 /// The zero of simulated clocks. It lies far ahead, so that a deadline from the real clock fails at once.
 static ZERO: LazyLock<Instant> = LazyLock::new(|| real::now() + Duration::from_secs(1 << 28));

@@ -1,11 +1,9 @@
 //! Integration tests with nodes in one process: single ones, and several on the loopback interface.
 
 mod alone;
-mod belonging;
 mod client;
-mod comparing;
 mod conformance;
-mod crowds;
+mod connection_limit;
 mod data_store;
 mod directory;
 mod http;
@@ -13,9 +11,11 @@ mod keyspace;
 mod limits;
 mod links;
 mod memory;
+mod misplaced_nodes;
+mod older_image;
 mod one_copy;
 mod partition;
-mod set_back;
+mod replica_check;
 mod snapshots;
 mod support;
 mod three;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::{LogStore, stored_entry};
 use crate::command::long_puts;
+use crate::env;
 use crate::raft::types::{Entry, Payload};
-use crate::seams;
 
 /// Other nodes may decide an entry before this one has synced it. With a slower disk than this, the node
 /// copies the values, so that it does not hold up the cluster.
@@ -21,7 +21,7 @@ impl LogStore {
         let long: Vec<_> = entries.filter_map(|entry| Some((long_bytes(entry)?, entry))).collect();
         let Some(last) = long.last().map(|(_, entry)| entry.log_id.index) else { return Ok(()) };
         if !self.log.is_durable(last) {
-            seams::timeout(SYNC_WAIT_MAX, self.sync()).await.unwrap_or(Ok(()))?;
+            env::timeout(SYNC_WAIT_MAX, self.sync()).await.unwrap_or(Ok(()))?;
         }
         for (bytes, entry) in long {
             let Some(record) = self.log.share(entry.log_id.index, bytes)? else { continue };

@@ -238,7 +238,7 @@ async fn reads_are_bounded_by_bytes_and_streams_are_whole() {
     use pentad_client::wire::complete as wire;
 
     let dir = tempfile::tempdir().unwrap();
-    let mut store = LogStore::open(&crate::seams::DiskPath::new(dir.path()), 64 << 20).unwrap();
+    let mut store = LogStore::open(&crate::env::DiskPath::new(dir.path()), 64 << 20).unwrap();
     let large = |index: u64| {
         let put = wire::Put { key: "key".into(), value: vec![7; 300 << 10].into(), expiry: None };
         let operations = vec![wire::Operation { kind: Some(wire::operation::Kind::Put(put)) }];
@@ -256,14 +256,14 @@ async fn reads_are_bounded_by_bytes_and_streams_are_whole() {
     assert_eq!(all, (1..9).map(large).collect::<Vec<_>>());
     store.close().unwrap();
     drop(store);
-    let mut store = LogStore::open_existing(&crate::seams::DiskPath::new(dir.path()), 64 << 20).unwrap();
+    let mut store = LogStore::open_existing(&crate::env::DiskPath::new(dir.path()), 64 << 20).unwrap();
     assert_eq!(store.try_get_log_entries(9..100).await.unwrap(), [large(9)]);
 }
 
 #[tokio::test]
 async fn entries_that_do_not_follow_each_other_are_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = LogStore::open(&crate::seams::DiskPath::new(dir.path()), 64 << 20).unwrap();
+    let mut store = LogStore::open(&crate::env::DiskPath::new(dir.path()), 64 << 20).unwrap();
     let mut hole = entries(1, 0..3);
     hole.remove(1);
     assert!(append(&mut store, hole).await.is_err());

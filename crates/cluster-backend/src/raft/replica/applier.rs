@@ -18,8 +18,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::directory::GroupDirectory;
 use super::machine::Machine;
-use super::saver::Saver;
 use super::snapshot::{SnapshotData, SnapshotFiles};
+use super::snapshotter::Saver;
 use super::view::{Progress, View};
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
@@ -205,7 +205,7 @@ impl Worker {
     fn start(mut self, mut jobs: mpsc::Receiver<Job>) -> io::Result<()> {
         #[cfg(test)]
         if crate::simulation::is_running() {
-            crate::seams::spawn(self.run_simulated(jobs));
+            crate::env::spawn(self.run_simulated(jobs));
             return Ok(());
         }
         let run = move || {
@@ -226,7 +226,7 @@ impl Worker {
         while let Some(mut job) = jobs.recv().await {
             crate::simulation::store_latency().await;
             while let Some(rest) = self.perform(job) {
-                crate::seams::sleep(FULL_PAUSE).await;
+                crate::env::sleep(FULL_PAUSE).await;
                 job = rest;
             }
         }

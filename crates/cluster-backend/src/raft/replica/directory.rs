@@ -21,8 +21,8 @@ use pentad_engine::seams::{Environment, StoppedClock};
 use pentad_engine::{Durability, Options, Retention, Store};
 
 use crate::disk::{Ballast, DiskRoom};
+use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};
-use crate::seams::DiskPath;
 
 const STORE: &str = "store-";
 const CURRENT: &str = "current";

@@ -412,5 +412,4 @@ pub(super) fn fatal(error: Error) -> io::Error {
 }
 
 #[cfg(test)]
-#[path = "machine_tests.rs"]
 mod tests;

@@ -6,29 +6,29 @@
 //! | `write` | applies a write |
 //! | `uploads` | long values and writes that arrive in pieces |
 //! | `offsets` | the count of logical bytes |
-//! | `run` | applies many entries at once, if none of them can be refused |
+//! | `apply_group` | applies many entries at once, if none of them can be refused |
 //! | `applier` | the thread that applies entries and installs snapshots |
 //! | `requests` | the applied requests, so that none is applied twice |
 //! | `keys` | the system entries of the state machine in the store |
-//! | `spaces` | the namespaces of a write |
+//! | `namespaces` | the namespaces of a write |
 //! | `previous` | checks that the values replaced by a write fit into its response |
 //! | `view` | the state machine for readers, while stores are replaced |
-//! | `saver` | takes snapshots while entries are applied |
+//! | `snapshotter` | takes snapshots while entries are applied |
 //! | `snapshot` | a snapshot on disk |
 //! | `directory` | the files of the group, and the choice of the current store |
 //! | `stopped` | reads the store of a stopped node |
 
 mod applier;
+pub(crate) mod apply_group;
 mod directory;
 mod keys;
 mod machine;
+pub(crate) mod namespaces;
 mod offsets;
 mod previous;
 mod requests;
-mod run;
-mod saver;
 mod snapshot;
-mod spaces;
+pub(crate) mod snapshotter;
 mod stopped;
 mod uploads;
 mod view;
@@ -38,8 +38,8 @@ pub(crate) use applier::Applier;
 pub(crate) use directory::GroupDirectory;
 pub(in crate::raft) use machine::{known_level, used_level};
 pub(crate) use offsets::{offset_of, offset_of_commits};
-pub(crate) use saver::Saver;
 pub(crate) use snapshot::{SnapshotData, SnapshotFiles};
+pub(crate) use snapshotter::Saver;
 pub(in crate::raft) use stopped::StoppedStore;
 pub(crate) use uploads::idle_uploads;
 pub(crate) use view::View;

@@ -10,7 +10,7 @@ use pentad_client::wire::complete::{Write, operation::Kind};
 use pentad_engine::Store;
 
 use crate::error::{Error, ErrorKind};
-use crate::requests::ANSWER_BYTES_MAX;
+use crate::reads::ANSWER_BYTES_MAX;
 
 /// Maximum framing of a value in a response.
 const AROUND_BYTES: u64 = 12;

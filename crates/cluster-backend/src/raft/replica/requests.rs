@@ -8,14 +8,14 @@
 //!   have been applied before. The number of floors is limited too.
 //! - The store has the results. Memory has only the clients, numbers, positions and lengths.
 
-mod passing;
+pub(crate) mod eviction;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+pub(super) use self::eviction::Passing;
 use super::keys::{CLIENT_BYTES, FloorRecord, RequestKey, RequestRecord, floor_of, request_of};
-pub(super) use passing::Passing;
 
 /// The limits of the table. They are part of the storage format: with other limits a node would give other
 /// results.

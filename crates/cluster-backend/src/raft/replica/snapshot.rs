@@ -14,10 +14,10 @@ use prost::Message;
 
 use super::directory::GroupDirectory;
 use super::machine::{Machine, meta_of};
+use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};
 use crate::raft::convert::Wire;
 use crate::raft::types::SnapshotMeta;
-use crate::seams::DiskPath;
 
 const META: &str = "meta";
 const FILES: &str = "files";

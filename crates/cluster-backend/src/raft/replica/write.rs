@@ -13,7 +13,7 @@ use pentad_engine::Batch;
 use prost::Message as _;
 
 use super::machine::{Machine, Request, Tail, add_entry, at, fatal, is_extended, written};
-use super::{previous, spaces, uploads};
+use super::{namespaces, previous, uploads};
 use crate::command::batch_of;
 use crate::error::Result;
 use crate::raft::types::Entry;
@@ -37,7 +37,7 @@ impl Machine {
         });
         let (joined, mut batch) = match prepared {
             Ok(prepared) => prepared,
-            Err(error) if spaces::is_of_the_command(&error) => {
+            Err(error) if namespaces::is_of_the_command(&error) => {
                 return self.refuse(entry, command, request, error);
             }
             Err(error) => return Err(fatal(error)),
@@ -83,10 +83,10 @@ impl Machine {
 
     /// Creates the namespaces of a write, and converts it.
     fn prepare(&mut self, entry: &Entry, write: &wire::Write) -> Result<Batch> {
-        spaces::make(&self.store, write)?;
+        namespaces::make(&self.store, write)?;
         let record =
             if let EntryPayload::Normal(command) = &entry.payload { command.1.as_ref() } else { None };
-        batch_of(write, record, &self.uploads.values(write)?, &|name| spaces::find(&self.store, name))
+        batch_of(write, record, &self.uploads.values(write)?, &|name| namespaces::find(&self.store, name))
     }
 
     fn stage(

@@ -13,9 +13,10 @@ use pentad_client::wire::complete::{
 use pentad_client::{Failure, FailureKind};
 use pentad_engine::{Batch, Expect, Expiry, Sequence, Store, Timestamp};
 
-use crate::requests::{NewestFirst, Watching, answer, engine_bounds, failure_of, keyspace};
-use crate::server::Answers;
-use crate::server::{reply, unknown_kind};
+use crate::calls::{reply_to, unknown_kind};
+use crate::error::failure_of;
+use crate::handler::Answers;
+use crate::reads::{NewestFirst, Watching, answer, engine_bounds, keyspace};
 
 /// Results by client and request number.
 type Results = HashMap<(Vec<u8>, u64), WriteResult>;
@@ -113,7 +114,7 @@ impl Answers for Local {
         let local = self.clone();
         async move {
             let Some(kind) = call.kind else { return unknown_kind(call.number) };
-            reply(call.number, local.kind(kind).await.unwrap_or_else(reply::Kind::Failure))
+            reply_to(call.number, local.kind(kind).await.unwrap_or_else(reply::Kind::Failure))
         }
     }
 

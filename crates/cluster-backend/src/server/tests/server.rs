@@ -17,7 +17,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::local::{Local, Manners};
-use crate::server::keys_server;
+use crate::server::keys::keys_server;
 
 /// The cluster id of all servers in these tests.
 pub(super) const CLUSTER_ID: &[u8] = b"cluster of tests";
@@ -50,7 +50,7 @@ impl Server {
         let removals = Arc::default();
         let cluster = TestCluster { address: Arc::from(address.as_str()), removals: Arc::clone(&removals) };
         let services = tonic::transport::Server::builder()
-            .add_service(keys_server(local.clone()))
+            .add_service(keys_server(local.clone(), None))
             .add_service(ClusterServer::new(cluster));
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         runtime.spawn(async move {

@@ -8,10 +8,10 @@ use super::{
     durability, election_safety, equal_digests, leader_completeness, log_matching, membership, one_lease,
     sequences, state_machine_safety,
 };
-use crate::node::Shared;
 use crate::raft::types::{CommandResult, Entry, LogId, Payload};
 use crate::simulation::cluster::cluster;
 use crate::simulation::executor::{chance, count, fail, is_running};
+use crate::state::Shared;
 
 /// A node appends `entries` to a log that ends with `last`. Returns the entries.
 pub(crate) fn observe_append(

@@ -9,12 +9,12 @@ use futures_util::StreamExt;
 use pentad_client::wire::{self, watch_request::Filter, watch_response::Event};
 
 use super::lists::PREFIX;
-use crate::node::Shared;
-use crate::server::Answers;
+use crate::handler::Answers;
 use crate::simulation::cluster::{cluster, on_node};
 use crate::simulation::executor::{MS, below, count, fail};
 use crate::simulation::invariants::Changes;
 use crate::simulation::timers::{pass, timeout};
+use crate::state::Shared;
 
 /// Watches the lists.
 #[derive(Default)]

@@ -86,7 +86,7 @@ struct OnDisk;
 impl StoreBuilder<Types, LogStore, Machine, TempDir> for OnDisk {
     async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<Types>> {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let store = LogStore::open(&crate::seams::DiskPath::new(dir.path()), 64 << 20)
+        let store = LogStore::open(&crate::env::DiskPath::new(dir.path()), 64 << 20)
             .expect("an empty directory becomes a log");
         Ok((dir, store, Machine::default()))
     }

@@ -1,0 +1,305 @@
+//! Executes one call: tries node after node until one replies or the deadline ends.
+//!
+//! Invariant: a read may be repeated freely. A write is repeated only under its number, which makes nodes
+//! apply it once. `attempts.rs` derives the outcome from the attempts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use prost::Message as _;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::attempts::{Attempts, is_passing};
+use super::backoff::Backoff;
+use super::call_stream::Outbound;
+use super::handle::Client;
+use super::hold::{Hold, is_slow, view_request};
+use super::link::{Link, Unanswered};
+use super::session::Open;
+use crate::limits::CALL_BYTES_MAX;
+use crate::wire::complete::{
+    Consistency, Failure, FailureKind, MembersResponse, RequestId, WithinRequest, WriteRequest, call, reply,
+    within_request,
+};
+
+/// Longest pause that a node can request.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(1);
+
+impl Client {
+    /// Executes a call until it has a reply or a final failure.
+    pub(super) fn see_through(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> {
+        self.execute(kind, &[])
+    }
+
+    /// Executes a call that names the ids of `holds`. It goes to the node that holds the first of them.
+    pub(crate) async fn call_holding(
+        &self,
+        kind: call::Kind,
+        holds: &[&Hold],
+    ) -> Result<reply::Kind, Failure> {
+        self.drive(self.execute(kind, holds)).await
+    }
+
+    async fn execute(&self, mut kind: call::Kind, holds: &[&Hold]) -> Result<reply::Kind, Failure> {
+        self.inner.check_one_cluster()?;
+        let until = Instant::now() + self.deadline;
+        let (is_write, open) = self.number(&mut kind);
+        let bytes = checked_length(&kind)?;
+        let is_eventual = kind.consistency() == Consistency::Eventual;
+        let mut attempts = Attempts::new(is_write);
+        loop {
+            // Only the holder is sure to have the view, so it is worth a wait while it is overloaded.
+            let holder_works =
+                attempts.last.as_ref().is_none_or(|last| last.kind() == FailureKind::Overloaded);
+            let link = match holds.iter().find_map(|hold| hold.holder()).filter(|_| holder_works) {
+                Some(holder) => holder,
+                None if is_eventual => self.inner.directory.next(),
+                None => self.inner.directory.leader_or_next(),
+            };
+            let answered = self.attempt(&link, &kind, holds, bytes, until).await;
+            let answered =
+                answered.and_then(|reply| fitting(&kind, reply)).map_err(|unanswered| match unanswered {
+                    // There is no other node to try.
+                    Unanswered::NotOurs(failure) if self.inner.directory.is_single() => {
+                        Unanswered::NotSent(failure)
+                    }
+                    unanswered => unanswered,
+                });
+            if let Some(answer) = attempts.judge(answered) {
+                drop(open);
+                return match answer {
+                    Err(failure)
+                        if failure.kind() == FailureKind::Pruned && (is_eventual || continues(&kind)) =>
+                    {
+                        self.read_elsewhere(&link, &kind, holds, bytes, until).await.ok_or(failure)
+                    }
+                    Err(failure) if failure.is_of_older_node() => {
+                        Err(Box::pin(self.name_older(&link, failure)).await)
+                    }
+                    answer => answer,
+                };
+            }
+            let pause = self.learn(&mut attempts, &link);
+            if Instant::now() + pause >= until {
+                return Err(attempts.give_up(self.deadline));
+            }
+            sleep(pause).await;
+        }
+    }
+
+    /// Names the node that does not know a call.
+    async fn name_older(&self, link: &Link, failure: Failure) -> Failure {
+        // Without an answer the address alone names the node.
+        let members = crate::client::discovery::members(link).await.unwrap_or_default().members;
+        let node = match members.iter().find(|member| member.address == link.address()) {
+            Some(member) => format!("node {} at {}", member.id, member.address),
+            None => format!("the node at {}", link.address()),
+        };
+        if failure.outcome_unknown {
+            return Failure { message: format!("{}; upgrade {node}", failure.message), ..failure };
+        }
+        Failure::needs_upgrade(&node)
+    }
+
+    /// Asks each other node once for a commit that the node `lacking` cannot read. That node may lag behind, or
+    /// may have restarted since another node named the commit.
+    async fn read_elsewhere(
+        &self,
+        lacking: &Link,
+        kind: &call::Kind,
+        holds: &[&Hold],
+        bytes: usize,
+        until: Instant,
+    ) -> Option<reply::Kind> {
+        let mut others = self.inner.directory.links();
+        others.retain(|link| link.address() != lacking.address());
+        others.sort_by_cached_key(|link| link.is_resting());
+        for link in others {
+            match self.attempt(&link, kind, holds, bytes, until).await.and_then(|reply| fitting(kind, reply))
+            {
+                Ok(reply::Kind::Failure(_)) | Err(_) => {}
+                Ok(reply) => return Some(reply),
+            }
+        }
+        None
+    }
+
+    /// Gives a write its number, unless the caller already did.
+    fn number(&self, kind: &mut call::Kind) -> (bool, Option<Open<'_>>) {
+        let request: &mut Option<RequestId> = match kind {
+            call::Kind::Write(write) => &mut write.request,
+            call::Kind::PruneBatches(prune) => &mut prune.request,
+            _ => return (false, None),
+        };
+        if request.is_some() {
+            return (true, None);
+        }
+        let open = self.inner.session.begin();
+        *request = Some(open.id.clone());
+        (true, Some(open))
+    }
+
+    async fn attempt(
+        &self,
+        link: &Arc<Link>,
+        kind: &call::Kind,
+        holds: &[&Hold],
+        bytes: usize,
+        until: Instant,
+    ) -> Result<reply::Kind, Unanswered> {
+        let permits =
+            u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.inner.settings.in_flight_bytes_max);
+        let acquired = timeout_at(until, Arc::clone(&self.inner.in_flight).acquire_many_owned(permits)).await;
+        let Ok(Ok(permit)) = acquired else {
+            let text = "as many bytes of calls are under way as may be; the nodes do not keep up";
+            return Err(Unanswered::NotSent(Failure::new(FailureKind::Overloaded, text)));
+        };
+        let left = until.saturating_duration_since(Instant::now());
+        let timeout = if is_slow(kind) { left } else { left.min(self.inner.settings.attempt) };
+        let call = Outbound { kind: kind.clone(), timeout, bytes, permit };
+        holds.iter().for_each(|hold| hold.asks(link));
+        let reply = link.call(call, self.inner.directory.cluster_id()).await?;
+        if matches!(reply, reply::Kind::View(_)) {
+            holds.iter().for_each(|hold| hold.answered(link));
+        }
+        Ok(reply)
+    }
+
+    /// Learns from a failed attempt, and returns the pause before the next one.
+    fn learn(&self, attempts: &mut Attempts, link: &Link) -> Duration {
+        let Some(last) = &attempts.last else { return Duration::ZERO };
+        let is_news = last.leader.is_some() && self.inner.directory.learn_leader(last.leader.as_ref());
+        if is_news {
+            // Try the new leader at once.
+            return Duration::ZERO;
+        }
+        if matches!(last.kind(), FailureKind::Stopped | FailureKind::Overloaded) {
+            link.rest();
+        }
+        self.inner.look_for_leader();
+        let asked_for = last.retry_after_ms.map_or(Duration::ZERO, Duration::from_millis);
+        // With several nodes the client tries the next one instead of waiting as long as this node asks.
+        let is_alone = self.inner.directory.is_single();
+        let pause = attempts.backoff.next();
+        if is_alone { pause.max(asked_for.min(RETRY_AFTER_MAX)) } else { pause }
+    }
+
+    /// The members and the leader, from the first node that responds.
+    pub(super) async fn ask_for_members(&self) -> Result<MembersResponse, Failure> {
+        let until = Instant::now() + self.deadline;
+        let mut backoff = Backoff::default();
+        loop {
+            let link = self.inner.directory.leader_or_next();
+            let failure = match crate::client::discovery::members(&link).await {
+                Ok(members) if self.inner.directory.learn_members(&members) => return Ok(members),
+                Ok(_) => crate::client::discovery::foreign(&link),
+                Err(failure) => failure,
+            };
+            link.rest();
+            let pause = backoff.next();
+            if !is_passing(&failure) || Instant::now() + pause >= until {
+                return Err(failure);
+            }
+            sleep(pause).await;
+        }
+    }
+}
+
+/// The reply, if its kind matches the call.
+fn fitting(call: &call::Kind, reply: reply::Kind) -> Result<reply::Kind, Unanswered> {
+    let fits = matches!(
+        (call, &reply),
+        (_, reply::Kind::Failure(_))
+            | (call::Kind::Write(_), reply::Kind::Write(_))
+            | (call::Kind::Get(_), reply::Kind::Get(_))
+            | (call::Kind::GetMulti(_), reply::Kind::GetMulti(_))
+            | (call::Kind::Range(_), reply::Kind::Range(_))
+            | (call::Kind::Describe(_), reply::Kind::Describe(_))
+            | (call::Kind::Extent(_), reply::Kind::Extent(_))
+            | (call::Kind::Batch(_), reply::Kind::Batch(_))
+            | (call::Kind::PruneBatches(_), reply::Kind::PruneBatches(_))
+            | (call::Kind::Namespaces(_), reply::Kind::Namespaces(_))
+            | (call::Kind::View(_), reply::Kind::View(_))
+            | (call::Kind::Turn(_), reply::Kind::Turn(_))
+    ) || matches!(
+        (call, &reply),
+        (call::Kind::Within(WithinRequest { kind: Some(kind), .. }), reply) if is_read_by(kind, reply)
+    );
+    let text = "the reply is of another kind than the call";
+    if fits { Ok(reply) } else { Err(Unanswered::NotUnderstood(Failure::malformed(text))) }
+}
+
+/// Whether the kind of a reply matches this read of a namespace.
+fn is_read_by(kind: &within_request::Kind, reply: &reply::Kind) -> bool {
+    use within_request::Kind;
+    matches!(
+        (kind, reply),
+        (Kind::Get(_), reply::Kind::Get(_))
+            | (Kind::GetMulti(_), reply::Kind::GetMulti(_))
+            | (Kind::Range(_), reply::Kind::Range(_))
+            | (Kind::Describe(_), reply::Kind::Describe(_))
+            | (Kind::Extent(_), reply::Kind::Extent(_))
+            | (Kind::Batch(_), reply::Kind::Batch(_))
+    )
+}
+
+/// Whether a call asks for a further page of a listing, or reads a view that was taken before.
+fn continues(kind: &call::Kind) -> bool {
+    match kind {
+        call::Kind::Range(range)
+        | call::Kind::Within(WithinRequest { kind: Some(within_request::Kind::Range(range)), .. }) => {
+            !range.token.is_empty()
+        }
+        kind => {
+            view_request(kind).is_some_and(|request| request.view.is_some_and(|view| view.time_ns.is_some()))
+        }
+    }
+}
+
+/// The encoded length of a call, which must fit into one message.
+fn checked_length(kind: &call::Kind) -> Result<usize, Failure> {
+    if let call::Kind::Write(WriteRequest { write: Some(write), .. }) = kind {
+        write.check_limits()?;
+    }
+    let bytes = match kind {
+        call::Kind::Write(request) => request.encoded_len(),
+        call::Kind::Get(request) => request.encoded_len(),
+        call::Kind::GetMulti(request) => request.encoded_len(),
+        call::Kind::Range(request) => request.encoded_len(),
+        call::Kind::Describe(request) => request.encoded_len(),
+        call::Kind::Extent(request) => request.encoded_len(),
+        call::Kind::Batch(request) => request.encoded_len(),
+        call::Kind::PruneBatches(request) => request.encoded_len(),
+        call::Kind::Within(request) => request.encoded_len(),
+        call::Kind::Namespaces(request) => request.encoded_len(),
+        call::Kind::View(request) => request.encoded_len(),
+        call::Kind::Turn(request) => request.encoded_len(),
+    };
+    if bytes > CALL_BYTES_MAX {
+        return Err(Failure::invalid(format!(
+            "the call has {bytes} bytes, and {CALL_BYTES_MAX} is the limit"
+        )));
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_of_another_kind_than_its_call_is_not_understood() {
+        let write = call::Kind::Write(WriteRequest::default());
+        assert!(fitting(&write, reply::Kind::Write(Default::default())).is_ok());
+        let other = fitting(&write, reply::Kind::Get(Default::default()));
+        assert!(matches!(other, Err(Unanswered::NotUnderstood(_))));
+    }
+
+    #[test]
+    fn f14_a_call_that_no_message_holds_is_refused_with_limit_and_size() {
+        let keys = vec![bytes::Bytes::from(vec![0; 60_000]); 1_200];
+        let get = crate::wire::GetMultiRequest { keys, ..Default::default() };
+        let failure = checked_length(&call::Kind::GetMulti(get)).unwrap_err();
+        assert!(failure.message.contains("66846720") && failure.message.contains("72004800"), "{failure}");
+    }
+}

@@ -1,0 +1,83 @@
+//! Prepares a write on the leader: replaces its durations by times, and detects ranges that may delete more
+//! keys than older nodes can handle.
+//!
+//! Invariant: only the leader reads a clock or estimates a range, before it proposes the write. Replicas
+//! follow the command.
+
+use pentad_client::wire::complete::expiry::When;
+use pentad_client::wire::complete::operation::Kind;
+use pentad_client::wire::complete::{Expiry, Write};
+use pentad_engine::{BATCH_OPERATIONS_MAX, Store};
+
+use crate::reads::engine_bounds;
+
+/// Replaces every `after_ns` in `write` by a time, counted from `now_ns`; saturates.
+pub(crate) fn fix_times(write: &mut Write, now_ns: u64) {
+    for operation in &mut write.operations {
+        let expiry = match &mut operation.kind {
+            Some(Kind::Put(put)) => &mut put.expiry,
+            Some(Kind::PutStaged(put)) => &mut put.expiry,
+            Some(Kind::SetExpiry(set)) => &mut set.expiry,
+            _ => continue,
+        };
+        if let Some(Expiry { when: Some(when) }) = expiry
+            && let When::AfterNs(after) = *when
+        {
+            *when = When::AtNs(now_ns.saturating_add(after));
+        }
+    }
+}
+
+/// A write counts as large from this number of keys on. This is half of the limit of older nodes, because
+/// more keys may appear before the write is applied.
+const MANY: u64 = BATCH_OPERATIONS_MAX as u64 / 2;
+
+/// Whether `write` may delete too many keys for an ordinary command. A range that cannot be estimated does
+/// not count: either it is invalid and the write will be refused, or it is empty.
+pub(crate) fn may_delete_many(store: &Store, write: &Write) -> bool {
+    let mut keyspace = Some(store.own_keyspace());
+    let mut keys = 0;
+    for operation in &write.operations {
+        match &operation.kind {
+            Some(Kind::Within(namespace)) if namespace.name.is_empty() => {
+                keyspace = Some(store.own_keyspace())
+            }
+            Some(Kind::Within(namespace)) => keyspace = store.find_namespace(&namespace.name).ok().flatten(),
+            Some(Kind::DeleteRange(range)) => {
+                let bounds = engine_bounds(range.bounds.as_ref()).ok();
+                let snapshot = keyspace.as_ref().and_then(|keyspace| keyspace.snapshot().ok());
+                let held = bounds.zip(snapshot).and_then(|(bounds, snapshot)| snapshot.estimate(bounds).ok());
+                keys += held.map_or(0, |held| held.keys);
+            }
+            _ => {}
+        }
+    }
+    keys >= MANY
+}
+
+#[cfg(test)]
+mod tests {
+    use pentad_client::wire::complete::{Operation, Put, SetExpiry};
+
+    use super::*;
+
+    #[test]
+    fn f18_no_expiry_that_counts_from_a_clock_is_left() {
+        let after = |ns| Some(Expiry { when: Some(When::AfterNs(ns)) });
+        let at = |ns| Some(Expiry { when: Some(When::AtNs(ns)) });
+        let write = |put, set| Write {
+            operations: vec![
+                Operation { kind: Some(Kind::Put(Put { expiry: put, ..Default::default() })) },
+                Operation { kind: Some(Kind::SetExpiry(SetExpiry { expiry: set, ..Default::default() })) },
+            ],
+            ..Default::default()
+        };
+        let mut fixed = write(after(5), after(u64::MAX));
+        fix_times(&mut fixed, 100);
+        assert_eq!(fixed, write(at(105), at(u64::MAX)));
+
+        let mut fixed = write(at(7), None);
+        fix_times(&mut fixed, 100);
+        assert_eq!(fixed, write(at(7), None));
+    }
+}

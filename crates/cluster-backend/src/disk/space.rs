@@ -1,0 +1,332 @@
+//! Measures the free space on the disk of a node, and decides whether it is enough for puts.
+//!
+//! Invariant: puts are refused while there is still room for everything that frees space: deletes,
+//! compaction, and snapshots that allow the log to be purged. An admitted write counts before it is written,
+//! once for the Raft log and once for the store.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::env;
+use crate::env::DiskPath;
+use crate::error::{Error, ErrorKind, Result};
+
+/// The reserve for everything except puts, on a large disk.
+const KEPT_BYTES_MAX: u64 = 256 << 20;
+/// On a smaller disk the reserve is this fraction.
+const KEPT_PART: u64 = 8;
+/// A small disk has room for at least this many segments. A node has two logs, and each allocates one segment
+/// at a time.
+const SEGMENTS: u64 = 32;
+/// The length of a segment in either log, on a large disk.
+const SEGMENT_BYTES_MAX: u64 = 64 << 20;
+const SEGMENT_BYTES_MIN: u64 = 1 << 20;
+/// Each write is stored twice: in the Raft log and in the store.
+const WRITTEN_TIMES: u64 = 2;
+/// The pause of a write that waits for room.
+const AGAIN: Duration = Duration::from_millis(20);
+
+/// The free space on the disk of a directory.
+#[derive(Debug)]
+pub(crate) struct DiskRoom {
+    path: DiskPath,
+    total_bytes: u64,
+    free_bytes: AtomicU64,
+    /// Bytes of admitted writes without a result.
+    admitted_bytes: AtomicU64,
+    /// Bytes of writes admitted since the last measurement.
+    unseen_bytes: AtomicU64,
+    is_low: AtomicBool,
+    /// Whether so many other voters lack room that no majority has any.
+    is_majority_low: AtomicBool,
+    /// Whether the node may still free space: it has not tried since the disk became low.
+    is_making_room: AtomicBool,
+    /// Since when no write has found room.
+    short_since: Mutex<Option<Instant>>,
+}
+
+impl DiskRoom {
+    /// Measures the disk of `path`, which must exist.
+    pub(crate) fn of(path: &DiskPath) -> Result<Self> {
+        // With a descriptor of its own, a measurement works while the process has none left.
+        let path = &path.hold("ballast").map_err(|error| unmeasured(path, &error))?;
+        Ok(Self::new(path, total_bytes(path)?, free_bytes(path)?))
+    }
+
+    fn new(path: &DiskPath, total_bytes: u64, free_bytes: u64) -> Self {
+        let room = Self {
+            path: path.clone(),
+            total_bytes,
+            free_bytes: AtomicU64::new(free_bytes),
+            admitted_bytes: AtomicU64::new(0),
+            unseen_bytes: AtomicU64::new(0),
+            is_low: AtomicBool::new(false),
+            is_majority_low: AtomicBool::new(false),
+            is_making_room: AtomicBool::new(true),
+            short_since: Mutex::new(None),
+        };
+        room.note(free_bytes);
+        room
+    }
+
+    /// The length of a segment. It is chosen so that two logs do not allocate most of a small disk in
+    /// advance.
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        #[cfg(test)]
+        if let Some(process) = crate::simulation::process() {
+            return process.storage.segment_bytes;
+        }
+        // Some file systems do not report their size.
+        match self.total_bytes {
+            0 => SEGMENT_BYTES_MAX,
+            total => (total / SEGMENTS).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX) >> 20 << 20,
+        }
+    }
+
+    /// The default retention of the batch log. It is less on a small disk.
+    pub(crate) fn retained_bytes(&self) -> u64 {
+        self.segment_bytes()
+    }
+
+    /// The size of the disk; 0 if the file system does not report it.
+    pub(crate) fn total_bytes(&self) -> u64 {
+        self.total_bytes
+    }
+
+    /// The reserve for everything except puts.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        KEPT_BYTES_MAX.min(self.total_bytes / KEPT_PART)
+    }
+
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.free_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether there is too little room for puts.
+    pub(crate) fn is_low(&self) -> bool {
+        self.is_low.load(Ordering::Relaxed)
+    }
+
+    /// Whether there is too little room for puts, and none will be freed soon.
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_low() && !self.is_making_room.load(Ordering::Relaxed)
+    }
+
+    /// Whether to free space now, so that puts need not be refused.
+    pub(crate) fn is_scarce(&self) -> bool {
+        self.free_bytes() < self.kept_bytes() * 2
+    }
+
+    /// Measures the free space.
+    pub(crate) fn look(&self) -> Result<()> {
+        self.unseen_bytes.store(0, Ordering::Relaxed);
+        self.note(free_bytes(&self.path)?);
+        Ok(())
+    }
+
+    fn note(&self, free_bytes: u64) {
+        self.free_bytes.store(free_bytes, Ordering::Relaxed);
+        let kept = self.kept_bytes();
+        // Puts resume at a slightly higher level, so that the node does not alternate between accepting and
+        // refusing them.
+        let wanted = if self.is_low() { kept + kept / 4 } else { kept };
+        self.is_low.store(free_bytes < wanted, Ordering::Relaxed);
+    }
+
+    /// Records whether so many voters lack room that no majority has any.
+    pub(crate) fn set_majority_low(&self, is_low: bool) {
+        self.is_majority_low.store(is_low, Ordering::Relaxed);
+    }
+
+    /// Whether a write should wait a moment, because the node is about to free space.
+    fn is_making_room(&self) -> bool {
+        self.is_making_room.load(Ordering::Relaxed) && !self.is_majority_low.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_making_room(&self, is_making_room: bool) {
+        self.is_making_room.store(is_making_room, Ordering::Relaxed);
+    }
+
+    /// Admits a write that needs room. It counts until the guard is dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::DiskFull`] if there is too little room. Nothing was written.
+    fn admit(&self, bytes: u64) -> Result<Taken<'_>> {
+        let unseen = self.unseen_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        if unseen > self.kept_bytes() / 16 {
+            // If the measurement fails, the write itself will find out.
+            self.look().unwrap_or_default();
+        }
+        let admitted = self.admitted_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let taken = Taken { room: self, bytes };
+        let wanted = self.kept_bytes().saturating_add(admitted.saturating_mul(WRITTEN_TIMES));
+        match self.refusal(wanted) {
+            Some(text) => Err(Error::new(ErrorKind::DiskFull, text)),
+            None => Ok(taken),
+        }
+    }
+
+    /// The same, but waits while the node may still free space. `limit` counts from the first write that found no
+    /// room, because a client gives up each attempt sooner and repeats it.
+    pub(crate) async fn admit_within(&self, bytes: u64, limit: Duration) -> Result<Taken<'_>> {
+        let short_since = || self.short_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut until = None;
+        loop {
+            let refusal = match self.admit(bytes) {
+                Ok(taken) => {
+                    *short_since() = None;
+                    return Ok(taken);
+                }
+                Err(refusal) => refusal,
+            };
+            let until = *until.get_or_insert_with(|| *short_since().get_or_insert_with(env::now) + limit);
+            if !self.is_making_room() || env::now() >= until {
+                return Err(refusal);
+            }
+            env::sleep(AGAIN).await;
+        }
+    }
+
+    /// The reason why puts are refused at the moment, if they are.
+    pub(crate) fn refuses_puts(&self) -> Option<String> {
+        self.refusal(0)
+    }
+
+    fn refusal(&self, wanted_bytes: u64) -> Option<String> {
+        if self.is_low() || self.free_bytes() < wanted_bytes {
+            return Some(format!(
+                "the disk of the leader is nearly full: {} MiB are free, and {} MiB are kept for deletes and for the node itself. Reads and \
+                 deletes go on. Delete what can be done without, or make room on the disk",
+                self.free_bytes() >> 20,
+                self.kept_bytes() >> 20,
+            ));
+        }
+        let text = "the disks of so many voters are nearly full that no majority could take the write; reads and deletes go on. Delete \
+                    what can be done without, or make room on these disks";
+        self.is_majority_low.load(Ordering::Relaxed).then(|| text.to_owned())
+    }
+}
+
+/// An admitted write.
+#[derive(Debug)]
+pub(crate) struct Taken<'r> {
+    room: &'r DiskRoom,
+    bytes: u64,
+}
+
+impl Drop for Taken<'_> {
+    fn drop(&mut self) {
+        self.room.admitted_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+/// The size of the disk of `path`.
+fn total_bytes(path: &DiskPath) -> Result<u64> {
+    #[cfg(test)]
+    if let Some(process) = crate::simulation::process() {
+        return Ok(process.storage.measure().0);
+    }
+    let found = rustix::fs::statvfs(&**path).map_err(|error| unmeasured(path, &error.into()))?;
+    Ok(found.f_blocks.saturating_mul(found.f_frsize))
+}
+
+/// The bytes on the disk of `path` that are free for this process.
+fn free_bytes(path: &DiskPath) -> Result<u64> {
+    #[cfg(test)]
+    if let Some(process) = crate::simulation::process() {
+        return Ok(process.storage.measure().1);
+    }
+    let found = path.free_bytes().and_then(|bytes| bytes.ok_or(io::ErrorKind::Unsupported.into()));
+    found.map_err(|error| unmeasured(path, &error))
+}
+
+fn unmeasured(path: &DiskPath, error: &io::Error) -> Error {
+    Error::io(format!("find out how full the disk of {} is", path.display()), error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn room(total_mib: u64, free_mib: u64) -> DiskRoom {
+        // This path cannot be measured, so the free space stays as the test sets it.
+        DiskRoom::new(&DiskPath::new("/dev/null/none"), total_mib * MIB, free_mib * MIB)
+    }
+
+    /// Regression: a node ended when its disk was full, and could not start again, because there was no room
+    /// even for the deletes that would have freed some.
+    #[test]
+    fn f09_puts_are_refused_while_there_is_room_for_deletes() {
+        for (total, kept) in [(200, 25), (1 << 20, 256)] {
+            let room = room(total, kept + 11);
+            room.admit(5 * MIB).expect("it fits twice");
+            let first = room.admit(5 * MIB).expect("what is written is not counted twice");
+            assert_eq!(
+                room.admit(MIB).unwrap_err().kind(),
+                ErrorKind::DiskFull,
+                "the first is not written yet"
+            );
+            drop(first);
+            room.note(kept * MIB - 1);
+            assert!(room.is_low());
+            assert_eq!(room.admit(0).unwrap_err().kind(), ErrorKind::DiskFull);
+            room.note(kept * MIB + 1);
+            assert!(room.is_low(), "a little more is no reason yet");
+            room.note(2 * kept * MIB);
+            room.admit(MIB).expect("there is room again");
+        }
+    }
+
+    #[test]
+    fn f09_without_a_majority_that_has_room_nothing_is_put() {
+        let room = room(1_000, 900);
+        room.set_majority_low(true);
+        assert_eq!(room.admit(1).unwrap_err().kind(), ErrorKind::DiskFull);
+        room.set_majority_low(false);
+        room.admit(1).unwrap();
+    }
+
+    /// A write that was larger than the room above the reserve waited until its call ended. Its client then heard
+    /// of an unknown outcome, and not of the full disk.
+    #[tokio::test]
+    async fn f09_a_write_that_never_fits_is_refused_as_that() {
+        let room = room(64, 9);
+        assert!(room.is_making_room() && !room.is_low());
+        let admitted = tokio::time::timeout(Duration::from_secs(60), room.admit_within(MIB, AGAIN)).await;
+        assert_eq!(admitted.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
+    }
+
+    /// A client gives up an attempt after three seconds, and each attempt had seven seconds to wait for room. So the
+    /// client never heard of the full disk.
+    #[tokio::test(start_paused = true)]
+    async fn f09_the_attempts_of_a_write_share_one_wait_for_room() {
+        let (room, second) = (room(64, 9), Duration::from_secs(1));
+        let attempt = || tokio::time::timeout(3 * second, room.admit_within(MIB, 7 * second));
+        assert!(attempt().await.is_err() && attempt().await.is_err());
+        assert_eq!(attempt().await.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
+        room.admit_within(1, second).await.unwrap();
+        assert!(attempt().await.is_err(), "a new shortage has a new wait");
+    }
+
+    #[test]
+    fn segments_are_short_on_a_small_disk() {
+        assert_eq!(
+            [10, 200, 1_000, 1 << 20].map(|total| room(total, total).segment_bytes() / MIB),
+            [1, 6, 31, 64]
+        );
+    }
+
+    #[test]
+    fn a_disk_says_how_full_it_is() {
+        let room = DiskRoom::of(&DiskPath::new(std::env::temp_dir())).unwrap();
+        assert!(room.total_bytes >= room.free_bytes());
+        assert!(DiskRoom::of(&DiskPath::new("/dev/null/none")).is_err());
+    }
+}

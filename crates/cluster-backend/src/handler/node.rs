@@ -1,0 +1,92 @@
+//! `Answers` for the node itself.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use futures_util::Stream;
+use pentad_client::Failure;
+use pentad_client::wire::complete::{Call, NewestFirstRequest, Reply, WatchRequest, WatchResponse};
+
+use super::call_handler::Answers;
+use crate::error::{Error, ErrorKind};
+use crate::reads::{NewestFirst, Watching, keyspace};
+use crate::state::{ServiceLimits, Shared};
+use crate::telemetry::OpenOne;
+
+/// A watch that ends when the node is removed from its cluster, because a removed node receives no new
+/// commits.
+pub(crate) struct UntilRemoved {
+    watching: Option<Watching>,
+    removal: Pin<Box<dyn Future<Output = ()> + Send>>,
+    shared: Arc<Shared>,
+    _open: OpenOne,
+}
+
+impl Stream for UntilRemoved {
+    type Item = Result<WatchResponse, Failure>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some(watching) = &mut self.watching else { return Poll::Ready(None) };
+        // Send the pending events first.
+        if let Poll::Ready(told) = Pin::new(watching).poll_next(context) {
+            return Poll::Ready(told);
+        }
+        ready!(self.removal.as_mut().poll(context));
+        self.watching = None;
+        Poll::Ready(self.shared.check_belongs().err().map(|error| Err(error.into())))
+    }
+}
+
+impl Answers for Arc<Shared> {
+    type Watching = UntilRemoved;
+    type NewestFirst = NewestFirst;
+
+    fn call(&self, call: Call) -> impl Future<Output = Reply> + Send + 'static {
+        let shared = Self::clone(self);
+        async move { shared.answer(call).await }
+    }
+
+    /// Streams the commits that this replica applies. The stream ends when a snapshot replaces the store, or
+    /// when the node is removed from its cluster. The client then continues from its position, here or at
+    /// another node.
+    async fn watch(&self, namespace: String, request: WatchRequest) -> Result<UntilRemoved, Failure> {
+        self.check_belongs()?;
+        let store = keyspace(&self.group()?.view().store(), &namespace)?;
+        let watching = Watching::new(&store, request)?;
+        Ok(UntilRemoved {
+            watching: Some(watching),
+            removal: Box::pin(self.me.removal()),
+            shared: Self::clone(self),
+            _open: self.telemetry.watches.one(),
+        })
+    }
+
+    async fn newest_first(&self, request: NewestFirstRequest) -> Result<NewestFirst, Failure> {
+        Shared::newest_first(self, request).await
+    }
+
+    fn check_stream(&self, cluster_id: &[u8], group_id: u64) -> Result<(), Failure> {
+        let me = self.me.now();
+        if me.cluster_id.is_empty() {
+            let text = format!("the node at {} belongs to no cluster yet; ask another one", me.address);
+            return Err(Error::new(ErrorKind::Unavailable, text).into());
+        }
+        if group_id != 0 {
+            return Err(Error::new(
+                ErrorKind::Mismatch,
+                format!("there is no group {group_id} on this node"),
+            )
+            .into());
+        }
+        if !cluster_id.is_empty() && cluster_id != me.cluster_id {
+            let text = format!("the node at {} belongs to another cluster", me.address);
+            return Err(Error::new(ErrorKind::Mismatch, text).into());
+        }
+        Ok(())
+    }
+
+    fn limits(&self) -> ServiceLimits {
+        self.service_limits()
+    }
+}

@@ -1,0 +1,74 @@
+//! Describes the condition of each member for operators: its version, its lag, and its problem.
+
+use std::time::Duration;
+
+use pentad_client::wire::complete as wire;
+
+use crate::raft::{MemberState, State};
+use crate::state::Shared;
+
+/// A greater lag is a problem.
+pub(crate) const LAG_MAX: Duration = Duration::from_secs(10);
+
+impl Shared {
+    /// The condition of all members if this node leads, and otherwise of this node alone.
+    pub(crate) fn member_health(&self, state: &State) -> Vec<wire::MemberHealth> {
+        let me = self.me.now().node_id;
+        let known = state.members.iter().filter(|member| state.is_leader() || member.info.id == me);
+        let health = known.map(|member| wire::MemberHealth {
+            id: member.info.id,
+            version: member.replication.version.clone(),
+            lag_ms: state
+                .is_leader()
+                .then(|| u64::try_from(member.replication.lag.as_millis()).unwrap_or(u64::MAX)),
+            problem: problem(member).unwrap_or_default(),
+            is_behind: member.info.id != me && is_behind(state, member, self.silent_max()),
+        });
+        health.collect()
+    }
+}
+
+/// Combines the leader's report on each member with the member's own. `answers` has the order of the members.
+pub(crate) fn combine_health(
+    state: &State,
+    answers: &[Option<wire::StatusResponse>],
+) -> Vec<wire::MemberHealth> {
+    let members = || state.members.iter().map(|member| member.info.id).zip(answers);
+    let leader = members().find(|(id, _)| state.leader == Some(*id)).and_then(|(_, answer)| answer.as_ref());
+    let combined = members().map(|(id, own)| {
+        let report =
+            |status: &wire::StatusResponse| status.health.iter().find(|health| health.id == id).cloned();
+        let mut health = leader.and_then(report).unwrap_or(wire::MemberHealth { id, ..Default::default() });
+        if let Some(own) = own {
+            health.version.clone_from(&own.version);
+            if health.problem.is_empty() {
+                health.problem = report(own).unwrap_or_default().problem;
+            }
+        }
+        health
+    });
+    combined.collect()
+}
+
+/// Whether a member lacks committed entries and does not get them soon, so that no commit can count on it.
+pub(crate) fn is_behind(state: &State, member: &MemberState, silent_max: Duration) -> bool {
+    let replication = &member.replication;
+    member.matched < state.committed
+        && (replication.is_set_back
+            || replication.snapshot_refusal.is_some()
+            || replication.log_lag > silent_max)
+}
+
+/// The problem of a member, as the words that follow its name.
+pub(crate) fn problem(member: &MemberState) -> Option<String> {
+    let replication = &member.replication;
+    if let Some(refusal) = &replication.snapshot_refusal {
+        return Some(format!("refuses the snapshot that it needs ({})", refusal.why));
+    }
+    if replication.is_set_back {
+        return Some(
+            "has lost log entries that it had acknowledged, and does not have them back yet".to_owned(),
+        );
+    }
+    (replication.lag > LAG_MAX).then(|| format!("lags {} s behind", replication.lag.as_secs()))
+}

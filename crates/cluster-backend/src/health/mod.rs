@@ -1,0 +1,14 @@
+//! Reports the health of a node and of its cluster. Nothing here changes any state.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `status` | the status of this node, and the list of members |
+//! | `members` | the version, the lag and the problem of each member |
+//! | `writability` | decides whether the cluster accepts writes |
+
+mod members;
+mod status;
+mod writability;
+
+pub(crate) use members::LAG_MAX;
+pub(crate) use writability::stall;

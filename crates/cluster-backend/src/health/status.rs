@@ -1,0 +1,125 @@
+//! Builds the status of this node, and collects the status of the other members.
+//!
+//! Invariant: a member counts as reachable only if it responds in time with the store id from the membership.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use pentad_client::wire::complete as wire;
+
+use super::members::combine_health;
+use super::writability::judge;
+use crate::error::Result;
+use crate::peers::VERSIONS;
+use crate::raft::Group;
+use crate::state::Shared;
+use crate::{env, peers};
+
+/// How long a member may take to report its status.
+const STATUS_MAX: Duration = Duration::from_millis(700);
+
+impl Shared {
+    /// The present status of the node, including its view of the cluster.
+    pub(crate) fn status(&self) -> wire::StatusResponse {
+        let me = self.me.now();
+        let status = wire::StatusResponse {
+            node: Some(me.to_wire()),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            protocol_versions: VERSIONS.to_vec(),
+            ..wire::StatusResponse::default()
+        };
+        let Ok(group) = self.group() else {
+            return status;
+        };
+        let state = group.state();
+        let store = group.view().store();
+        let leader = state.leader_hint();
+        wire::StatusResponse {
+            role: state.role.into(),
+            term: state.term,
+            leader_id: leader.as_ref().map(|leader| leader.id),
+            leader_address: leader.map(|leader| leader.address).unwrap_or_default(),
+            last_log_index: state.last_log,
+            committed_index: state.committed,
+            applied_index: state.applied,
+            snapshot_index: state.snapshot,
+            purged_index: state.purged,
+            applied_sequence: store.sequence().0,
+            live_keys: store.len(),
+            confirmed_ms_ago: state.confirmed.map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
+            is_member: state.member(me.node_id).is_some(),
+            snapshots_installed: group.view().progress().installs,
+            puts_refused: self.refuses_puts(&group, &state).unwrap_or_default(),
+            disk_free_bytes: Some(group.room().free_bytes()),
+            replica: store.incarnation().to_vec().into(),
+            differing: self.differences.nodes(),
+            health: self.member_health(&state),
+            why_no_commits: self.why_no_commits(&state).unwrap_or_default(),
+            former_cluster_ids: group.former_clusters(),
+            ..status
+        }
+    }
+
+    /// The status of a member; `None` if it does not answer in time.
+    pub(crate) async fn status_of(
+        &self,
+        group: &Group,
+        info: &wire::MemberInfo,
+    ) -> Option<wire::StatusResponse> {
+        if info.id == self.me.now().node_id {
+            return Some(self.status());
+        }
+        let address = group.addresses().now(info.id, &info.address);
+        let mut client = peers::cluster_client(self.channel(&address).ok()?);
+        let status =
+            env::timeout(STATUS_MAX, client.status(wire::StatusRequest {})).await.ok()?.ok()?.into_inner();
+        status.node.as_ref().is_some_and(|node| node.store_id == info.store_id).then_some(status)
+    }
+
+    /// The present members. Asks each of the others for its status.
+    pub(crate) async fn members(&self) -> Result<wire::MembersResponse> {
+        Ok(self.members_and_answers().await?.0)
+    }
+
+    /// The same, with the status of each member in the same order.
+    pub(crate) async fn members_and_answers(
+        &self,
+    ) -> Result<(wire::MembersResponse, Vec<Option<wire::StatusResponse>>)> {
+        let group = self.group()?;
+        let state = group.state();
+        let me = self.me.now();
+        let asked = state.members.iter().map(|member| self.status_of(&group, &member.info));
+        let told = join_all(asked).await;
+        let writability = judge(&state, &told);
+        let members = state.members.iter().zip(&told).map(|(member, status)| {
+            let role = match (status, member.is_voter) {
+                (_, false) => wire::Role::Learner,
+                _ if state.leader == Some(member.info.id) => wire::Role::Leader,
+                (Some(status), true) if status.role() == wire::Role::Candidate => wire::Role::Candidate,
+                (_, true) => wire::Role::Follower,
+            };
+            let kind = match (member.is_voter, member.info.becomes_voter) {
+                (true, _) => wire::MemberStatus::Active,
+                (false, true) => wire::MemberStatus::Promotable,
+                (false, false) => wire::MemberStatus::ReadOnly,
+            };
+            wire::Member {
+                id: member.info.id,
+                address: group.addresses().now(member.info.id, &member.info.address),
+                role: role.into(),
+                status: kind.into(),
+                matched_index: member.matched,
+                applied_index: status.as_ref().and_then(|status| status.applied_index),
+                reachable: status.is_some(),
+            }
+        });
+        let members = wire::MembersResponse {
+            members: members.collect(),
+            leader_id: state.leader,
+            cluster_id: me.cluster_id.clone(),
+            writability: Some(writability),
+            health: combine_health(&state, &told),
+        };
+        Ok((members, told))
+    }
+}

@@ -1,0 +1,149 @@
+//! Decides whether the cluster accepts writes, as far as one node can tell, and gives the reason for
+//! operators.
+
+use std::time::Duration;
+
+use pentad_client::wire::complete as wire;
+
+use super::members::{combine_health, is_behind, problem};
+use crate::error::{Error, ErrorKind, Result};
+use crate::planted::{Bug, planted};
+use crate::raft::{Group, MemberState, State};
+use crate::state::Shared;
+
+impl Shared {
+    /// The reason why this leader refuses puts; `None` if it accepts them, or if this node is not the leader.
+    pub(crate) fn refuses_puts(&self, group: &Group, state: &State) -> Option<String> {
+        if !state.is_leader() {
+            return None;
+        }
+        // A full disk can also be the cause of a stall, and says more.
+        let silent = silence(state, self.silent_max());
+        silent.or_else(|| group.room().refuses_puts()).or_else(|| self.why_no_commits(state)).or_else(|| {
+            self.certificate_fault().map(|why| format!("clients refuse the certificate of the leader: {why}"))
+        })
+    }
+
+    /// The reason why this leader commits nothing; `None` if it commits, or if this node is not the leader.
+    pub(crate) fn why_no_commits(&self, state: &State) -> Option<String> {
+        if !state.is_leader() {
+            return None;
+        }
+        silence(state, self.silent_max()).or_else(|| stall(state, self.silent_max()))
+    }
+
+    /// Asks the leader whether it commits.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Unavailable`] with the reason why it does not.
+    pub(crate) async fn check_commits(&self) -> Result<()> {
+        let group = self.group()?;
+        let state = group.state();
+        let why_not = match state.leader.and_then(|id| state.member(id)) {
+            None => "no leader is known at the moment".to_owned(),
+            Some(leader) => match self.status_of(&group, &leader.info).await {
+                None => format!("{}, which leads, does not answer", named(leader)),
+                Some(status) if status.why_no_commits.is_empty() => return Ok(()),
+                Some(status) => status.why_no_commits,
+            },
+        };
+        Err(Error::new(ErrorKind::Unavailable, why_not))
+    }
+}
+
+/// Describes a leader that no majority answers.
+fn silence(state: &State, silent_max: Duration) -> Option<String> {
+    let ago = state.confirmed.filter(|ago| *ago > silent_max && state.members.len() > 1)?;
+    Some(format!("the leader has not heard from a majority of the voters for {} s", ago.as_secs()))
+}
+
+/// Describes a leader that a majority answers, and that still commits nothing. A follower also answers
+/// heartbeats while it takes no entries.
+pub(crate) fn stall(state: &State, silent_max: Duration) -> Option<String> {
+    if planted(Bug::AnswersCountAsCommits) {
+        return None;
+    }
+    let voters = || state.members.iter().filter(|member| member.is_voter);
+    let others = voters().filter(|member| state.leader != Some(member.info.id));
+    let (there, silent): (Vec<_>, Vec<_>) = others.partition(|member| member.is_responsive(silent_max));
+    let behind = there.into_iter().filter(|member| is_behind(state, member, silent_max));
+    let behind: Vec<String> =
+        behind.map(|member| described(member, &problem(member).unwrap_or_default())).collect();
+    let (all, able) = (voters().count(), voters().count() - silent.len() - behind.len());
+    if able <= all / 2 && !behind.is_empty() {
+        return Some(too_few(able, all, no_answer(&silent).into_iter().chain(behind)));
+    }
+    (state.stalled > silent_max)
+        .then(|| format!("writes wait, and the leader has completed none for {} s", state.stalled.as_secs()))
+}
+
+/// Whether the cluster accepts writes, based on the status of each member.
+pub(crate) fn judge(state: &State, answers: &[Option<wire::StatusResponse>]) -> wire::Writability {
+    let members = || state.members.iter().zip(answers);
+    let voters = members().filter(|(member, _)| member.is_voter).count();
+    let silent = members().filter(|(member, answer)| member.is_voter && answer.is_none());
+    let silent: Vec<&MemberState> = silent.map(|(member, _)| member).collect();
+    let (answering, needed) = (voters - silent.len(), voters / 2 + 1);
+    let (mut able, mut problems) = (answering, Vec::new());
+    for ((member, answer), health) in members().zip(combine_health(state, answers)) {
+        if answer.is_some() && (health.is_behind || !health.problem.is_empty()) {
+            able -= usize::from(member.is_voter && health.is_behind);
+            problems.push(described(member, &health.problem));
+        }
+    }
+    let refuses = |why_not: String| wire::Writability { why_not, ..Default::default() };
+    let mut causes: Vec<String> = no_answer(&silent).into_iter().chain(problems.iter().cloned()).collect();
+    if answering < needed {
+        return refuses(format!(
+            "{answering} of {voters} voters answer, and {needed} are needed; {}",
+            causes.join("; ")
+        ));
+    }
+    let leader = members().find(|(member, _)| state.leader == Some(member.info.id));
+    let leaderless = |text: String| refuses([vec![text], problems].concat().join("; "));
+    match leader {
+        None => {
+            return leaderless("the cluster has no leader at the moment; its voters elect one".to_owned());
+        }
+        Some((member, None)) => {
+            let name = named(member);
+            return leaderless(format!(
+                "{name}, which led until now, does not answer; the others elect a leader"
+            ));
+        }
+        Some((_, Some(answer))) if !answer.puts_refused.is_empty() => {
+            return refuses(answer.puts_refused.clone());
+        }
+        Some(_) => {}
+    }
+    match able.checked_sub(needed) {
+        None => return refuses(too_few(able, voters, causes)),
+        Some(_) if able == voters => {}
+        Some(0) => causes.push("writes stop when another voter is lost".to_owned()),
+        Some(spare) => causes.push(format!("writes stop when {} more voters are lost", spare + 1)),
+    }
+    wire::Writability { is_writable: true, warning: causes.join("; "), ..Default::default() }
+}
+
+fn too_few(able: usize, voters: usize, causes: impl IntoIterator<Item = String>) -> String {
+    let (needed, causes) = (voters / 2 + 1, Vec::from_iter(causes).join("; "));
+    format!("{able} of {voters} voters can store a write, and {needed} are needed; {causes}")
+}
+
+fn no_answer(silent: &[&MemberState]) -> Option<String> {
+    let names: Vec<String> = silent.iter().map(|member| named(member)).collect();
+    (!names.is_empty()).then(|| format!("no answer from {}", names.join(", ")))
+}
+
+/// Names a member that has a problem or is behind.
+fn described(member: &MemberState, problem: &str) -> String {
+    format!("{} {}", named(member), if problem.is_empty() { "lacks committed entries" } else { problem })
+}
+
+fn named(member: &MemberState) -> String {
+    format!("node {} at {}", member.info.id, member.info.address)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,303 @@
+//! The identity of a node, stored in the file `node` of its directory.
+//!
+//! The file has a magic line, the length of a message (u32 big-endian), the message, and the CRC-32 of the
+//! message (u32 big-endian). Invariants: the file is replaced as a whole, and durable before anything depends
+//! on it. A stored id never changes.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use pentad_client::security::Credentials;
+use pentad_client::wire;
+use prost::Message;
+
+use super::membership_status::Belonging;
+use crate::env::{Channel, DiskPath};
+use crate::error::{Error, ErrorKind, Result};
+use crate::{peers, random};
+
+const MAGIC: &[u8] = b"pentad node 1\n";
+
+/// The progress of a node into a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// The node belongs to no cluster and may join one.
+    #[default]
+    Waiting,
+    /// The node is founding a cluster, alone or with others, and may have finished.
+    Founding,
+    /// The node has an id, but nothing of the cluster's log yet.
+    Joined,
+    /// The node is or was a member, so its log must exist.
+    Member,
+    /// The node is being recovered as the only member of a new cluster.
+    Recovering,
+}
+
+/// The identity of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Identity {
+    pub(crate) stage: Stage,
+    /// 0 while the node belongs to no cluster.
+    pub(crate) node_id: u32,
+    /// Empty while the node belongs to no cluster.
+    pub(crate) cluster_id: Bytes,
+    pub(crate) store_id: Bytes,
+    pub(crate) incarnation: Bytes,
+    /// The address for other nodes; empty for a node that is embedded only.
+    pub(crate) address: String,
+    /// While the node founds a cluster with others: the addresses of all founders, in the order of their ids.
+    pub(crate) founders: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Stored {
+    #[prost(message, optional, tag = "1")]
+    node: Option<wire::NodeIdentity>,
+    #[prost(uint32, tag = "2")]
+    stage: u32,
+    #[prost(string, repeated, tag = "3")]
+    founders: Vec<String>,
+}
+
+impl Identity {
+    /// A new node without a cluster.
+    pub(crate) fn new(address: String) -> Result<Self> {
+        let (store_id, incarnation) = (random::id()?.to_vec().into(), random::id()?.to_vec().into());
+        Ok(Self { store_id, incarnation, address, ..Self::default() })
+    }
+
+    pub(crate) fn to_wire(&self) -> wire::NodeIdentity {
+        wire::NodeIdentity {
+            cluster_id: self.cluster_id.clone(),
+            group_id: 0,
+            node_id: self.node_id,
+            store_id: self.store_id.clone(),
+            incarnation: self.incarnation.clone(),
+            address: self.address.clone(),
+        }
+    }
+
+    /// The entry of this node in the membership.
+    pub(crate) fn as_member(&self, becomes_voter: bool) -> wire::MemberInfo {
+        wire::MemberInfo {
+            id: self.node_id,
+            address: self.address.clone(),
+            store_id: self.store_id.clone(),
+            incarnation: self.incarnation.clone(),
+            becomes_voter,
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let stage = match self.stage {
+            Stage::Waiting => 0,
+            Stage::Founding => 1,
+            Stage::Joined => 2,
+            Stage::Member => 3,
+            Stage::Recovering => 4,
+        };
+        let stored = Stored { node: Some(self.to_wire()), stage, founders: self.founders.clone() };
+        let message = stored.encode_to_vec();
+        let length = u32::try_from(message.len()).expect("an identity is short");
+        [MAGIC, &length.to_be_bytes(), &message, &crc32fast::hash(&message).to_be_bytes()].concat()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (length, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<4>()?;
+        let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
+        let (message, checksum) = rest.split_at_checked(length)?;
+        if *checksum != crc32fast::hash(message).to_be_bytes() {
+            return None;
+        }
+        let Stored { node, stage, founders } = Stored::decode(message).ok()?;
+        let wire::NodeIdentity { cluster_id, node_id, store_id, incarnation, address, .. } = node?;
+        let stage = match stage {
+            0 => Stage::Waiting,
+            1 => Stage::Founding,
+            2 => Stage::Joined,
+            3 => Stage::Member,
+            4 => Stage::Recovering,
+            _ => return None,
+        };
+        Some(Self { stage, node_id, cluster_id, store_id, incarnation, address, founders })
+    }
+}
+
+/// The identity of this node, shared by all its tasks.
+#[derive(Debug)]
+pub(crate) struct Me {
+    path: DiskPath,
+    current: ArcSwap<Identity>,
+    /// Held during a change.
+    changing: Mutex<()>,
+    /// The local address for outgoing connections, if the system would choose another. Not stored.
+    speaks_from: OnceLock<IpAddr>,
+    /// The certificates for connections to other nodes; unset without encryption. Not stored.
+    credentials: OnceLock<Arc<Credentials>>,
+    /// Not stored.
+    belonging: Belonging,
+}
+
+impl Me {
+    /// Reads the identity from the file at `path`. `None` if the file does not exist.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Damaged`] if the file is invalid.
+    pub(crate) fn load(path: &DiskPath) -> Result<Option<Arc<Self>>> {
+        let bytes = match path.read() {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(Error::io(format!("read {}", path.display()), &error)),
+        };
+        let Some(identity) = Identity::decode(&bytes) else {
+            let text = format!(
+                "{} is not the identity of a node of this version; nothing was changed. Is it another program's directory?",
+                path.display()
+            );
+            return Err(Error::new(ErrorKind::Damaged, text));
+        };
+        Ok(Some(Self::of(path, identity)))
+    }
+
+    /// Stores a new identity at `path`. It is durable when this returns.
+    pub(crate) fn create(path: &DiskPath, identity: Identity) -> Result<Arc<Self>> {
+        path.replace(&identity.encode())?;
+        Ok(Self::of(path, identity))
+    }
+
+    fn of(path: &DiskPath, identity: Identity) -> Arc<Self> {
+        let current = ArcSwap::from_pointee(identity);
+        Arc::new(Self {
+            path: path.clone(),
+            current,
+            changing: Mutex::new(()),
+            speaks_from: OnceLock::new(),
+            credentials: OnceLock::new(),
+            belonging: Belonging::default(),
+        })
+    }
+
+    /// A connection to the node at `address`, established at the first request and again after a loss.
+    ///
+    /// # Errors
+    ///
+    /// A description of the invalid address.
+    pub(crate) fn channel(&self, address: &str) -> std::result::Result<Channel, String> {
+        peers::channel(address, self.speaks_from.get().copied(), self.credentials.get())
+    }
+
+    /// The certificates of the node; `None` without encryption.
+    pub(crate) fn credentials(&self) -> Option<&Arc<Credentials>> {
+        self.credentials.get()
+    }
+
+    /// Sets the certificates of the node.
+    pub(crate) fn encrypts_with(&self, credentials: Arc<Credentials>) {
+        // Called once, when the node starts.
+        self.credentials.get_or_init(|| credentials);
+    }
+
+    /// Sets the address that the node listens on.
+    pub(crate) fn listens_on(&self, address: IpAddr) {
+        if !address.is_loopback() {
+            // For other machines the system chooses the right address.
+            return;
+        }
+        // A socket that is bound before it connects occupies a whole port, and ports are limited.
+        if ![IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)].contains(&address) {
+            // Called once, when the node starts.
+            self.speaks_from.get_or_init(|| address);
+        }
+    }
+
+    /// The statements of other nodes about this one.
+    pub(crate) fn belonging(&self) -> &Belonging {
+        &self.belonging
+    }
+
+    /// Evaluates why another node refuses this one.
+    pub(crate) fn hear_refusal(&self, why: &str) {
+        self.belonging.hear_refusal(self.now().node_id, why);
+    }
+
+    /// Waits until the node is removed from its cluster.
+    pub(crate) fn removal(&self) -> impl Future<Output = ()> + Send + 'static {
+        self.belonging.removal()
+    }
+
+    /// Whether the node has recorded that it is or was a member.
+    pub(crate) fn is_member(&self) -> bool {
+        self.now().stage == Stage::Member
+    }
+
+    /// The present identity.
+    pub(crate) fn now(&self) -> Arc<Identity> {
+        self.current.load_full()
+    }
+
+    /// Changes the identity. The change is durable when this returns. `change` may refuse with an error.
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Identity) -> Result<()>) -> Result<Arc<Identity>> {
+        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut identity = Identity::clone(&self.current.load());
+        change(&mut identity)?;
+        if identity != **self.current.load() {
+            self.path.replace(&identity.encode())?;
+            self.current.store(Arc::new(identity));
+        }
+        Ok(self.now())
+    }
+
+    /// The header for a message to the node `to`.
+    pub(crate) fn header(&self, to: u32) -> wire::PeerHeader {
+        wire::PeerHeader { from: Some(self.now().to_wire()), to_node_id: to }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn identity() -> Identity {
+        Identity {
+            stage: Stage::Joined,
+            node_id: 7,
+            cluster_id: Bytes::from(vec![3; 16]),
+            founders: vec!["127.0.0.1:7420".into(), "127.0.0.1:7421".into()],
+            ..Identity::new("127.0.0.1:7420".into()).expect("random bytes")
+        }
+    }
+
+    #[test]
+    fn an_identity_comes_back() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = DiskPath::new(dir.path().join("node"));
+        assert!(Me::load(&path).expect("nothing there").is_none());
+        let me = Me::create(&path, identity()).expect("written");
+        me.change(|identity| {
+            identity.stage = Stage::Member;
+            Ok(())
+        })
+        .expect("written");
+        let again = Me::load(&path).expect("read").expect("there").now();
+        assert_eq!(again, me.now());
+        assert_eq!(again.stage, Stage::Member);
+    }
+
+    #[test]
+    fn no_flipped_bit_and_no_cut_passes_for_an_identity() {
+        let bytes = identity().encode();
+        for cut in 0..bytes.len() {
+            assert_eq!(Identity::decode(&bytes[..cut]), None);
+        }
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(Identity::decode(&flipped), None, "bit {bit}");
+        }
+    }
+}

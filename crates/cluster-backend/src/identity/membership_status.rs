@@ -1,0 +1,80 @@
+//! The membership status of this node, as other nodes report it: the node was removed from its cluster, or
+//! another cluster claims its address.
+//!
+//! Invariant: ids are never reused, so a removed node stays removed.
+
+use pentad_client::wire;
+use tokio::sync::watch;
+
+/// Part of the message to a removed node. Older versions use the same words and no other signal, so this text
+/// must not change.
+const REMOVED: &str = "was removed from the cluster";
+
+/// The refusal of a message from a removed node.
+pub(crate) fn removed(node: &wire::NodeIdentity) -> String {
+    format!("node {} at {} {REMOVED}", node.node_id, node.address)
+}
+
+/// The reports of other nodes about this node.
+#[derive(Debug, Default)]
+pub(super) struct Belonging {
+    is_removed: watch::Sender<bool>,
+    /// A member of another cluster that takes this node for a member of its own.
+    pub(crate) claim: watch::Sender<Option<Claim>>,
+}
+
+/// The sender of a claim, and the member that it expects at this address.
+#[derive(Clone, Debug)]
+pub(crate) struct Claim {
+    pub(crate) from: String,
+    pub(crate) node_id: u32,
+}
+
+impl Belonging {
+    /// Evaluates why another node refuses the node `id`.
+    pub(crate) fn hear_refusal(&self, id: u32, why: &str) {
+        if why.contains(REMOVED) && why.contains(&format!("node {id} at ")) {
+            self.note_removed(id);
+        }
+    }
+
+    pub(crate) fn note_removed(&self, id: u32) {
+        let is_news = self.is_removed.send_if_modified(|is_removed| !std::mem::replace(is_removed, true));
+        if is_news {
+            tracing::warn!(
+                node = id,
+                "this node was removed from its cluster, and answers no calls any more"
+            );
+        }
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        *self.is_removed.borrow()
+    }
+
+    /// Waits until the node is removed.
+    pub(crate) fn removal(&self) -> impl Future<Output = ()> + Send + 'static {
+        let mut is_removed = self.is_removed.subscribe();
+        async move {
+            if is_removed.wait_for(|is_removed| *is_removed).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn f23_a_node_hears_that_it_was_removed_and_not_that_others_were() {
+        let belonging = Belonging::default();
+        let node = |node_id| wire::NodeIdentity { node_id, address: "a:1".into(), ..Default::default() };
+        belonging.hear_refusal(2, &removed(&node(3)));
+        belonging.hear_refusal(2, "node 2 at a:1 belongs to another cluster");
+        assert!(!belonging.is_removed());
+        belonging.hear_refusal(2, &removed(&node(2)));
+        assert!(belonging.is_removed());
+    }
+}

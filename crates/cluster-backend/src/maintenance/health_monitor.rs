@@ -1,0 +1,307 @@
+//! Reports events of the cluster: new leaders, lost, lagging and returning members, stalled commits, a slow
+//! disk, a disk that fills up.
+//!
+//! Invariant: each event is reported when it begins and when it ends, not while it lasts. Only the leader
+//! reports members that do not respond, because no other node hears from all of them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::env;
+use crate::health::{LAG_MAX, stall};
+use crate::raft::{Group, State};
+use crate::state::Shared;
+use crate::telemetry::{Counted, Severity};
+
+/// The pause between two checks.
+const ROUND: Duration = Duration::from_millis(200);
+/// An append to the log that takes longer than this counts as slow.
+const SLOW: Duration = Duration::from_secs(1);
+/// How long appends must be fast before the disk no longer counts as slow.
+const FAST_AGAIN: Duration = Duration::from_secs(30);
+/// How long the cluster may lack a leader before that is reported; an election takes less.
+const LEADERLESS: Duration = Duration::from_secs(5);
+
+/// Events to report.
+type Told = Vec<(Severity, String)>;
+
+/// The observed state at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Sight {
+    me: u32,
+    term: u64,
+    leader: Option<u32>,
+    members: BTreeMap<u32, Seen>,
+    is_leaderless: bool,
+    /// Whether this node is the leader but no majority responds.
+    is_cut_off: bool,
+    /// The reason why this leader commits nothing, although a majority responds.
+    stall: Option<String>,
+    is_slow: bool,
+    /// The reason why puts will soon be refused.
+    scarce: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Seen {
+    address: String,
+    is_voter: bool,
+    /// `None` if this node does not know.
+    answers: Option<bool>,
+    /// How often the member has lost acknowledged entries, and whether it still lacks them.
+    log_losses: u64,
+    is_set_back: bool,
+    /// The reason why the member refuses a snapshot.
+    refusal: Option<String>,
+    is_lagging: bool,
+}
+
+/// The previous state, and the start of conditions that have to last before they are reported.
+#[derive(Debug, Default)]
+struct Lookout {
+    last: Option<Sight>,
+    led_since: Option<Instant>,
+    leaderless_since: Option<Instant>,
+    slow_at: Option<Instant>,
+    appends: Counted,
+    snapshot: Option<u64>,
+}
+
+/// Observes the cluster until the runtime ends.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut ticks = env::interval(ROUND);
+    let mut lookout = Lookout::default();
+    loop {
+        ticks.tick().await;
+        let Ok(group) = shared.group() else { continue };
+        let state = group.state();
+        if state.stopped.is_some() || shared.is_closing() {
+            continue;
+        }
+        group.sample_lag(&state);
+        let sight = lookout.look(&shared, &group, &state);
+        lookout.count(&shared, &state, &sight);
+        for (severity, text) in differences(lookout.last.as_ref(), &sight) {
+            shared.telemetry.events.add(severity, text);
+        }
+        lookout.last = Some(sight);
+    }
+}
+
+impl Lookout {
+    fn look(&mut self, shared: &Shared, group: &Group, state: &State) -> Sight {
+        let silent_max = shared.timing.silent_max();
+        let led_for = since(&mut self.led_since, state.is_leader());
+        let me = shared.me.now().node_id;
+        let members = state.members.iter().map(|member| {
+            let is_known = led_for.is_some_and(|led_for| led_for > silent_max) && member.info.id != me;
+            let answers = match member.is_responsive(silent_max) {
+                true => Some(true),
+                false => is_known.then_some(false),
+            };
+            let (id, replication) = (member.info.id, &member.replication);
+            let was_lagging =
+                self.last.as_ref().and_then(|last| last.members.get(&id)).is_some_and(|was| was.is_lagging);
+            let seen = Seen {
+                address: member.info.address.clone(),
+                is_voter: member.is_voter,
+                answers,
+                log_losses: replication.log_losses,
+                is_set_back: replication.is_set_back,
+                refusal: replication.snapshot_refusal.as_ref().map(|refusal| refusal.why.clone()),
+                // Two thresholds, so that a lag near the limit is reported once.
+                is_lagging: match was_lagging {
+                    true => replication.lag > LAG_MAX / 2,
+                    false => replication.lag > LAG_MAX && answers != Some(false),
+                },
+            };
+            (id, seen)
+        });
+        let leaderless_for = since(&mut self.leaderless_since, state.leader.is_none());
+
+        let appends = shared.telemetry.appends.read();
+        if appends.since(&self.appends).longer_than(SLOW) > 0 {
+            self.slow_at = Some(env::now());
+        }
+        self.appends = appends;
+
+        let room = group.room();
+        let scarce = (room.is_scarce() && !room.is_low()).then(|| {
+            let (free, kept) = (room.free_bytes() >> 20, room.kept_bytes() >> 20);
+            format!(
+                "the disk fills up: {free} MiB are free, and puts are refused when there are less than {kept}"
+            )
+        });
+        let is_cut_off =
+            state.is_leader() && !group.is_alone() && state.confirmed.is_some_and(|ago| ago > silent_max);
+        Sight {
+            me,
+            term: state.term,
+            leader: state.leader,
+            members: members.collect(),
+            is_leaderless: leaderless_for.is_some_and(|time| time > LEADERLESS),
+            is_cut_off,
+            stall: if state.is_leader() && !is_cut_off { stall(state, silent_max) } else { None },
+            is_slow: self.slow_at.is_some_and(|at| env::now() - at < FAST_AGAIN),
+            scarce,
+        }
+    }
+
+    /// Updates the counters for the metrics.
+    fn count(&mut self, shared: &Shared, state: &State, sight: &Sight) {
+        let telemetry = &shared.telemetry;
+        telemetry.recent.sample(&telemetry.calls, state.applied.unwrap_or(0));
+        if state.snapshot > self.snapshot && self.last.is_some() {
+            telemetry.snapshots.fetch_add(1, Ordering::Relaxed);
+        }
+        self.snapshot = state.snapshot;
+        let Some(last) = &self.last else { return };
+        telemetry.elections.fetch_add(sight.term.saturating_sub(last.term), Ordering::Relaxed);
+        if sight.leader.is_some() && (sight.leader, sight.term) != (last.leader, last.term) {
+            telemetry.leader_changes.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// How long `holds` has been true.
+fn since(begun: &mut Option<Instant>, holds: bool) -> Option<Duration> {
+    match holds {
+        true => Some(env::now() - *begun.get_or_insert_with(env::now)),
+        false => {
+            *begun = None;
+            None
+        }
+    }
+}
+
+/// The events that lead from one observed state to the next.
+fn differences(before: Option<&Sight>, now: &Sight) -> Told {
+    let (nothing, is_first) = (Sight::default(), before.is_none());
+    let before = before.unwrap_or(&nothing);
+    let mut told = Told::new();
+    leader(before, now, &mut told);
+    members(before, now, is_first, &mut told);
+    let mut say = |severity, text: &str| told.push((severity, text.to_owned()));
+    match (before.is_cut_off, now.is_cut_off) {
+        (false, true) => say(
+            Severity::Warning,
+            "no majority of the voters answers this leader: writes and linearizable reads fail",
+        ),
+        (true, false) if now.leader == Some(now.me) => {
+            say(Severity::Info, "a majority of the voters answers this leader again")
+        }
+        _ => {}
+    }
+    match (&before.stall, &now.stall) {
+        (None, Some(why)) => say(Severity::Warning, &format!("the cluster accepts no writes: {why}")),
+        (Some(_), None) if now.leader == Some(now.me) && !now.is_cut_off => {
+            say(Severity::Info, "the cluster commits writes again")
+        }
+        _ => {}
+    }
+    match (before.is_slow, now.is_slow) {
+        (false, true) => say(
+            Severity::Warning,
+            "the disk is slow: it took more than a second to have entries of the log, and every write waits for that",
+        ),
+        (true, false) => say(Severity::Info, "the disk is fast enough again"),
+        _ => {}
+    }
+    if let (None, Some(scarce)) = (&before.scarce, &now.scarce) {
+        say(Severity::Warning, scarce);
+    }
+    told
+}
+
+fn leader(before: &Sight, now: &Sight, told: &mut Told) {
+    if now.is_leaderless && !before.is_leaderless {
+        let text = "the cluster has had no leader for 5 seconds: writes and linearizable reads fail until a majority of the voters reach \
+                    each other";
+        told.push((Severity::Warning, text.to_owned()));
+    }
+    if now.leader == before.leader && now.term == before.term {
+        return;
+    }
+    match now.leader {
+        Some(leader) if leader == now.me => {
+            told.push((Severity::Info, format!("this node leads, in term {}", now.term)));
+        }
+        Some(leader) => {
+            told.push((Severity::Info, format!("{} leads, in term {}", named(now, leader), now.term)));
+        }
+        None if before.leader.is_some() => {
+            told.push((Severity::Info, "no leader is known any more; the voters elect one".to_owned()));
+        }
+        None => {}
+    }
+}
+
+fn members(before: &Sight, now: &Sight, is_first: bool, told: &mut Told) {
+    for (id, seen) in &now.members {
+        let name = named(now, *id);
+        let was = before.members.get(id);
+        match was {
+            None if !is_first => told.push((Severity::Info, format!("{name} is a member now"))),
+            Some(was) if seen.is_voter && !was.is_voter => {
+                told.push((Severity::Info, format!("{name} has caught up and is a voter now")));
+            }
+            _ => {}
+        }
+        match (was.and_then(|was| was.answers), seen.answers) {
+            (None | Some(true), Some(false)) => {
+                told.push((Severity::Warning, format!("{name} does not answer the leader")));
+            }
+            (Some(false), Some(true)) => told.push((Severity::Info, format!("{name} answers again"))),
+            _ => {}
+        }
+        // A node knows this of the others only while it leads, and keeps its counts from one term to the next.
+        if *id == now.me || now.leader == Some(now.me) {
+            let is_known = *id == now.me || before.leader == now.leader;
+            let unknown = Seen { log_losses: if is_known { 0 } else { seen.log_losses }, ..Seen::default() };
+            replication(&name, was.filter(|_| is_known).unwrap_or(&unknown), seen, told);
+        }
+    }
+    let gone = before.members.keys().filter(|id| !now.members.contains_key(id) && !now.members.is_empty());
+    told.extend(gone.map(|id| (Severity::Info, format!("{} is no member any more", named(before, *id)))));
+}
+
+fn replication(name: &str, was: &Seen, seen: &Seen, told: &mut Told) {
+    let is_loss = seen.log_losses > was.log_losses || (seen.is_set_back && !was.is_set_back);
+    if is_loss {
+        let text = format!(
+            "{name} has lost log entries that it had acknowledged: was it started from an older image of its disk? It gets them again \
+             from the leader"
+        );
+        told.push((Severity::Warning, text));
+    }
+    if (is_loss || was.is_set_back) && !seen.is_set_back {
+        told.push((Severity::Info, format!("{name} has its lost entries back")));
+    }
+    if let (None, Some(why)) = (&was.refusal, &seen.refusal) {
+        let text = format!(
+            "{name} refuses the snapshot that it needs, and stays behind: {why}. The leader sends it again after longer and longer pauses"
+        );
+        told.push((Severity::Warning, text));
+    }
+    match (was.is_lagging, seen.is_lagging) {
+        (false, true) => {
+            told.push((Severity::Warning, format!("{name} lags more than {} s behind", LAG_MAX.as_secs())))
+        }
+        (true, false) => told.push((Severity::Info, format!("{name} no longer lags"))),
+        _ => {}
+    }
+}
+
+fn named(sight: &Sight, id: u32) -> String {
+    match sight.members.get(&id) {
+        Some(member) if !member.address.is_empty() => format!("node {id} at {}", member.address),
+        _ => format!("node {id}"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

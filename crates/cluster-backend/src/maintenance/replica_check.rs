@@ -1,0 +1,210 @@
+//! Finds replicas that differ: the leader compares all replicas in the background, one part after the other.
+//!
+//! All replicas hold the same entries at the same commit, so each node can compute a checksum of a part at
+//! the commit that the leader names.
+//!
+//! Invariants: nothing waits for the comparison, and it reads only a few MiB at a time. A difference is
+//! reported only after three comparisons in a row have found one, each at another commit. The report names
+//! the replicas that differ from the majority, or all replicas if there is no majority.
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use pentad_client::wire;
+use pentad_engine::{Sequence, Store};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::raft::Group;
+use crate::reads::keyspace;
+use crate::state::Shared;
+use crate::{env, peers};
+
+/// The bytes of keys and values in one part.
+const PART_BYTES: usize = 4 << 20;
+/// The pause between two rounds through all keys, as a multiple of the pause between parts.
+const ROUND_PARTS: u32 = 60;
+/// How many times in a row a part must differ.
+const TIMES: usize = 3;
+/// How long a replica may take to apply the commit, and to respond.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+
+/// The checksum of a part of a keyspace on one replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Part {
+    checksum: u32,
+    rows: u64,
+}
+
+/// Computes the checksum of `namespace` from `start` to `end` at a commit, for at most `bytes_max` bytes.
+/// Also returns the first key that it left out.
+fn part(
+    store: &Store,
+    sequence: u64,
+    namespace: &str,
+    start: &Bytes,
+    end: Option<&Bytes>,
+    bytes_max: usize,
+) -> Result<(Part, Option<Bytes>)> {
+    let view = keyspace(store, namespace)?.at(Sequence(sequence))?;
+    // Before the history, the time of a view depends on the replica, and so do its expired keys.
+    if store.oldest_readable().is_none_or(|oldest| oldest > view.sequence()) {
+        return Err(Error::new(
+            ErrorKind::Unavailable,
+            "the history of this replica begins after that commit",
+        ));
+    }
+    let until = end.map_or(Bound::Unbounded, |end| Bound::Excluded(end.clone()));
+    let mut hasher = crc32fast::Hasher::new();
+    let (mut rows, mut bytes) = (0, 0);
+    for row in view.range((Bound::Included(start.clone()), until)) {
+        let (key, value) = row?;
+        if bytes >= bytes_max {
+            return Ok((Part { checksum: hasher.finalize(), rows }, Some(key)));
+        }
+        let deadline = view.entry_info(&key)?.and_then(|info| info.deadline).map_or(0, |deadline| deadline.0);
+        for number in [key.len() as u64, value.len() as u64, deadline] {
+            hasher.update(&number.to_be_bytes());
+        }
+        hasher.update(&key);
+        hasher.update(&value);
+        bytes += key.len() + value.len();
+        rows += 1;
+    }
+    Ok((Part { checksum: hasher.finalize(), rows }, None))
+}
+
+/// The position of the comparison.
+#[derive(Debug, Default)]
+struct Place {
+    namespace: String,
+    start: Bytes,
+}
+
+/// Compares one part every `pause`, as long as the node runs.
+pub(crate) async fn run(shared: Arc<Shared>, pause: Duration) {
+    let (mut place, mut differed) = (Place::default(), 0);
+    loop {
+        env::sleep(pause).await;
+        let Ok(group) = shared.group() else { continue };
+        if !group.is_leader() || group.is_alone() {
+            (place, differed) = (Place::default(), 0);
+            continue;
+        }
+        match shared.compare(&group, &place).await {
+            Ok(Compared { odd, .. }) if !odd.is_empty() && differed + 1 < TIMES => differed += 1,
+            Ok(Compared { odd, next }) => {
+                for node in odd {
+                    let what = match place.namespace.is_empty() {
+                        true => format!("from the key {} on", pentad_engine::escape_key(&place.start)),
+                        false => format!("in the namespace {}", place.namespace),
+                    };
+                    shared.differences.note(node, &what);
+                }
+                differed = 0;
+                let is_over = next.is_none();
+                place = next.unwrap_or_default();
+                if is_over {
+                    env::sleep(pause * ROUND_PARTS).await;
+                }
+            }
+            // A namespace was dropped, or the leadership changed.
+            Err(error) => {
+                tracing::debug!(%error, "a part of the replicas was not compared");
+                (place, differed) = (Place::default(), 0);
+            }
+        }
+    }
+}
+
+/// The result of one comparison.
+struct Compared {
+    /// The nodes that differ from the majority of the responses; all nodes if there is no majority.
+    odd: Vec<u32>,
+    /// `None` after the last part.
+    next: Option<Place>,
+}
+
+impl Shared {
+    async fn compare(&self, group: &Group, place: &Place) -> Result<Compared> {
+        let store = group.view().store();
+        let sequence = store.sequence().0;
+        let (namespace, start) = (place.namespace.clone(), place.start.clone());
+        let names = store.namespaces();
+        let own = blocking(move || part(&store, sequence, &namespace, &start, None, PART_BYTES));
+        let (own, end) = own.await?;
+        let state = group.state();
+        let me = self.me.now().node_id;
+        let asked = state.members.iter().filter(|member| member.info.id != me).map(|member| async {
+            let (id, address) = (member.info.id, &member.info.address);
+            let request = wire::DigestRequest {
+                header: Some(self.me.header(id)),
+                sequence,
+                namespace: place.namespace.clone(),
+                start: place.start.clone(),
+                end: end.clone(),
+            };
+            let mut client = peers::client(self.channel(address).ok()?);
+            // An older node does not know this call. A replica that lags behind is asked again with the next
+            // part.
+            let answer = env::timeout(ANSWER_MAX, client.digest(request)).await.ok()?.ok()?.into_inner();
+            Some((id, Part { checksum: answer.checksum, rows: answer.rows }))
+        });
+        let mut parts: Vec<(u32, Part)> = join_all(asked).await.into_iter().flatten().collect();
+        parts.push((me, own));
+        let next = match end {
+            Some(start) => Some(Place { namespace: place.namespace.clone(), start }),
+            // Namespaces are compared in the order of their names, after the default keyspace.
+            None => names
+                .into_iter()
+                .filter(|name| *name > place.namespace)
+                .min()
+                .map(|namespace| Place { namespace, start: Bytes::new() }),
+        };
+        Ok(Compared { odd: odd(&parts), next })
+    }
+
+    /// Computes the checksum of a part of this replica, for the leader.
+    pub(crate) async fn digest(&self, request: wire::DigestRequest) -> Result<wire::DigestResponse> {
+        let group = self.group()?;
+        group.check(request.header.as_ref())?;
+        let late = |_| Error::new(ErrorKind::TimedOut, "this replica has not applied that commit yet");
+        env::timeout(ANSWER_MAX, group.view().sequence(request.sequence)).await.map_err(late)??;
+        let store = group.view().store();
+        let (part, _) = blocking(move || {
+            let wire::DigestRequest { sequence, namespace, start, end, .. } = request;
+            // Without `end` the part extends to the last key.
+            part(&store, sequence, &namespace, &start, end.as_ref(), usize::MAX)
+        })
+        .await?;
+        Ok(wire::DigestResponse { checksum: part.checksum, rows: part.rows })
+    }
+}
+
+/// The nodes that differ from the majority; all nodes if there is no majority.
+fn odd(parts: &[(u32, Part)]) -> Vec<u32> {
+    let same = |part: &Part| parts.iter().filter(|(_, other)| other == part).count();
+    let right = parts.iter().map(|(_, part)| part).find(|part| same(part) * 2 > parts.len());
+    parts.iter().filter(|(_, part)| Some(part) != right).map(|(id, _)| *id).collect()
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    let ended = |_| Err(Error::new(ErrorKind::Stopped, "the node is shutting down"));
+    env::spawn_blocking(work).await.unwrap_or_else(ended)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_of_three_is_odd_and_of_two_nobody_knows_which() {
+        let part = |checksum| Part { checksum, rows: 1 };
+        assert_eq!(odd(&[(1, part(7)), (2, part(7)), (3, part(7))]), [0; 0]);
+        assert_eq!(odd(&[(1, part(8)), (2, part(7)), (3, part(7))]), [1]);
+        assert_eq!(odd(&[(1, part(8)), (2, part(7))]), [1, 2]);
+        assert_eq!(odd(&[(1, part(8))]), [0; 0]);
+    }
+}

@@ -1,0 +1,191 @@
+//! Starts the maintenance tasks, and runs the small ones:
+//!
+//! - propose a clock entry when a key expires, and record the level of the members;
+//! - discard abandoned uploads;
+//! - promote learners that have caught up, and finish a membership change that a former leader left half
+//!   done;
+//! - start a snapshot before the log grows too long;
+//! - detect a failed Raft group, and the removal of this node.
+//!
+//! Invariant: these tasks never wait for a membership change in progress. They try again in the next round.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pentad_client::wire::complete as wire;
+use pentad_client::wire::complete::stage::Step;
+use pentad_client::wire::complete::{command, operation};
+
+use super::snapshots::{save, wants_snapshot};
+use super::{disk_space, health_monitor};
+use crate::calls::{Change, propose};
+use crate::env;
+use crate::error::{Error, ErrorKind, Result};
+use crate::identity::Stage;
+use crate::membership::may_be_promoted;
+use crate::planted::{Bug, planted};
+use crate::raft::{Group, MemberState, State, idle_uploads};
+use crate::state::Shared;
+
+/// The pause between two checks for expired keys. Keys expire at most about this late.
+const CLOCK: Duration = Duration::from_millis(100);
+/// The pause between two rounds of the other tasks.
+const ROUND: Duration = Duration::from_millis(200);
+/// How long an upload may have no step, and the pause between two checks for that.
+const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(300);
+const UPLOAD_CHECK: Duration = Duration::from_secs(10);
+
+/// Starts the tasks. They end with the runtime.
+pub(crate) fn start(shared: &Arc<Shared>) {
+    env::spawn(clock(Arc::clone(shared)));
+    env::spawn(uploads(Arc::clone(shared)));
+    env::spawn(rounds(Arc::clone(shared)));
+    env::spawn(disk_space::run(Arc::clone(shared)));
+    env::spawn(health_monitor::run(Arc::clone(shared)));
+}
+
+/// Proposes a clock entry if a deadline has passed since the last applied time.
+async fn clock(shared: Arc<Shared>) {
+    let mut ticks = env::interval(CLOCK);
+    loop {
+        ticks.tick().await;
+        let Ok(group) = shared.group() else { continue };
+        let state = group.state();
+        if !state.is_leader() {
+            continue;
+        }
+        if let Err(error) = record_level(&group, &state).await {
+            tracing::debug!(%error, "the level of the members was not recorded");
+        }
+        if planted(Bug::NoClockEntries) {
+            continue;
+        }
+        let store = group.view().store();
+        if store.next_deadline().is_some_and(|deadline| deadline.0 <= group.time_now()) {
+            let change = Change { kind: command::Kind::Clock(wire::Nothing {}), request: None, turn: None };
+            if let Err(error) = propose(&group, change).await {
+                tracing::debug!(%error, "time did not go on");
+            }
+        }
+    }
+}
+
+async fn record_level(group: &Group, state: &State) -> Result<()> {
+    let Some(known) = group.level_to_record(state)? else { return Ok(()) };
+    let kind = Some(command::Kind::Clock(wire::Nothing {}));
+    group
+        .propose(wire::Command { time_ns: group.time_now(), request: None, kind, known_level: Some(known) })
+        .await
+        .map(drop)
+}
+
+async fn uploads(shared: Arc<Shared>) {
+    loop {
+        env::sleep(UPLOAD_CHECK).await;
+        if let Ok(group) = shared.group()
+            && group.is_leader()
+            && let Err(error) = discard_idle_uploads(&group).await
+        {
+            tracing::warn!(%error, "cannot discard an abandoned upload; it is tried again");
+        }
+    }
+}
+
+async fn discard_idle_uploads(group: &Group) -> Result<()> {
+    let since_ns = group.time_now().saturating_sub(UPLOAD_IDLE_MAX.as_secs() * 1_000_000_000);
+    for upload in idle_uploads(&group.view().store(), since_ns)? {
+        let stage = wire::Stage { upload, offset: 0, step: Some(Step::Discard(wire::Nothing {})) };
+        let write =
+            wire::Write { operations: vec![operation::Kind::Stage(stage).into()], ..Default::default() };
+        propose(group, Change { kind: command::Kind::Write(write), request: None, turn: None }).await?;
+        tracing::info!("an upload had no step for five minutes, and was discarded");
+    }
+    Ok(())
+}
+
+async fn rounds(shared: Arc<Shared>) {
+    let mut ticks = env::interval(ROUND);
+    let mut asked_at = None;
+    let mut saving: Option<env::JoinHandle<()>> = None;
+    loop {
+        ticks.tick().await;
+        let Ok(group) = shared.group() else { continue };
+        let highest_id = group.view().highest_id();
+        let state = group.state();
+        if let Some(why) = &state.stopped
+            && !shared.is_closing()
+        {
+            shared.fail(Error::new(
+                ErrorKind::Stopped,
+                format!("the node takes no part in its cluster any more: {why}"),
+            ));
+            continue;
+        }
+        let me = shared.me.now();
+        if !shared.me.is_member()
+            && state.member(me.node_id).is_some()
+            && let Err(error) = shared.become_member().await
+        {
+            shared.fail(error);
+        }
+        // An uncommitted removal may still be reverted. Members from before this node joined tell nothing.
+        if me.stage == Stage::Member
+            && !state.is_changing
+            && !state.members.is_empty()
+            && (highest_id >= u64::from(me.node_id) || planted(Bug::OlderMembersMeanRemoval))
+            && state.member(me.node_id).is_none()
+        {
+            shared.me.belonging().note_removed(me.node_id);
+        }
+        let is_saving = saving.as_ref().is_some_and(|saving| !saving.is_finished());
+        if !is_saving && wants_snapshot(&shared, &group, &state) && asked_at != state.applied {
+            asked_at = state.applied;
+            saving = Some(env::spawn(save(Arc::clone(&shared), group.clone())));
+        }
+        shared.settle_moves(&group, &state);
+        if state.is_leader() {
+            settle_members(&shared, &group);
+        }
+    }
+}
+
+/// Finishes a half-done change, or promotes one learner that is due and up to date.
+fn settle_members(shared: &Arc<Shared>, group: &Group) {
+    // A membership change in progress comes first.
+    let Ok(changing) = Arc::clone(&shared.changing).try_lock_owned() else { return };
+    let state = group.state();
+    if state.is_half_changed && !planted(Bug::HalfChangeLeft) {
+        let group = group.clone();
+        env::spawn(async move {
+            match group.finish_change().await {
+                Ok(()) => tracing::info!("a change of the members that was left half done is finished"),
+                Err(error) => {
+                    tracing::warn!(%error, "a change of the members is half done; it is tried again")
+                }
+            }
+            drop(changing);
+        });
+        return;
+    }
+    let (me, silent_max) = (shared.me.now().node_id, shared.timing.silent_max());
+    let ready = |member: &&MemberState| {
+        !member.is_voter
+            && member.info.becomes_voter
+            && may_be_promoted(&state, member.info.id, me, silent_max).is_ok()
+    };
+    if state.is_changing {
+        return;
+    }
+    let Some(node) = state.members.iter().find(ready).map(|member| member.info.id) else { return };
+    let group = group.clone();
+    env::spawn(async move {
+        match group.promote(node).await {
+            // The lookout reports the promotion on every node.
+            Ok(()) => {}
+            Err(error) => {
+                tracing::warn!(node, %error, "a learner could not become a voter; it is tried again")
+            }
+        }
+        drop(changing);
+    });
+}

@@ -1,0 +1,399 @@
+//! Membership changes on the leader, one at a time.
+//!
+//! Invariants:
+//! - An id is never reused, not even after its member was removed.
+//! - A node with the id, address or store of a member that is not that member is refused until the member is
+//!   removed.
+//! - A change that would leave the cluster without a responding majority is refused.
+//! - A change that has begun runs to its end, even if its caller is gone.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pentad_client::wire;
+use pentad_client::wire::MemberInfo;
+
+use super::join::goes_by_another;
+use crate::env;
+use crate::error::{Error, ErrorKind, Result};
+use crate::planted::{Bug, planted};
+use crate::raft::{Certainty, Group, MemberState, State};
+use crate::state::Shared;
+
+/// How long a learner may take to catch up before its promotion fails.
+const CATCH_UP_MAX: Duration = Duration::from_secs(60);
+/// How many times voters are asked to take over the leadership. Each attempt lasts as long as an election.
+const PASS_ON_TRIES: usize = 6;
+/// The maximum number of missing log entries with which a learner can become a voter.
+const BEHIND_MAX: u64 = 1_000;
+
+impl Shared {
+    /// The Raft group and its state, if this node is the leader.
+    fn led(&self) -> Result<(Group, State)> {
+        let group = self.group()?;
+        let state = group.state();
+        if state.is_leader() {
+            return Ok((group, state));
+        }
+        let leader = state.leader_hint();
+        let text = match &leader {
+            Some(leader) => format!("node {} at {} leads, not this one", leader.id, leader.address),
+            None => {
+                "no leader is known at the moment; without a majority of the voters there is none".to_owned()
+            }
+        };
+        Err(Error::new(ErrorKind::NotLeader, text).with_leader(leader))
+    }
+
+    /// As `led`, after a majority has confirmed the leadership. Without a majority, a change would wait in
+    /// the log and take effect when nobody expects it any more.
+    async fn led_by_majority(&self) -> Result<(Group, State)> {
+        let (group, _) = self.led()?;
+        let confirmed = env::timeout(self.timing.silent_max(), group.read_index(Certainty::Confirmed));
+        let answer = confirmed.await;
+        if !matches!(&answer, Ok(Ok(_))) {
+            // The node may have lost the leadership in the meantime.
+            let (_, state) = self.led()?;
+            if let Ok(Err(error)) = answer
+                && error.kind() != ErrorKind::Unavailable
+            {
+                return Err(error);
+            }
+            let voters = state.members.iter().filter(|member| member.is_voter).count();
+            let text = format!(
+                "the members cannot be changed: no majority of the {voters} voters answers. Nothing was changed; start the others first"
+            );
+            return Err(Error::new(ErrorKind::Unavailable, text));
+        }
+        self.led()
+    }
+
+    /// Makes a change in a task of its own, so that its second step does not depend on a waiting caller.
+    async fn change<T: Send + 'static>(
+        &self,
+        change: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<T> {
+        let changing = Arc::clone(&self.changing).lock_owned().await;
+        let made = env::spawn(async move {
+            let made = change.await;
+            drop(changing);
+            made
+        });
+        let ended = || Error::new(ErrorKind::Stopped, "the node is shutting down").with_unknown_outcome();
+        made.await.unwrap_or_else(|_| Err(ended()))
+    }
+
+    /// Admits a node that asks to join.
+    pub(crate) async fn let_in(
+        self: &Arc<Self>,
+        node: wire::NodeIdentity,
+        level: u32,
+        becomes_voter: bool,
+    ) -> Result<wire::JoinResponse> {
+        let shared = Arc::clone(self);
+        self.change(async move { shared.let_in_now(node, level, becomes_voter).await }).await
+    }
+
+    async fn let_in_now(
+        &self,
+        node: wire::NodeIdentity,
+        level: u32,
+        becomes_voter: bool,
+    ) -> Result<wire::JoinResponse> {
+        let (group, state) = self.led_by_majority().await?;
+        let cluster_id = self.me.now().cluster_id.clone();
+        if !node.cluster_id.is_empty() && node.cluster_id != cluster_id {
+            let text = format!(
+                "the node at {} belongs to another cluster; an empty directory can join this one",
+                node.address
+            );
+            return Err(Error::new(ErrorKind::Mismatch, text));
+        }
+        let id = self.admit(&group, &state, node, level, becomes_voter).await?;
+        Ok(wire::JoinResponse { cluster_id, node_id: id })
+    }
+
+    /// The id of a node. A node that is not a member yet becomes a learner.
+    async fn admit(
+        &self,
+        group: &Group,
+        state: &State,
+        node: wire::NodeIdentity,
+        level: u32,
+        becomes_voter: bool,
+    ) -> Result<u32> {
+        if let Some(id) = known(state, &node)? {
+            return Ok(id);
+        }
+        let me = self.me.now();
+        if state.member(me.node_id).is_some_and(|member| member.info.address != me.address) {
+            let text =
+                "the leader is still recording its own address; nothing was changed. Try again in a moment";
+            return Err(Error::new(ErrorKind::Unavailable, text));
+        }
+        group.admit_level(&node.address, level)?;
+        let id = next_id(group, state, self.timing.silent_max()).await?;
+        group.add_learner(as_member(id, node, becomes_voter)).await?;
+        Ok(id)
+    }
+
+    /// Invites the node at an address as a learner of this cluster.
+    pub(crate) async fn add(self: &Arc<Self>, address: &str, becomes_voter: bool) -> Result<()> {
+        let (shared, address) = (Arc::clone(self), address.to_owned());
+        self.change(async move { shared.add_now(&address, becomes_voter).await }).await
+    }
+
+    async fn add_now(&self, address: &str, becomes_voter: bool) -> Result<()> {
+        let (group, state) = self.led_by_majority().await?;
+        let (node, level) = self.greet_with_level(address).await?;
+        let cluster_id = self.me.now().cluster_id.clone();
+        if !node.cluster_id.is_empty() && node.cluster_id != cluster_id {
+            return Err(Error::new(
+                ErrorKind::Mismatch,
+                format!("the node at {address} belongs to another cluster"),
+            ));
+        }
+        if node.address != address {
+            return Err(goes_by_another(address, &node.address));
+        }
+        let id = self.admit(&group, &state, node, level, becomes_voter).await?;
+        self.invite(address, id, becomes_voter).await.map(drop)
+    }
+
+    /// Promotes a learner to a voter when it has caught up.
+    pub(crate) async fn promote(self: &Arc<Self>, id: u32) -> Result<()> {
+        let (group, state) = self.led()?;
+        if member(&state, id)?.is_voter {
+            return Ok(());
+        }
+        // Wait without the lock, so that other members can be changed in the meantime.
+        // A learner that has the log and is silent will not report that it has applied it.
+        let is_silent =
+            |state: &State| !state.member(id).is_some_and(|it| it.is_responsive(self.timing.silent_max()));
+        let is_decided =
+            |state: &State| has_caught_up(state, id) && (state.has_applied_log(id) || is_silent(state));
+        group.wait_for(CATCH_UP_MAX, |state| !state.is_leader() || is_decided(state)).await;
+        let shared = Arc::clone(self);
+        self.change(async move { shared.promote_now(id).await }).await
+    }
+
+    async fn promote_now(&self, id: u32) -> Result<()> {
+        let (group, _) = self.led()?;
+        let (me, silent_max) = (self.me.now().node_id, self.timing.silent_max());
+        // A member that was added or returned a moment ago may not have responded to the leader yet.
+        let settled =
+            |state: &State| !state.is_leader() || may_be_promoted(state, id, me, silent_max).is_ok();
+        group.wait_for(silent_max, settled).await;
+        let (group, state) = self.led_by_majority().await?;
+        if member(&state, id)?.is_voter {
+            return Ok(());
+        }
+        may_be_promoted(&state, id, me, silent_max)?;
+        group.promote(id).await
+    }
+
+    /// Removes a member. If it is this node, transfers the leadership first, and returns an error that names
+    /// the new leader.
+    pub(crate) async fn remove(self: &Arc<Self>, id: u32) -> Result<()> {
+        let shared = Arc::clone(self);
+        self.change(async move { shared.remove_now(id).await }).await
+    }
+
+    async fn remove_now(&self, id: u32) -> Result<()> {
+        let (group, state) = self.led_by_majority().await?;
+        let is_voter = member(&state, id)?.is_voter;
+        let (me, silent_max) = (self.me.now().node_id, self.timing.silent_max());
+        if is_voter {
+            let (others, _) = without(&state, id, me, silent_max);
+            if others == 0 {
+                return Err(Error::new(
+                    ErrorKind::Refused,
+                    "the last voter cannot be removed; stop it instead",
+                ));
+            }
+            // A member that has just become a voter may not have responded to the leader yet.
+            let is_majority = |state: &State| {
+                let (others, there) = without(state, id, me, silent_max);
+                there > others / 2
+            };
+            if group.wait_for(silent_max, is_majority).await.is_none() {
+                let (others, there) = without(&group.state(), id, me, silent_max);
+                let text = format!(
+                    "without node {id} the cluster would have {others} voters, of which {there} answer: that is no majority. Start the others first"
+                );
+                return Err(Error::new(ErrorKind::Refused, text));
+            }
+        }
+        if id == me {
+            let leader = self.pass_on(&group, None).await?;
+            let text = format!("node {} leads now; it is asked to remove node {id}", leader.id);
+            return Err(Error::new(ErrorKind::NotLeader, text).with_leader(Some(leader)));
+        }
+        group.remove(id).await
+    }
+
+    /// Transfers the leadership to the given voter, or to the most up-to-date one. Returns the new leader.
+    pub(crate) async fn transfer(self: &Arc<Self>, to: Option<u32>) -> Result<wire::LeaderHint> {
+        let (group, state) = self.led()?;
+        if to == Some(self.me.now().node_id) {
+            return state
+                .leader_hint()
+                .ok_or_else(|| Error::new(ErrorKind::Unavailable, "no leader is known"));
+        }
+        self.pass_on(&group, to).await
+    }
+
+    /// Transfers the leadership, and waits until another node has it. A request to take over can get lost or
+    /// reach a voter that is not ready, and the cluster then has no leader until the others notice. So the
+    /// request is repeated, to another voter if the caller named none.
+    pub(crate) async fn pass_on(&self, group: &Group, to: Option<u32>) -> Result<wire::LeaderHint> {
+        let me = self.me.now().node_id;
+        let passed = |state: &State| state.leader.is_some_and(|leader| leader != me);
+        let mut asked = Vec::new();
+        for _ in 0..PASS_ON_TRIES {
+            let state = group.state();
+            if passed(&state) {
+                break;
+            }
+            let next = match to {
+                Some(id) if member(&state, id)?.is_voter => id,
+                Some(id) => {
+                    let text = format!("node {id} is a learner; promote it first");
+                    return Err(Error::new(ErrorKind::Refused, text));
+                }
+                None => self.next_leader(&state, &asked)?,
+            };
+            asked.push(next);
+            group.transfer(next).await?;
+            if group.wait_for(self.timing.election_max, passed).await.is_some() {
+                break;
+            }
+        }
+        let state = group.state();
+        let hint = state.leader_hint().filter(|leader| leader.id != me);
+        hint.ok_or_else(|| {
+            let text = format!("no other node took the lead over in time, asked were {asked:?}; look at `members`, and try again");
+            Error::new(ErrorKind::Unavailable, text)
+        })
+    }
+
+    /// The most up-to-date voter among those that respond and were asked the fewest times.
+    fn next_leader(&self, state: &State, asked: &[u32]) -> Result<u32> {
+        let (me, silent_max) = (self.me.now().node_id, self.timing.silent_max());
+        let others = state.members.iter().filter(|member| member.is_voter && member.info.id != me);
+        let there = others.filter(|member| member.is_responsive(silent_max));
+        let times = |id: u32| asked.iter().filter(|asked| **asked == id).count();
+        let best = there.max_by_key(|member| (Reverse(times(member.info.id)), member.matched));
+        let nobody = || {
+            Error::new(ErrorKind::Refused, "there is no other voter that answers, so nobody else can lead")
+        };
+        Ok(best.ok_or_else(nobody)?.info.id)
+    }
+}
+
+fn as_member(id: u32, node: wire::NodeIdentity, becomes_voter: bool) -> wire::MemberInfo {
+    let wire::NodeIdentity { address, store_id, incarnation, .. } = node;
+    wire::MemberInfo { id, address, store_id, incarnation, becomes_voter }
+}
+
+/// The id of a node that is already a member. An error if the node resembles a member but is not it.
+fn known(state: &State, node: &wire::NodeIdentity) -> Result<Option<u32>> {
+    if node.address.is_empty() || node.store_id.len() != 16 || node.incarnation.len() != 16 {
+        return Err(Error::new(
+            ErrorKind::InvalidInput,
+            "a node that joins must say its address, and which store it is",
+        ));
+    }
+    for MemberState { info, .. } in &state.members {
+        let is_store = info.store_id == node.store_id && info.incarnation == node.incarnation;
+        let is_address = info.address == node.address;
+        let is_id = info.id == node.node_id;
+        if is_store && is_address {
+            return Ok(Some(info.id));
+        }
+        let (why, then) = if info.store_id == node.store_id {
+            ("its directory is a copy of that of", "Start with an empty directory")
+        } else if is_address {
+            // A node that lost its disk has already been started with an empty directory.
+            ("another directory belongs to that address, as", "If that is lost, remove the node")
+        } else if is_id {
+            ("another directory has its id, as", "Start with an empty directory")
+        } else {
+            continue;
+        };
+        let MemberInfo { id, address, .. } = info;
+        let then = match is_address {
+            true => {
+                format!("{then}: `cluster remove {id}` asked of another member. Then start this one again")
+            }
+            false => then.to_owned(),
+        };
+        let text = format!("the node at {} cannot join: {why} node {id} at {address}. {then}", node.address);
+        return Err(Error::new(ErrorKind::Mismatch, text));
+    }
+    Ok(None)
+}
+
+/// An id that no node has ever had.
+async fn next_id(group: &Group, state: &State, limit: Duration) -> Result<u32> {
+    // Only the store knows the ids of removed members, and it may lag behind the log.
+    if let Some(last) = state.last_log.filter(|_| !planted(Bug::IdFromLaggingStore)) {
+        let text = "the leader is still applying its log; nothing was changed. Try again in a moment";
+        env::timeout(limit, group.view().applied(last))
+            .await
+            .map_err(|_| Error::new(ErrorKind::Unavailable, text))??;
+    }
+    let present = state.members.iter().map(|member| u64::from(member.info.id)).max().unwrap_or(0);
+    let former = if planted(Bug::IdReused) { 0 } else { group.view().highest_id() };
+    let next = present.max(former) + 1;
+    u32::try_from(next).map_err(|_| Error::new(ErrorKind::LimitExceeded, "all ids of nodes were given"))
+}
+
+fn member(state: &State, id: u32) -> Result<&MemberState> {
+    state
+        .member(id)
+        .ok_or_else(|| Error::new(ErrorKind::InvalidInput, format!("there is no node {id} in the cluster")))
+}
+
+fn has_caught_up(state: &State, id: u32) -> bool {
+    let matched = state.member(id).and_then(|member| member.matched);
+    matched.is_some_and(|matched| matched + BEHIND_MAX >= state.last_log.unwrap_or(0))
+}
+
+/// Checks whether a learner may become a voter: it has applied the log, it responds, and a majority of the new set of
+/// voters responds. If a cluster promotes a dead node to its second or fourth voter, it can lose its majority
+/// for good.
+pub(crate) fn may_be_promoted(state: &State, id: u32, me: u32, silent_max: Duration) -> Result<()> {
+    let refused = |text: String| Err(Error::new(ErrorKind::Refused, text));
+    let learner = member(state, id)?;
+    if !has_caught_up(state, id) {
+        return refused(format!(
+            "node {id} has not caught up with the log; look whether it runs, and try again"
+        ));
+    }
+    if !learner.is_responsive(silent_max) {
+        return refused(format!("node {id} does not answer; start it, and try again"));
+    }
+    if !state.has_applied_log(id) {
+        return refused(format!("node {id} has not caught up: it has not applied its log yet; try again"));
+    }
+    let (others, there) = without(state, id, me, silent_max);
+    let (voters, answer) = (others + 1, there + 1);
+    if answer <= voters / 2 {
+        return refused(format!(
+            "with node {id} the cluster would have {voters} voters, of which {answer} answer: that is no majority. Start the others first"
+        ));
+    }
+    Ok(())
+}
+
+/// The number of voters without `id`, and the number of those that respond.
+fn without(state: &State, id: u32, me: u32, silent_max: Duration) -> (usize, usize) {
+    let others = || state.members.iter().filter(|member| member.is_voter && member.info.id != id);
+    let there = |other: &&MemberState| other.info.id == me || other.is_responsive(silent_max);
+    (others().count(), others().filter(there).count())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,78 @@
+//! Detects that this node has the address of a member of another cluster, for example after the loss of a
+//! disk. A message for that member is a *claim*.
+//!
+//! Invariant: a node with an empty directory serves no client until such a cluster has had time to contact
+//! it.
+
+use std::time::Duration;
+
+use pentad_client::wire;
+
+use crate::env;
+use crate::error::{Error, ErrorKind, Result};
+use crate::identity::{Claim, Identity, Stage};
+use crate::state::Shared;
+
+impl Shared {
+    /// Checks the sender of a message, and the member that the sender expects here.
+    pub(crate) fn hear_sender(&self, header: Option<&wire::PeerHeader>) {
+        let Some(from) = header.and_then(|header| header.from.as_ref()) else { return };
+        let (me, node_id) = (self.me.now(), header.map_or(0, |header| header.to_node_id));
+        // Invitations and greetings name no id.
+        if node_id != 0 && !from.cluster_id.is_empty() && from.cluster_id != me.cluster_id {
+            let claim = Claim { from: from.address.clone(), node_id };
+            self.me.belonging().claim.send_if_modified(|known| {
+                let is_first = known.is_none();
+                known.get_or_insert(claim);
+                is_first
+            });
+        }
+    }
+
+    /// Listens for members of a cluster that knows the address of this node, whose directory is empty.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Mismatch`] if a member contacts this node.
+    pub(crate) async fn listen_for_members(&self) -> Result<()> {
+        let mut claim = self.me.belonging().claim.subscribe();
+        tracing::info!(
+            "the directory is empty: for a moment this node listens whether a cluster knows its address"
+        );
+        let claim = match env::timeout(LISTENS, claim.wait_for(Option::is_some)).await {
+            Ok(Ok(claim)) => claim.clone(),
+            _ => None,
+        };
+        claim.map_or(Ok(()), |claim| Err(claimed(&self.me.now(), &claim)))
+    }
+
+    /// Ends this node if it has founded a cluster alone, and members of another cluster that knows its
+    /// address appear later.
+    pub(crate) async fn end_when_claimed(&self) {
+        let mut claim = self.me.belonging().claim.subscribe();
+        let Ok(claim) = claim.wait_for(Option::is_some).await.map(|claim| claim.clone()) else { return };
+        let is_alone = self.group().is_ok_and(|group| group.is_alone() && group.view().highest_id() <= 1);
+        if let Some(claim) = claim.filter(|_| is_alone) {
+            self.fail(claimed(&self.me.now(), &claim));
+        }
+    }
+}
+
+/// How long a node with an empty directory listens before it founds a cluster. Members contact a known
+/// address every 0.2 s while they have a leader, and every 1.6 s without.
+const LISTENS: Duration = Duration::from_secs(3);
+
+fn claimed(me: &Identity, claim: &Claim) -> Error {
+    let Claim { from, node_id } = claim;
+    let what = match me.stage {
+        Stage::Waiting => "its directory is empty",
+        _ => "it has begun a cluster of its own, alone",
+    };
+    let text = format!(
+        "the node at {from} knows {0} as node {node_id} of its cluster, and this node is not that one: {what}. Is the disk of node {node_id} \
+         not mounted? If it is lost, take the node out with `pentad --endpoints {from} cluster remove {node_id}`, and start an empty \
+         directory here with --join {from}. A new cluster at this address begins with --new-cluster",
+        me.address
+    );
+    Error::new(ErrorKind::Mismatch, text)
+}

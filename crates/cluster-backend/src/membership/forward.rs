@@ -1,0 +1,122 @@
+//! Makes a membership change on this node if it is the leader, and forwards the request otherwise.
+//!
+//! Invariant: a node never forwards a request that another node has forwarded to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pentad_client::Failure;
+use pentad_client::wire::complete as wire;
+use tonic::{Request, Status};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::state::Shared;
+use crate::{env, peers};
+
+/// The header that marks a change forwarded by another node.
+pub(crate) const PASSED_ON: &str = "pentad-passed-on";
+/// How many leaders are tried, one after the other.
+const LEADERS_MAX: usize = 4;
+/// How long to wait for a leader.
+const LEADER_MAX: Duration = Duration::from_secs(5);
+/// The pause before the leader is looked up again.
+const AGAIN: Duration = Duration::from_millis(300);
+
+/// A change that only the leader can make: how this node makes it, and how another node is asked.
+macro_rules! asked {
+    ($name:ident, $request:ty => $response:ty, $method:ident, $here:ident) => {
+        pub(crate) async fn $name(
+            self: &Arc<Self>,
+            message: $request,
+            may_pass_on: bool,
+        ) -> Result<$response> {
+            let mut answer = self.$here(message.clone()).await;
+            // The leadership may move in the meantime. It always does when the leader is to be removed.
+            for _ in 0..LEADERS_MAX {
+                let error = match answer {
+                    Err(error) if error.kind() == ErrorKind::NotLeader && may_pass_on => error,
+                    answer => return answer,
+                };
+                let hint = error.leader().map(|(id, address)| (id, address.to_owned()));
+                let hint = match hint {
+                    Some(hint) => Some(hint),
+                    None => self.leader(LEADER_MAX).await?.map(|leader| (leader.id, leader.address)),
+                };
+                let Some((id, address)) = hint else {
+                    return Err(error);
+                };
+                // By id too, because a restored node leads before the members know its address.
+                if id == self.me.now().node_id || address == self.me.now().address {
+                    answer = self.$here(message.clone()).await;
+                    continue;
+                }
+                let mut client = peers::cluster_client(self.channel(&address)?);
+                let mut request = Request::new(message.clone());
+                request.metadata_mut().insert(PASSED_ON, tonic::metadata::MetadataValue::from_static("1"));
+                let told = client.$method(request).await;
+                answer = told.map(tonic::Response::into_inner).map_err(|status| not_made(&address, status));
+                if answer
+                    .as_ref()
+                    .is_err_and(|error| error.kind() == ErrorKind::NotLeader && error.leader().is_none())
+                {
+                    // Another node may become the leader soon.
+                    env::sleep(AGAIN).await;
+                }
+            }
+            answer
+        }
+    };
+}
+
+/// Explains why the probable leader at `address` has not made a change. If the connection broke, the outcome
+/// is unknown.
+fn not_made(address: &str, status: Status) -> Error {
+    let is_its_word = !status.details().is_empty();
+    let failure = Failure::of_change(status);
+    if is_its_word || failure.outcome_unknown {
+        return failure.into();
+    }
+    let text = format!("the node at {address}, which led until now, does not answer: {}", failure.message);
+    Error::new(ErrorKind::NotLeader, text)
+}
+
+impl Shared {
+    asked!(ask_join, wire::JoinRequest => wire::JoinResponse, join, join_here);
+    asked!(ask_add, wire::AddLearnerRequest => wire::MembersResponse, add_learner, add_here);
+    asked!(ask_promote, wire::PromoteRequest => wire::MembersResponse, promote, promote_here);
+    asked!(ask_remove, wire::RemoveRequest => wire::MembersResponse, remove, remove_here);
+    asked!(
+        ask_transfer,
+        wire::TransferLeadershipRequest => wire::TransferLeadershipResponse,
+        transfer_leadership,
+        transfer_here
+    );
+
+    async fn join_here(self: &Arc<Self>, request: wire::JoinRequest) -> Result<wire::JoinResponse> {
+        let unnamed = || Error::new(ErrorKind::InvalidInput, "the node that wants to join is not named");
+        self.let_in(request.node.ok_or_else(unnamed)?, request.level, request.becomes_voter).await
+    }
+
+    async fn add_here(self: &Arc<Self>, request: wire::AddLearnerRequest) -> Result<wire::MembersResponse> {
+        self.add(&request.address, request.becomes_voter).await?;
+        self.members().await
+    }
+
+    async fn promote_here(self: &Arc<Self>, request: wire::PromoteRequest) -> Result<wire::MembersResponse> {
+        self.promote(request.id).await?;
+        self.members().await
+    }
+
+    async fn remove_here(self: &Arc<Self>, request: wire::RemoveRequest) -> Result<wire::MembersResponse> {
+        self.remove(request.id).await?;
+        self.members().await
+    }
+
+    async fn transfer_here(
+        self: &Arc<Self>,
+        request: wire::TransferLeadershipRequest,
+    ) -> Result<wire::TransferLeadershipResponse> {
+        let leader = self.transfer(request.to).await?;
+        Ok(wire::TransferLeadershipResponse { leader: Some(leader) })
+    }
+}

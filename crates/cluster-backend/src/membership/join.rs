@@ -1,0 +1,321 @@
+//! How a node gets into a cluster: it founds one, joins one, or accepts an invitation.
+//!
+//! Invariants:
+//! - The identity names the cluster before the log has any entry of it.
+//! - A node that belongs to a cluster never founds, joins or enters another. The same request gets the same
+//!   answer again.
+//! - If a node is stopped while it founds a cluster with others, it continues with the same founders after
+//!   its restart. It never founds one alone then, because the others may already be members.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pentad_client::wire::complete as wire;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::identity::{Identity, Stage};
+use crate::peers::VERSIONS;
+use crate::planted::{Bug, planted};
+use crate::raft::{Group, LEVEL};
+use crate::state::Shared;
+use crate::{env, peers, random};
+
+/// How long another node may take to respond to a greeting or an invitation.
+const GREETING_MAX: Duration = Duration::from_secs(5);
+/// The pause before a node asks the cluster again to join.
+const ASK_AGAIN: Duration = Duration::from_millis(500);
+
+impl Shared {
+    /// Founds a cluster of this node alone, or finishes founding it.
+    pub(crate) async fn found(self: &Arc<Self>) -> Result<()> {
+        let _entering = self.entering.lock().await;
+        let me = self.me.change(|me| {
+            if me.stage == Stage::Waiting {
+                me.cluster_id = random::id()?.to_vec().into();
+                (me.node_id, me.stage) = (1, Stage::Founding);
+            }
+            Ok(())
+        })?;
+        if me.stage != Stage::Founding {
+            // The node was invited into a cluster while it was listening for one.
+            return Ok(());
+        }
+        let group = self.start_group().await?;
+        if !group.is_used().await? {
+            group.initialize(vec![me.as_member(true)]).await?;
+            tracing::info!(node = me.node_id, "a new cluster of one node begins");
+        }
+        self.become_member().await
+    }
+
+    /// Records that the log must exist from now on.
+    pub(crate) async fn become_member(&self) -> Result<()> {
+        // Any other node has synced the vote of its leader by now.
+        if self.me.now().stage == Stage::Founding && !planted(Bug::FoundedBeforeSync) {
+            self.own_group().await?.sync_first_entry().await?;
+        }
+        self.me.change(|me| {
+            me.stage = Stage::Member;
+            me.founders.clear();
+            Ok(())
+        })?;
+        Ok(())
+    }
+
+    /// Asks the cluster behind `addresses` for membership, until it responds.
+    ///
+    /// # Errors
+    ///
+    /// The reason why the cluster refuses the node. While no node responds, this method keeps asking.
+    pub(crate) async fn join(self: &Arc<Self>, addresses: &[String], becomes_voter: bool) -> Result<()> {
+        let mut told = false;
+        loop {
+            let mut why = None;
+            for address in addresses {
+                match self.ask_to_join(address, becomes_voter).await {
+                    Ok(answer) => return self.enter(&answer.cluster_id, answer.node_id).await,
+                    Err(error) if is_final(&error) => return Err(error),
+                    Err(error) => why = Some(error),
+                }
+            }
+            if let Some(why) = why.filter(|_| !told) {
+                tracing::warn!(%why, ?addresses, "cannot join yet; the cluster is asked again");
+                told = true;
+            }
+            env::sleep(ASK_AGAIN).await;
+        }
+    }
+
+    async fn ask_to_join(&self, address: &str, becomes_voter: bool) -> Result<wire::JoinResponse> {
+        let mut client = peers::cluster_client(self.channel(address)?);
+        let request = wire::JoinRequest { node: Some(self.me.now().to_wire()), becomes_voter, level: LEVEL };
+        let answer = env::timeout(GREETING_MAX * 2, client.join(request)).await;
+        let answer =
+            answer.map_err(|_| Error::new(ErrorKind::Unavailable, format!("{address} gave no answer")))?;
+        answer.map(tonic::Response::into_inner).map_err(|status| crate::error::error_of(&status))
+    }
+
+    /// Stores the id that a cluster has assigned, and starts to take part in it.
+    pub(crate) async fn enter(self: &Arc<Self>, cluster_id: &[u8], node_id: u32) -> Result<()> {
+        let _entering = self.entering.lock().await;
+        if node_id == 0 || cluster_id.len() != 16 {
+            return Err(Error::new(
+                ErrorKind::InvalidInput,
+                "a cluster and the id of a node in it must be named",
+            ));
+        }
+        let mut is_new = false;
+        let me = self.me.change(|me| {
+            if me.stage == Stage::Waiting {
+                me.cluster_id = cluster_id.to_vec().into();
+                (me.node_id, me.stage, is_new) = (node_id, Stage::Joined, true);
+                return Ok(());
+            }
+            if me.cluster_id != cluster_id || me.node_id != node_id {
+                return Err(belongs_elsewhere(me));
+            }
+            Ok(())
+        })?;
+        if self.group.borrow().is_none() {
+            self.start_group().await?;
+        }
+        if is_new {
+            tracing::info!(node = me.node_id, "the node is let into the cluster");
+        }
+        Ok(())
+    }
+
+    /// Continues to found the cluster that this node was founding when it was stopped, until all founders
+    /// respond.
+    ///
+    /// # Errors
+    ///
+    /// The reason why a founder refuses, or a changed address of this node.
+    pub(crate) async fn go_on_founding(self: &Arc<Self>) -> Result<()> {
+        let me = self.me.now();
+        if !me.founders.contains(&me.address) {
+            let text = format!(
+                "this node began a cluster of {}, and listens on none of these addresses but on {}: listen where it was, or begin \
+                 anew with empty directories",
+                me.founders.join(", "),
+                me.address
+            );
+            return Err(Error::new(ErrorKind::Mismatch, text));
+        }
+        tracing::info!(founders = ?me.founders, "the node goes on with the cluster that it was about to begin");
+        let mut told = false;
+        loop {
+            match self.bootstrap(&me.founders).await {
+                Err(error) if !is_final(&error) => {
+                    if !told {
+                        tracing::warn!(why = %error, "cannot begin the cluster yet; the others are asked again");
+                        told = true;
+                    }
+                }
+                begun => return begun,
+            }
+            env::sleep(ASK_AGAIN).await;
+        }
+    }
+
+    /// Forms a cluster of this node and the others at `addresses`, none of which belongs to one yet.
+    ///
+    /// Until all of them respond nothing is stored, and the next attempt may use another list. After that the
+    /// same addresses are required. A failed attempt continues when it is repeated, or by itself when the
+    /// node starts again.
+    pub(crate) async fn bootstrap(self: &Arc<Self>, addresses: &[String]) -> Result<()> {
+        let _entering = self.entering.lock().await;
+        let me = self.me.now();
+        let Some(own) = addresses.iter().position(|address| *address == me.address) else {
+            let text = format!("the addresses must name the node that is asked, {}", me.address);
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        };
+        let mut sorted: Vec<&String> = addresses.iter().collect();
+        sorted.sort();
+        sorted.dedup();
+        if sorted.len() != addresses.len() {
+            return Err(Error::new(ErrorKind::InvalidInput, "an address is named twice"));
+        }
+        if me.stage == Stage::Founding && me.founders == addresses {
+            // An earlier attempt may have finished except for this last step.
+            let group = self.own_group().await?;
+            if group.is_used().await? {
+                return self.become_member().await;
+            }
+        }
+        if me.stage == Stage::Waiting {
+            // Check the others first, so that a wrong list does not bind this node.
+            for address in addresses.iter().filter(|address| **address != me.address) {
+                self.check_founder(address).await?;
+            }
+        }
+        let id = |place: usize| u32::try_from(place + 1).unwrap_or(u32::MAX);
+        // Store the id of the cluster first, so that a second attempt continues with the same cluster.
+        let me = self.me.change(|me| match me.stage {
+            Stage::Waiting => {
+                me.cluster_id = random::id()?.to_vec().into();
+                (me.node_id, me.stage) = (id(own), Stage::Founding);
+                me.founders = addresses.to_vec();
+                Ok(())
+            }
+            Stage::Founding if me.founders == addresses => Ok(()),
+            Stage::Founding if !me.founders.is_empty() => {
+                let text = format!(
+                    "this node is about to begin a cluster of {}, in this order; say the same, or begin anew with empty directories",
+                    me.founders.join(", ")
+                );
+                Err(Error::new(ErrorKind::Mismatch, text))
+            }
+            _ => Err(belongs_elsewhere(me)),
+        })?;
+        let mut members = vec![me.as_member(true)];
+        for (place, address) in addresses.iter().enumerate().filter(|(place, _)| *place != own) {
+            let node = self.invite(address, id(place), true).await?;
+            members.push(wire::MemberInfo {
+                id: id(place),
+                address: node.address,
+                store_id: node.store_id,
+                incarnation: node.incarnation,
+                becomes_voter: true,
+            });
+        }
+        let group = self.own_group().await?;
+        if !group.is_used().await? {
+            group.initialize(members).await?;
+        }
+        self.become_member().await
+    }
+
+    /// Checks that the node at `address` responds, waits, and uses that address for itself.
+    async fn check_founder(&self, address: &str) -> Result<()> {
+        let node = self.greet(address).await?;
+        if node.address != address {
+            return Err(goes_by_another(address, &node.address));
+        }
+        if !node.cluster_id.is_empty() {
+            let text = format!("the node at {address} belongs to a cluster already; name one that waits");
+            return Err(Error::new(ErrorKind::Mismatch, text));
+        }
+        Ok(())
+    }
+
+    /// The Raft group; starts it if necessary.
+    async fn own_group(&self) -> Result<Group> {
+        match self.group() {
+            Ok(group) => Ok(group),
+            Err(_) => self.start_group().await,
+        }
+    }
+
+    /// Invites the node at `address` as member `id` of this cluster. Returns its identity.
+    pub(crate) async fn invite(
+        &self,
+        address: &str,
+        id: u32,
+        becomes_voter: bool,
+    ) -> Result<wire::NodeIdentity> {
+        let mut client = peers::client(self.channel(address)?);
+        let request = wire::InviteRequest { header: Some(self.me.header(0)), node_id: id, becomes_voter };
+        let answer = env::timeout(GREETING_MAX, client.invite(request)).await;
+        let unavailable = |why: &str| {
+            Error::new(ErrorKind::Unavailable, format!("the node at {address} does not answer: {why}"))
+        };
+        let answer = answer.map_err(|_| unavailable("no answer in time"))?;
+        let answer = answer.map_err(|status| unavailable(status.message()))?.into_inner();
+        if let Some(failure) = answer.failure {
+            return Err(failure.into());
+        }
+        let node = answer.node.ok_or_else(|| unavailable("it does not say who it is"))?;
+        if node.address != address {
+            return Err(goes_by_another(address, &node.address));
+        }
+        Ok(node)
+    }
+
+    /// Asks the node at `address` for its identity.
+    pub(crate) async fn greet(&self, address: &str) -> Result<wire::NodeIdentity> {
+        Ok(self.greet_with_level(address).await?.0)
+    }
+
+    /// The same, with the highest level of commands that the node knows.
+    pub(super) async fn greet_with_level(&self, address: &str) -> Result<(wire::NodeIdentity, u32)> {
+        let mut client = peers::client(self.channel(address)?);
+        let greeting = wire::Greeting {
+            versions: VERSIONS.to_vec(),
+            node: Some(self.me.now().to_wire()),
+            expected_node_id: 0,
+            level: LEVEL,
+        };
+        let answer = env::timeout(GREETING_MAX, client.greet(greeting)).await;
+        let unavailable = |why: &str| {
+            Error::new(ErrorKind::Unavailable, format!("the node at {address} does not answer: {why}"))
+        };
+        let answer = answer.map_err(|_| unavailable("no answer in time"))?;
+        let answer = answer.map_err(|status| unavailable(status.message()))?.into_inner();
+        Ok((answer.node.ok_or_else(|| unavailable("it does not say who it is"))?, answer.level))
+    }
+}
+
+pub(super) fn goes_by_another(address: &str, own: &str) -> Error {
+    let text = format!("the node at {address} says that others reach it at {own}; name that address");
+    Error::new(ErrorKind::Mismatch, text)
+}
+
+/// Whether repeating the request is useless.
+fn is_final(error: &Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::Mismatch | ErrorKind::InvalidInput | ErrorKind::Damaged | ErrorKind::Refused
+    )
+}
+
+fn belongs_elsewhere(me: &Identity) -> Error {
+    let text = format!(
+        "the node at {} is node {} of a cluster already; an empty directory can be added to another one",
+        me.address, me.node_id
+    );
+    Error::new(ErrorKind::Mismatch, text)
+}
+
+#[cfg(test)]
+mod tests;

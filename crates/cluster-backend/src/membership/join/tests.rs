@@ -1,0 +1,55 @@
+//! Tests of a cluster whose founding was interrupted.
+
+use pentad_traits::ClientApi as _;
+
+use super::*;
+use crate::node::Node;
+
+const SOON: Duration = Duration::from_secs(20);
+
+/// Regression: a node that was stopped while it founded a cluster with others came back as a cluster of one.
+/// The others had already accepted its invitation, and waited for ever.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f23_a_node_that_was_stopped_amid_a_bootstrap_goes_on_with_the_same_members() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = |name: &str, listen: &str| {
+        Node::builder(dir.path().join(name)).listen(listen).wait().start().unwrap()
+    };
+    let nodes = ["a", "b", "c"].map(|name| start(name, "127.0.0.1:0"));
+    let addresses = nodes.each_ref().map(|node| node.address().unwrap().to_string());
+    let [first, second, third] = nodes;
+    // The founding reaches the second node and then stops.
+    let begun = first.shared().me.change(|me| {
+        me.cluster_id = random::id()?.to_vec().into();
+        (me.node_id, me.stage, me.founders) = (1, Stage::Founding, addresses.to_vec());
+        Ok(())
+    });
+    begun.unwrap();
+    first.shared().invite(&addresses[1], 2, true).await.unwrap();
+    third.shutdown().await;
+    first.shutdown().await;
+
+    let first = start("a", &addresses[0]);
+    assert!(first.ready(Duration::from_secs(2)).await.is_err(), "alone it is no cluster");
+    let swapped = [addresses[2].clone(), addresses[0].clone(), addresses[1].clone()];
+    let refused = first.bootstrap(&swapped).await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Mismatch, "{refused}");
+    let third = start("c", &addresses[2]);
+    for node in [&first, &second, &third] {
+        node.ready(SOON).await.unwrap();
+    }
+    third.put("a", "1").await.unwrap();
+    let members = first.members().await.unwrap().members;
+    let ids: Vec<_> = members.iter().map(|member| (member.id, member.address.clone())).collect();
+    assert_eq!(ids, [1, 2, 3].into_iter().zip(addresses.clone()).collect::<Vec<_>>());
+    for node in [&first, &second, &third] {
+        node.shutdown().await;
+    }
+    // After another restart the node is an ordinary member.
+    let nodes = [start("a", &addresses[0]), start("b", &addresses[1])];
+    nodes[0].ready(SOON).await.unwrap();
+    assert_eq!(nodes[1].get("a").await.unwrap().as_deref(), Some(&b"1"[..]));
+    for node in &nodes {
+        node.shutdown().await;
+    }
+}

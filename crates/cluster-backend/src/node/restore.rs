@@ -1,0 +1,102 @@
+//! Creates the first node of a new cluster from a backup.
+//!
+//! Invariants: the backup is only read. The directory appears at its path after everything in it is verified
+//! and durable; until then it has a temporary name beside it. The new cluster has an id of its own, and its
+//! first node an id that the old cluster never used.
+
+use std::fs;
+use std::path::Path;
+
+use super::handle::Node;
+use crate::env::DiskPath;
+use crate::error::{Error, ErrorKind, Result};
+use crate::identity::{Identity, Me, Stage};
+use crate::raft::{GroupDirectory, StoppedGroup};
+use crate::random;
+
+/// The prefix of the temporary directory; a random number follows.
+const UNFINISHED: &str = ".pentad-restoring-";
+/// The first store of a group.
+const STORE: &str = "store-0001";
+/// The lowest id of a restored node. A node that founds a cluster has id 1, so a restored one is never taken
+/// for a cluster founded by mistake.
+const ID_MIN: u64 = 2;
+
+impl Node {
+    /// Creates the first node of a new cluster in the directory `to`, which must not exist yet. `fill`
+    /// creates the store of the node at the path that it gets, for example with
+    /// [`Backups::restore`](pentad_engine::Backups::restore). The store may come from a cluster or from
+    /// anywhere else.
+    ///
+    /// Everything is durable when this returns. Then start the node, and let others join with empty
+    /// directories. The cluster has the tokens of the backup, so a token that was revoked since is valid again.
+    ///
+    /// ```no_run
+    /// use pentad_cluster_backend::{Backups, Node};
+    ///
+    /// let backups = Backups::open("backups")?;
+    /// let made = Node::restore("n1", |store| Ok::<_, pentad_cluster_backend::Error>(backups.restore(None, store, &mut |_| ())?))?;
+    /// println!("as of commit {}", made.backup.sequence);
+    /// # Ok::<(), pentad_cluster_backend::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The error of `fill`; [`ErrorKind::InvalidInput`] if `to` exists; other kinds if a file cannot be
+    /// written. After an error `to` does not exist.
+    pub fn restore<T, E: From<Error>>(
+        to: impl AsRef<Path>,
+        fill: impl FnOnce(&Path) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let to = DiskPath::new(to.as_ref());
+        let sibling = free_sibling(&to)?;
+        let made = make(&sibling, fill).and_then(|made| {
+            sibling.rename(&to).map_err(|error| to.failed("name", &error))?;
+            to.parent().sync_dir()?;
+            Ok(made)
+        });
+        if made.is_err() {
+            sibling.discard();
+        }
+        made
+    }
+}
+
+fn make<T, E: From<Error>>(dir: &DiskPath, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
+    let group = dir.join("groups").join("0");
+    group.create_dir_all()?;
+    let filled = fill(&group.join(STORE))?;
+    let directory = GroupDirectory::open(group.clone(), None)?;
+    directory.set_current(&group.join(STORE))?;
+    let stopped = StoppedGroup::around_restored(&directory)?;
+    let node_id = u32::try_from((stopped.highest_id() + 1).max(ID_MIN));
+    let node_id = node_id.map_err(|_| Error::new(ErrorKind::LimitExceeded, "all ids of nodes were given"))?;
+    // The node gets its address when it starts.
+    let identity = Identity {
+        stage: Stage::Member,
+        node_id,
+        cluster_id: random::id()?.to_vec().into(),
+        ..Identity::new(String::new())?
+    };
+    stopped.go_on_alone(identity.as_member(true))?;
+    Me::create(&dir.join("node"), identity)?;
+    Ok(filled)
+}
+
+/// The temporary name of the directory until it is complete.
+fn free_sibling(to: &DiskPath) -> Result<DiskPath> {
+    let refused = |why: &str| {
+        let text = format!("cannot restore to {}: {why}", to.display());
+        Err(Error::new(ErrorKind::InvalidInput, text))
+    };
+    if fs::symlink_metadata(to).is_ok() {
+        return refused("something is there already; name a new directory");
+    }
+    if to.file_name().is_none() {
+        return refused("the path ends in no name");
+    }
+    if !to.parent().is_dir() {
+        return refused("the directory that it is to be in does not exist");
+    }
+    Ok(to.parent().join(format!("{UNFINISHED}{:016x}", random::number()?)))
+}

@@ -1,0 +1,162 @@
+//! `Group`: the handle of a running Raft group. It proposes commands; the other files of this folder add
+//! further methods.
+//!
+//! Invariants: the handle exposes no type of openraft. An error says whether a write may have been applied.
+
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use openraft::Raft;
+use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
+use pentad_client::wire::complete as wire;
+use tokio::time::Instant;
+
+use super::lag::Lag;
+use super::lifecycle::LogSettings;
+use super::membership::is_too_early;
+use super::proposal_queue::Proposals;
+use crate::clock::Sleep;
+use crate::disk::DiskRoom;
+use crate::error::{Error, ErrorKind, Result};
+use crate::identity::Me;
+use crate::raft::log_store::LogStore;
+use crate::raft::lost_entries::LostEntries;
+use crate::raft::network::addresses::Addresses;
+use crate::raft::network::followers::Followers;
+use crate::raft::replica::{Applier, GroupDirectory, Saver, View};
+use crate::raft::time::ClusterTime;
+use crate::raft::timing::Timing;
+use crate::raft::types::{Command, Types};
+use crate::telemetry::Troubles;
+
+/// The version of this program.
+pub(in crate::raft) const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+pub(super) type RaftHandle = Raft<Types, Applier>;
+pub(super) type WriteError = RaftError<Types, ClientWriteError<Types>>;
+
+/// A running group. Clones share it and are cheap, because every call makes one.
+///
+/// The trait object and the boxed futures hide the types of openraft. Otherwise the compiler proves them `Send`
+/// again for many callers, which doubles the time to check this crate.
+#[derive(Clone)]
+pub(crate) struct Group(pub(super) Arc<dyn std::borrow::Borrow<Parts> + Send + Sync>);
+
+impl Deref for Group {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        (*self.0).borrow()
+    }
+}
+
+/// The parts of a group.
+pub(crate) struct Parts {
+    pub(in crate::raft) raft: RaftHandle,
+    pub(super) proposals: Proposals<Command, Result<wire::CommandResult, Box<WriteError>>>,
+    pub(in crate::raft) log: LogStore,
+    pub(super) log_settings: LogSettings,
+    pub(in crate::raft) view: Arc<View>,
+    pub(super) saver: Arc<Saver>,
+    pub(in crate::raft) directory: Arc<GroupDirectory>,
+    pub(in crate::raft) me: Arc<Me>,
+    pub(in crate::raft) timing: Timing,
+    /// The node gives no vote before this time, because it may have promised a leader not to before it
+    /// stopped.
+    pub(in crate::raft) silent_until: Instant,
+    pub(in crate::raft) time: Arc<ClusterTime>,
+    pub(in crate::raft) troubles: Arc<Troubles>,
+    pub(super) followers: Arc<Followers>,
+    pub(super) lag: Mutex<Lag>,
+    pub(in crate::raft) lost_entries: Arc<LostEntries>,
+    /// Set when the log of the leader contradicts the entries that this node has applied.
+    pub(in crate::raft) contradiction: OnceLock<String>,
+    pub(in crate::raft) addresses: Arc<Addresses>,
+    pub(super) sleep: Sleep,
+}
+
+impl Group {
+    pub(crate) fn view(&self) -> &Arc<View> {
+        &self.view
+    }
+
+    /// The time of the cluster on the leader, for a new entry; on other nodes the time of the store.
+    pub(crate) fn time_now(&self) -> u64 {
+        if self.is_leader() { self.time.lead() } else { self.view.store().now().0 }
+    }
+
+    /// The room on the disk of this node.
+    pub(crate) fn room(&self) -> &DiskRoom {
+        self.directory.room()
+    }
+
+    /// The new addresses of members that have moved.
+    pub(crate) fn addresses(&self) -> &Addresses {
+        &self.addresses
+    }
+
+    /// Whether a member has reported a full disk.
+    pub(crate) fn is_disk_full(&self, node: u32) -> bool {
+        self.followers.is_full(node)
+    }
+
+    /// The ids that the cluster had before its recoveries, oldest first.
+    pub(crate) fn former_clusters(&self) -> Vec<Bytes> {
+        self.log.former_clusters()
+    }
+
+    /// Proposes a command. Returns its result after this node has applied it.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::NotLeader`] if this node is not the leader, and nothing was proposed. With other errors
+    /// the outcome may be unknown.
+    pub(crate) fn propose(&self, command: wire::Command) -> BoxFuture<'_, Result<wire::CommandResult>> {
+        Box::pin(async move {
+            match self.proposals.propose(Command::from(command)).await {
+                Some(result) => result.map_err(|error| self.write_error(*error)),
+                None => Err(stopped(&"it is shutting down").with_unknown_outcome()),
+            }
+        })
+    }
+
+    pub(super) fn write_error(&self, error: WriteError) -> Error {
+        match error {
+            RaftError::Fatal(error) => stopped(&error).with_unknown_outcome(),
+            RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => self.not_leader(&forward),
+            RaftError::APIError(ClientWriteError::LogEntryDiscarded(forward)) => {
+                self.not_leader(&forward).with_unknown_outcome()
+            }
+            RaftError::APIError(ClientWriteError::ChangeMembershipError(ref why)) => {
+                let (kind, then) = match is_too_early(&error) {
+                    true => (ErrorKind::Unavailable, "; try again in a moment"),
+                    false => (ErrorKind::Refused, ""),
+                };
+                Error::new(kind, format!("the members cannot be changed now: {why}{then}"))
+            }
+            RaftError::APIError(ClientWriteError::PreconditionFailed(error)) => {
+                Error::new(ErrorKind::Refused, format!("the members were changed meanwhile: {error}"))
+            }
+        }
+    }
+
+    pub(super) fn not_leader(&self, forward: &ForwardToLeader<Types>) -> Error {
+        let leader = match (forward.leader_id, &forward.leader_node) {
+            (Some(id), Some(node)) if id.0 != self.me.now().node_id => {
+                Some(wire::LeaderHint { id: id.0, address: node.address.clone() })
+            }
+            _ => None,
+        };
+        let text = match &leader {
+            Some(leader) => format!("node {} at {} leads, not this one", leader.id, leader.address),
+            None => "no leader is known at the moment".to_owned(),
+        };
+        Error::new(ErrorKind::NotLeader, text).with_leader(leader)
+    }
+}
+
+pub(in crate::raft) fn stopped(error: &dyn std::fmt::Display) -> Error {
+    Error::new(ErrorKind::Stopped, format!("the node takes no part in its cluster any more: {error}"))
+}

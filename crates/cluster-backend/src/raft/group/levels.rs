@@ -1,0 +1,82 @@
+//! Levels of commands: the leader proposes a command only if every member knows its level.
+//!
+//! Members report their level when they answer the leader. The leader records the reports in the log, so that a
+//! later leader knows the level of a member that is down.
+//!
+//! Invariants: a report outweighs the record. The record covers no member that joined after it. Older nodes
+//! ignore the record, so a cluster can go back to them until it uses a higher level.
+
+use pentad_client::wire::complete::KnownLevel;
+use pentad_client::{Failure, FailureKind};
+
+use super::handle::Group;
+use super::state::{MemberState, State};
+use crate::error::{Error, ErrorKind, Result};
+use crate::raft::replica::{known_level, used_level};
+
+/// The highest level of commands that this program knows.
+pub(crate) const LEVEL: u32 = 1;
+
+/// The level of a member; `None` if neither a report nor the record has it.
+fn level_of(member: &MemberState, known: KnownLevel) -> Option<u32> {
+    member.replication.level.or((member.info.id <= known.highest_id).then_some(known.level))
+}
+
+impl Group {
+    /// Refuses a command of `level`, unless this node leads and every member knows that level.
+    pub(crate) async fn require_level(&self, level: u32) -> Result<()> {
+        let known = known_level(&self.view.store())?;
+        let reported = |member: &MemberState| member.replication.level;
+        // A new leader has not heard from the members yet.
+        let is_decided = |state: &State| {
+            !state.is_leader()
+                || state
+                    .members
+                    .iter()
+                    .any(|member| reported(member).is_some_and(|reported| reported < level))
+                || state.members.iter().all(|member| level_of(member, known) >= Some(level))
+        };
+        let state = self.wait_for(self.timing.silent_max(), is_decided).await.unwrap_or_else(|| self.state());
+        if !state.is_leader() {
+            let error = Error::new(ErrorKind::NotLeader, "this node does not lead");
+            return Err(error.with_leader(state.leader_hint()));
+        }
+        let lacking = state.members.iter().filter(|member| level_of(member, known) < Some(level));
+        let Some(member) = lacking.min_by_key(|member| reported(member).is_none()) else { return Ok(()) };
+        let node = format!(
+            "node {} at {}",
+            member.info.id,
+            self.addresses.now(member.info.id, &member.info.address)
+        );
+        if reported(member).is_some() {
+            return Err(Failure::needs_upgrade(&node).into());
+        }
+        let text = format!("{node} does not answer, and may be too old for this call; nothing was done");
+        let action = format!("start {node}, upgrade it if it is older, or remove it");
+        Err(Failure::new(FailureKind::Unsupported, format!("{text}. Please {action}"))
+            .with_action(action)
+            .into())
+    }
+
+    /// The record that the leader has to propose, if the present one is out of date.
+    pub(crate) fn level_to_record(&self, state: &State) -> Result<Option<KnownLevel>> {
+        let known = known_level(&self.view.store())?;
+        let level = state.members.iter().map(|member| level_of(member, known)).min().flatten();
+        let highest_id = state.members.iter().map(|member| member.info.id).max().unwrap_or(0);
+        let is_new = |level: &u32| *level != known.level || (*level > 0 && highest_id > known.highest_id);
+        Ok(level
+            .filter(|level| state.members.len() > 1 && is_new(level))
+            .map(|level| KnownLevel { level, highest_id }))
+    }
+
+    /// Refuses a new member that could not apply the commands which the cluster has used.
+    pub(crate) fn admit_level(&self, address: &str, level: u32) -> Result<()> {
+        if u64::from(level) >= used_level(&self.view.store())? {
+            return Ok(());
+        }
+        let text = format!(
+            "the cluster has used commands that the node at {address} does not know; upgrade that node"
+        );
+        Err(Error::new(ErrorKind::Mismatch, text))
+    }
+}

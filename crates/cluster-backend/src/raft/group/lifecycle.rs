@@ -1,0 +1,195 @@
+//! Starts, initializes and stops a Raft group.
+//!
+//! Invariants: a member never starts with an empty log, because it would have lost its votes. After a
+//! restart, a node grants no vote until its earlier promise to a leader has expired.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use openraft::Raft;
+use openraft::errors::RaftError;
+use pentad_client::wire::complete as wire;
+
+use super::handle::{Group, Parts, stopped};
+use super::proposal_queue::Proposals;
+use crate::clock::{Reading, Sleep};
+use crate::env;
+use crate::error::{Error, ErrorKind, Result};
+use crate::identity::Me;
+use crate::planted::{Bug, planted};
+use crate::raft::cause::{kind_of, start_error};
+use crate::raft::convert::member_from_wire;
+use crate::raft::log_store::LogStore;
+use crate::raft::lost_entries::LostEntries;
+use crate::raft::network::outbound::Network;
+use crate::raft::replica::{Applier, GroupDirectory, View};
+use crate::raft::time::ClusterTime;
+use crate::raft::timing::Timing;
+use crate::raft::types::{Member, NodeId};
+use crate::telemetry::Durations;
+
+/// How long the store may take to close.
+const CLOSE_MAX: Duration = Duration::from_secs(30);
+
+/// How a group uses its log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogSettings {
+    /// How many entries stay in the log although a snapshot covers them, for nodes that lag a little behind.
+    pub(crate) kept: u64,
+    /// How many bytes those entries may take.
+    pub(crate) kept_bytes: u64,
+    /// Whether the store may refer to long values in the log.
+    pub(crate) one_copy: bool,
+}
+
+/// Starts the log after the last applied entry, if the log lacks that entry.
+///
+/// A node applies committed entries before they are on its own disk. After a crash its log may therefore end
+/// earlier, or still hold the uncommitted entries that they replaced. openraft takes the latter for damage.
+fn follow_store(log: &LogStore, view: &View) -> io::Result<()> {
+    let Some(applied) = view.progress().applied else { return Ok(()) };
+    if !log.lacks(applied)? || planted(Bug::ConflictingLogKept) {
+        return Ok(());
+    }
+    // The log cannot replay these entries any more.
+    view.store().sync()?;
+    log.begin_behind(applied)
+}
+
+impl Group {
+    /// Opens the log and the state machine, and joins the group.
+    pub(crate) fn start(
+        directory: Arc<GroupDirectory>,
+        me: Arc<Me>,
+        timing: Timing,
+        log_settings: LogSettings,
+        must_have_log: bool,
+        appends: Arc<Durations>,
+    ) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            let config = timing.config()?;
+            let segment_bytes = directory.room().segment_bytes();
+            let log = match must_have_log {
+                true => LogStore::open_existing(&directory.log(), segment_bytes)?,
+                false => LogStore::open(&directory.log(), segment_bytes)?,
+            };
+            let log = log.timed(appends);
+            let had_log = log.is_used();
+            if must_have_log && !had_log {
+                log.close()?;
+                return Err(Error::new(ErrorKind::Damaged, "the Raft log is empty"));
+            }
+            let shared_log = log_settings.one_copy.then(|| log.clone());
+            let applier = Applier::start(Arc::clone(&directory))?.sharing(shared_log);
+            let (view, saver) = (Arc::clone(applier.view()), Arc::clone(applier.saver()));
+            follow_store(&log, &view).map_err(|error| {
+                Error::new(kind_of(&error), format!("cannot continue the Raft log after the store: {error}"))
+            })?;
+            if saver.newest_index() < log.purged() && !planted(Bug::SnapshotOlderThanPurge) {
+                match saver.take().await {
+                    Err(error) if error.kind() == ErrorKind::DiskFull => {
+                        tracing::warn!(%error, "cannot take the snapshot yet that others may need; it is tried again");
+                    }
+                    taken => drop(taken?),
+                }
+            }
+            let id = NodeId(me.now().node_id);
+            let time = Arc::new(ClusterTime::new(Arc::clone(&view)));
+            let lost_entries = LostEntries::load(log.clone())
+                .map_err(|error| Error::new(kind_of(&error), format!("cannot read the Raft log: {error}")))?;
+            let network = Network {
+                me,
+                time,
+                followers: Arc::default(),
+                lost_entries: Arc::new(lost_entries),
+                troubles: Arc::default(),
+                addresses: Arc::default(),
+                log: log.clone(),
+            };
+            let raft = Raft::new(id, config, network.clone(), log, applier).await;
+            let Network { me, time, followers, lost_entries, troubles, addresses, log } = network;
+            let raft = raft.map_err(|error| start_error(&error))?;
+            let silent_until = if had_log { env::now() + timing.election_min } else { env::now() };
+            let sleep = Sleep::new(Reading::now());
+            let writer = raft.clone();
+            let proposals = Proposals::start(move |command| {
+                let raft = writer.clone();
+                async move { Ok(raft.client_write(command).await?.data.0) }.boxed()
+            });
+            Ok(Self(Arc::new(Parts {
+                raft,
+                proposals,
+                log,
+                log_settings,
+                view,
+                saver,
+                directory,
+                me,
+                timing,
+                silent_until,
+                time,
+                troubles,
+                followers,
+                lag: Mutex::default(),
+                lost_entries,
+                contradiction: OnceLock::new(),
+                addresses,
+                sleep,
+            })))
+        })
+    }
+
+    /// Whether the group has a log or members.
+    pub(crate) fn is_used(&self) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async move { self.raft.is_initialized().await.map_err(|error| stopped(&error)) })
+    }
+
+    /// Founds a group with these members, which must not belong to one yet.
+    pub(crate) fn initialize(&self, members: Vec<wire::MemberInfo>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let members: BTreeMap<NodeId, Member> = members.into_iter().map(member_from_wire).collect();
+            match self.raft.initialize(members).await {
+                Ok(()) => Ok(()),
+                Err(RaftError::Fatal(error)) => Err(stopped(&error)),
+                Err(RaftError::APIError(error)) => {
+                    Err(Error::new(ErrorKind::Refused, format!("cannot begin the cluster: {error}")))
+                }
+            }
+        })
+    }
+
+    /// Waits until the entry of [`Group::initialize`] is durable.
+    pub(crate) async fn sync_first_entry(&self) -> Result<()> {
+        while !self.log.is_used() {
+            // A round trip to openraft, which fails if the group has stopped.
+            self.is_used().await?;
+        }
+        let log = self.log.clone();
+        log.sync().await.map_err(|error| Error::io("sync the Raft log", &error))
+    }
+
+    /// Leaves the group. Acknowledged entries are on disk, and nothing is acknowledged after this.
+    pub(crate) fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.view.begin_ending();
+            if let Err(error) = self.raft.shutdown().await {
+                tracing::warn!(%error, "the Raft group did not stop as it should");
+            }
+            if env::timeout(CLOSE_MAX, self.view.closed()).await.is_err() {
+                tracing::warn!("the store was not closed in time");
+            }
+            let log = self.log.clone();
+            match env::spawn_blocking(move || log.close()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "the Raft log was not closed cleanly; nothing that was acknowledged is lost")
+                }
+                Err(error) => tracing::warn!(%error, "the Raft log was not closed"),
+            }
+        })
+    }
+}

@@ -1,0 +1,129 @@
+//! Membership changes through openraft: one at a time, each in two steps.
+//!
+//! Invariant: a change that has begun continues even if its caller stops waiting. A caller that waits too
+//! long gets an error with an unknown outcome.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use openraft::ChangeMembers;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use pentad_client::wire;
+
+use super::handle::{Group, stopped};
+use crate::env;
+use crate::error::{Error, ErrorKind, Result};
+use crate::planted::{Bug, planted};
+use crate::raft::convert::member_from_wire;
+use crate::raft::types::{Member, NodeId, Types};
+
+#[cfg(test)]
+use crate::raft::types::Membership;
+
+/// The pause before a change that came too early is retried.
+const CHANGE_AGAIN: Duration = Duration::from_millis(20);
+
+/// Whether a change was refused for a temporary reason.
+pub(super) fn is_too_early(error: &RaftError<Types, ClientWriteError<Types>>) -> bool {
+    use ChangeMembershipError::{InProgress, UncommittedLeaderLog};
+    let RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) = error else { return false };
+    matches!(error, InProgress(_) | UncommittedLeaderLog(_))
+}
+
+impl Group {
+    /// Adds a learner. Returns when the change is committed.
+    pub(crate) async fn add_learner(&self, member: wire::MemberInfo) -> Result<()> {
+        let (id, member) = member_from_wire(member);
+        self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, member)]))).await
+    }
+
+    /// Replaces the data of a member, for example its address.
+    pub(crate) async fn set_member(&self, member: wire::MemberInfo) -> Result<()> {
+        let (id, member) = member_from_wire(member);
+        self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, member)]))).await
+    }
+
+    /// Promotes a learner to a voter.
+    pub(crate) async fn promote(&self, id: u32) -> Result<()> {
+        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([NodeId(id)]))).await
+    }
+
+    /// Removes a voter or learner.
+    pub(crate) async fn remove(&self, id: u32) -> Result<()> {
+        let ids = BTreeSet::from([NodeId(id)]);
+        let is_voter = self.state().member(id).is_some_and(|member| member.is_voter);
+        match is_voter {
+            true => self.change(ChangeMembers::RemoveVoters(ids)).await,
+            false => self.change(ChangeMembers::RemoveNodes(ids)).await,
+        }
+    }
+
+    /// Completes the second step of a change that a former leader left half done.
+    pub(crate) async fn finish_change(&self) -> Result<()> {
+        // An empty change: openraft completes the pending one, and removes members that are only in the old
+        // set of voters.
+        self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await
+    }
+
+    /// Stops a change after its first step, like a leader that dies at that moment.
+    #[cfg(test)]
+    pub(crate) async fn change_by_half(&self) {
+        let now = self.membership().expect("it has members");
+        let voters: BTreeSet<NodeId> = now.voter_ids().collect();
+        let nodes: BTreeMap<NodeId, Member> = now.nodes().map(|(id, node)| (*id, node.clone())).collect();
+        let joint = Membership::new(vec![voters.clone(), voters], nodes).expect("all of them are known");
+        let decided = self.raft.append_membership(joint, openraft::EntryPayload::Blank, []).await;
+        decided.expect("it is decided");
+    }
+
+    fn change(&self, change: ChangeMembers<NodeId, Member>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let group = self.clone();
+            // In a task of its own, so that the change continues after the timeout.
+            let made = env::spawn(async move { group.change_now(change).await });
+            match env::timeout(self.timing.silent_max() * 2, made).await {
+                Ok(made) => {
+                    made.unwrap_or_else(|_| Err(stopped(&"it is shutting down").with_unknown_outcome()))
+                }
+                Err(_) => {
+                    let text = "the change of the members is not decided in time: a majority of the voters does not answer. It takes place \
+                            when they do, unless another leader comes first";
+                    Err(Error::new(ErrorKind::TimedOut, text).with_unknown_outcome())
+                }
+            }
+        })
+    }
+
+    async fn change_now(&self, change: ChangeMembers<NodeId, Member>) -> Result<()> {
+        // A new leader first has to commit its first entry, and to complete a half-done change. Until then
+        // openraft refuses changes before it writes anything.
+        let until = env::now() + self.timing.silent_max();
+        loop {
+            // A node can lead during its own removal and just after it, but may only complete that removal.
+            let is_removed = self.state().member(self.me.now().node_id).is_none();
+            let is_new_change = !matches!(&change, ChangeMembers::AddVoterIds(ids) if ids.is_empty());
+            if (is_removed || (self.is_leaving() && is_new_change))
+                && !planted(Bug::RemovedLeaderChangesMembers)
+            {
+                let text = "the leader is being removed; nothing was changed. Try again in a moment";
+                return Err(Error::new(ErrorKind::Unavailable, text));
+            }
+            match self.raft.change_membership(change.clone(), false).await {
+                Ok(_) => return Ok(()),
+                Err(error) if is_too_early(&error) && env::now() < until => {
+                    env::sleep(CHANGE_AGAIN).await;
+                }
+                Err(error) => return Err(self.write_error(error)),
+            }
+        }
+    }
+
+    /// Asks `to` to become the leader. It stands for election when it has the whole log; [`Group::state`]
+    /// shows the result.
+    pub(crate) fn transfer(&self, to: u32) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.raft.trigger().transfer_leader(NodeId(to)).await.map_err(|error| stopped(&error))
+        })
+    }
+}

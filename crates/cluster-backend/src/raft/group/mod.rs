@@ -1,0 +1,24 @@
+//! A running Raft group, as the rest of the node sees it.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `handle` | `Group` and its parts; proposes commands |
+//! | `lifecycle` | starts, initializes and stops the group |
+//! | `proposal_queue` | gathers writes into batches |
+//! | `read_index` | the read index, confirmed by a majority or by the lease |
+//! | `snapshots` | takes snapshots, and purges the log |
+//! | `membership` | changes the members, and transfers leadership |
+//! | `levels` | keeps new kinds of commands from older members |
+//! | `state`, `observe` | the state of the group at one moment, and the methods that read it |
+//! | `lag` | measures in time how far members are behind |
+
+pub(super) mod handle;
+pub(super) mod lag;
+pub(super) mod levels;
+pub(super) mod lifecycle;
+pub(super) mod membership;
+pub(super) mod observe;
+pub(super) mod proposal_queue;
+pub(super) mod read_index;
+pub(super) mod snapshots;
+pub(super) mod state;

@@ -1,0 +1,150 @@
+//! Reads the state of a group from the metrics of openraft, and waits for changes of it.
+//!
+//! The result is the knowledge of this node, and may be out of date. Reads must use the read index instead.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::{Instant as _, ServerState};
+use pentad_client::wire::complete as wire;
+
+use super::handle::{Group, VERSION, stopped};
+use super::state::{MemberState, Replication, State};
+use crate::env;
+use crate::error::Result;
+use crate::planted::{Bug, planted};
+use crate::raft::convert::member_to_wire;
+use crate::raft::types::{Member, Membership, NodeId};
+
+impl Group {
+    /// Takes a sample for the lag of the members. Call this several times per second.
+    pub(crate) fn sample_lag(&self, state: &State) {
+        self.lag.lock().unwrap_or_else(PoisonError::into_inner).sample(state, env::now());
+    }
+
+    /// Whether this node is the leader, to its knowledge. Cheaper than [`Group::state`], because every call
+    /// asks.
+    pub(crate) fn is_leader(&self) -> bool {
+        self.raft.metrics().borrow_watched().state == ServerState::Leader
+    }
+
+    /// Whether the newest set of voters lacks this node.
+    pub(super) fn is_leaving(&self) -> bool {
+        let (me, metrics) = (NodeId(self.me.now().node_id), self.raft.metrics());
+        let members = &metrics.borrow_watched().membership_config;
+        members.get_joint_config().last().is_some_and(|voters| !voters.contains(&me))
+            && !planted(Bug::LeaseOfLeavingLeader)
+    }
+
+    /// Whether this node is the only member.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.raft.metrics().borrow_watched().membership_config.nodes().take(2).count() == 1
+    }
+
+    pub(crate) fn state(&self) -> State {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
+        let applied = self.view.progress().applied;
+        let replication = |id: NodeId| match (id == metrics.id, metrics.state) {
+            (true, _) => {
+                let (log_losses, is_set_back) = self.lost_entries.losses(applied);
+                let (version, applied) = (VERSION.to_owned(), applied.map(|id| id.index));
+                Replication {
+                    version,
+                    level: Some(crate::raft::LEVEL),
+                    applied,
+                    log_losses,
+                    is_set_back,
+                    ..Replication::default()
+                }
+            }
+            (false, ServerState::Leader) => self.followers.replication(id.0),
+            (false, _) => Replication::default(),
+        };
+        let member = |(id, member): (&NodeId, &Member)| MemberState {
+            replication: replication(*id),
+            info: member_to_wire(*id, member),
+            is_voter: voters.contains(id),
+            matched: metrics.replication.as_ref().and_then(|all| Some(all.get(id)?.as_ref()?.index)),
+            heard: metrics.heartbeat.as_ref().and_then(|all| Some(all.get(id)?.as_ref()?.elapsed())),
+        };
+        let is_decided = metrics.membership_config.log_id() == metrics.committed_membership_config.log_id();
+        let is_joint = metrics.membership_config.get_joint_config().len() > 1;
+        let mut state = State {
+            role: match metrics.state {
+                ServerState::Learner => wire::Role::Learner,
+                ServerState::Follower => wire::Role::Follower,
+                ServerState::Candidate => wire::Role::Candidate,
+                ServerState::Leader => wire::Role::Leader,
+                ServerState::Shutdown => wire::Role::Unspecified,
+            },
+            term: metrics.current_term,
+            leader: metrics.current_leader.map(|id| id.0),
+            members: metrics.membership_config.nodes().map(member).collect(),
+            last_log: metrics.last_log_index,
+            committed: metrics.local_committed.map(|id| id.index),
+            applied: applied.map(|id| id.index),
+            snapshot: metrics.snapshot.map(|id| id.index),
+            purged: metrics.purged.map(|id| id.index),
+            confirmed: metrics.last_quorum_acked.as_ref().map(|at| at.elapsed()),
+            stalled: Duration::ZERO,
+            members_index: metrics.membership_config.log_id().map(|id| id.index),
+            is_changing: !is_decided || is_joint,
+            is_half_changed: is_decided && is_joint,
+            stopped: metrics
+                .running_state
+                .as_ref()
+                .err()
+                .map(ToString::to_string)
+                .or_else(|| self.contradiction.get().cloned()),
+        };
+        self.lag.lock().unwrap_or_else(PoisonError::into_inner).measure(&mut state, env::now());
+        state
+    }
+
+    /// Waits until `fits` accepts the state. `None` after `limit`, or if the group has stopped.
+    pub(crate) fn wait_for<'a>(
+        &'a self,
+        limit: Duration,
+        fits: impl Fn(&State) -> bool + Send + 'a,
+    ) -> BoxFuture<'a, Option<State>> {
+        Box::pin(async move {
+            let mut metrics = self.raft.metrics();
+            let until = env::now() + limit;
+            loop {
+                let state = self.state();
+                if fits(&state) {
+                    return Some(state);
+                }
+                if state.stopped.is_some() {
+                    return None;
+                }
+                match env::timeout_at(until, metrics.changed()).await {
+                    Ok(Ok(())) => {}
+                    _ => return None,
+                }
+            }
+        })
+    }
+
+    /// The members according to the log and the state machine. Valid immediately after the start.
+    pub(crate) fn known_members(&self) -> BoxFuture<'_, Result<Vec<wire::MemberInfo>>> {
+        Box::pin(async move {
+            let known = self
+                .raft
+                .with_raft_state(|state| state.membership_state.effective().membership().clone())
+                .await;
+            let known = known.map_err(|error| stopped(&error))?;
+            Ok(known.nodes().map(|(id, member)| member_to_wire(*id, member)).collect())
+        })
+    }
+
+    /// The known members; `None` if the node knows none yet.
+    pub(in crate::raft) fn membership(&self) -> Option<Membership> {
+        let stored = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
+        stored.log_id().is_some().then(|| stored.membership().clone())
+    }
+}

@@ -1,0 +1,56 @@
+//! Takes snapshots of a group, and purges the log that they cover.
+//!
+//! Invariant: the node purges only entries that a complete snapshot covers.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+
+use super::handle::{Group, stopped};
+use super::lifecycle::LogSettings;
+use crate::env;
+use crate::error::Result;
+use crate::raft::replica::SnapshotFiles;
+
+impl Group {
+    /// Takes a snapshot of the present state and purges the log that it covers; [`Group::state`] shows when
+    /// that is done. The work continues even if the caller stops waiting.
+    pub(crate) async fn snapshot(&self) -> Result<()> {
+        self.take_snapshot(false).await
+    }
+
+    /// As `snapshot`, but also takes a new one if the last snapshot has the same index. This releases files
+    /// that were compacted since.
+    pub(crate) async fn snapshot_anew(&self) -> Result<()> {
+        self.take_snapshot(true).await
+    }
+
+    /// A snapshot of the present state for a backup. Its files exist until the last holder drops it.
+    pub(crate) async fn backup(&self) -> Result<Arc<SnapshotFiles>> {
+        self.saver.take().await
+    }
+
+    /// Purges the log through an entry, as far as a snapshot covers it.
+    pub(crate) fn purge(&self, through: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move { self.raft.trigger().purge_log(through).await.map_err(|error| stopped(&error)) })
+    }
+
+    fn take_snapshot(&self, anew: bool) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let (group, saver) = (self.clone(), Arc::clone(&self.saver));
+            let taken = env::spawn(async move {
+                let files = if anew { saver.take_anew().await? } else { saver.take().await? };
+                let index = files.meta.last_log_id.map(|id| id.index);
+                drop(files);
+                group.raft.trigger().snapshot().await.map_err(|error| stopped(&error))?;
+                let LogSettings { kept, kept_bytes, .. } = group.log_settings;
+                let cut = |index: u64| index.checked_sub(kept).max(group.log.cut_for(index, kept_bytes));
+                let Some(through) = index.and_then(cut) else { return Ok(()) };
+                // If this takes too long, the next snapshot purges these entries.
+                group.wait_for(group.timing.silent_max(), |state| state.snapshot >= index).await;
+                group.purge(through).await
+            });
+            taken.await.unwrap_or_else(|_| Err(stopped(&"it is shutting down")))
+        })
+    }
+}

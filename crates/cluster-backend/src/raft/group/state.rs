@@ -1,0 +1,110 @@
+//! The state of a group and of its members at one moment, without the types of openraft.
+
+use std::time::Duration;
+
+use pentad_client::wire::complete as wire;
+
+use crate::planted::{Bug, planted};
+
+/// The greatest lag with which a learner can become a voter.
+const PROMOTION_LAG_MAX: Duration = Duration::from_secs(1);
+
+/// The state of a member.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemberState {
+    pub(crate) info: wire::MemberInfo,
+    pub(crate) is_voter: bool,
+    /// The index up to which the member has the log; known only to the leader.
+    pub(crate) matched: Option<u64>,
+    /// The time since the last message from the member; known only to the leader.
+    pub(crate) heard: Option<Duration>,
+    pub(crate) replication: Replication,
+}
+
+/// How a member follows the log. The leader knows this of all members, and another node only of itself.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Replication {
+    /// The version of its program; empty if it reports none.
+    pub(crate) version: String,
+    /// The highest level of commands that it knows; `None` until it answers this leader.
+    pub(crate) level: Option<u32>,
+    /// The index up to which it has applied the log; `None` if it reports none.
+    pub(crate) applied: Option<u64>,
+    /// The age of the oldest committed entry that it has not applied; known only to the leader.
+    pub(crate) lag: Duration,
+    /// The age of the oldest committed entry that its log lacks; known only to the leader.
+    pub(crate) log_lag: Duration,
+    /// How often this node has seen it lose acknowledged entries.
+    pub(crate) log_losses: u64,
+    /// Whether it still lacks such entries.
+    pub(crate) is_set_back: bool,
+    pub(crate) snapshot_refusal: Option<Refusal>,
+}
+
+/// The last refusal of a snapshot by a member.
+#[derive(Clone, Debug)]
+pub(crate) struct Refusal {
+    pub(crate) why: String,
+    /// The number of refusals in a row.
+    pub(crate) count: u32,
+}
+
+/// The state of the group, as this node sees it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct State {
+    pub(crate) role: wire::Role,
+    pub(crate) term: u64,
+    pub(crate) leader: Option<u32>,
+    pub(crate) members: Vec<MemberState>,
+    pub(crate) last_log: Option<u64>,
+    pub(crate) committed: Option<u64>,
+    pub(crate) applied: Option<u64>,
+    pub(crate) snapshot: Option<u64>,
+    pub(crate) purged: Option<u64>,
+    /// The time since a majority last confirmed this leader.
+    pub(crate) confirmed: Option<Duration>,
+    /// How long entries have waited while this leader has applied none.
+    pub(crate) stalled: Duration,
+    /// The index of the entry with the present members.
+    pub(crate) members_index: Option<u64>,
+    /// Whether a membership change is in progress.
+    pub(crate) is_changing: bool,
+    /// Whether that change is committed in its first step only.
+    pub(crate) is_half_changed: bool,
+    /// The reason why the group has stopped, if it has.
+    pub(crate) stopped: Option<String>,
+}
+
+impl MemberState {
+    /// Whether the leader has heard from the member in the last `silent_max`.
+    pub(crate) fn is_responsive(&self, silent_max: Duration) -> bool {
+        self.heard.is_some_and(|heard| heard < silent_max)
+    }
+}
+
+impl State {
+    pub(crate) fn is_leader(&self) -> bool {
+        self.role == wire::Role::Leader
+    }
+
+    pub(crate) fn leader_hint(&self) -> Option<wire::LeaderHint> {
+        let id = self.leader?;
+        // A learner can hear from the leader before it knows the membership.
+        let member = self.member(id)?;
+        Some(wire::LeaderHint { id, address: member.info.address.clone() })
+    }
+
+    /// Whether a member has applied the log, apart from the writes of the last moment. True for older versions,
+    /// which do not report it.
+    pub(crate) fn has_applied_log(&self, id: u32) -> bool {
+        let Some(MemberState { replication, .. }) = self.member(id) else { return false };
+        // The lag of a new member begins at zero, so it must also have reached the entry that added it.
+        replication.applied.is_none()
+            || (replication.applied >= self.members_index && replication.lag <= PROMOTION_LAG_MAX)
+            || planted(Bug::PromotedBeforeApply)
+    }
+
+    pub(crate) fn member(&self, id: u32) -> Option<&MemberState> {
+        self.members.iter().find(|member| member.info.id == id)
+    }
+}

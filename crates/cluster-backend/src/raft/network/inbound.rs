@@ -1,0 +1,371 @@
+//! Handles Raft messages from other nodes.
+//!
+//! Invariant: a message is processed only if its header matches: the cluster, the group, the receiver, and
+//! the identity of the sender as a member. All others are refused and logged.
+
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+
+use futures_util::Stream;
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
+};
+use pentad_client::wire::complete as wire;
+use pentad_client::wire::complete::append_response;
+use pentad_client::wire::complete::snapshot_chunk::Part;
+
+use super::outbound::Snapshot;
+use super::snapshot_receiver::Incoming;
+use crate::env;
+use crate::error::{Error, ErrorKind, Result};
+use crate::identity::removed;
+use crate::planted::{Bug, planted};
+use crate::raft::convert::{Malformed, Wire};
+use crate::raft::group::handle::{Group, VERSION, stopped};
+use crate::raft::lost_entries::{contradict, shows_loss};
+use crate::raft::types::{Entry, LogId, NodeId, Types, Vote};
+
+/// A stream of messages from another node.
+pub(crate) type Inbound<T> = Pin<Box<dyn Stream<Item = Result<T>> + Send>>;
+
+impl From<Malformed> for Error {
+    fn from(error: Malformed) -> Self {
+        Self::new(ErrorKind::InvalidInput, error.to_string())
+    }
+}
+
+impl Group {
+    /// Checks whether the sender of this header may talk to this node.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Mismatch`] with the field that does not match.
+    pub(crate) fn check(&self, header: Option<&wire::PeerHeader>) -> Result<()> {
+        self.fits(header).map_err(|why| {
+            if self.troubles.is_news(&format!("refused {}", sender(header)), &why) {
+                tracing::warn!(%why, "a message of another node was refused");
+            }
+            Error::new(ErrorKind::Mismatch, why)
+        })
+    }
+
+    /// Records the address of a node, which may be a member that has moved.
+    pub(crate) fn hear_address(&self, node: &wire::NodeIdentity) {
+        let Some(membership) = self.membership().filter(|_| node.cluster_id == self.me.now().cluster_id)
+        else {
+            return;
+        };
+        let member = membership.get_node(&NodeId(node.node_id));
+        if member.is_some_and(|member| self.addresses.now(node.node_id, &member.address) != node.address) {
+            self.addresses.claim(node.node_id, &node.address);
+        }
+    }
+
+    fn fits(&self, header: Option<&wire::PeerHeader>) -> Result<(), String> {
+        let header = header.ok_or("the message does not say who sends it")?;
+        let from = header.from.as_ref().ok_or("the message does not say who sends it")?;
+        let me = self.me.now();
+        if from.cluster_id != me.cluster_id {
+            return Err(format!("node {} at {} belongs to another cluster", from.node_id, from.address));
+        }
+        if from.group_id != 0 {
+            return Err(format!("there is no group {} on this node", from.group_id));
+        }
+        if header.to_node_id != me.node_id {
+            return Err(format!(
+                "the message is for node {}, and this is node {}",
+                header.to_node_id, me.node_id
+            ));
+        }
+        if from.node_id == me.node_id {
+            return Err(format!(
+                "the node at {} says that it is this node: is its directory a copy?",
+                from.address
+            ));
+        }
+        let Some(membership) = self.membership() else {
+            return Ok(());
+        };
+        let Some(member) = membership.get_node(&NodeId(from.node_id)) else {
+            // Ids are never reused, so an unknown higher id may belong to a member that was added while this
+            // node was away.
+            return match u64::from(from.node_id) > self.view.highest_id() {
+                true => Ok(()),
+                false => Err(removed(from)),
+            };
+        };
+        if member.store_id != from.store_id || member.incarnation != from.incarnation {
+            return Err(format!(
+                "the node at {} is not the store that was added as node {}; remove node {0} from the cluster first",
+                from.address, from.node_id
+            ));
+        }
+        if self.addresses.now(from.node_id, &member.address) != from.address {
+            self.addresses.claim(from.node_id, &from.address);
+            return Err(format!(
+                "node {} is at {}, and another one at {} says that it is the same: is its directory a copy?",
+                from.node_id, member.address, from.address
+            ));
+        }
+        Ok(())
+    }
+
+    /// Handles a stream of appends. The responses have the same order.
+    pub(crate) fn append(&self, messages: Inbound<wire::AppendRequest>) -> Inbound<wire::AppendResponse> {
+        let group = self.clone();
+        // An error that ends the stream of requests is reported after the responses to the earlier ones.
+        let (failed, failure) = tokio::sync::watch::channel(None::<Error>);
+        // Set by the first message: the leader, and the last entry that this node has acknowledged to it.
+        let opening = Arc::new(OnceLock::new());
+        let opened = Arc::clone(&opening);
+        let requests = messages
+            .map(move |message| {
+                let message = message?;
+                if opening.get().is_none() {
+                    group.check(message.header.as_ref())?;
+                    let leader = Vote::required(message.vote, "an append has no vote")?.leader_id;
+                    let acknowledged = LogId::optional(message.acknowledged)?;
+                    opening.get_or_init(|| (leader, acknowledged));
+                    group.log.add_former_clusters(&message.former_cluster_ids).map_err(unwritten)?;
+                }
+                group.time.hear_leader(message.time_ns);
+                let request = append_request(message)?;
+                group.check_history(&request)?;
+                group.lost_entries.note_commit(request.leader_commit);
+                Ok(request)
+            })
+            .scan((), move |(), request: Result<AppendEntriesRequest<Types>>| {
+                let request = request.map_err(|error| failed.send_replace(Some(error))).ok();
+                futures_util::future::ready(request)
+            });
+        let (group, mut version) = (self.clone(), VERSION.to_owned());
+        let answers = self.raft.stream_append(Box::pin(requests)).map(move |answer| {
+            if let Ok(Err(StreamAppendError::Conflict(at))) = &answer
+                && let Some(&(leader, Some(acknowledged))) = opened.get()
+                && shows_loss(at.index, Some(acknowledged))
+            {
+                group.lost_entries.note_loss(leader, acknowledged).map_err(unwritten)?;
+            }
+            Ok(match answer {
+                Ok(result) => wire::AppendResponse {
+                    is_full: group.room().is_full(),
+                    applied_index: Some(group.view.progress().applied.map_or(0, |id| id.index)),
+                    version: std::mem::take(&mut version),
+                    level: crate::raft::LEVEL,
+                    ..append_answer(result)
+                },
+                Err(error) => append_failure(Error::new(ErrorKind::Stopped, error.to_string())),
+            })
+        });
+        let last = futures_util::stream::once(async move { failure.borrow().clone() })
+            .filter_map(|error| futures_util::future::ready(error.map(|error| Ok(append_failure(error)))));
+        Box::pin(answers.chain(last))
+    }
+
+    /// Ends the group if the leader's log contradicts the applied entries. This happens when a node was set back
+    /// and voted before anybody could notice. openraft would take the two logs for equal.
+    fn check_history(&self, request: &AppendEntriesRequest<Types>) -> Result<()> {
+        let Some(applied) = self.view.progress().applied else { return Ok(()) };
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        let mut named = entries.chain(request.prev_log_id).chain(request.leader_commit);
+        if named.any(|id| contradict(id, applied)) {
+            let vote = self.log.last_vote().map_err(|error| Error::io("read the Raft log", &error))?;
+            // A deposed leader may have other entries, and openraft refuses it.
+            if vote.is_none_or(|vote| vote.leader_id <= request.vote.leader_id) {
+                self.contradiction.get_or_init(|| {
+                    format!(
+                        "it has applied entries that its leader, node {}, does not have. Was a member started from an older \
+                         image of its disk? This directory may hold acknowledged writes that the cluster has lost: save them \
+                         with `pentad export`, then remove the node from the cluster and add an empty directory",
+                        request.vote.leader_id.node_id
+                    )
+                });
+            }
+        }
+        self.contradiction.get().map_or(Ok(()), |why| Err(stopped(why)))
+    }
+
+    /// Handles a vote request. The vote is durable when this returns.
+    pub(crate) fn vote(&self, message: wire::VoteRequest) -> BoxFuture<'_, Result<wire::VoteResponse>> {
+        Box::pin(async move {
+            let request = self.vote_request(message)?;
+            let answer = self
+                .raft
+                .vote(request)
+                .await
+                .map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?;
+            Ok(self.vote_answer(&answer))
+        })
+    }
+
+    /// Tells whether this node would grant a vote.
+    pub(crate) fn pre_vote(&self, message: wire::VoteRequest) -> BoxFuture<'_, Result<wire::VoteResponse>> {
+        Box::pin(async move {
+            let request = self.vote_request(message)?;
+            let answer = self.raft.pre_vote(request).await;
+            Ok(self.vote_answer(&answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?))
+        })
+    }
+
+    fn vote_answer(&self, answer: &VoteResponse<Types>) -> wire::VoteResponse {
+        let (time_ns, is_time_of_leader) = self.time.estimate();
+        wire::VoteResponse {
+            vote: Some(answer.vote.to_wire()),
+            granted: answer.vote_granted,
+            last_log_id: answer.last_log_id.as_ref().map(Wire::to_wire),
+            time_ns,
+            is_time_of_leader,
+        }
+    }
+
+    fn vote_request(&self, mut message: wire::VoteRequest) -> Result<VoteRequest<Types>> {
+        if planted(Bug::VoteIgnoresLog)
+            && let Some(last) = &mut message.last_log_id
+        {
+            last.index += 1_000;
+        }
+        self.check(message.header.as_ref())?;
+        // A leader that transfers its leadership holds no lease any more.
+        if env::now() < self.silent_until && !message.leadership_transfer {
+            let text = "the node was started just now, and may have promised a leader not to vote yet";
+            return Err(Error::new(ErrorKind::Unavailable, text));
+        }
+        let last_log_id = LogId::optional(message.last_log_id)?;
+        if !self.lost_entries.allow(last_log_id) {
+            let text = "the candidate lacks entries that are committed, or that this node has acknowledged";
+            return Err(Error::new(ErrorKind::Unavailable, text));
+        }
+        Ok(VoteRequest {
+            vote: Vote::required(message.vote, "a request for a vote has none")?,
+            last_log_id,
+            leadership_transfer: message.leadership_transfer || planted(Bug::LeaseWithoutVoteRefusal),
+        })
+    }
+
+    /// Makes this node stand for election at the request of the leader.
+    pub(crate) fn take_over(&self, message: wire::TransferLeaderRequest) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.check(message.header.as_ref())?;
+            let from = Vote::required(message.from, "a transfer of leadership has no vote")?;
+            let request =
+                TransferLeaderRequest::new(from, NodeId(message.to), LogId::optional(message.last_log_id)?);
+            let answer = self.raft.handle_transfer_leader(request).await;
+            let answer = answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?;
+            answer.map_err(|error| Error::new(ErrorKind::Refused, error.to_string()))
+        })
+    }
+
+    /// The number of bytes present of each file of a snapshot.
+    pub(crate) async fn snapshot_state(&self, message: wire::SnapshotStateRequest) -> Result<Vec<u64>> {
+        self.check(message.header.as_ref())?;
+        let meta = message.meta.ok_or(Malformed("a snapshot is not described"))?;
+        let directory = Arc::clone(&self.directory);
+        blocking(move || Ok(Incoming::open(directory, meta, message.files)?.state())).await
+    }
+
+    /// Receives a snapshot and installs it. Returns the vote of this node.
+    pub(crate) fn snapshot_in(
+        &self,
+        mut chunks: Inbound<wire::SnapshotChunk>,
+    ) -> BoxFuture<'_, Result<wire::RaftVote>> {
+        Box::pin(async move {
+            let Some(Part::Start(start)) = next(&mut chunks).await? else {
+                return Err(Malformed("a snapshot does not begin as it should").into());
+            };
+            self.check(start.header.as_ref())?;
+            let vote = Vote::required(start.vote, "a snapshot has no vote")?;
+            let meta = start.meta.ok_or(Malformed("a snapshot is not described"))?;
+            let directory = Arc::clone(&self.directory);
+            let mut incoming = blocking(move || Incoming::open(directory, meta, start.files)).await?;
+            loop {
+                match next(&mut chunks).await? {
+                    Some(Part::Data(data)) => {
+                        incoming = blocking(move || incoming.write(&data).map(|()| incoming)).await?;
+                    }
+                    Some(Part::Checksum(checksum)) => {
+                        let data = blocking(move || incoming.finish(checksum)).await?;
+                        let snapshot = Snapshot { meta: data.files.meta.clone(), snapshot: data };
+                        return Ok(self.install(vote, snapshot).await?.to_wire());
+                    }
+                    Some(Part::Start(_)) => return Err(Malformed("a snapshot begins twice").into()),
+                    None => {
+                        return Err(Error::new(ErrorKind::Unavailable, "the snapshot did not arrive whole"));
+                    }
+                }
+            }
+        })
+    }
+
+    /// Hands a received snapshot to openraft. Returns the vote of this node.
+    pub(crate) async fn install(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote> {
+        let stopped = |error: &dyn std::error::Error| Error::new(ErrorKind::Stopped, error.to_string());
+        let (last, end) = (snapshot.meta.last_log_id, self.raft.metrics().borrow_watched().last_log_index);
+        if end > last.map(|last| last.index) && !planted(Bug::SnapshotBelowLogInstalled) {
+            // After an installation, openraft would apply the later entries only with the next append. If the
+            // log has the last entry of the snapshot, this commits it, and openraft ignores the snapshot.
+            let commit =
+                AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
+            self.raft.append_entries(commit).await.map_err(|error| stopped(&error))?;
+        }
+        Ok(self.raft.install_full_snapshot(vote, snapshot).await.map_err(|error| stopped(&error))?.vote)
+    }
+
+    /// The arguments of [`Group::install`] that this leader would send.
+    #[cfg(test)]
+    pub(crate) async fn offer(&self) -> (Vote, Snapshot) {
+        let vote = self.raft.metrics().borrow_watched().vote;
+        (vote, self.raft.get_snapshot().await.unwrap().unwrap())
+    }
+}
+
+async fn next(chunks: &mut Inbound<wire::SnapshotChunk>) -> Result<Option<Part>> {
+    Ok(chunks.next().await.transpose()?.and_then(|chunk| chunk.part))
+}
+
+/// Runs file operations on a thread that may block.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    let done = env::spawn_blocking(work).await;
+    done.unwrap_or_else(|_| Err(Error::new(ErrorKind::Stopped, "the node is shutting down")))
+}
+
+fn unwritten(error: std::io::Error) -> Error {
+    Error::io("write to the Raft log", &error)
+}
+
+fn append_request(message: wire::AppendRequest) -> Result<AppendEntriesRequest<Types>> {
+    let entries = message.entries.into_iter().map(Entry::from_wire).collect::<Result<Vec<_>, _>>()?;
+    Ok(AppendEntriesRequest {
+        vote: Vote::required(message.vote, "an append has no vote")?,
+        prev_log_id: LogId::optional(message.previous)?,
+        entries,
+        leader_commit: LogId::optional(message.leader_commit)?,
+    })
+}
+
+fn append_answer(result: StreamAppendResult<Types>) -> wire::AppendResponse {
+    let told = match result {
+        Ok(matched) => {
+            append_response::Result::Matched(wire::Matched { through: matched.as_ref().map(Wire::to_wire) })
+        }
+        Err(StreamAppendError::Conflict(at)) => append_response::Result::Conflict(at.to_wire()),
+        Err(StreamAppendError::HigherVote(vote)) => append_response::Result::HigherVote(vote.to_wire()),
+    };
+    wire::AppendResponse { result: Some(told), ..Default::default() }
+}
+
+fn append_failure(error: Error) -> wire::AppendResponse {
+    wire::AppendResponse {
+        result: Some(append_response::Result::Failure(error.into())),
+        ..Default::default()
+    }
+}
+
+/// The sender of a message, according to its header.
+fn sender(header: Option<&wire::PeerHeader>) -> String {
+    let from = header.and_then(|header| header.from.as_ref());
+    from.map_or_else(String::new, |from| format!("node {} at {}", from.node_id, from.address))
+}

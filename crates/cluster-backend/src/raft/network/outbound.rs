@@ -1,0 +1,410 @@
+//! Implements openraft's network with the service `Peer`.
+//!
+//! Invariants: every stream and message names its sender and receiver, and the receiver refuses it if they do
+//! not match. Responses to appends have the order of the appends. Heartbeats, appends and snapshots use
+//! separate connections, so a large append delays no heartbeat and a snapshot delays no append.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::Stream;
+use futures_util::StreamExt as _;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::network::{Backoff, RPCOption, RPCTypes};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use pentad_client::security::Fault;
+use pentad_client::wire::complete as wire;
+use pentad_client::wire::complete::peer_client::PeerClient;
+use tonic::Code;
+
+use super::addresses::Addresses;
+use super::commit_notices::Coverage;
+use super::followers::Followers;
+use super::pipeline::Pipeline;
+use super::snapshot_sender;
+use super::snapshot_sender::Unsent;
+use crate::env::Channel;
+use crate::identity::Me;
+use crate::planted::{Bug, planted};
+use crate::raft::convert::{Malformed, Wire};
+use crate::raft::log_store::LogStore;
+use crate::raft::lost_entries::LostEntries;
+use crate::raft::replica::SnapshotData;
+use crate::raft::time::ClusterTime;
+use crate::raft::types::{LeaderId, LogId, Member, NodeId, Types, Vote};
+use crate::telemetry::Troubles;
+use crate::{env, peers};
+
+/// How long a follower may take to respond to an append, as a multiple of openraft's timeout for a message
+/// that needs no disk access. After that its disk is slow or the node is gone. With the default timeouts this
+/// is 4.8 s.
+const ANSWER_TIMES: u32 = 32;
+/// The pause after the first refusal of a snapshot. Each further refusal doubles it, up to the maximum.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
+const REFUSAL_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+pub(crate) type Snapshot = openraft::Snapshot<LeaderId, NodeId, Member, SnapshotData>;
+type Answer = Result<StreamAppendResult<Types>, RPCError<Types>>;
+
+/// Creates connections to other nodes.
+#[derive(Clone)]
+pub(crate) struct Network {
+    pub(in crate::raft) me: Arc<Me>,
+    pub(in crate::raft) time: Arc<ClusterTime>,
+    pub(in crate::raft) followers: Arc<Followers>,
+    pub(in crate::raft) lost_entries: Arc<LostEntries>,
+    pub(in crate::raft) troubles: Arc<Troubles>,
+    pub(in crate::raft) addresses: Arc<Addresses>,
+    pub(in crate::raft) log: LogStore,
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = PeerLink;
+
+    async fn new_client(&mut self, target: NodeId, node: &Member) -> PeerLink {
+        let address = self.addresses.now(target.0, &node.address);
+        let channel = self.me.channel(&address);
+        PeerLink { network: self.clone(), target, address, channel }
+    }
+}
+
+/// The connection to one node, established at the first request and again after a loss.
+pub(crate) struct PeerLink {
+    network: Network,
+    target: NodeId,
+    address: String,
+    channel: Result<Channel, String>,
+}
+
+impl PeerLink {
+    /// A client for the present address of the node.
+    fn client(&mut self) -> Result<PeerClient<Channel>, RPCError<Types>> {
+        let now = self.network.addresses.now(self.target.0, &self.address);
+        if now != self.address {
+            self.channel = self.network.me.channel(&now);
+            self.address = now;
+        }
+        match &self.channel {
+            Ok(channel) => Ok(peers::client(channel.clone())),
+            Err(text) => Err(RPCError::Unreachable(Unreachable::from_string(text))),
+        }
+    }
+
+    fn header(&self) -> wire::PeerHeader {
+        self.network.me.header(self.target.0)
+    }
+
+    fn failed(&self, status: &tonic::Status) -> RPCError<Types> {
+        let text = format!("node {} at {}: {}", self.target, self.address, status.message());
+        if status.code() == Code::FailedPrecondition {
+            self.network.me.hear_refusal(status.message());
+            // Logged separately because an operator has to act.
+            if self.network.troubles.is_news(&format!("refusal of node {}", self.target), status.message()) {
+                tracing::warn!(node = self.target.0, address = %self.address, why = status.message(), "refused by another node");
+            }
+        }
+        if let Some(fault) = Fault::of(status) {
+            let why = fault.to_string();
+            if self.network.troubles.is_news(&format!("certificates of node {}", self.target), &why) {
+                tracing::warn!(node = self.target.0, address = %self.address, %why, "cannot connect to another node");
+            }
+        }
+        if status.code() == Code::Unavailable {
+            // The node may return as a newer version, or with room on its disk.
+            self.network.followers.forget_refusal(self.target.0);
+        }
+        match status.code() {
+            Code::Unavailable | Code::FailedPrecondition => {
+                RPCError::Unreachable(Unreachable::from_string(text))
+            }
+            _ => RPCError::Network(NetworkError::from_string(text)),
+        }
+    }
+
+    fn late(&self, action: RPCTypes, timeout: Duration) -> RPCError<Types> {
+        RPCError::Timeout(Timeout {
+            action,
+            id: NodeId(self.network.me.now().node_id),
+            target: self.target,
+            timeout,
+        })
+    }
+
+    async fn ask<T>(
+        &self,
+        action: RPCTypes,
+        option: &RPCOption,
+        call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    ) -> Result<T, RPCError<Types>> {
+        let timeout = option.hard_ttl();
+        match env::timeout(timeout, call).await {
+            Ok(answer) => Ok(answer.map_err(|status| self.failed(&status))?.into_inner()),
+            Err(_) => Err(self.late(action, timeout)),
+        }
+    }
+
+    /// Waits before a refused snapshot is sent again. A restart of the node ends the pause.
+    async fn pause_after_refusal(&self, why: &str) {
+        let (followers, node) = (&self.network.followers, self.target.0);
+        let doubled = 2_u32.saturating_pow(followers.note_refusal(node, why) - 1);
+        let until = env::now() + REFUSAL_PAUSE.saturating_mul(doubled).min(REFUSAL_PAUSE_MAX);
+        while env::now() < until
+            && followers.replication(node).snapshot_refusal.is_some()
+            && !planted(Bug::SnapshotResentAtOnce)
+        {
+            env::sleep(REFUSAL_PAUSE / 4).await;
+        }
+    }
+
+    /// Converts the answer to a request for a vote. A candidate votes for itself, so it declines other votes
+    /// while it would not vote for its own log.
+    fn vote_answer(
+        &self,
+        rpc: &VoteRequest<Types>,
+        mut answer: wire::VoteResponse,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.network.time.hear_voter(self.target.0, &answer);
+        answer.granted &= self.network.lost_entries.allow(rpc.last_log_id);
+        vote_answer(answer).map_err(|error| malformed(&error))
+    }
+
+    fn vote_message(&self, rpc: &VoteRequest<Types>) -> wire::VoteRequest {
+        wire::VoteRequest {
+            header: Some(self.header()),
+            vote: Some(rpc.vote.to_wire()),
+            last_log_id: rpc.last_log_id.as_ref().map(Wire::to_wire),
+            leadership_transfer: rpc.leadership_transfer,
+        }
+    }
+}
+
+impl RaftNetworkV2<Types> for PeerLink {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        rpc: AppendEntriesRequest<Types>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+        let requests = Box::pin(futures_util::stream::once(async { rpc }));
+        let mut answers = RaftNetworkV2::stream_append(self, requests, option).await?;
+        let Some(answer) = answers.next().await else {
+            return Err(RPCError::Network(NetworkError::from_string("the other node gave no answer")));
+        };
+        Ok(match answer? {
+            Ok(matched) if matched == last => AppendEntriesResponse::Success,
+            Ok(matched) => AppendEntriesResponse::PartialSuccess(matched),
+            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
+            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
+        })
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Answer>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
+    {
+        Box::pin(async move {
+            // openraft pauses after failures before it provides the first request. Wait for that request
+            // before connecting: otherwise a dead node would be dialled thousands of times a second.
+            let answer_max = option.soft_ttl() * ANSWER_TIMES;
+            let mut input = input;
+            let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
+            let record = self.network.followers.begin_stream(self.target.0, first.vote.leader_id);
+            let input = futures_util::stream::once(std::future::ready(first)).chain(input);
+            let input = Box::pin(self.network.log.announcements.pace(input, told_by));
+            let mut client = self.client()?;
+            let mut opening = wire::AppendRequest {
+                header: Some(self.header()),
+                acknowledged: record.acknowledged.as_ref().map(Wire::to_wire),
+                former_cluster_ids: self.network.log.former_clusters(),
+                ..Default::default()
+            };
+            let pipeline = Pipeline::default();
+            let time = Arc::clone(&self.network.time);
+            let requests = pipeline.clone().send(input, |request| request.entries.is_empty());
+            let messages = requests
+                .map(move |request| append_message(std::mem::take(&mut opening), &request, time.lead()));
+            let answers = match env::timeout(answer_max, client.append(messages)).await {
+                Ok(answers) => answers.map_err(|status| self.failed(&status))?.into_inner(),
+                Err(_) => return Err(self.late(RPCTypes::AppendEntries, answer_max)),
+            };
+            let way: &'s Self = self;
+            let stream = futures_util::stream::unfold(
+                Some((answers, pipeline, record, None)),
+                move |state| async move {
+                    let (mut answers, pipeline, mut record, hold) = state?;
+                    drop(hold);
+                    loop {
+                        let message = match env::timeout(answer_max, answers.message()).await {
+                            Ok(Ok(message)) => message?,
+                            Ok(Err(status)) => return Some((Err(way.failed(&status)), None)),
+                            // No request is pending, so no response is due.
+                            Err(_) if pipeline.is_idle() => continue,
+                            Err(_) => {
+                                return Some((Err(way.late(RPCTypes::AppendEntries, answer_max)), None));
+                            }
+                        };
+                        way.network.followers.note_answer(&mut record, &message);
+                        if let Some(wire::append_response::Result::Failure(failure)) = &message.result {
+                            way.network.me.hear_refusal(&failure.message);
+                        }
+                        let answer = append_answer(message);
+                        if !matches!(answer, Ok(Ok(_))) {
+                            return Some((answer, None));
+                        }
+                        if let Some(hold) = pipeline.acknowledge() {
+                            return Some((answer, Some((answers, pipeline, record, Some(hold)))));
+                        }
+                    }
+                },
+            );
+            Ok(Box::pin(stream) as BoxStream<'s, Answer>)
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let (mut client, message) = (self.client()?, self.vote_message(&rpc));
+        let answer = self.ask(RPCTypes::Vote, &option, client.vote(message)).await?;
+        self.vote_answer(&rpc, answer)
+    }
+
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let (mut client, message) = (self.client()?, self.vote_message(&rpc));
+        let answer = self.ask(RPCTypes::Vote, &option, client.pre_vote(message)).await?;
+        self.vote_answer(&rpc, answer)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let client = self.client()?;
+        let sent = snapshot_sender::send(client, self.header(), &vote, &snapshot.snapshot.files);
+        let mut cancel = std::pin::pin!(cancel);
+        let answer = tokio::select! {
+            biased;
+            answer = sent => answer,
+            closed = &mut cancel => return Err(StreamingError::Closed(closed)),
+        };
+        let about = format!("snapshot for node {}", self.target);
+        let vote = match answer {
+            Ok(vote) => vote,
+            Err(Unsent::Refused(why)) => {
+                // The files may be removed during the pause.
+                drop(snapshot);
+                tokio::select! {
+                    biased;
+                    () = self.pause_after_refusal(&why) => {}
+                    closed = cancel => return Err(StreamingError::Closed(closed)),
+                }
+                return Err(Unreachable::from_string(why).into());
+            }
+            Err(Unsent::Failed(status)) => {
+                if self.network.troubles.is_news(&about, "it did not arrive") {
+                    let (node, error) = (self.target.0, status.message());
+                    tracing::warn!(node, error, "a snapshot did not arrive; it is sent again until it does");
+                }
+                return Err(self.failed(&status).into());
+            }
+        };
+        self.network.followers.forget_refusal(self.target.0);
+        if self.network.troubles.is_over(&about) {
+            tracing::info!(node = self.target.0, "the snapshot has arrived");
+        }
+        Ok(SnapshotResponse::new(vote))
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        req: TransferLeaderRequest<Types>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let message = wire::TransferLeaderRequest {
+            header: Some(self.header()),
+            from: Some(req.from_leader().to_wire()),
+            to: req.to_node_id().0,
+            last_log_id: req.last_log_id().map(Wire::to_wire),
+        };
+        let mut client = self.client()?;
+        let answer = self.ask(RPCTypes::TransferLeader, &option, client.transfer_leader(message)).await?;
+        match answer.failure {
+            None => Ok(Ok(())),
+            Some(failure) => Err(RPCError::Network(NetworkError::from_string(failure.message))),
+        }
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        let waits = [50, 100, 200, 400].into_iter().chain(std::iter::repeat(500));
+        Some(Backoff::new(waits.map(Duration::from_millis)))
+    }
+}
+
+/// `opening` has the fields that only the first message of a stream carries.
+fn append_message(
+    opening: wire::AppendRequest,
+    request: &AppendEntriesRequest<Types>,
+    time_ns: u64,
+) -> wire::AppendRequest {
+    wire::AppendRequest {
+        vote: Some(request.vote.to_wire()),
+        previous: request.prev_log_id.as_ref().map(Wire::to_wire),
+        entries: request.entries.iter().map(Wire::to_wire).collect(),
+        leader_commit: request.leader_commit.as_ref().map(Wire::to_wire),
+        time_ns,
+        ..opening
+    }
+}
+
+fn append_answer(message: wire::AppendResponse) -> Answer {
+    use wire::append_response::Result as Told;
+    let nothing = Malformed("an answer to an append says nothing");
+    Ok(match message.result.ok_or_else(|| malformed(&nothing))? {
+        Told::Matched(matched) => Ok(LogId::optional(matched.through).map_err(|error| malformed(&error))?),
+        Told::Conflict(at) if planted(Bug::ConflictCountsAsMatch) => Ok(LogId::from_wire(at).ok()),
+        Told::Conflict(at) => {
+            Err(StreamAppendError::Conflict(LogId::from_wire(at).map_err(|error| malformed(&error))?))
+        }
+        Told::HigherVote(vote) => {
+            Err(StreamAppendError::HigherVote(Vote::from_wire(vote).map_err(|error| malformed(&error))?))
+        }
+        Told::Failure(failure) => {
+            return Err(RPCError::Unreachable(Unreachable::from_string(failure.message)));
+        }
+    })
+}
+
+fn told_by(request: &AppendEntriesRequest<Types>) -> Option<Coverage> {
+    let last = request.entries.last()?.log_id.index;
+    Some(Coverage { last, committed: request.leader_commit.map(|id| id.index) })
+}
+
+fn vote_answer(message: wire::VoteResponse) -> Result<VoteResponse<Types>, Malformed> {
+    let vote = Vote::required(message.vote, "an answer to a vote has no vote")?;
+    Ok(VoteResponse::new(vote, LogId::optional(message.last_log_id)?, message.granted))
+}
+
+fn malformed(error: &Malformed) -> RPCError<Types> {
+    RPCError::Network(NetworkError::from_string(error))
+}

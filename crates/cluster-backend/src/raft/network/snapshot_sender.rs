@@ -1,0 +1,157 @@
+//! Sends a snapshot in chunks, each with a checksum, and then a checksum of the whole. Continues where an
+//! interrupted attempt ended.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pentad_client::wire::complete as wire;
+use pentad_client::wire::complete::peer_client::PeerClient;
+use pentad_client::wire::complete::snapshot_chunk::Part;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status};
+
+use crate::env;
+use crate::env::Channel;
+use crate::raft::convert::Wire as _;
+use crate::raft::replica::SnapshotFiles;
+use crate::raft::types::Vote;
+
+/// Bytes of a file in one chunk.
+pub(super) const CHUNK_BYTES: usize = 512 << 10;
+/// The number of chunks that are read ahead of the network.
+const CHUNKS_AHEAD: usize = 4;
+/// How long the receiver may take to report its state.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+
+/// The reason why a snapshot was not installed.
+pub(super) enum Unsent {
+    /// The receiver has refused it, and will probably do so again.
+    Refused(String),
+    /// The transfer failed.
+    Failed(Status),
+}
+
+impl From<Status> for Unsent {
+    fn from(status: Status) -> Self {
+        // Only the statuses of a node have details. The two codes are about the node, not about the snapshot.
+        match status.details().is_empty()
+            || matches!(status.code(), Code::Unavailable | Code::FailedPrecondition)
+        {
+            true => Self::Failed(status),
+            false => Self::Refused(status.message().to_owned()),
+        }
+    }
+}
+
+/// Sends `snapshot`. Returns the vote of the receiver after it has installed the snapshot.
+pub(in crate::raft) async fn send(
+    mut client: PeerClient<Channel>,
+    header: wire::PeerHeader,
+    vote: &Vote,
+    snapshot: &Arc<SnapshotFiles>,
+) -> Result<Vote, Unsent> {
+    let files = snapshot.files().map_err(|error| Status::internal(error.to_string()))?;
+    let meta = wire::SnapshotMeta { snapshot_id: snapshot.name.clone(), ..snapshot.meta.to_wire() };
+    let question = wire::SnapshotStateRequest {
+        header: Some(header.clone()),
+        meta: Some(meta.clone()),
+        files: files.clone(),
+    };
+    let state = env::timeout(ANSWER_MAX, client.snapshot_state(question));
+    let there = state.await.map_err(|_| Status::unavailable("no answer"))??.into_inner().bytes;
+    let bytes: u64 = files.iter().map(|file| file.bytes).sum();
+    tracing::info!(
+        bytes,
+        there = there.iter().sum::<u64>(),
+        "a snapshot is sent, but for what is there of it"
+    );
+    let start = wire::SnapshotStart {
+        header: Some(header),
+        vote: Some(vote.to_wire()),
+        meta: Some(meta),
+        files: files.clone(),
+    };
+    let (chunks, receiver) = mpsc::channel(CHUNKS_AHEAD);
+    let reading =
+        Reading { snapshot: Arc::clone(snapshot), files, there, chunks, hasher: crc32fast::Hasher::new() };
+    env::spawn(async move {
+        if let Err(error) = reading.run(start).await {
+            tracing::warn!(%error, "cannot read a snapshot that is to be sent");
+        }
+    });
+    let receipt = client.snapshot(ReceiverStream::new(receiver)).await?.into_inner();
+    if let Some(failure) = receipt.failure {
+        return Err(Unsent::Refused(failure.message));
+    }
+    Vote::required(receipt.vote, "a receipt has no vote")
+        .map_err(|error| Status::internal(error.to_string()).into())
+}
+
+struct Reading {
+    /// Keeps the files until they are read.
+    snapshot: Arc<SnapshotFiles>,
+    files: Vec<wire::SnapshotFile>,
+    /// The bytes of each file that the receiver already has.
+    there: Vec<u64>,
+    chunks: mpsc::Sender<wire::SnapshotChunk>,
+    hasher: crc32fast::Hasher,
+}
+
+impl Reading {
+    /// Reads all files for the checksum, and sends the bytes that the receiver lacks. Ends early without the
+    /// checksum if the receiver is gone or a file cannot be read.
+    async fn run(mut self, start: wire::SnapshotStart) -> io::Result<()> {
+        if !self.put(Part::Start(start)).await {
+            return Ok(());
+        }
+        let files = std::mem::take(&mut self.files);
+        for (number, file) in (0..).zip(&files) {
+            let there = self.there.get(usize::try_from(number).unwrap_or(usize::MAX)).copied().unwrap_or(0);
+            if !self.file(number, file, there).await? {
+                return Ok(());
+            }
+        }
+        let checksum = self.hasher.clone().finalize();
+        self.put(Part::Checksum(checksum)).await;
+        Ok(())
+    }
+
+    async fn file(&mut self, number: u32, file: &wire::SnapshotFile, there: u64) -> io::Result<bool> {
+        let mut offset = 0;
+        while offset < file.bytes {
+            let path = self.snapshot.path().join(&file.name);
+            let wanted =
+                usize::try_from(file.bytes - offset).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
+            let reading = env::spawn_blocking(move || {
+                let mut bytes = vec![0; wanted];
+                let read = path.open()?.read_full_at(&mut bytes, offset)?;
+                bytes.truncate(read);
+                io::Result::Ok(bytes)
+            });
+            let bytes = reading.await.map_err(io::Error::other)??;
+            let read = bytes.len();
+            if read == 0 {
+                break;
+            }
+            self.hasher.update(&bytes);
+            let end = offset + read as u64;
+            if end > there {
+                let skipped = usize::try_from(there.saturating_sub(offset)).unwrap_or(0);
+                let bytes = bytes::Bytes::from(bytes).slice(skipped..);
+                let checksum = crc32fast::hash(&bytes);
+                let data = wire::SnapshotData { file: number, offset: offset.max(there), bytes, checksum };
+                if !self.put(Part::Data(data)).await {
+                    return Ok(false);
+                }
+            }
+            offset = end;
+        }
+        Ok(true)
+    }
+
+    async fn put(&self, part: Part) -> bool {
+        self.chunks.send(wire::SnapshotChunk { part: Some(part) }).await.is_ok()
+    }
+}

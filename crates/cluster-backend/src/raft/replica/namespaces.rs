@@ -1,0 +1,37 @@
+//! Creates and finds the namespaces that a write names.
+//!
+//! Invariant: the existing namespaces depend only on the entries before the write, so all nodes find the same
+//! ones and refuse the same writes. The internal numbers of namespaces may differ between nodes: a node that
+//! started from a snapshot does not know namespaces that were dropped before it. These numbers therefore
+//! never leave a node.
+
+use pentad_client::wire::complete::{Write, operation::Kind};
+use pentad_engine::Store;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::reads::keyspace;
+
+/// Creates the namespaces that a write asks for. After a crash, the replay of the entry finds those that
+/// exist already.
+pub(super) fn make(store: &Store, write: &Write) -> Result<()> {
+    for operation in &write.operations {
+        if let Some(Kind::MakeNamespace(namespace)) = &operation.kind {
+            store.namespace(&namespace.name)?;
+        }
+    }
+    Ok(())
+}
+
+/// Finds a keyspace by its name.
+pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
+    Ok(Some(keyspace(store, name)?))
+}
+
+/// Whether every node gets this error, because it follows from the write and the earlier entries and not from
+/// the disk.
+pub(super) fn is_of_the_command(error: &Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::InvalidInput | ErrorKind::KeyNotFound | ErrorKind::LimitExceeded | ErrorKind::Unsupported
+    )
+}

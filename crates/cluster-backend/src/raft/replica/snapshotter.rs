@@ -1,0 +1,116 @@
+//! Takes snapshots while entries are applied.
+//!
+//! Invariants: only one snapshot is taken at a time. Applying stops only while the moment of the snapshot is
+//! fixed, not while the snapshot waits for a compaction or copies files. The newest snapshot is kept until a
+//! newer one is complete, whether taken here or received from another node.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::directory::GroupDirectory;
+use super::snapshot::SnapshotFiles;
+use super::view::View;
+use crate::env;
+use crate::error::{Error, ErrorKind, Result};
+
+/// The newest snapshot, and the means to take another.
+pub(crate) struct Saver {
+    group: Arc<GroupDirectory>,
+    view: Arc<View>,
+    newest: Mutex<Option<Arc<SnapshotFiles>>>,
+    /// Held while a snapshot is taken.
+    taking: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Saver {
+    pub(super) fn new(
+        group: Arc<GroupDirectory>,
+        view: Arc<View>,
+        newest: Option<Arc<SnapshotFiles>>,
+    ) -> Arc<Self> {
+        Arc::new(Self { group, view, newest: Mutex::new(newest), taking: Arc::default() })
+    }
+
+    /// The newest snapshot.
+    pub(super) fn newest(&self) -> Option<Arc<SnapshotFiles>> {
+        self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The index of the newest snapshot.
+    pub(crate) fn newest_index(&self) -> Option<u64> {
+        self.newest().and_then(|newest| newest.meta.last_log_id).map(|id| id.index)
+    }
+
+    /// Makes `snapshot` the newest, unless there is a newer one. The files of the replaced snapshot are
+    /// removed after their last reader.
+    pub(super) fn keep(&self, snapshot: Arc<SnapshotFiles>) {
+        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*newest {
+            Some(kept) if Arc::ptr_eq(kept, &snapshot) => {}
+            Some(kept) if kept.meta.last_log_id > snapshot.meta.last_log_id => snapshot.retire(),
+            _ => {
+                if let Some(older) = newest.replace(snapshot) {
+                    older.retire();
+                }
+            }
+        }
+    }
+
+    /// Takes a snapshot of the present state, or returns the newest one if it is current.
+    ///
+    /// # Errors
+    ///
+    /// If the files cannot be written. Nothing has changed then, and the call can be repeated.
+    pub(crate) async fn take(self: &Arc<Self>) -> Result<Arc<SnapshotFiles>> {
+        self.take_unless(true).await
+    }
+
+    /// Takes a new snapshot even if the newest one is current. A snapshot shares files with the store, and
+    /// keeps those that were compacted since.
+    ///
+    /// # Errors
+    ///
+    /// As [`Saver::take`].
+    pub(crate) async fn take_anew(self: &Arc<Self>) -> Result<Arc<SnapshotFiles>> {
+        self.take_unless(false).await
+    }
+
+    async fn take_unless(self: &Arc<Self>, unless_there: bool) -> Result<Arc<SnapshotFiles>> {
+        let taking = Arc::clone(&self.taking).lock_owned().await;
+        let saver = Arc::clone(self);
+        let taken = env::spawn_blocking(move || {
+            let taken = saver.take_here(unless_there);
+            drop(taking);
+            taken
+        });
+        let ended = |_| Err(Error::new(ErrorKind::Stopped, "the node is shutting down"));
+        taken.await.unwrap_or_else(ended)
+    }
+
+    fn take_here(&self, unless_there: bool) -> Result<Arc<SnapshotFiles>> {
+        let store = self.view.store();
+        if let Some(newest) = self.newest()
+            && unless_there
+            && newest.meta.last_log_id == self.view.progress().applied
+        {
+            return Ok(newest);
+        }
+        let mut saved_bytes = 0;
+        // Stop if a snapshot from another node has replaced the store, or if the store has to be closed.
+        let is_wanted = || Arc::ptr_eq(&self.view.store(), &store) && !self.view.progress().failed;
+        let note = || saved_bytes = self.view.unsaved_bytes();
+        let taken = SnapshotFiles::take(&store, &self.group, note, is_wanted)?;
+        self.view.saved(saved_bytes);
+        self.keep(Arc::clone(&taken));
+        Ok(taken)
+    }
+}
+
+impl fmt::Debug for Saver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Saver").field("newest", &self.newest()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;

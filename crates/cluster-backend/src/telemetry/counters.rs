@@ -1,0 +1,62 @@
+//! `Telemetry`: all counters and events of a node.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::ArcSwapOption;
+
+use super::calls::Calls;
+use super::durations::Durations;
+use super::events::Events;
+use super::recent::Recent;
+use super::refusals::Refusals;
+
+/// Counters and events since the start of the node.
+#[derive(Debug, Default)]
+pub(crate) struct Telemetry {
+    pub(crate) calls: Calls,
+    pub(crate) recent: Recent,
+    pub(crate) events: Events,
+    pub(crate) refusals: Arc<Refusals>,
+    /// Why clients refuse the certificate of this node, as of the last check.
+    pub(crate) certificate_fault: ArcSwapOption<String>,
+    /// Open connections of clients and other nodes.
+    pub(crate) connections: Open,
+    /// Open change streams of clients.
+    pub(crate) watches: Open,
+    /// The time that the disk needed for appends to the Raft log.
+    pub(crate) appends: Arc<Durations>,
+    /// The number of new terms. Each had an election.
+    pub(crate) elections: AtomicU64,
+    /// The number of changes of the leader.
+    pub(crate) leader_changes: AtomicU64,
+    /// Snapshots taken by this node or received from others.
+    pub(crate) snapshots: AtomicU64,
+}
+
+/// How many there are.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Open(Arc<AtomicU64>);
+
+/// One of them. It is counted until it is dropped.
+#[derive(Debug)]
+pub(crate) struct OpenOne(Open);
+
+impl Open {
+    /// Counts one more.
+    pub(crate) fn one(&self) -> OpenOne {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        OpenOne(self.clone())
+    }
+
+    /// Their number now.
+    pub(crate) fn count(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl Drop for OpenOne {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
