@@ -180,7 +180,7 @@ impl<C: Caller> Keys<C> {
         let request = NamespacesRequest { consistency: self.consistency.into() };
         match self.caller.call(call::Kind::Namespaces(request)).await? {
             reply::Kind::Namespaces(answer) => Ok(answer),
-            other => Err(unfit(&other)),
+            other => Err(wrong_reply_kind(&other)),
         }
     }
 
@@ -202,7 +202,7 @@ impl<C: Caller> Keys<C> {
         let get = GetRequest { key, consistency: self.consistency.into(), at_sequence: self.sequence() };
         match self.caller.call(call::Kind::Get(get)).await? {
             reply::Kind::Get(answer) => Ok(answer.value),
-            other => Err(unfit(&other)),
+            other => Err(wrong_reply_kind(&other)),
         }
     }
 
@@ -240,7 +240,7 @@ impl<C: Caller> Keys<C> {
                 let text = format!("{} values were answered for {asked} keys", answer.values.len());
                 Err(Failure::malformed(text))
             }
-            other => Err(unfit(&other)),
+            other => Err(wrong_reply_kind(&other)),
         }
     }
 
@@ -253,7 +253,7 @@ impl<C: Caller> Keys<C> {
         let write = WriteRequest { write: Some(batch.into()), request: None };
         match self.caller.call(call::Kind::Write(write)).await? {
             reply::Kind::Write(result) => Ok(result),
-            other => Err(unfit_write(&other)),
+            other => Err(wrong_write_reply(&other)),
         }
     }
 
@@ -346,7 +346,7 @@ impl<C: Caller> Keys<C> {
         let describe = DescribeRequest { key, consistency, at_sequence: self.sequence() };
         match self.caller.call(call::Kind::Describe(describe)).await? {
             reply::Kind::Describe(answer) => Ok(answer),
-            other => Err(unfit(&other)),
+            other => Err(wrong_reply_kind(&other)),
         }
     }
 
@@ -368,7 +368,7 @@ impl<C: Caller> Keys<C> {
         let extent = ExtentRequest { consistency: self.consistency.into() };
         match self.caller.call(call::Kind::Extent(extent)).await? {
             reply::Kind::Extent(answer) => Ok(answer),
-            other => Err(unfit(&other)),
+            other => Err(wrong_reply_kind(&other)),
         }
     }
 
@@ -384,7 +384,7 @@ impl<C: Caller> Keys<C> {
                 let pairs = answer.pairs.into_iter().map(|row| (row.key, row.value)).collect();
                 Ok(answer.found.then_some(pairs))
             }
-            other => Err(unfit(&other)),
+            other => Err(wrong_reply_kind(&other)),
         }
     }
 
@@ -397,7 +397,7 @@ impl<C: Caller> Keys<C> {
         let prune = PruneBatchesRequest { prune: Some(PruneBatches { before }), request: None };
         match self.caller.call(call::Kind::PruneBatches(prune)).await? {
             reply::Kind::PruneBatches(answer) => Ok(answer.dropped),
-            other => Err(unfit_write(&other)),
+            other => Err(wrong_write_reply(&other)),
         }
     }
 
@@ -414,13 +414,13 @@ impl<C: Caller> Keys<C> {
     async fn range(&self, range: RangeRequest) -> Result<RangeResponse, Failure> {
         match self.caller.call(call::Kind::Range(range)).await? {
             reply::Kind::Range(answer) => Ok(answer),
-            other => Err(unfit(&other)),
+            other => Err(wrong_reply_kind(&other)),
         }
     }
 }
 
 /// The failure for a reply whose kind does not match the call.
-fn unfit(reply: &reply::Kind) -> Failure {
+fn wrong_reply_kind(reply: &reply::Kind) -> Failure {
     match reply {
         reply::Kind::Failure(failure) => failure.clone(),
         _ => Failure::malformed("the reply is of another kind than the call"),
@@ -428,9 +428,9 @@ fn unfit(reply: &reply::Kind) -> Failure {
 }
 
 /// The same for a write. It was answered, so it may have been applied.
-fn unfit_write(reply: &reply::Kind) -> Failure {
+fn wrong_write_reply(reply: &reply::Kind) -> Failure {
     let is_refused = matches!(reply, reply::Kind::Failure(_));
-    let failure = unfit(reply);
+    let failure = wrong_reply_kind(reply);
     Failure { outcome_unknown: failure.outcome_unknown || !is_refused, ..failure }
 }
 
@@ -440,8 +440,8 @@ mod tests {
 
     #[test]
     fn f19_a_write_that_is_answered_with_something_else_is_of_unknown_outcome() {
-        assert!(unfit_write(&reply::Kind::Get(Default::default())).outcome_unknown);
+        assert!(wrong_write_reply(&reply::Kind::Get(Default::default())).outcome_unknown);
         let refused = reply::Kind::Failure(Failure::invalid("too long"));
-        assert!(!unfit_write(&refused).outcome_unknown);
+        assert!(!wrong_write_reply(&refused).outcome_unknown);
     }
 }

@@ -24,7 +24,7 @@ impl<'n, C> Within<'n, C> {
     }
 
     /// The same call, directed at the namespace.
-    fn put_within(&self, kind: call::Kind) -> call::Kind {
+    fn in_namespace_call(&self, kind: call::Kind) -> call::Kind {
         use within_request::Kind;
         if self.namespace.is_empty() {
             // An older node without namespaces still serves the default keyspace.
@@ -59,7 +59,7 @@ impl<'n, C> Within<'n, C> {
 
 impl<C: Caller> Caller for Within<'_, C> {
     fn call(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send {
-        self.caller.call(self.put_within(kind))
+        self.caller.call(self.in_namespace_call(kind))
     }
 
     fn members(&self) -> impl Future<Output = Result<MembersResponse, Failure>> + Send {
@@ -114,7 +114,8 @@ mod tests {
     #[test]
     fn reads_and_writes_say_which_namespace_they_are_about() {
         let within = Within::new(Nobody, "orders");
-        let get = within.put_within(call::Kind::Get(GetRequest { consistency: 3, ..Default::default() }));
+        let get =
+            within.in_namespace_call(call::Kind::Get(GetRequest { consistency: 3, ..Default::default() }));
         assert_eq!(get.consistency(), Consistency::Eventual);
         let call::Kind::Within(WithinRequest { namespace, kind: Some(within_request::Kind::Get(_)) }) = get
         else {
@@ -124,7 +125,7 @@ mod tests {
         let mut batch = Batch::new();
         batch.require("a", Expect::Absent).put("a", "1");
         let write = WriteRequest { write: Some(batch.into()), request: None };
-        let call::Kind::Write(write) = within.put_within(call::Kind::Write(write)) else {
+        let call::Kind::Write(write) = within.in_namespace_call(call::Kind::Write(write)) else {
             panic!("a write stays one")
         };
         let write = write.write.unwrap();

@@ -83,7 +83,7 @@ mod tests {
     /// Regression: after a suspension of a minute a leader took its lease for valid, while another leader
     /// accepted writes.
     #[test]
-    fn f21_a_machine_that_has_slept_is_found_out_at_the_next_look() {
+    fn f21_a_suspension_is_detected_at_the_next_check() {
         let sleep = Sleep::new(at(100 * SECOND, 7 * SECOND));
         assert_eq!(sleep.woke_ago(at(200 * SECOND, 7 * SECOND)), None, "it slept before, and never since");
         let woken = at(201 * SECOND, 67 * SECOND);

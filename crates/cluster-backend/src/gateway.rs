@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use crate::access::Access;
 use crate::env;
 use crate::error::{Error, Result};
-use crate::handler::{Admitted, Answers as _};
+use crate::handler::{Authorized, CallHandler as _};
 use crate::keyspace::{Host, Replica};
 use crate::node::Node;
 use crate::server::{Guard, NO_TOKEN};
@@ -131,15 +131,15 @@ impl Gateway {
 
     /// A guest that may do everything, for the work of the protocol itself.
     pub fn trusted(&self) -> Guest {
-        self.guest(Access::Full)
+        self.client_with(Access::Full)
     }
 
-    fn guest(&self, access: Access) -> Guest {
-        let answers = Admitted::with_access(&self.shared, access.clone());
+    fn client_with(&self, access: Access) -> Guest {
+        let handler = Authorized::with_access(&self.shared, access.clone());
         Guest {
             shared: Arc::clone(&self.shared),
             access,
-            answers,
+            handler,
             limits: self.limits,
             runtime: self.runtime.clone(),
         }
@@ -151,7 +151,7 @@ impl Gateway {
     ///
     /// The token is missing, unknown, revoked or expired.
     pub async fn admit(&self, token: Option<&str>) -> std::result::Result<Guest, Failure> {
-        Ok(self.guest(self.guard.access(token, self.is_encrypted(), self.peer).await?))
+        Ok(self.client_with(self.guard.access(token, self.is_encrypted(), self.peer).await?))
     }
 
     /// Counts and logs a request that the protocol has refused itself, because no token came before it.
@@ -171,7 +171,7 @@ impl Gateway {
 pub struct Guest {
     shared: Arc<Shared>,
     access: Access,
-    answers: Admitted<Arc<Shared>>,
+    handler: Authorized<Arc<Shared>>,
     limits: InterfaceLimits,
     runtime: Handle,
 }
@@ -199,8 +199,8 @@ impl Guest {
     pub async fn replica_for(&self, call: &call::Kind) -> std::result::Result<Store, Failure> {
         self.access.check(&call.clone().into())?;
         self.access.count()?;
-        let until = Instant::now() + READ_MAX;
-        let store = self.shared.store_for(call.consistency(), until).await?;
+        let deadline = Instant::now() + READ_MAX;
+        let store = self.shared.store_for(call.consistency(), deadline).await?;
         Ok(store.read_only_handle())
     }
 
@@ -221,8 +221,8 @@ impl Guest {
     #[must_use]
     pub fn preparing_writes(&self) -> Self {
         let access = self.access.preparing_writes();
-        let answers = Admitted::with_access(&self.shared, access.clone());
-        Self { access, answers, ..self.clone() }
+        let handler = Authorized::with_access(&self.shared, access.clone());
+        Self { access, handler, ..self.clone() }
     }
 
     /// Whether the client may see figures of the whole store, such as its size. False for a token that is
@@ -250,14 +250,14 @@ impl Guest {
         impl Stream<Item = std::result::Result<WatchResponse, Failure>> + Send + 'static,
         Failure,
     > {
-        Ok(self.answers.watch(namespace.to_owned(), request).await?.boxed())
+        Ok(self.handler.watch(namespace.to_owned(), request).await?.boxed())
     }
 }
 
 impl CompleteCaller for Guest {
     async fn call_complete(&self, kind: wire::call::Kind) -> std::result::Result<wire::reply::Kind, Failure> {
         let call = wire::Call { number: 0, timeout_ms: 0, kind: Some(kind) };
-        match self.answers.call(call).await.kind {
+        match self.handler.call(call).await.kind {
             Some(wire::reply::Kind::Failure(failure)) => Err(failure),
             Some(kind) => Ok(kind),
             None => Err(Failure::new(FailureKind::Unsupported, "the call got no answer")),
@@ -304,8 +304,8 @@ impl Node {
                 Arc::new(protocol),
                 Gateway { shared, guard, peer: None, limits, runtime: Handle::current() },
             );
-            let (working, insider) = (Arc::clone(&protocol), gateway.clone());
-            env::spawn(async move { working.work(insider).await });
+            let (working, own_gateway) = (Arc::clone(&protocol), gateway.clone());
+            env::spawn(async move { working.work(own_gateway).await });
             env::spawn(accept(listener, protocol, gateway));
             Ok(bound)
         })
@@ -321,10 +321,10 @@ async fn accept<P: Protocol>(listener: TcpListener, protocol: Arc<P>, gateway: G
             Handshakes::new(Arc::clone(credentials), Arc::clone(refusals)).refusing_with(P::PLAIN_REFUSAL),
         )
     });
-    let places = [(Purpose::Clients, gateway.shared.service_limits().connections)];
-    let mut listener = Listener::new(listener, &places, Arc::clone(refusals));
+    let permits = [(Purpose::Clients, gateway.shared.service_limits().connections)];
+    let mut listener = Listener::new(listener, &permits, Arc::clone(refusals));
     loop {
-        let Accepted { stream, peer, place, .. } = listener.accept().await;
+        let Accepted { stream, peer, permit, .. } = listener.accept().await;
         let open = gateway.shared.telemetry.connections.one();
         let (protocol, handshakes) = (Arc::clone(&protocol), handshakes.clone());
         let gateway = Gateway { peer: Some(peer), ..gateway.clone() };
@@ -332,7 +332,7 @@ async fn accept<P: Protocol>(listener: TcpListener, protocol: Arc<P>, gateway: G
             if let Some(stream) = encrypted(stream, handshakes).await {
                 protocol.serve(Connection { stream, peer }, gateway).await;
             }
-            drop((place, open));
+            drop((permit, open));
         });
     }
 }

@@ -19,18 +19,18 @@ use crate::error::{Error, ErrorKind};
 use crate::node::Node;
 
 /// How long this replica may take to apply a decided write.
-const SEEN_MAX: Duration = Duration::from_secs(10);
+const VISIBLE_MAX: Duration = Duration::from_secs(10);
 
 impl Node {
     /// Waits until this replica has applied the commit `sequence`, and returns that sequence.
-    fn shown(&self, sequence: u64) -> Result<u64, String> {
+    fn visible(&self, sequence: u64) -> Result<u64, String> {
         if self.current_sequence() >= sequence {
             return Ok(sequence);
         }
         let (shared, done) =
             (Arc::clone(self.shared()), format!("the write took place, as commit {sequence}"));
-        let seen = async move { shared.group()?.view().sequence(sequence).await };
-        self.wait_for(async move { see(SEEN_MAX, seen, &done).await })?;
+        let applied = async move { shared.group()?.view().sequence(sequence).await };
+        self.wait_for(async move { wait_until_visible(VISIBLE_MAX, applied, &done).await })?;
         Ok(sequence)
     }
 
@@ -41,14 +41,14 @@ impl Node {
 
 /// Waits until this replica has applied a decided write. An error begins with `done`, which says that the
 /// write took place.
-async fn see(
+async fn wait_until_visible(
     limit: Duration,
-    seen: impl Future<Output = Result<(), Error>>,
+    applied: impl Future<Output = Result<(), Error>>,
     done: &str,
 ) -> Result<(), Error> {
     let late = || Error::new(ErrorKind::TimedOut, "it is behind the cluster; what it reads catches up");
-    let seen = tokio::time::timeout(limit, seen).await.unwrap_or_else(|_| Err(late()));
-    seen.map_err(|error| {
+    let applied = tokio::time::timeout(limit, applied).await.unwrap_or_else(|_| Err(late()));
+    applied.map_err(|error| {
         Error::new(error.kind(), format!("{done}, but this replica does not show it yet: {error}"))
     })
 }
@@ -63,7 +63,7 @@ fn row(row: Result<(Bytes, Value), pentad_engine::Error>) -> Result<(Bytes, Byte
 
 impl StoreEngine for Node {
     fn put_batch(&self, kvs: &[(Bytes, Bytes)]) -> Result<u64, String> {
-        self.shown(self.interfaces().put_batch(kvs)?)
+        self.visible(self.interfaces().put_batch(kvs)?)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
@@ -83,7 +83,7 @@ impl StoreEngine for Node {
     }
 
     fn delete_batch(&self, keys: &[&[u8]]) -> Result<u64, String> {
-        self.shown(self.interfaces().delete_batch(keys)?)
+        self.visible(self.interfaces().delete_batch(keys)?)
     }
 
     fn current_sequence(&self) -> u64 {
@@ -117,9 +117,11 @@ mod tests {
     /// Regression: a batch that was decided but not yet applied here waited for ever. If the replica had
     /// stopped, the error read as if nothing had been written.
     #[tokio::test]
-    async fn f19_f21_what_is_decided_and_not_seen_is_told_as_that_in_time() {
+    async fn f19_f21_a_committed_write_that_is_not_visible_is_reported_in_time() {
         let limit = Duration::from_millis(50);
-        let late = see(limit, std::future::pending(), "the write took place, as commit 7").await.unwrap_err();
+        let late = wait_until_visible(limit, std::future::pending(), "the write took place, as commit 7")
+            .await
+            .unwrap_err();
         assert_eq!(late.kind(), ErrorKind::TimedOut);
         assert!(
             late.to_string().starts_with("the write took place, as commit 7, but this replica"),
@@ -127,12 +129,13 @@ mod tests {
         );
 
         let stopped = async { Err(Error::new(ErrorKind::Stopped, "the node has stopped")) };
-        let stopped = see(limit, stopped, "the write took place, as commit 8").await.unwrap_err();
+        let stopped =
+            wait_until_visible(limit, stopped, "the write took place, as commit 8").await.unwrap_err();
         assert_eq!(stopped.kind(), ErrorKind::Stopped);
         let text = stopped.to_string();
         assert!(text.contains("took place") && text.contains("the node has stopped"), "{text}");
         assert!(!text.contains("not known"), "{text}");
 
-        see(limit, async { Ok(()) }, "done").await.unwrap();
+        wait_until_visible(limit, async { Ok(()) }, "done").await.unwrap();
     }
 }

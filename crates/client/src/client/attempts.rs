@@ -36,14 +36,14 @@ impl Attempts {
         let failure = match answered {
             Ok(reply::Kind::Failure(failure)) => {
                 self.maybe_applied |= failure.outcome_unknown;
-                if !failure.outcome_unknown && !is_passing(&failure) {
+                if !failure.outcome_unknown && !is_retryable(&failure) {
                     return Some(Err(self.settle(failure)));
                 }
                 failure
             }
             Ok(reply) => return Some(Ok(reply)),
             Err(Unanswered::NotSent(failure)) => {
-                if !is_passing(&failure) {
+                if !is_retryable(&failure) {
                     return Some(Err(self.settle(failure)));
                 }
                 failure
@@ -96,11 +96,11 @@ impl Attempts {
 }
 
 /// Whether another attempt, later or at another node, may succeed.
-pub(super) fn is_passing(failure: &Failure) -> bool {
-    let is_passing_code = [ErrorCode::RetryRequired, ErrorCode::LeaderChanged, ErrorCode::TermOutdated]
+pub(super) fn is_retryable(failure: &Failure) -> bool {
+    let is_retryable_code = [ErrorCode::RetryRequired, ErrorCode::LeaderChanged, ErrorCode::TermOutdated]
         .iter()
         .any(|code| failure.code == i32::from(*code));
-    is_passing_code
+    is_retryable_code
         || matches!(
             failure.kind(),
             FailureKind::NotLeader

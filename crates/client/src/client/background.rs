@@ -75,11 +75,11 @@ impl Client {
             (None, Some(twin)) => twin,
             (None, None) => {
                 let background = Background::start()?;
-                let directory = {
+                let known_nodes = {
                     let _context = background.handle.enter();
-                    self.inner.directory.twin()?
+                    self.inner.known_nodes.twin()?
                 };
-                let mut twin = Inner::new(self.inner.settings.clone(), directory, Some(background))?;
+                let mut twin = Inner::new(self.inner.settings.clone(), known_nodes, Some(background))?;
                 twin.is_split = Arc::clone(&self.inner.is_split);
                 twin.seen = Arc::clone(&self.inner.seen);
                 self.inner.twin.get_or_init(|| Arc::new(twin))

@@ -20,7 +20,7 @@ use tonic::{Status, Streaming};
 
 use super::address::Route;
 use super::hold::is_release;
-use crate::failure::heard;
+use crate::failure::failure_of_request;
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::wire::complete::keys_client::KeysClient;
 use crate::wire::complete::{Call, Calls, Failure, FailureKind, Replies, call, reply};
@@ -65,7 +65,7 @@ impl Lost {
 
 /// An open stream.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct CallStream {
     queue: mpsc::UnboundedSender<Queued>,
 }
 
@@ -75,7 +75,7 @@ struct Queued {
     answer: oneshot::Sender<Answer>,
 }
 
-impl Line {
+impl CallStream {
     /// Opens a stream to a node. With a `cluster_id`, the node refuses the stream if it belongs to another
     /// cluster.
     pub(super) async fn open(route: Route, cluster_id: Bytes) -> Result<Self, Failure> {
@@ -86,7 +86,7 @@ impl Line {
         let mut client = KeysClient::new(route)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let replies = client.exchange(outgoing).await.map_err(heard)?.into_inner();
+        let replies = client.exchange(outgoing).await.map_err(failure_of_request)?.into_inner();
         tokio::spawn(read(replies, waiting));
         Ok(Self { queue })
     }

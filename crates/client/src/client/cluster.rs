@@ -12,14 +12,14 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Response, Status};
 
 use super::address::Route;
-use super::attempts::is_passing;
+use super::attempts::is_retryable;
 use super::backoff::Backoff;
 use super::backup::BackupStream;
 use super::discovery::status;
 use super::handle::Client;
 use super::link::Link;
 use crate::caller::Caller as _;
-use crate::failure::{heard, never_left};
+use crate::failure::{failure_of_request, never_left};
 use crate::wire::complete::cluster_client::ClusterClient;
 use crate::wire::{
     AddLearnerRequest, BootstrapRequest, Failure, FailureKind, LeaderHint, MembersResponse, PromoteRequest,
@@ -43,7 +43,7 @@ impl<'c> Cluster<'c> {
 
     /// The status of every known node by address, or the failure of a node that does not respond.
     pub async fn status(self) -> Vec<(String, Result<StatusResponse, Failure>)> {
-        let links = self.client.inner.directory.links();
+        let links = self.client.inner.known_nodes.links();
         let answered = futures_util::future::join_all(links.into_iter().map(status)).await;
         answered
             .into_iter()
@@ -72,16 +72,16 @@ impl<'c> Cluster<'c> {
     /// As [`Self::full_status_of`], with every field of this version.
     #[doc(hidden)]
     pub async fn complete_status_of(self, address: &str) -> Result<complete::StatusResponse, Failure> {
-        let known = self.client.inner.directory.links().into_iter().find(|link| link.address() == address);
+        let known = self.client.inner.known_nodes.links().into_iter().find(|link| link.address() == address);
         let link = known
-            .map_or_else(|| Link::new(address, &self.client.inner.directory.dialer).map(Arc::new), Ok)?;
+            .map_or_else(|| Link::new(address, &self.client.inner.known_nodes.dialer).map(Arc::new), Ok)?;
         status(link).await.1
     }
 
     /// The ids that the cluster had before its recoveries, according to the nodes that respond. Its backups go on
     /// in a directory of any of these.
     pub async fn former_ids(self) -> Vec<[u8; 16]> {
-        let links = self.client.inner.directory.links();
+        let links = self.client.inner.known_nodes.links();
         // A node of an older version knows no former ids, so those of all nodes count.
         let answered = futures_util::future::join_all(links.into_iter().map(status)).await;
         let ids =
@@ -171,7 +171,7 @@ impl<'c> Cluster<'c> {
     pub async fn transfer(self, to: Option<u32>) -> Result<Option<LeaderHint>, Failure> {
         let request = TransferLeadershipRequest { to };
         let moved = self.change(|mut node| async move { node.transfer_leadership(request).await }).await?;
-        self.client.inner.directory.learn_leader(moved.leader.as_ref());
+        self.client.inner.known_nodes.learn_leader(moved.leader.as_ref());
         Ok(moved.leader)
     }
 
@@ -185,10 +185,10 @@ impl<'c> Cluster<'c> {
         match address {
             None => self.change(|mut node| async move { node.snapshot(SnapshotRequest {}).await }).await,
             Some(address) => {
-                let mut node = Link::new(address, &self.client.inner.directory.dialer)?.cluster();
+                let mut node = Link::new(address, &self.client.inner.known_nodes.dialer)?.cluster();
                 let until = Instant::now() + self.client.deadline;
                 match timeout_at(until, node.snapshot(SnapshotRequest {})).await {
-                    Ok(answered) => Ok(answered.map_err(heard)?.into_inner()),
+                    Ok(answered) => Ok(answered.map_err(failure_of_request)?.into_inner()),
                     Err(_) => Err(Failure::new(FailureKind::TimedOut, "no answer in time")),
                 }
             }
@@ -203,7 +203,7 @@ impl<'c> Cluster<'c> {
     /// If the node does not respond, or cannot reach a majority; [`FailureKind::Unsupported`] if it is too
     /// old for backups.
     pub async fn backup_from(self, address: &str) -> Result<BackupStream, Failure> {
-        let link = Link::new(address, &self.client.inner.directory.dialer)?;
+        let link = Link::new(address, &self.client.inner.known_nodes.dialer)?;
         match timeout_at(Instant::now() + self.client.deadline, BackupStream::open(&link)).await {
             Ok(opened) => opened,
             Err(_) => Err(Failure::new(FailureKind::TimedOut, format!("{address} took no backup in time"))),
@@ -219,14 +219,14 @@ impl<'c> Cluster<'c> {
         let until = begun + self.client.deadline;
         let mut backoff = Backoff::default();
         loop {
-            let link = self.client.inner.directory.leader_or_next();
+            let link = self.client.inner.known_nodes.leader_or_next();
             let (never_left, failure) = match timeout_at(until, self.client.inner.check_member(&link)).await {
                 Ok(Ok(())) => match timeout_at(until, ask(link.cluster())).await {
                     Ok(Ok(answered)) => return Ok(answered.into_inner()),
                     Ok(Err(status)) => (never_left(&status), Failure::of_change(status)),
                     Err(_) => return Err(advised(Failure::unknown_outcome("no answer in time"))),
                 },
-                Ok(Err(failure)) => (is_passing(&failure), Failure { outcome_unknown: false, ..failure }),
+                Ok(Err(failure)) => (is_retryable(&failure), Failure { outcome_unknown: false, ..failure }),
                 Err(_) => (true, Failure::new(FailureKind::TimedOut, "no answer in time")),
             };
             let pause = backoff.next();
@@ -237,9 +237,9 @@ impl<'c> Cluster<'c> {
                 let message = format!("{}: {}", link.address(), failure.message);
                 return Err(advised(Failure { message, ..failure }));
             }
-            if !self.client.inner.directory.learn_leader(failure.leader.as_ref()) {
+            if !self.client.inner.known_nodes.learn_leader(failure.leader.as_ref()) {
                 link.rest();
-                self.client.inner.look_for_leader();
+                self.client.inner.search_leader();
                 sleep(pause.max(Duration::from_millis(20))).await;
             }
         }

@@ -14,9 +14,9 @@ use super::address::Dialer;
 use super::background::Background;
 use super::builder::ClientBuilder;
 use super::handle::{Client, Inner};
-use super::known_nodes::Directory;
+use super::known_nodes::KnownNodes;
 use super::link::Link;
-use crate::failure::heard;
+use crate::failure::failure_of_request;
 use crate::limits::PROTOCOL_VERSION;
 use crate::wire::complete::{
     Failure, FailureKind, LeaderHint, MembersRequest, MembersResponse, StatusRequest, StatusResponse,
@@ -35,10 +35,10 @@ pub(super) async fn connect(
 ) -> Result<Client, Failure> {
     let dialer = Dialer::new(&builder.security)?;
     let deadline = builder.deadline;
-    let inner = Inner::new(builder, Directory::new(addresses, dialer)?, background)?;
+    let inner = Inner::new(builder, KnownNodes::new(addresses, dialer)?, background)?;
     let client = Client::of(Arc::new(inner), deadline);
     let mut asked: Asked =
-        client.inner.directory.links().into_iter().map(|link| status(link).boxed()).collect();
+        client.inner.known_nodes.links().into_iter().map(|link| status(link).boxed()).collect();
     let mut failures = Vec::new();
     // The first responding node that belongs to a cluster, or else the first responding node.
     let mut found: Option<(Arc<Link>, StatusResponse)> = None;
@@ -61,32 +61,32 @@ pub(super) async fn connect(
     }
     if let Some((link, status)) = found {
         let leader = LeaderHint { id: status.leader_id.unwrap_or(0), address: status.leader_address.clone() };
-        client.inner.directory.learn_leader(Some(&leader));
-        client.inner.directory.learn_cluster(&cluster_of(&status));
+        client.inner.known_nodes.learn_leader(Some(&leader));
+        client.inner.known_nodes.learn_cluster(&cluster_of(&status));
         // Knowing all members saves forwarding. A node without a cluster cannot list any.
         if let Ok(members) = members(&link).await {
-            client.inner.directory.learn_members(&members);
+            client.inner.known_nodes.learn_members(&members);
         }
         if !asked.is_empty() {
-            tokio::spawn(hear_the_others(Arc::downgrade(&client.inner.is_split), asked, link, status));
+            tokio::spawn(check_late_responses(Arc::downgrade(&client.inner.is_split), asked, link, status));
         }
         return Ok(client);
     }
     // All nodes refuse an invalid token with the same message, so it is reported once.
-    let mut told: Vec<(String, String)> = Vec::new();
+    let mut reasons: Vec<(String, String)> = Vec::new();
     for (link, failure) in &failures {
-        match told.iter_mut().find(|(_, message)| *message == failure.message) {
+        match reasons.iter_mut().find(|(_, message)| *message == failure.message) {
             Some((addresses, _)) => *addresses = format!("{addresses}, {}", link.address()),
-            None => told.push((link.address().to_owned(), failure.message.clone())),
+            None => reasons.push((link.address().to_owned(), failure.message.clone())),
         }
     }
-    let told: Vec<String> =
-        told.into_iter().map(|(addresses, message)| format!("{addresses}: {message}")).collect();
+    let reasons: Vec<String> =
+        reasons.into_iter().map(|(addresses, message)| format!("{addresses}: {message}")).collect();
     let kind = failures.first().map_or(FailureKind::Unavailable, |(_, failure)| failure.kind());
     let versions = failures.into_iter().find_map(|(_, failure)| {
         (!failure.supported_versions.is_empty()).then_some(failure.supported_versions)
     });
-    let failure = Failure::new(kind, format!("no node answers as one of a cluster ({})", told.join("; ")));
+    let failure = Failure::new(kind, format!("no node answers as one of a cluster ({})", reasons.join("; ")));
     Err(Failure { supported_versions: versions.unwrap_or_default(), ..failure.with_retry_after_ms(1_000) })
 }
 
@@ -105,7 +105,7 @@ async fn next_of(
 }
 
 /// Reads late responses, and makes the client refuse all calls if one comes from another cluster.
-async fn hear_the_others(
+async fn check_late_responses(
     is_split: Weak<OnceLock<Failure>>,
     mut asked: Asked,
     first: Arc<Link>,
@@ -160,7 +160,7 @@ fn check_version(link: &Link, status: StatusResponse) -> Result<StatusResponse, 
 pub(super) async fn status(link: Arc<Link>) -> (Arc<Link>, Result<StatusResponse, Failure>) {
     let mut client = link.cluster();
     let answered = match timeout(ASK, client.status(StatusRequest {})).await {
-        Ok(answered) => answered.map(tonic::Response::into_inner).map_err(heard),
+        Ok(answered) => answered.map(tonic::Response::into_inner).map_err(failure_of_request),
         Err(_) => Err(Failure::new(FailureKind::TimedOut, "no answer in time")),
     };
     (link, answered)
@@ -184,7 +184,7 @@ impl Inner {
     /// Checks that a node belongs to the cluster of this client, before a request that names no cluster.
     pub(super) async fn check_member(&self, link: &Arc<Link>) -> Result<(), Failure> {
         let theirs = cluster_of(&status(Arc::clone(link)).await.1?);
-        let ours = self.directory.cluster_id();
+        let ours = self.known_nodes.cluster_id();
         if ours.is_empty() || theirs.is_empty() || ours == theirs { Ok(()) } else { Err(foreign(link)) }
     }
 
@@ -194,22 +194,22 @@ impl Inner {
     }
 
     /// Looks for the leader in the background, unless a search is already running.
-    pub(super) fn look_for_leader(self: &Arc<Self>) {
-        if self.is_looking.swap(true, Ordering::AcqRel) {
+    pub(super) fn search_leader(self: &Arc<Self>) {
+        if self.is_searching.swap(true, Ordering::AcqRel) {
             return;
         }
         let inner = Arc::clone(self);
         tokio::spawn(async move {
             let mut asked: FuturesUnordered<_> =
-                inner.directory.links().into_iter().map(asked_for_members).collect();
+                inner.known_nodes.links().into_iter().map(asked_for_members).collect();
             while let Some((link, answered)) = asked.next().await {
                 match answered {
                     Ok(members) if members.leader_id.is_none() => {}
-                    Ok(members) if inner.directory.learn_members(&members) => break,
+                    Ok(members) if inner.known_nodes.learn_members(&members) => break,
                     Ok(_) | Err(_) => link.rest(),
                 }
             }
-            inner.is_looking.store(false, Ordering::Release);
+            inner.is_searching.store(false, Ordering::Release);
         });
     }
 }

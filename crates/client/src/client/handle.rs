@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use super::background::Background;
 use super::builder::ClientBuilder;
 use super::cluster::Cluster;
-use super::known_nodes::Directory;
+use super::known_nodes::KnownNodes;
 use super::newest_first::NewestFirst;
 use super::session::Session;
 use super::watch::{Watch, WatchFilter, WatchFrom};
@@ -52,11 +52,11 @@ struct Traits {
 
 #[derive(Debug)]
 pub(super) struct Inner {
-    pub(super) directory: Directory,
+    pub(super) known_nodes: KnownNodes,
     pub(super) session: Session,
     pub(super) in_flight: Arc<Semaphore>,
     pub(super) settings: ClientBuilder,
-    pub(super) is_looking: AtomicBool,
+    pub(super) is_searching: AtomicBool,
     /// Set if the given nodes turn out to belong to two clusters.
     pub(super) is_split: Arc<OnceLock<Failure>>,
     /// The highest sequence that a reply to the keyspace has named.
@@ -69,14 +69,14 @@ pub(super) struct Inner {
 impl Inner {
     pub(super) fn new(
         settings: ClientBuilder,
-        directory: Directory,
+        known_nodes: KnownNodes,
         background: Option<Background>,
     ) -> Result<Self, Failure> {
         let permits = usize::try_from(settings.in_flight_bytes_max).unwrap_or(usize::MAX);
         let in_flight = Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
         let (session, background) = (Session::new()?, background.map(AssertUnwindSafe));
-        let (is_looking, is_split, seen, twin) = Default::default();
-        Ok(Self { directory, session, in_flight, settings, is_looking, is_split, seen, background, twin })
+        let (is_searching, is_split, seen, twin) = Default::default();
+        Ok(Self { known_nodes, session, in_flight, settings, is_searching, is_split, seen, background, twin })
     }
 }
 
@@ -136,12 +136,12 @@ impl Client {
     }
 
     pub(crate) fn cluster_id(&self) -> Bytes {
-        self.inner.directory.cluster_id()
+        self.inner.known_nodes.cluster_id()
     }
 
     /// The addresses that the client was connected with.
     pub(crate) fn named_addresses(&self) -> Vec<String> {
-        self.addresses().into_iter().take(self.inner.directory.named).collect()
+        self.addresses().into_iter().take(self.inner.known_nodes.named).collect()
     }
 
     /// Operations beyond the traits: transactions, pages, namespaces, metadata, reads of older commits.
@@ -183,7 +183,7 @@ impl Client {
 
     /// The addresses of all nodes that the client knows.
     pub fn addresses(&self) -> Vec<String> {
-        self.inner.directory.links().iter().map(|link| link.address().to_owned()).collect()
+        self.inner.known_nodes.links().iter().map(|link| link.address().to_owned()).collect()
     }
 }
 
@@ -192,7 +192,7 @@ impl CompleteCaller for Client {
         &self,
         kind: complete::call::Kind,
     ) -> impl Future<Output = Result<complete::reply::Kind, Failure>> + Send {
-        self.drive(self.see_through(kind))
+        self.drive(self.call_with_retries(kind))
     }
 }
 

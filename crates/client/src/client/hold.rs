@@ -40,7 +40,7 @@ impl Hold {
 
     /// The node that holds the view, unless its stream was lost.
     pub(super) fn holder(&self) -> Option<Arc<Link>> {
-        self.nodes().holder.clone().filter(|link| link.open_line().is_some())
+        self.nodes().holder.clone().filter(|link| link.open_stream().is_some())
     }
 
     /// Records a call with this id before it is sent.
@@ -71,7 +71,7 @@ impl Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        for line in self.nodes().asked.iter().filter_map(|link| link.open_line()) {
+        for line in self.nodes().asked.iter().filter_map(|link| link.open_stream()) {
             let Ok(permit) = Arc::clone(&self.in_flight).try_acquire_many_owned(0) else { return };
             let release = Some(view_request::Kind::Release(Nothing {}));
             let request = Some(ViewRequest { id: self.id, kind: release, ..ViewRequest::default() });

@@ -15,7 +15,7 @@ use crate::wire::complete::{Failure, LeaderHint, MembersResponse};
 
 /// The known nodes.
 #[derive(Debug)]
-pub(super) struct Directory {
+pub(super) struct KnownNodes {
     state: RwLock<State>,
     /// How many of the links the caller named; these come first.
     pub(super) named: usize,
@@ -31,7 +31,7 @@ struct State {
     cluster_id: Bytes,
 }
 
-impl Directory {
+impl KnownNodes {
     /// A directory with the nodes at `addresses`.
     pub(super) fn new(addresses: &[String], dialer: Dialer) -> Result<Self, Failure> {
         let mut links: Vec<Arc<Link>> = Vec::new();
@@ -82,7 +82,7 @@ impl Directory {
     /// The leader, or the next node if the leader is unknown or has just failed.
     pub(super) fn leader_or_next(&self) -> Arc<Link> {
         let leader = self.read().leader.clone();
-        leader.filter(|leader| !leader.is_resting()).unwrap_or_else(|| self.next())
+        leader.filter(|leader| !leader.is_backing_off()).unwrap_or_else(|| self.next())
     }
 
     /// The next node in turn. Nodes that have just failed are skipped, unless all have.
@@ -91,7 +91,7 @@ impl Directory {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let count = state.links.len();
         let mut in_turn = (0..count).map(|step| &state.links[turn.wrapping_add(step) % count]);
-        let ready = in_turn.clone().find(|link| !link.is_resting());
+        let ready = in_turn.clone().find(|link| !link.is_backing_off());
         let link = ready.or_else(|| in_turn.next()).expect("there is a node at least");
         Arc::clone(link)
     }
@@ -171,59 +171,62 @@ mod tests {
         Member { id, address: address.to_owned(), ..Member::default() }
     }
 
-    fn addresses(directory: &Directory) -> Vec<String> {
-        directory.links().iter().map(|link| link.address().to_owned()).collect()
+    fn addresses(known_nodes: &KnownNodes) -> Vec<String> {
+        known_nodes.links().iter().map(|link| link.address().to_owned()).collect()
     }
 
     #[tokio::test]
     async fn members_come_and_go_and_named_nodes_stay() {
-        let directory =
-            Directory::new(&["a:1".to_owned(), "b:1".to_owned(), "a:1".to_owned()], Dialer::default())
+        let known_nodes =
+            KnownNodes::new(&["a:1".to_owned(), "b:1".to_owned(), "a:1".to_owned()], Dialer::default())
                 .unwrap();
         let members =
             |members, leader_id| MembersResponse { members, leader_id, ..MembersResponse::default() };
-        directory.learn_members(&members(vec![member(1, "a:1"), member(3, "c:1"), member(4, "")], Some(3)));
-        assert_eq!(addresses(&directory), ["a:1", "b:1", "c:1"]);
-        assert_eq!(directory.leader_or_next().address(), "c:1");
-        directory.learn_members(&members(vec![member(2, "b:1")], None));
-        assert_eq!(addresses(&directory), ["a:1", "b:1"]);
-        assert!(directory.read().leader.is_none());
+        known_nodes.learn_members(&members(vec![member(1, "a:1"), member(3, "c:1"), member(4, "")], Some(3)));
+        assert_eq!(addresses(&known_nodes), ["a:1", "b:1", "c:1"]);
+        assert_eq!(known_nodes.leader_or_next().address(), "c:1");
+        known_nodes.learn_members(&members(vec![member(2, "b:1")], None));
+        assert_eq!(addresses(&known_nodes), ["a:1", "b:1"]);
+        assert!(known_nodes.read().leader.is_none());
     }
 
     /// A former member had been recovered into a cluster of its own. It answered the search for a leader first,
     /// and the client sent its writes there from then on.
     #[tokio::test]
     async fn f23_a_client_does_not_change_over_to_another_cluster() {
-        let directory = Directory::new(&["a:1".to_owned()], Dialer::default()).unwrap();
+        let known_nodes = KnownNodes::new(&["a:1".to_owned()], Dialer::default()).unwrap();
         for (cluster, address) in [("old", "a:1"), ("new", "c:1")] {
             let members = vec![member(1, address)];
-            directory.learn_members(&MembersResponse {
+            known_nodes.learn_members(&MembersResponse {
                 members,
                 leader_id: Some(1),
                 cluster_id: cluster.into(),
                 ..MembersResponse::default()
             });
-            assert_eq!((directory.cluster_id(), directory.leader_or_next().address()), ("old".into(), "a:1"));
+            assert_eq!(
+                (known_nodes.cluster_id(), known_nodes.leader_or_next().address()),
+                ("old".into(), "a:1")
+            );
         }
     }
 
     #[tokio::test]
     async fn a_node_that_failed_is_asked_last() {
-        let directory = Directory::new(&["a:1".to_owned(), "b:1".to_owned()], Dialer::default()).unwrap();
+        let known_nodes = KnownNodes::new(&["a:1".to_owned(), "b:1".to_owned()], Dialer::default()).unwrap();
         let hint = LeaderHint { id: 1, address: "a:1".to_owned() };
-        assert!(directory.learn_leader(Some(&hint)) && !directory.learn_leader(Some(&hint)));
-        directory.leader_or_next().rest();
+        assert!(known_nodes.learn_leader(Some(&hint)) && !known_nodes.learn_leader(Some(&hint)));
+        known_nodes.leader_or_next().rest();
         for _ in 0..4 {
-            assert_eq!(directory.leader_or_next().address(), "b:1");
+            assert_eq!(known_nodes.leader_or_next().address(), "b:1");
         }
-        directory.next().rest();
+        known_nodes.next().rest();
         let all_rest: std::collections::BTreeSet<_> =
-            (0..2).map(|_| directory.next().address().to_owned()).collect();
+            (0..2).map(|_| known_nodes.next().address().to_owned()).collect();
         assert_eq!(all_rest.len(), 2, "when all rest, all are asked in turn");
     }
 
     #[test]
     fn a_client_without_nodes_is_refused() {
-        assert!(Directory::new(&[], Dialer::default()).is_err());
+        assert!(KnownNodes::new(&[], Dialer::default()).is_err());
     }
 }

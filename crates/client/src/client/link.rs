@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use super::address::{Dialer, Route};
 use super::backoff::Backoff;
-use super::call_stream::{Line, Lost, Outbound};
+use super::call_stream::{CallStream, Lost, Outbound};
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::wire::complete::cluster_client::ClusterClient;
 use crate::wire::complete::keys_client::KeysClient;
@@ -26,7 +26,7 @@ pub(super) struct Link {
     route: Route,
     dialer: Dialer,
     /// The open stream, and the generation of the credentials that it was opened with.
-    line: Mutex<Option<(Arc<Line>, u64)>>,
+    stream: Mutex<Option<(Arc<CallStream>, u64)>>,
     /// Held while a stream is opened, so that only one is opened at a time.
     opening: tokio::sync::Mutex<()>,
     health: Mutex<Health>,
@@ -35,7 +35,7 @@ pub(super) struct Link {
 #[derive(Debug, Default)]
 struct Health {
     backoff: Backoff,
-    rests_until: Option<Instant>,
+    backoff_until: Option<Instant>,
 }
 
 /// The reason why a call on a link has no reply.
@@ -65,7 +65,7 @@ impl Link {
             address: address.to_owned(),
             route: dialer.route(address)?,
             dialer: dialer.clone(),
-            line: Mutex::default(),
+            stream: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
             health: Mutex::default(),
         })
@@ -77,20 +77,20 @@ impl Link {
     }
 
     /// Whether the node has just failed, so that others are preferred.
-    pub(super) fn is_resting(&self) -> bool {
-        locked(&self.health).rests_until.is_some_and(|until| until > Instant::now())
+    pub(super) fn is_backing_off(&self) -> bool {
+        locked(&self.health).backoff_until.is_some_and(|until| until > Instant::now())
     }
 
     /// Records a failure of the node.
     pub(super) fn rest(&self) {
         let mut health = locked(&self.health);
         let pause = health.backoff.next();
-        health.rests_until = Some(Instant::now() + pause);
+        health.backoff_until = Some(Instant::now() + pause);
     }
 
     fn answered(&self) {
         let mut health = locked(&self.health);
-        if health.rests_until.is_some() {
+        if health.backoff_until.is_some() {
             *health = Health::default();
         }
     }
@@ -110,7 +110,7 @@ impl Link {
         let until = Instant::now() + call.timeout;
         let mut call = call;
         let answered = loop {
-            let line = self.line(cluster_id.clone(), until).await.map_err(|failure| {
+            let stream = self.stream(cluster_id.clone(), until).await.map_err(|failure| {
                 self.rest();
                 match failure.kind() {
                     // The certificates do not match this node, but may match another one.
@@ -118,7 +118,7 @@ impl Link {
                     _ => Unanswered::NotSent(failure),
                 }
             })?;
-            match line.send(call) {
+            match stream.send(call) {
                 Ok(answered) => break answered,
                 // The stream was lost in this moment; the loop opens a new one.
                 Err(refused) => call = *refused,
@@ -154,23 +154,23 @@ impl Link {
     }
 
     /// The open stream, or a new one.
-    async fn line(&self, cluster_id: Bytes, until: Instant) -> Result<Arc<Line>, Failure> {
-        if let Some(line) = self.open_line() {
-            return Ok(line);
+    async fn stream(&self, cluster_id: Bytes, until: Instant) -> Result<Arc<CallStream>, Failure> {
+        if let Some(stream) = self.open_stream() {
+            return Ok(stream);
         }
         let within = until.saturating_duration_since(Instant::now()).min(OPEN);
         let opened = timeout(within, async {
             let _one_at_a_time = self.opening.lock().await;
-            if let Some(line) = self.open_line() {
-                return Ok::<_, Failure>(line);
+            if let Some(stream) = self.open_stream() {
+                return Ok::<_, Failure>(stream);
             }
             let generation = self.dialer.generation();
-            let line = Arc::new(Line::open(self.route.clone(), cluster_id).await?);
-            *locked(&self.line) = Some((Arc::clone(&line), generation));
-            Ok(line)
+            let stream = Arc::new(CallStream::open(self.route.clone(), cluster_id).await?);
+            *locked(&self.stream) = Some((Arc::clone(&stream), generation));
+            Ok(stream)
         });
         match opened.await {
-            Ok(Ok(line)) => Ok(line),
+            Ok(Ok(stream)) => Ok(stream),
             Ok(Err(failure)) => {
                 let text = format!("{}: {}", self.address, failure.message);
                 Err(Failure { message: text, ..failure })
@@ -179,12 +179,13 @@ impl Link {
         }
     }
 
-    pub(super) fn open_line(&self) -> Option<Arc<Line>> {
+    pub(super) fn open_stream(&self) -> Option<Arc<CallStream>> {
         let generation = self.dialer.generation();
-        let line = locked(&self.line);
-        line.as_ref()
-            .filter(|(line, opened)| line.is_open() && *opened == generation)
-            .map(|(line, _)| Arc::clone(line))
+        let stream = locked(&self.stream);
+        stream
+            .as_ref()
+            .filter(|(stream, opened)| stream.is_open() && *opened == generation)
+            .map(|(stream, _)| Arc::clone(stream))
     }
 
     fn failure(&self, kind: FailureKind, what: &str) -> Failure {

@@ -10,7 +10,7 @@ use tonic::{Response, Status, Streaming};
 
 use super::address::Route;
 use super::cluster::Cluster;
-use crate::failure::heard;
+use crate::failure::failure_of_request;
 use crate::wire::maintenance_client::MaintenanceClient;
 use crate::wire::maintenance_response::Event;
 use crate::wire::{
@@ -66,7 +66,7 @@ impl Cluster<'_> {
     }
 
     fn maintenance(self, address: &str) -> Result<MaintenanceClient<Route>, Failure> {
-        Ok(MaintenanceClient::new(self.client.inner.directory.dialer.route(address)?))
+        Ok(MaintenanceClient::new(self.client.inner.known_nodes.dialer.route(address)?))
     }
 }
 
@@ -105,5 +105,5 @@ async fn unless_silent<T>(answer: impl Future<Output = Result<T, Status>>) -> Re
         let text = format!("the node has sent nothing for {} seconds", SILENCE_MAX.as_secs());
         Failure::new(FailureKind::TimedOut, text)
     };
-    timeout(SILENCE_MAX, answer).await.map_err(silent)?.map_err(heard)
+    timeout(SILENCE_MAX, answer).await.map_err(silent)?.map_err(failure_of_request)
 }

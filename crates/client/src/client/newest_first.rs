@@ -11,7 +11,7 @@ use tonic::Streaming;
 
 use super::backoff::Backoff;
 use super::handle::Client;
-use super::watch::passes;
+use super::watch::is_retryable;
 use crate::wire::{Failure, FailureKind, NewestFirstRequest, NewestFirstResponse, NewestRow};
 
 /// The entries of a keyspace in one view, newest first, fetched as they are consumed.
@@ -31,7 +31,7 @@ impl NewestFirst {
         let until = Instant::now() + client.deadline;
         let mut backoff = Backoff::default();
         loop {
-            let link = client.inner.directory.leader_or_next();
+            let link = client.inner.known_nodes.leader_or_next();
             let opened = async {
                 client.inner.check_member(&link).await?;
                 Ok(link.keys().newest_first(request.clone()).await?)
@@ -45,7 +45,7 @@ impl NewestFirst {
                 }
             };
             let pause = backoff.next();
-            if !passes(&failure) || Instant::now() + pause >= until {
+            if !is_retryable(&failure) || Instant::now() + pause >= until {
                 return Err(failure);
             }
             link.rest();

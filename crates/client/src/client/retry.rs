@@ -9,7 +9,7 @@ use std::time::Duration;
 use prost::Message as _;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::attempts::{Attempts, is_passing};
+use super::attempts::{Attempts, is_retryable};
 use super::backoff::Backoff;
 use super::call_stream::Outbound;
 use super::handle::Client;
@@ -27,7 +27,10 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Executes a call until it has a reply or a final failure.
-    pub(super) fn see_through(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> {
+    pub(super) fn call_with_retries(
+        &self,
+        kind: call::Kind,
+    ) -> impl Future<Output = Result<reply::Kind, Failure>> {
         self.execute(kind, &[])
     }
 
@@ -53,18 +56,20 @@ impl Client {
                 attempts.last.as_ref().is_none_or(|last| last.kind() == FailureKind::Overloaded);
             let link = match holds.iter().find_map(|hold| hold.holder()).filter(|_| holder_works) {
                 Some(holder) => holder,
-                None if is_eventual => self.inner.directory.next(),
-                None => self.inner.directory.leader_or_next(),
+                None if is_eventual => self.inner.known_nodes.next(),
+                None => self.inner.known_nodes.leader_or_next(),
             };
             let answered = self.attempt(&link, &kind, holds, bytes, until).await;
             let answered =
-                answered.and_then(|reply| fitting(&kind, reply)).map_err(|unanswered| match unanswered {
-                    // There is no other node to try.
-                    Unanswered::NotOurs(failure) if self.inner.directory.is_single() => {
-                        Unanswered::NotSent(failure)
-                    }
-                    unanswered => unanswered,
-                });
+                answered.and_then(|reply| matching_reply(&kind, reply)).map_err(
+                    |unanswered| match unanswered {
+                        // There is no other node to try.
+                        Unanswered::NotOurs(failure) if self.inner.known_nodes.is_single() => {
+                            Unanswered::NotSent(failure)
+                        }
+                        unanswered => unanswered,
+                    },
+                );
             if let Some(answer) = attempts.judge(answered) {
                 drop(open);
                 return match answer {
@@ -111,11 +116,14 @@ impl Client {
         bytes: usize,
         until: Instant,
     ) -> Option<reply::Kind> {
-        let mut others = self.inner.directory.links();
+        let mut others = self.inner.known_nodes.links();
         others.retain(|link| link.address() != lacking.address());
-        others.sort_by_cached_key(|link| link.is_resting());
+        others.sort_by_cached_key(|link| link.is_backing_off());
         for link in others {
-            match self.attempt(&link, kind, holds, bytes, until).await.and_then(|reply| fitting(kind, reply))
+            match self
+                .attempt(&link, kind, holds, bytes, until)
+                .await
+                .and_then(|reply| matching_reply(kind, reply))
             {
                 Ok(reply::Kind::Failure(_)) | Err(_) => {}
                 Ok(reply) => return Some(reply),
@@ -158,7 +166,7 @@ impl Client {
         let timeout = if is_slow(kind) { left } else { left.min(self.inner.settings.attempt) };
         let call = Outbound { kind: kind.clone(), timeout, bytes, permit };
         holds.iter().for_each(|hold| hold.asks(link));
-        let reply = link.call(call, self.inner.directory.cluster_id()).await?;
+        let reply = link.call(call, self.inner.known_nodes.cluster_id()).await?;
         if matches!(reply, reply::Kind::View(_)) {
             holds.iter().for_each(|hold| hold.answered(link));
         }
@@ -168,7 +176,7 @@ impl Client {
     /// Learns from a failed attempt, and returns the pause before the next one.
     fn learn(&self, attempts: &mut Attempts, link: &Link) -> Duration {
         let Some(last) = &attempts.last else { return Duration::ZERO };
-        let is_news = last.leader.is_some() && self.inner.directory.learn_leader(last.leader.as_ref());
+        let is_news = last.leader.is_some() && self.inner.known_nodes.learn_leader(last.leader.as_ref());
         if is_news {
             // Try the new leader at once.
             return Duration::ZERO;
@@ -176,10 +184,10 @@ impl Client {
         if matches!(last.kind(), FailureKind::Stopped | FailureKind::Overloaded) {
             link.rest();
         }
-        self.inner.look_for_leader();
+        self.inner.search_leader();
         let asked_for = last.retry_after_ms.map_or(Duration::ZERO, Duration::from_millis);
         // With several nodes the client tries the next one instead of waiting as long as this node asks.
-        let is_alone = self.inner.directory.is_single();
+        let is_alone = self.inner.known_nodes.is_single();
         let pause = attempts.backoff.next();
         if is_alone { pause.max(asked_for.min(RETRY_AFTER_MAX)) } else { pause }
     }
@@ -189,15 +197,15 @@ impl Client {
         let until = Instant::now() + self.deadline;
         let mut backoff = Backoff::default();
         loop {
-            let link = self.inner.directory.leader_or_next();
+            let link = self.inner.known_nodes.leader_or_next();
             let failure = match crate::client::discovery::members(&link).await {
-                Ok(members) if self.inner.directory.learn_members(&members) => return Ok(members),
+                Ok(members) if self.inner.known_nodes.learn_members(&members) => return Ok(members),
                 Ok(_) => crate::client::discovery::foreign(&link),
                 Err(failure) => failure,
             };
             link.rest();
             let pause = backoff.next();
-            if !is_passing(&failure) || Instant::now() + pause >= until {
+            if !is_retryable(&failure) || Instant::now() + pause >= until {
                 return Err(failure);
             }
             sleep(pause).await;
@@ -206,7 +214,7 @@ impl Client {
 }
 
 /// The reply, if its kind matches the call.
-fn fitting(call: &call::Kind, reply: reply::Kind) -> Result<reply::Kind, Unanswered> {
+fn matching_reply(call: &call::Kind, reply: reply::Kind) -> Result<reply::Kind, Unanswered> {
     let fits = matches!(
         (call, &reply),
         (_, reply::Kind::Failure(_))
@@ -290,8 +298,8 @@ mod tests {
     #[test]
     fn a_reply_of_another_kind_than_its_call_is_not_understood() {
         let write = call::Kind::Write(WriteRequest::default());
-        assert!(fitting(&write, reply::Kind::Write(Default::default())).is_ok());
-        let other = fitting(&write, reply::Kind::Get(Default::default()));
+        assert!(matching_reply(&write, reply::Kind::Write(Default::default())).is_ok());
+        let other = matching_reply(&write, reply::Kind::Get(Default::default()));
         assert!(matches!(other, Err(Unanswered::NotUnderstood(_))));
     }
 

@@ -217,7 +217,7 @@ impl Watching {
                         return Some(Ok((WatchEvent::Lost(oldest), oldest)));
                     }
                 },
-                _ => passes(&failure),
+                _ => is_retryable(&failure),
             };
             let pause = backoff.next();
             if !goes_on || Instant::now() + pause >= until {
@@ -251,7 +251,7 @@ impl Watching {
         let silent =
             |address: &str| Failure::new(FailureKind::Unavailable, format!("{address}: no answer in time"));
         if self.open.is_none() {
-            let link = self.client.inner.directory.next();
+            let link = self.client.inner.known_nodes.next();
             self.client.inner.check_member(&link).await.inspect_err(|_| link.rest())?;
             let mut node = link.keys();
             let (namespace, watch) = (self.namespace.clone(), Some(self.request.clone()));
@@ -263,7 +263,7 @@ impl Watching {
             match answered {
                 Ok(opened) => self.open = Some(opened.into_inner()),
                 Err(failure) => {
-                    if passes(&failure) {
+                    if is_retryable(&failure) {
                         link.rest();
                     }
                     return Err(failure);
@@ -337,7 +337,7 @@ enum Missing {
 }
 
 /// Whether the request may succeed at another node, or at the same one later.
-pub(super) fn passes(failure: &Failure) -> bool {
+pub(super) fn is_retryable(failure: &Failure) -> bool {
     matches!(
         failure.kind(),
         FailureKind::NotLeader

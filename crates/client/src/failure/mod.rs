@@ -5,4 +5,4 @@ mod constructors;
 mod errors;
 mod status;
 
-pub(crate) use status::{heard, never_left};
+pub(crate) use status::{failure_of_request, never_left};

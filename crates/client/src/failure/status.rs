@@ -63,7 +63,7 @@ impl From<Status> for Failure {
     /// Decodes the failure in the details. Without details, for example from a proxy, it is derived from code
     /// and message.
     fn from(status: Status) -> Self {
-        if let Some(failure) = told(&status) {
+        if let Some(failure) = from_details(&status) {
             return failure;
         }
         if status.code() == Code::PermissionDenied && status.message().contains(H2_ERROR) {
@@ -88,7 +88,7 @@ impl Failure {
     /// The failure of a membership change. A status without details means that the connection was lost. The
     /// outcome is then unknown, unless the node was never reached.
     pub fn of_change(status: Status) -> Self {
-        let is_open = told(&status).is_none() && !never_left(&status);
+        let is_open = from_details(&status).is_none() && !never_left(&status);
         let failure = Self::from(status);
         Self { outcome_unknown: failure.outcome_unknown || is_open, ..failure }
     }
@@ -96,7 +96,7 @@ impl Failure {
 
 /// The failure of a request from a client. Certificates that do not match become a mismatch; those of another
 /// node may match.
-pub(crate) fn heard(status: Status) -> Failure {
+pub(crate) fn failure_of_request(status: Status) -> Failure {
     match Fault::of(&status) {
         Some(fault) => Failure::new(FailureKind::Mismatch, fault.to_string()),
         None => Failure::from(status),
@@ -104,7 +104,7 @@ pub(crate) fn heard(status: Status) -> Failure {
 }
 
 /// The failure that the node itself sent; `None` if the status comes from the transport.
-fn told(status: &Status) -> Option<Failure> {
+fn from_details(status: &Status) -> Option<Failure> {
     let details = Details::decode(status.details()).ok()?;
     let packed = details.details.into_iter().find(|packed| packed.type_url == TYPE_URL)?;
     Failure::decode(packed.value).ok()

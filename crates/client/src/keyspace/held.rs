@@ -12,7 +12,7 @@ use pentad_keyspace::{
     View, async_trait,
 };
 
-use super::paged_read::{Reading, lookups};
+use super::paged_read::{PagedRead, lookups};
 use super::retained::Retained;
 use crate::Client;
 use crate::client::Hold;
@@ -33,14 +33,14 @@ impl Held {
                 (Consistency::Linearizable, Some(ViewName { sequence, time_ns: None, holder: 0 }))
             }
         };
-        let mut reading = Reading::new(client, name, consistency, Kind::Open(Nothing {}));
+        let mut reading = PagedRead::new(client, name, consistency, Kind::Open(Nothing {}));
         reading.request.view = view;
         let retained = async { Ok(Arc::new(Retained::open(client, name, at).await?) as _) };
         or_older(Self::take(reading, client, name, consistency).await, retained).await
     }
 
     async fn take(
-        mut reading: Reading,
+        mut reading: PagedRead,
         client: &Client,
         name: &str,
         consistency: Consistency,
@@ -52,9 +52,9 @@ impl Held {
         Ok(Arc::new(Self { base, hold: Arc::new(reading.hold) }))
     }
 
-    fn reading(&self, kind: Kind) -> Reading {
+    fn reading(&self, kind: Kind) -> PagedRead {
         let Retained { client, name, consistency, sequence, time } = &self.base;
-        Reading::new(client, name, *consistency, kind).in_view(*sequence, *time, &self.hold)
+        PagedRead::new(client, name, *consistency, kind).in_view(*sequence, *time, &self.hold)
     }
 }
 
@@ -98,7 +98,7 @@ pub(super) fn scan_of(scan: &Scan) -> Kind {
 }
 
 /// The rows of `reading`. If it meets an older node, `base` lists the rest of `scan`.
-pub(super) fn rows(reading: Reading, base: Retained, mut scan: Scan) -> Items<Row> {
+pub(super) fn rows(reading: PagedRead, base: Retained, mut scan: Scan) -> Items<Row> {
     let rows = reading.entries().flat_map(move |entry| match entry {
         Ok(ViewEntry { key, value, deadline_ns, .. }) => {
             let key = key.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `Reading`: one read on a view, page by page.
+//! `PagedRead`: one read on a view, page by page.
 //!
 //! Invariants: all pages come from one view. Each request describes all the work that remains, so the read can
 //! continue at another node, also in the middle of a value.
@@ -22,7 +22,7 @@ use crate::{Client, Failure, PAGE_BYTES_MAX};
 /// The most lookups in one request.
 const LOOKUPS_MAX: usize = 4_096;
 
-pub(super) struct Reading {
+pub(super) struct PagedRead {
     client: Client,
     consistency: Consistency,
     pub(super) request: ViewRequest,
@@ -35,7 +35,7 @@ pub(super) struct Reading {
     has_more: bool,
 }
 
-impl Reading {
+impl PagedRead {
     /// A read of the present state.
     pub(super) fn new(client: &Client, name: &str, consistency: Consistency, kind: Kind) -> Self {
         let hold = Hold::new(client);
@@ -61,7 +61,7 @@ impl Reading {
         Self { lookups: lookups.iter().map(|lookup| ViewLookup { by: Some(by(lookup)) }).collect(), ..self }
     }
 
-    /// Fetches the next page, and keeps its entries for [`Reading::entry`].
+    /// Fetches the next page, and keeps its entries for [`PagedRead::entry`].
     pub(super) async fn fetch(&mut self) -> Result<ViewResponse> {
         let mut request = self.request.clone();
         if let Some(Kind::Lookups(ViewLookups { lookups, .. })) = &mut request.kind {
@@ -173,7 +173,7 @@ impl Reading {
     }
 }
 
-/// The kind of a read of entries; [`Reading::of`] names them.
+/// The kind of a read of entries; [`PagedRead::of`] names them.
 pub(super) fn lookups(values: bool, infos: bool) -> Kind {
     Kind::Lookups(ViewLookups { lookups: Vec::new(), values, infos })
 }

@@ -11,7 +11,7 @@ use pentad_keyspace::{
 };
 
 use super::held::{Held, info_of, or_older, rows, scan_of};
-use super::paged_read::{Reading, lookups};
+use super::paged_read::{PagedRead, lookups};
 use super::retained::{Retained, describe, key_of, keys_of, too_old};
 use super::watch::{self, RemoteWatch};
 use super::{calls, turn, write};
@@ -42,8 +42,8 @@ impl Remote {
         Ok(self.client()?.keys().reading(consistency.into()).in_namespace(&self.name))
     }
 
-    fn reading(&self, consistency: Consistency, kind: Kind) -> Result<Reading> {
-        Ok(Reading::new(self.client()?, &self.name, consistency, kind))
+    fn reading(&self, consistency: Consistency, kind: Kind) -> Result<PagedRead> {
+        Ok(PagedRead::new(self.client()?, &self.name, consistency, kind))
     }
 
     fn client(&self) -> Result<&Client> {

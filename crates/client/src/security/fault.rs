@@ -128,19 +128,19 @@ fn refused(alert: AlertDescription, ours: Option<&str>) -> String {
 mod tests {
     use super::*;
 
-    fn told(error: rustls::Error) -> String {
+    fn explained(error: rustls::Error) -> String {
         explain(&io::Error::new(io::ErrorKind::InvalidData, error), "certs/ca.crt", Some("certs/node.crt"))
     }
 
     #[test]
     fn each_fault_names_its_cause_and_its_remedy() {
-        let wrong = |wrong| told(rustls::Error::InvalidCertificate(wrong));
+        let wrong = |wrong| explained(rustls::Error::InvalidCertificate(wrong));
         assert!(wrong(CertificateError::UnknownIssuer).contains("not signed by the CA in certs/ca.crt"));
         assert!(wrong(CertificateError::Expired).contains("`pentad certs node`"));
-        let alert = |alert| told(rustls::Error::AlertReceived(alert));
+        let alert = |alert| explained(rustls::Error::AlertReceived(alert));
         assert!(alert(AlertDescription::UnknownCA).contains("does not accept certs/node.crt"));
         assert!(alert(AlertDescription::CertificateExpired).contains("expired"));
-        let plain = told(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType));
+        let plain = explained(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType));
         assert!(plain.contains("--insecure"), "{plain}");
     }
 

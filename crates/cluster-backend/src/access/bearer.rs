@@ -109,7 +109,7 @@ impl Bearer {
         }
     }
 
-    fn judge(&self, allows: impl FnOnce(&TokenRecord) -> scope::Verdict) -> Result<(), Failure> {
+    fn authorize(&self, allows: impl FnOnce(&TokenRecord) -> scope::Verdict) -> Result<(), Failure> {
         let record = self.record()?;
         allows(&record).map_err(|missing| {
             self.deny(Reason::NotPermitted, format!("the token {} {missing}", self.named(&record)))
@@ -120,7 +120,7 @@ impl Bearer {
 impl Access {
     /// Refuses a request whose token is invalid or lacks `scope`.
     pub(crate) fn check_scope(&self, wanted: Option<Scope>) -> Result<(), Failure> {
-        self.judge(|record| wanted.map_or(Ok(()), |wanted| scope::has(record, wanted)))
+        self.authorize(|record| wanted.map_or(Ok(()), |wanted| scope::has(record, wanted)))
     }
 
     /// Counts a call, and refuses it if its token makes too many.
@@ -138,9 +138,9 @@ impl Access {
     pub(crate) fn check(&self, call: &call::Kind) -> Result<(), Failure> {
         match self {
             Self::Limited(bearer) if bearer.prepares_writes => {
-                bearer.judge(|record| scope::allows_for_write(record, call))
+                bearer.authorize(|record| scope::allows_for_write(record, call))
             }
-            _ => self.judge(|record| scope::allows(record, call)),
+            _ => self.authorize(|record| scope::allows(record, call)),
         }
     }
 
@@ -195,8 +195,8 @@ impl Access {
 
     /// Refuses a stream of the keys with `prefix` in a namespace, unless the token permits reading all of
     /// them.
-    pub(crate) fn check_told(&self, namespace: &str, prefix: &[u8]) -> Result<(), Failure> {
-        self.judge(|record| scope::allows_telling(record, namespace, prefix))
+    pub(crate) fn check_stream_rights(&self, namespace: &str, prefix: &[u8]) -> Result<(), Failure> {
+        self.authorize(|record| scope::allows_stream(record, namespace, prefix))
     }
 
     /// Refuses a request unless the token has all `scopes` for all `ranges` of a namespace.
@@ -207,7 +207,7 @@ impl Access {
         ranges: impl IntoIterator<Item = KeyRange>,
     ) -> Result<(), Failure> {
         let bounds = ranges.into_iter().map(Into::into);
-        self.judge(|record| scope::allows_ranges(record, scopes, namespace, &Vec::from_iter(bounds)))
+        self.authorize(|record| scope::allows_ranges(record, scopes, namespace, &Vec::from_iter(bounds)))
     }
 
     /// Removes the namespaces that the token does not cover.
@@ -218,10 +218,10 @@ impl Access {
         Ok(())
     }
 
-    fn judge(&self, allows: impl FnOnce(&TokenRecord) -> scope::Verdict) -> Result<(), Failure> {
+    fn authorize(&self, allows: impl FnOnce(&TokenRecord) -> scope::Verdict) -> Result<(), Failure> {
         match self {
             Self::Full => Ok(()),
-            Self::Limited(bearer) => bearer.judge(allows),
+            Self::Limited(bearer) => bearer.authorize(allows),
         }
     }
 }

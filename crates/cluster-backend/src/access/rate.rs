@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn f24_a_token_makes_one_seconds_calls_at_once_and_then_keeps_its_pace() {
+    fn f24_a_token_gets_a_burst_of_one_second_and_then_its_rate() {
         let rates = Rates::new(NonZeroU32::new(10));
         let rate = rates.of("a").unwrap();
         let at = |ms| Duration::from_millis(ms);

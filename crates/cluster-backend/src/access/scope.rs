@@ -105,7 +105,7 @@ pub(super) fn allows_ranges(
 }
 
 /// Whether the token permits a stream of all keys with `prefix` in a namespace.
-pub(super) fn allows_telling(record: &TokenRecord, namespace: &str, prefix: &[u8]) -> Verdict {
+pub(super) fn allows_stream(record: &TokenRecord, namespace: &str, prefix: &[u8]) -> Verdict {
     if record.has(Scope::Admin) {
         return Ok(());
     }

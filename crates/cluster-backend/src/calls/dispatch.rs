@@ -25,45 +25,45 @@ pub(crate) const AGAIN: Duration = Duration::from_millis(20);
 impl Shared {
     /// Executes a call of a client.
     pub(crate) async fn answer(self: &Arc<Self>, call: wire::Call) -> wire::Reply {
-        let until = end_of(&call);
+        let deadline = deadline_of(&call);
         let Some(kind) = call.kind else {
             return unknown_kind(call.number);
         };
         let timer = Timer::start(&kind);
-        let answered = self.answer_kind(kind, until).await;
+        let answered = self.answer_kind(kind, deadline).await;
         let answer = answered.unwrap_or_else(|error| reply::Kind::Failure(error.into()));
         self.telemetry.calls.answered(timer, &answer);
         reply_to(call.number, answer)
     }
 
-    async fn answer_kind(self: &Arc<Self>, kind: call::Kind, until: Instant) -> Result<reply::Kind> {
-        self.check_belongs()?;
+    async fn answer_kind(self: &Arc<Self>, kind: call::Kind, deadline: Instant) -> Result<reply::Kind> {
+        self.check_not_removed()?;
         match kind {
             call::Kind::Write(_) | call::Kind::PruneBatches(_) => {
                 // Boxed, like every path that only some calls take: the future of each call is as large as
                 // its largest path.
-                Box::pin(self.command(Change::of(kind)?, until)).await
+                Box::pin(self.command(Change::of(kind)?, deadline)).await
             }
             call::Kind::View(_) => {
                 Err(Error::new(ErrorKind::Unsupported, "only the service Keys holds views"))
             }
-            call::Kind::Turn(request) => Box::pin(self.turn(request, until)).await,
-            read => self.read(read, until).await,
+            call::Kind::Turn(request) => Box::pin(self.turn(request, deadline)).await,
+            read => self.read(read, deadline).await,
         }
     }
 
     /// Executes a write that another node has forwarded to this leader.
     pub(crate) async fn answer_as_leader(self: &Arc<Self>, call: wire::Call) -> wire::Reply {
-        let (number, until) = (call.number, end_of(&call));
+        let (number, deadline) = (call.number, deadline_of(&call));
         let Some(kind) = call.kind else { return unknown_kind(number) };
         if let call::Kind::Turn(request) = kind {
-            let answered = Box::pin(self.turn_as_leader(request, until)).await;
+            let answered = Box::pin(self.turn_as_leader(request, deadline)).await;
             return reply_to(number, answered.unwrap_or_else(|error| reply::Kind::Failure(error.into())));
         }
         let change = Change::of(kind);
         let answered = match (change, self.group()) {
             (Ok(change), Ok(group)) => {
-                match env::timeout_at(until, self.propose_in_order(&group, change, until)).await {
+                match env::timeout_at(deadline, self.propose_in_order(&group, change, deadline)).await {
                     Ok(answered) => answered,
                     Err(_) => Err(out_of_time(true)),
                 }
@@ -75,7 +75,7 @@ impl Shared {
 }
 
 /// The deadline of a call that arrives now.
-fn end_of(call: &wire::Call) -> Instant {
+fn deadline_of(call: &wire::Call) -> Instant {
     let limit = match call.timeout_ms {
         0 => CALL_MAX,
         ms => Duration::from_millis(ms.into()).min(CALL_MAX),
@@ -108,7 +108,7 @@ mod tests {
     async fn f24_no_call_lasts_longer_than_the_node_lets_it() {
         for (timeout_ms, limit) in [(0, CALL_MAX), (150, Duration::from_millis(150)), (u32::MAX, CALL_MAX)] {
             let begun = env::now();
-            let end = end_of(&wire::Call { timeout_ms, ..Default::default() });
+            let end = deadline_of(&wire::Call { timeout_ms, ..Default::default() });
             assert!(end >= begun + limit && end <= env::now() + limit, "{timeout_ms} ms");
         }
     }

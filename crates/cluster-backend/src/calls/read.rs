@@ -21,7 +21,7 @@ use crate::{env, reads};
 
 impl Shared {
     /// The deadline of a read that begins now.
-    pub(crate) fn end_of_read() -> Instant {
+    pub(crate) fn read_deadline() -> Instant {
         env::now() + CALL_MAX
     }
 
@@ -30,7 +30,7 @@ impl Shared {
         if self.is_closing() {
             return None;
         }
-        self.check_belongs().ok()?;
+        self.check_not_removed().ok()?;
         let group = self.group().ok()?;
         if let Some(certainty) = certainty_of(consistency) {
             let index = self.read_indexes.get()?.ask(certainty).await.ok()?;
@@ -67,8 +67,8 @@ impl Shared {
         (!matches!(answer, reply::Kind::Failure(_))).then_some(answer)
     }
 
-    pub(crate) async fn read(self: &Arc<Self>, kind: call::Kind, until: Instant) -> Result<reply::Kind> {
-        let store = self.store_for(kind.consistency(), until).await?;
+    pub(crate) async fn read(self: &Arc<Self>, kind: call::Kind, deadline: Instant) -> Result<reply::Kind> {
+        let store = self.store_for(kind.consistency(), deadline).await?;
         match reads::answer(&store, &kind) {
             reply::Kind::Failure(failure) => Err(failure.into()),
             answer => Ok(answer),
@@ -79,11 +79,11 @@ impl Shared {
     pub(crate) async fn store_for(
         &self,
         consistency: wire::Consistency,
-        until: Instant,
+        deadline: Instant,
     ) -> Result<Arc<Store>> {
         let group = self.group()?;
         if let Some(certainty) = certainty_of(consistency) {
-            self.catch_up(&group, certainty, until).await?;
+            self.catch_up(&group, certainty, deadline).await?;
         }
         Ok(group.view().store())
     }
@@ -93,16 +93,21 @@ impl Shared {
         &self,
         request: wire::NewestFirstRequest,
     ) -> Result<NewestFirst, Failure> {
-        self.check_belongs()?;
-        let until = env::now() + CALL_MAX;
-        let store = self.store_for(request.consistency(), until).await?;
+        self.check_not_removed()?;
+        let deadline = env::now() + CALL_MAX;
+        let store = self.store_for(request.consistency(), deadline).await?;
         // This reads the whole log first, so it runs on a blocking thread.
         let began = env::spawn_blocking(move || NewestFirst::new(&store, &request)).await;
         began.unwrap_or_else(|_| Err(Error::new(ErrorKind::Stopped, "the node is shutting down").into()))
     }
 
     /// Waits until this replica has applied everything that a read must see.
-    pub(crate) async fn catch_up(&self, group: &Group, certainty: Certainty, until: Instant) -> Result<()> {
+    pub(crate) async fn catch_up(
+        &self,
+        group: &Group,
+        certainty: Certainty,
+        deadline: Instant,
+    ) -> Result<()> {
         let indexes = self
             .read_indexes
             .get()
@@ -112,14 +117,14 @@ impl Shared {
                 let index = indexes.ask(certainty).await?;
                 group.view().applied(if planted(Bug::ReadBeforeApply) { 0 } else { index }).await
             };
-            let error = match env::timeout_at(until, attempt).await {
+            let error = match env::timeout_at(deadline, attempt).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => error,
                 Err(_) => return Err(out_of_time(false)),
             };
-            self.check_belongs()?;
-            let passes = matches!(error.kind(), ErrorKind::NotLeader | ErrorKind::Unavailable);
-            if !passes || self.is_closing() || env::now() + AGAIN >= until {
+            self.check_not_removed()?;
+            let is_retryable = matches!(error.kind(), ErrorKind::NotLeader | ErrorKind::Unavailable);
+            if !is_retryable || self.is_closing() || env::now() + AGAIN >= deadline {
                 return Err(error);
             }
             env::sleep(AGAIN).await;

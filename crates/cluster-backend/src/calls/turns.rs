@@ -22,12 +22,16 @@ const HOLD_MAX: Duration = Duration::from_secs(2);
 
 impl Shared {
     /// Asks the leader for a turn, or releases one.
-    pub(crate) async fn turn(self: &Arc<Self>, request: TurnRequest, until: Instant) -> Result<reply::Kind> {
+    pub(crate) async fn turn(
+        self: &Arc<Self>,
+        request: TurnRequest,
+        deadline: Instant,
+    ) -> Result<reply::Kind> {
         let group = self.group()?;
         let Some(leader) = group.state().leader_hint().filter(|_| !group.is_leader()) else {
-            return self.turn_as_leader(request, until).await;
+            return self.turn_as_leader(request, deadline).await;
         };
-        match env::timeout_at(until, self.forward(leader, call::Kind::Turn(request), until)).await {
+        match env::timeout_at(deadline, self.forward(leader, call::Kind::Turn(request), deadline)).await {
             Ok(Ok(answer)) => Ok(answer),
             // The leader is too old, or gone. The transaction goes on without a turn.
             Ok(Err(_)) | Err(_) => Ok(response(None)),
@@ -38,7 +42,7 @@ impl Shared {
     pub(super) async fn turn_as_leader(
         self: &Arc<Self>,
         request: TurnRequest,
-        until: Instant,
+        deadline: Instant,
     ) -> Result<reply::Kind> {
         if let Some(id) = request.release {
             drop(self.turns.take(id));
@@ -48,7 +52,7 @@ impl Shared {
         let Some(place) = group.is_leader().then(|| self.turns.enter_turn(keys)).flatten() else {
             return Ok(response(None));
         };
-        if env::timeout(half_of(until), place.reached()).await.is_err() || !group.is_leader() {
+        if env::timeout(half_of(deadline), place.reached()).await.is_err() || !group.is_leader() {
             return Ok(response(None));
         }
         // Nobody can guess the id, and it means nothing to the next leader.
@@ -69,7 +73,7 @@ impl Shared {
         &self,
         group: &Group,
         change: Change,
-        until: Instant,
+        deadline: Instant,
     ) -> Result<reply::Kind> {
         let command::Kind::Write(write) = &change.kind else { return propose(group, change).await };
         let place = match change.turn.and_then(|id| self.turns.take(id)) {
@@ -78,7 +82,7 @@ impl Shared {
         };
         if place.has_earlier() {
             // After that time the write goes first, and the turns may fail.
-            drop(Box::pin(env::timeout(half_of(until).min(HOLD_MAX), place.reached())).await);
+            drop(Box::pin(env::timeout(half_of(deadline).min(HOLD_MAX), place.reached())).await);
         }
         propose(group, change).await
     }
@@ -89,6 +93,6 @@ fn response(id: Option<u64>) -> reply::Kind {
 }
 
 /// Half of the time that a call has left.
-fn half_of(until: Instant) -> Duration {
-    until.saturating_duration_since(env::now()) / 2
+fn half_of(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(env::now()) / 2
 }

@@ -21,47 +21,51 @@ use crate::state::Shared;
 use crate::{env, peers};
 
 /// How long a write waits for room on the disk. It is refused before its call ends, so the client learns the cause.
-const ROOM_WAIT_MAX: Duration = Duration::from_secs(7);
+const SPACE_WAIT_MAX: Duration = Duration::from_secs(7);
 
 impl Shared {
     /// Has a command applied, by this node or by the leader.
-    pub(crate) async fn command(self: &Arc<Self>, mut change: Change, until: Instant) -> Result<reply::Kind> {
+    pub(crate) async fn command(
+        self: &Arc<Self>,
+        mut change: Change,
+        deadline: Instant,
+    ) -> Result<reply::Kind> {
         let group = self.group()?;
         let is_alone = group.is_alone();
-        let open = (change.request.is_none() && !is_alone).then(|| self.outgoing.begin());
+        let open = (change.request.is_none() && !is_alone).then(|| self.request_ids.begin());
         if let Some(open) = &open {
             change.request = Some(open.id.clone());
         }
         let can_repeat = change.request.is_some();
         let mut is_unknown = false;
         loop {
-            let attempt = env::timeout_at(until, self.attempt(&group, &change, until)).await;
+            let attempt = env::timeout_at(deadline, self.attempt(&group, &change, deadline)).await;
             let error = match attempt {
                 Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(error)) => error,
                 Err(_) => return Err(out_of_time(true)),
             };
             is_unknown |= error.is_outcome_unknown();
-            let error = self.check_belongs().err().unwrap_or(error);
-            let passes =
+            let error = self.check_not_removed().err().unwrap_or(error);
+            let is_retryable =
                 matches!(error.kind(), ErrorKind::NotLeader | ErrorKind::Unavailable | ErrorKind::TimedOut);
-            if !passes || (error.is_outcome_unknown() && !can_repeat) || self.is_closing() {
+            if !is_retryable || (error.is_outcome_unknown() && !can_repeat) || self.is_closing() {
                 return Err(if is_unknown { error.with_unknown_outcome() } else { error });
             }
-            if env::now() + AGAIN >= until {
+            if env::now() + AGAIN >= deadline {
                 return Err(if is_unknown { out_of_time(true) } else { error });
             }
             env::sleep(AGAIN).await;
         }
     }
 
-    async fn attempt(&self, group: &Group, change: &Change, until: Instant) -> Result<reply::Kind> {
+    async fn attempt(&self, group: &Group, change: &Change, deadline: Instant) -> Result<reply::Kind> {
         if group.is_leader() {
-            return self.propose_in_order(group, change.clone(), until).await;
+            return self.propose_in_order(group, change.clone(), deadline).await;
         }
         let state = group.state();
         match state.leader_hint() {
-            Some(leader) => Box::pin(self.forward(leader, change.clone().into_call(), until)).await,
+            Some(leader) => Box::pin(self.forward(leader, change.clone().into_call(), deadline)).await,
             None => Err(no_leader(&state)),
         }
     }
@@ -71,10 +75,10 @@ impl Shared {
         &self,
         leader: wire::LeaderHint,
         kind: call::Kind,
-        until: Instant,
+        deadline: Instant,
     ) -> Result<reply::Kind> {
         let mut client = peers::client(self.channel(&leader.address)?);
-        let left = until.saturating_duration_since(env::now());
+        let left = deadline.saturating_duration_since(env::now());
         let call = wire::Call {
             number: 0,
             timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
@@ -82,7 +86,7 @@ impl Shared {
         };
         let request = wire::ForwardRequest { header: Some(self.me.header(leader.id)), call: Some(call) };
         let answer = client.forward(request).await.map_err(|status| {
-            self.me.hear_refusal(status.message());
+            self.me.note_refused(status.message());
             let text = format!(
                 "node {} at {}, which leads, does not answer: {}",
                 leader.id,
@@ -152,8 +156,8 @@ pub(crate) async fn propose(group: &Group, change: Change) -> Result<reply::Kind
         Box::pin(group.require_level(level)).await?;
     }
     // A node that is not the leader refuses the change for that reason, so it needs no room.
-    let _room = match group.is_leader() && takes_room(&kind) {
-        true => Some(group.room().admit_within(bytes_of(&kind) as u64, ROOM_WAIT_MAX).await?),
+    let _admission = match group.is_leader() && needs_space(&kind) {
+        true => Some(group.space().admit_or_wait(bytes_of(&kind) as u64, SPACE_WAIT_MAX).await?),
         false => None,
     };
     let time_ns = group.time_now();
@@ -181,9 +185,9 @@ pub(crate) async fn propose(group: &Group, change: Change) -> Result<reply::Kind
 }
 
 /// Whether a change needs disk space beyond its log entry. Deletes, prunes and clock entries do not.
-fn takes_room(kind: &command::Kind) -> bool {
+fn needs_space(kind: &command::Kind) -> bool {
     use operation::Kind;
-    let gives = |operation: &wire::Operation| {
+    let frees_space = |operation: &wire::Operation| {
         matches!(
             operation.kind,
             Some(
@@ -201,7 +205,7 @@ fn takes_room(kind: &command::Kind) -> bool {
     match kind {
         command::Kind::Write(write)
         | command::Kind::LargeWrite(write)
-        | command::Kind::ExtendedWrite(write) => !write.operations.iter().all(gives),
+        | command::Kind::ExtendedWrite(write) => !write.operations.iter().all(frees_space),
         command::Kind::Clock(_) | command::Kind::PruneBatches(_) => false,
     }
 }

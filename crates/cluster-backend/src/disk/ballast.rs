@@ -25,7 +25,7 @@ impl Ballast {
     }
 
     /// Releases the blocks. If that fails, the start continues without them.
-    pub(crate) fn give_up(&self) {
+    pub(crate) fn release(&self) {
         self.path.discard();
     }
 
@@ -44,7 +44,7 @@ impl Ballast {
         }
         let taken = take(&self.path, wanted);
         if taken.is_err() {
-            self.give_up();
+            self.release();
         }
         taken
     }
@@ -72,11 +72,11 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn f09_what_is_held_grows_with_the_node_and_leaves_half_of_the_room() {
+    fn f09_the_ballast_grows_with_the_node_and_leaves_half_of_the_free_space() {
         let dir = tempfile::tempdir().unwrap();
         let ballast = Ballast::at(DiskPath::new(dir.path().join("ballast")));
         let held = || std::fs::metadata(dir.path().join("ballast")).map_or(0, |found| found.len() / MIB);
-        ballast.give_up();
+        ballast.release();
         ballast.hold(0, 1_000 * MIB, 8 * MIB).unwrap();
         assert_eq!(held(), 1, "a new node takes little");
         ballast.hold(16 * MIB, 1_000 * MIB, 8 * MIB).unwrap();
@@ -85,7 +85,7 @@ mod tests {
         assert_eq!(held(), 4, "it is nearly as much");
         ballast.hold(1_000 * MIB, 1_000 * MIB, 8 * MIB).unwrap();
         assert_eq!(held(), 8);
-        ballast.give_up();
+        ballast.release();
         assert_eq!(held(), 0);
         ballast.hold(1_000 * MIB, 6 * MIB, 8 * MIB).unwrap();
         assert_eq!(held(), 3);

@@ -10,4 +10,4 @@ mod ballast;
 pub(crate) mod space;
 
 pub(crate) use ballast::Ballast;
-pub(crate) use space::DiskRoom;
+pub(crate) use space::DiskSpace;

@@ -32,24 +32,24 @@ const AGAIN: Duration = Duration::from_millis(20);
 
 /// The free space on the disk of a directory.
 #[derive(Debug)]
-pub(crate) struct DiskRoom {
+pub(crate) struct DiskSpace {
     path: DiskPath,
     total_bytes: u64,
     free_bytes: AtomicU64,
     /// Bytes of admitted writes without a result.
     admitted_bytes: AtomicU64,
     /// Bytes of writes admitted since the last measurement.
-    unseen_bytes: AtomicU64,
+    unmeasured_bytes: AtomicU64,
     is_low: AtomicBool,
     /// Whether so many other voters lack room that no majority has any.
     is_majority_low: AtomicBool,
     /// Whether the node may still free space: it has not tried since the disk became low.
-    is_making_room: AtomicBool,
+    is_reclaiming: AtomicBool,
     /// Since when no write has found room.
     short_since: Mutex<Option<Instant>>,
 }
 
-impl DiskRoom {
+impl DiskSpace {
     /// Measures the disk of `path`, which must exist.
     pub(crate) fn of(path: &DiskPath) -> Result<Self> {
         // With a descriptor of its own, a measurement works while the process has none left.
@@ -58,19 +58,19 @@ impl DiskRoom {
     }
 
     fn new(path: &DiskPath, total_bytes: u64, free_bytes: u64) -> Self {
-        let room = Self {
+        let space = Self {
             path: path.clone(),
             total_bytes,
             free_bytes: AtomicU64::new(free_bytes),
             admitted_bytes: AtomicU64::new(0),
-            unseen_bytes: AtomicU64::new(0),
+            unmeasured_bytes: AtomicU64::new(0),
             is_low: AtomicBool::new(false),
             is_majority_low: AtomicBool::new(false),
-            is_making_room: AtomicBool::new(true),
+            is_reclaiming: AtomicBool::new(true),
             short_since: Mutex::new(None),
         };
-        room.note(free_bytes);
-        room
+        space.note(free_bytes);
+        space
     }
 
     /// The length of a segment. It is chosen so that two logs do not allocate most of a small disk in
@@ -113,7 +113,7 @@ impl DiskRoom {
 
     /// Whether there is too little room for puts, and none will be freed soon.
     pub(crate) fn is_full(&self) -> bool {
-        self.is_low() && !self.is_making_room.load(Ordering::Relaxed)
+        self.is_low() && !self.is_reclaiming.load(Ordering::Relaxed)
     }
 
     /// Whether to free space now, so that puts need not be refused.
@@ -122,8 +122,8 @@ impl DiskRoom {
     }
 
     /// Measures the free space.
-    pub(crate) fn look(&self) -> Result<()> {
-        self.unseen_bytes.store(0, Ordering::Relaxed);
+    pub(crate) fn measure(&self) -> Result<()> {
+        self.unmeasured_bytes.store(0, Ordering::Relaxed);
         self.note(free_bytes(&self.path)?);
         Ok(())
     }
@@ -143,12 +143,12 @@ impl DiskRoom {
     }
 
     /// Whether a write should wait a moment, because the node is about to free space.
-    fn is_making_room(&self) -> bool {
-        self.is_making_room.load(Ordering::Relaxed) && !self.is_majority_low.load(Ordering::Relaxed)
+    fn is_reclaiming(&self) -> bool {
+        self.is_reclaiming.load(Ordering::Relaxed) && !self.is_majority_low.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_making_room(&self, is_making_room: bool) {
-        self.is_making_room.store(is_making_room, Ordering::Relaxed);
+    pub(crate) fn set_reclaiming(&self, is_reclaiming: bool) {
+        self.is_reclaiming.store(is_reclaiming, Ordering::Relaxed);
     }
 
     /// Admits a write that needs room. It counts until the guard is dropped.
@@ -156,14 +156,14 @@ impl DiskRoom {
     /// # Errors
     ///
     /// [`ErrorKind::DiskFull`] if there is too little room. Nothing was written.
-    fn admit(&self, bytes: u64) -> Result<Taken<'_>> {
-        let unseen = self.unseen_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+    fn admit(&self, bytes: u64) -> Result<Admission<'_>> {
+        let unseen = self.unmeasured_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if unseen > self.kept_bytes() / 16 {
             // If the measurement fails, the write itself will find out.
-            self.look().unwrap_or_default();
+            self.measure().unwrap_or_default();
         }
         let admitted = self.admitted_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let taken = Taken { room: self, bytes };
+        let taken = Admission { space: self, bytes };
         let wanted = self.kept_bytes().saturating_add(admitted.saturating_mul(WRITTEN_TIMES));
         match self.refusal(wanted) {
             Some(text) => Err(Error::new(ErrorKind::DiskFull, text)),
@@ -173,9 +173,9 @@ impl DiskRoom {
 
     /// The same, but waits while the node may still free space. `limit` counts from the first write that found no
     /// room, because a client gives up each attempt sooner and repeats it.
-    pub(crate) async fn admit_within(&self, bytes: u64, limit: Duration) -> Result<Taken<'_>> {
+    pub(crate) async fn admit_or_wait(&self, bytes: u64, limit: Duration) -> Result<Admission<'_>> {
         let short_since = || self.short_since.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut until = None;
+        let mut deadline = None;
         loop {
             let refusal = match self.admit(bytes) {
                 Ok(taken) => {
@@ -184,8 +184,9 @@ impl DiskRoom {
                 }
                 Err(refusal) => refusal,
             };
-            let until = *until.get_or_insert_with(|| *short_since().get_or_insert_with(env::now) + limit);
-            if !self.is_making_room() || env::now() >= until {
+            let deadline =
+                *deadline.get_or_insert_with(|| *short_since().get_or_insert_with(env::now) + limit);
+            if !self.is_reclaiming() || env::now() >= deadline {
                 return Err(refusal);
             }
             env::sleep(AGAIN).await;
@@ -214,14 +215,14 @@ impl DiskRoom {
 
 /// An admitted write.
 #[derive(Debug)]
-pub(crate) struct Taken<'r> {
-    room: &'r DiskRoom,
+pub(crate) struct Admission<'r> {
+    space: &'r DiskSpace,
     bytes: u64,
 }
 
-impl Drop for Taken<'_> {
+impl Drop for Admission<'_> {
     fn drop(&mut self) {
-        self.room.admitted_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.space.admitted_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -255,78 +256,78 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn room(total_mib: u64, free_mib: u64) -> DiskRoom {
+    fn space(total_mib: u64, free_mib: u64) -> DiskSpace {
         // This path cannot be measured, so the free space stays as the test sets it.
-        DiskRoom::new(&DiskPath::new("/dev/null/none"), total_mib * MIB, free_mib * MIB)
+        DiskSpace::new(&DiskPath::new("/dev/null/none"), total_mib * MIB, free_mib * MIB)
     }
 
     /// Regression: a node ended when its disk was full, and could not start again, because there was no room
     /// even for the deletes that would have freed some.
     #[test]
-    fn f09_puts_are_refused_while_there_is_room_for_deletes() {
+    fn f09_puts_are_refused_while_there_is_space_for_deletes() {
         for (total, kept) in [(200, 25), (1 << 20, 256)] {
-            let room = room(total, kept + 11);
-            room.admit(5 * MIB).expect("it fits twice");
-            let first = room.admit(5 * MIB).expect("what is written is not counted twice");
+            let space = space(total, kept + 11);
+            space.admit(5 * MIB).expect("it fits twice");
+            let first = space.admit(5 * MIB).expect("what is written is not counted twice");
             assert_eq!(
-                room.admit(MIB).unwrap_err().kind(),
+                space.admit(MIB).unwrap_err().kind(),
                 ErrorKind::DiskFull,
                 "the first is not written yet"
             );
             drop(first);
-            room.note(kept * MIB - 1);
-            assert!(room.is_low());
-            assert_eq!(room.admit(0).unwrap_err().kind(), ErrorKind::DiskFull);
-            room.note(kept * MIB + 1);
-            assert!(room.is_low(), "a little more is no reason yet");
-            room.note(2 * kept * MIB);
-            room.admit(MIB).expect("there is room again");
+            space.note(kept * MIB - 1);
+            assert!(space.is_low());
+            assert_eq!(space.admit(0).unwrap_err().kind(), ErrorKind::DiskFull);
+            space.note(kept * MIB + 1);
+            assert!(space.is_low(), "a little more is no reason yet");
+            space.note(2 * kept * MIB);
+            space.admit(MIB).expect("there is room again");
         }
     }
 
     #[test]
-    fn f09_without_a_majority_that_has_room_nothing_is_put() {
-        let room = room(1_000, 900);
-        room.set_majority_low(true);
-        assert_eq!(room.admit(1).unwrap_err().kind(), ErrorKind::DiskFull);
-        room.set_majority_low(false);
-        room.admit(1).unwrap();
+    fn f09_puts_need_a_majority_with_free_space() {
+        let space = space(1_000, 900);
+        space.set_majority_low(true);
+        assert_eq!(space.admit(1).unwrap_err().kind(), ErrorKind::DiskFull);
+        space.set_majority_low(false);
+        space.admit(1).unwrap();
     }
 
     /// A write that was larger than the room above the reserve waited until its call ended. Its client then heard
     /// of an unknown outcome, and not of the full disk.
     #[tokio::test]
     async fn f09_a_write_that_never_fits_is_refused_as_that() {
-        let room = room(64, 9);
-        assert!(room.is_making_room() && !room.is_low());
-        let admitted = tokio::time::timeout(Duration::from_secs(60), room.admit_within(MIB, AGAIN)).await;
+        let space = space(64, 9);
+        assert!(space.is_reclaiming() && !space.is_low());
+        let admitted = tokio::time::timeout(Duration::from_secs(60), space.admit_or_wait(MIB, AGAIN)).await;
         assert_eq!(admitted.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
     }
 
     /// A client gives up an attempt after three seconds, and each attempt had seven seconds to wait for room. So the
     /// client never heard of the full disk.
     #[tokio::test(start_paused = true)]
-    async fn f09_the_attempts_of_a_write_share_one_wait_for_room() {
-        let (room, second) = (room(64, 9), Duration::from_secs(1));
-        let attempt = || tokio::time::timeout(3 * second, room.admit_within(MIB, 7 * second));
+    async fn f09_the_attempts_of_a_write_share_one_wait_for_space() {
+        let (space, second) = (space(64, 9), Duration::from_secs(1));
+        let attempt = || tokio::time::timeout(3 * second, space.admit_or_wait(MIB, 7 * second));
         assert!(attempt().await.is_err() && attempt().await.is_err());
         assert_eq!(attempt().await.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
-        room.admit_within(1, second).await.unwrap();
+        space.admit_or_wait(1, second).await.unwrap();
         assert!(attempt().await.is_err(), "a new shortage has a new wait");
     }
 
     #[test]
     fn segments_are_short_on_a_small_disk() {
         assert_eq!(
-            [10, 200, 1_000, 1 << 20].map(|total| room(total, total).segment_bytes() / MIB),
+            [10, 200, 1_000, 1 << 20].map(|total| space(total, total).segment_bytes() / MIB),
             [1, 6, 31, 64]
         );
     }
 
     #[test]
     fn a_disk_says_how_full_it_is() {
-        let room = DiskRoom::of(&DiskPath::new(std::env::temp_dir())).unwrap();
-        assert!(room.total_bytes >= room.free_bytes());
-        assert!(DiskRoom::of(&DiskPath::new("/dev/null/none")).is_err());
+        let space = DiskSpace::of(&DiskPath::new(std::env::temp_dir())).unwrap();
+        assert!(space.total_bytes >= space.free_bytes());
+        assert!(DiskSpace::of(&DiskPath::new("/dev/null/none")).is_err());
     }
 }

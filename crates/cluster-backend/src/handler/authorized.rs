@@ -1,4 +1,4 @@
-//! `Admitted`: answers the calls that the client's token permits.
+//! `Authorized`: answers the calls that the client's token permits.
 //!
 //! Invariant: each call is checked immediately before it is executed, and each message of a watch before it
 //! is sent. Revoking a token therefore also ends its open streams.
@@ -14,7 +14,7 @@ use pentad_client::wire::complete::watch_request::Filter;
 use pentad_client::wire::complete::{Call, NewestFirstRequest, Reply, WatchRequest};
 use tonic::Request;
 
-use super::call_handler::Answers;
+use super::call_handler::CallHandler;
 use super::summaries::Summary;
 use crate::access::Access;
 use crate::calls::reply_to;
@@ -28,20 +28,20 @@ pub(crate) fn access_of<T>(request: &Request<T>) -> Access {
 
 /// A service, and the rights of one client.
 #[derive(Clone)]
-pub(crate) struct Admitted<A> {
-    answers: A,
+pub(crate) struct Authorized<A> {
+    handler: A,
     access: Access,
 }
 
-impl<A: Answers> Admitted<A> {
-    /// Limits `answers` to the rights of this request.
-    pub(crate) fn new<T>(answers: &A, request: &Request<T>) -> Self {
-        Self::with_access(answers, access_of(request))
+impl<A: CallHandler> Authorized<A> {
+    /// Limits `handler` to the rights of this request.
+    pub(crate) fn new<T>(handler: &A, request: &Request<T>) -> Self {
+        Self::with_access(handler, access_of(request))
     }
 
-    /// The answers of `answers` that `access` permits.
-    pub(crate) fn with_access(answers: &A, access: Access) -> Self {
-        Self { answers: answers.clone(), access }
+    /// The answers of `handler` that `access` permits.
+    pub(crate) fn with_access(handler: &A, access: Access) -> Self {
+        Self { handler: handler.clone(), access }
     }
 
     /// The rights of the client.
@@ -50,22 +50,23 @@ impl<A: Answers> Admitted<A> {
     }
 }
 
-impl<A: Answers> Answers for Admitted<A> {
+impl<A: CallHandler> CallHandler for Authorized<A> {
     type Watching = CheckedStream<A::Watching>;
     type NewestFirst = CheckedStream<A::NewestFirst>;
 
     fn call(&self, mut call: Call) -> impl Future<Output = Reply> + Send + 'static {
         let number = call.number;
-        let judged = call
+        let checked = call
             .kind
             .as_mut()
             .map_or(Ok(()), |kind| self.access.narrow_deletes(kind).and_then(|()| self.access.check(kind)));
-        let judged = judged.and_then(|()| self.access.count());
-        let answering = judged.and_then(|()| Summary::of(&call, &self.access)).map(|summary| match summary {
-            // Boxed, because the future of every call is as large as its largest path.
-            Some(summary) => Either::Left(Box::pin(summary.answer(self.answers.clone()))),
-            None => Either::Right(self.answers.call(call)),
-        });
+        let checked = checked.and_then(|()| self.access.count());
+        let answering =
+            checked.and_then(|()| Summary::of(&call, &self.access)).map(|summary| match summary {
+                // Boxed, because the future of every call is as large as its largest path.
+                Some(summary) => Either::Left(Box::pin(summary.answer(self.handler.clone()))),
+                None => Either::Right(self.handler.call(call)),
+            });
         let access = self.access.clone();
         async move {
             let mut answer = match answering {
@@ -92,31 +93,31 @@ impl<A: Answers> Answers for Admitted<A> {
             Some(Filter::Key(key) | Filter::Prefix(key)) => key.clone(),
             None => bytes::Bytes::new(),
         };
-        self.access.check_told(&namespace, &prefix)?;
+        self.access.check_stream_rights(&namespace, &prefix)?;
         self.access.count()?;
-        let told = self.answers.watch(namespace, request).await?;
-        Ok(CheckedStream { told: Some(Box::pin(told)), access: self.access.clone() })
+        let stream = self.handler.watch(namespace, request).await?;
+        Ok(CheckedStream { stream: Some(Box::pin(stream)), access: self.access.clone() })
     }
 
     async fn newest_first(&self, request: NewestFirstRequest) -> Result<Self::NewestFirst, Failure> {
-        self.access.check_told(&request.namespace, b"")?;
+        self.access.check_stream_rights(&request.namespace, b"")?;
         self.access.count()?;
-        let told = self.answers.newest_first(request).await?;
-        Ok(CheckedStream { told: Some(Box::pin(told)), access: self.access.clone() })
+        let stream = self.handler.newest_first(request).await?;
+        Ok(CheckedStream { stream: Some(Box::pin(stream)), access: self.access.clone() })
     }
 
     fn check_stream(&self, cluster_id: &[u8], group_id: u64) -> Result<(), Failure> {
-        self.answers.check_stream(cluster_id, group_id)
+        self.handler.check_stream(cluster_id, group_id)
     }
 
     fn limits(&self) -> ServiceLimits {
-        self.answers.limits()
+        self.handler.limits()
     }
 }
 
 /// A stream that ends when its token becomes invalid.
 pub(crate) struct CheckedStream<S> {
-    told: Option<Pin<Box<S>>>,
+    stream: Option<Pin<Box<S>>>,
     access: Access,
 }
 
@@ -124,10 +125,10 @@ impl<T, S: Stream<Item = Result<T, Failure>>> Stream for CheckedStream<S> {
     type Item = Result<T, Failure>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Some(told) = &mut self.told else { return Poll::Ready(None) };
-        let message = std::task::ready!(told.poll_next_unpin(context));
+        let Some(stream) = &mut self.stream else { return Poll::Ready(None) };
+        let message = std::task::ready!(stream.poll_next_unpin(context));
         if let Err(failure) = self.access.check_scope(None) {
-            self.told = None;
+            self.stream = None;
             return Poll::Ready(Some(Err(failure)));
         }
         Poll::Ready(message)

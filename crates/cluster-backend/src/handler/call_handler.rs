@@ -1,4 +1,4 @@
-//! `Answers`: the interface between the service `Keys` and its data. The node implements it; tests use a
+//! `CallHandler`: the interface between the service `Keys` and its data. The node implements it; tests use a
 //! plain store instead.
 
 use futures_util::Stream;
@@ -14,7 +14,7 @@ use crate::state::ServiceLimits;
 /// The reply has the number of its call and arrives within the call's `timeout_ms`, or within the
 /// implementation's own limit if that is lower. The future of a call may be dropped; nobody needs its outcome
 /// then.
-pub(crate) trait Answers: Clone + Send + Sync + Unpin + 'static {
+pub(crate) trait CallHandler: Clone + Send + Sync + Unpin + 'static {
     /// The stream of a watch.
     type Watching: Stream<Item = Result<WatchResponse, Failure>> + Send + 'static;
     /// The stream of entries by age.

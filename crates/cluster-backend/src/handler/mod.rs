@@ -12,5 +12,5 @@ mod call_handler;
 mod node;
 mod summaries;
 
-pub(crate) use authorized::{Admitted, access_of};
-pub(crate) use call_handler::Answers;
+pub(crate) use authorized::{Authorized, access_of};
+pub(crate) use call_handler::CallHandler;

@@ -1,4 +1,4 @@
-//! `Answers` for the node itself.
+//! `CallHandler` for the node itself.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use futures_util::Stream;
 use pentad_client::Failure;
 use pentad_client::wire::complete::{Call, NewestFirstRequest, Reply, WatchRequest, WatchResponse};
 
-use super::call_handler::Answers;
+use super::call_handler::CallHandler;
 use crate::error::{Error, ErrorKind};
 use crate::reads::{NewestFirst, Watching, keyspace};
 use crate::state::{ServiceLimits, Shared};
-use crate::telemetry::OpenOne;
+use crate::telemetry::OpenGuard;
 
 /// A watch that ends when the node is removed from its cluster, because a removed node receives no new
 /// commits.
@@ -20,7 +20,7 @@ pub(crate) struct UntilRemoved {
     watching: Option<Watching>,
     removal: Pin<Box<dyn Future<Output = ()> + Send>>,
     shared: Arc<Shared>,
-    _open: OpenOne,
+    _open: OpenGuard,
 }
 
 impl Stream for UntilRemoved {
@@ -29,16 +29,16 @@ impl Stream for UntilRemoved {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Some(watching) = &mut self.watching else { return Poll::Ready(None) };
         // Send the pending events first.
-        if let Poll::Ready(told) = Pin::new(watching).poll_next(context) {
-            return Poll::Ready(told);
+        if let Poll::Ready(message) = Pin::new(watching).poll_next(context) {
+            return Poll::Ready(message);
         }
         ready!(self.removal.as_mut().poll(context));
         self.watching = None;
-        Poll::Ready(self.shared.check_belongs().err().map(|error| Err(error.into())))
+        Poll::Ready(self.shared.check_not_removed().err().map(|error| Err(error.into())))
     }
 }
 
-impl Answers for Arc<Shared> {
+impl CallHandler for Arc<Shared> {
     type Watching = UntilRemoved;
     type NewestFirst = NewestFirst;
 
@@ -51,7 +51,7 @@ impl Answers for Arc<Shared> {
     /// when the node is removed from its cluster. The client then continues from its position, here or at
     /// another node.
     async fn watch(&self, namespace: String, request: WatchRequest) -> Result<UntilRemoved, Failure> {
-        self.check_belongs()?;
+        self.check_not_removed()?;
         let store = keyspace(&self.group()?.view().store(), &namespace)?;
         let watching = Watching::new(&store, request)?;
         Ok(UntilRemoved {

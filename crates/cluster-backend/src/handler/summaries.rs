@@ -12,7 +12,7 @@ use pentad_client::wire::complete::{
     call,
 };
 
-use super::call_handler::Answers;
+use super::call_handler::CallHandler;
 use crate::access::Access;
 use crate::calls::reply_to;
 
@@ -57,16 +57,16 @@ impl Summary {
     }
 
     /// Computes the reply from reads of the covered keys.
-    pub(crate) async fn answer(self, answers: impl Answers) -> Reply {
+    pub(crate) async fn answer(self, handler: impl CallHandler) -> Reply {
         let answered = match &self.request {
-            Request::Extent(request) => self.extent(&answers, *request).await,
-            Request::Estimate(request) => self.estimate(&answers, request).await,
+            Request::Extent(request) => self.extent(&handler, *request).await,
+            Request::Estimate(request) => self.estimate(&handler, request).await,
         };
         reply_to(self.number, answered.unwrap_or_else(Kind::Failure))
     }
 
-    async fn extent(&self, answers: &impl Answers, request: ExtentRequest) -> Result<Kind, Failure> {
-        let Kind::Extent(mut extent) = self.read(answers, Read::Extent(request)).await? else {
+    async fn extent(&self, handler: &impl CallHandler, request: ExtentRequest) -> Result<Kind, Failure> {
+        let Kind::Extent(mut extent) = self.read(handler, Read::Extent(request)).await? else {
             return Err(unexpected());
         };
         if !self.prefix.is_empty() {
@@ -77,35 +77,39 @@ impl Summary {
                 consistency: Consistency::Eventual.into(),
                 ..RangeRequest::default()
             };
-            extent.live_keys = self.range(answers, count).await?.count;
+            extent.live_keys = self.range(handler, count).await?.count;
         }
         Ok(Kind::Extent(extent))
     }
 
     /// Counts the keys, and takes their average size from the first rows.
-    async fn estimate(&self, answers: &impl Answers, request: &RangeRequest) -> Result<Kind, Failure> {
+    async fn estimate(&self, handler: &impl CallHandler, request: &RangeRequest) -> Result<Kind, Failure> {
         let RangeRequest { bounds, consistency, at_sequence, .. } = request.clone();
         let all = RangeRequest { bounds, consistency, at_sequence, ..RangeRequest::default() };
-        let counted = self.range(answers, RangeRequest { count_only: true, ..all.clone() }).await?;
+        let counted = self.range(handler, RangeRequest { count_only: true, ..all.clone() }).await?;
         let sample = RangeRequest { limit: SAMPLE_ROWS, consistency: Consistency::Eventual.into(), ..all };
-        let rows = self.range(answers, sample).await?.rows;
+        let rows = self.range(handler, sample).await?.rows;
         let sample_bytes: usize = rows.iter().map(|row| row.key.len() + row.value.len()).sum();
         let bytes = counted.count.saturating_mul(sample_bytes as u64) / (rows.len() as u64).max(1);
         let estimate = Some(Estimate { keys: counted.count, bytes });
         Ok(Kind::Range(RangeResponse { estimate, count: 0, ..counted }))
     }
 
-    async fn range(&self, answers: &impl Answers, request: RangeRequest) -> Result<RangeResponse, Failure> {
-        match self.read(answers, Read::Range(request)).await? {
+    async fn range(
+        &self,
+        handler: &impl CallHandler,
+        request: RangeRequest,
+    ) -> Result<RangeResponse, Failure> {
+        match self.read(handler, Read::Range(request)).await? {
             Kind::Range(response) => Ok(response),
             _ => Err(unexpected()),
         }
     }
 
-    async fn read(&self, answers: &impl Answers, read: Read) -> Result<Kind, Failure> {
+    async fn read(&self, handler: &impl CallHandler, read: Read) -> Result<Kind, Failure> {
         let kind = call::Kind::Within(WithinRequest { namespace: self.namespace.clone(), kind: Some(read) });
         let call = Call { number: self.number, timeout_ms: self.timeout_ms, kind: Some(kind) };
-        match answers.call(call).await.kind {
+        match handler.call(call).await.kind {
             Some(Kind::Failure(failure)) => Err(failure),
             kind => kind.ok_or_else(unexpected),
         }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use pentad_client::wire::complete as wire;
 
 use super::members::combine_health;
-use super::writability::judge;
+use super::writability::writability_of;
 use crate::error::Result;
 use crate::peers::VERSIONS;
 use crate::raft::Group;
@@ -50,7 +50,7 @@ impl Shared {
             is_member: state.member(me.node_id).is_some(),
             snapshots_installed: group.view().progress().installs,
             puts_refused: self.refuses_puts(&group, &state).unwrap_or_default(),
-            disk_free_bytes: Some(group.room().free_bytes()),
+            disk_free_bytes: Some(group.space().free_bytes()),
             replica: store.incarnation().to_vec().into(),
             differing: self.differences.nodes(),
             health: self.member_health(&state),
@@ -89,9 +89,9 @@ impl Shared {
         let state = group.state();
         let me = self.me.now();
         let asked = state.members.iter().map(|member| self.status_of(&group, &member.info));
-        let told = join_all(asked).await;
-        let writability = judge(&state, &told);
-        let members = state.members.iter().zip(&told).map(|(member, status)| {
+        let statuses = join_all(asked).await;
+        let writability = writability_of(&state, &statuses);
+        let members = state.members.iter().zip(&statuses).map(|(member, status)| {
             let role = match (status, member.is_voter) {
                 (_, false) => wire::Role::Learner,
                 _ if state.leader == Some(member.info.id) => wire::Role::Leader,
@@ -118,8 +118,8 @@ impl Shared {
             leader_id: state.leader,
             cluster_id: me.cluster_id.clone(),
             writability: Some(writability),
-            health: combine_health(&state, &told),
+            health: combine_health(&state, &statuses),
         };
-        Ok((members, told))
+        Ok((members, statuses))
     }
 }

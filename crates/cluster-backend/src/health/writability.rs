@@ -19,7 +19,7 @@ impl Shared {
         }
         // A full disk can also be the cause of a stall, and says more.
         let silent = silence(state, self.silent_max());
-        silent.or_else(|| group.room().refuses_puts()).or_else(|| self.why_no_commits(state)).or_else(|| {
+        silent.or_else(|| group.space().refuses_puts()).or_else(|| self.why_no_commits(state)).or_else(|| {
             self.certificate_fault().map(|why| format!("clients refuse the certificate of the leader: {why}"))
         })
     }
@@ -66,8 +66,8 @@ pub(crate) fn stall(state: &State, silent_max: Duration) -> Option<String> {
     }
     let voters = || state.members.iter().filter(|member| member.is_voter);
     let others = voters().filter(|member| state.leader != Some(member.info.id));
-    let (there, silent): (Vec<_>, Vec<_>) = others.partition(|member| member.is_responsive(silent_max));
-    let behind = there.into_iter().filter(|member| is_behind(state, member, silent_max));
+    let (responsive, silent): (Vec<_>, Vec<_>) = others.partition(|member| member.is_responsive(silent_max));
+    let behind = responsive.into_iter().filter(|member| is_behind(state, member, silent_max));
     let behind: Vec<String> =
         behind.map(|member| described(member, &problem(member).unwrap_or_default())).collect();
     let (all, able) = (voters().count(), voters().count() - silent.len() - behind.len());
@@ -79,7 +79,7 @@ pub(crate) fn stall(state: &State, silent_max: Duration) -> Option<String> {
 }
 
 /// Whether the cluster accepts writes, based on the status of each member.
-pub(crate) fn judge(state: &State, answers: &[Option<wire::StatusResponse>]) -> wire::Writability {
+pub(crate) fn writability_of(state: &State, answers: &[Option<wire::StatusResponse>]) -> wire::Writability {
     let members = || state.members.iter().zip(answers);
     let voters = members().filter(|(member, _)| member.is_voter).count();
     let silent = members().filter(|(member, answer)| member.is_voter && answer.is_none());

@@ -72,9 +72,9 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_told_in_the_unit_that_fits() {
-        let told =
+    fn durations_are_shown_in_the_unit_that_fits() {
+        let reported =
             [Some(250), Some(2_500), Some(2_500_000), None].map(|us| at_most(us.map(Duration::from_micros)));
-        assert_eq!(told, ["250 µs", "2.5 ms", "2.5 s", "over 10 s"]);
+        assert_eq!(reported, ["250 µs", "2.5 ms", "2.5 s", "over 10 s"]);
     }
 }

@@ -53,15 +53,15 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
 }
 
 async fn accept(shared: Arc<Shared>, listener: tokio::net::TcpListener) {
-    let places = [(Purpose::Monitoring, CONNECTIONS_MAX)];
-    let mut listener = Listener::new(listener, &places, Arc::clone(&shared.telemetry.refusals));
+    let permits = [(Purpose::Monitoring, CONNECTIONS_MAX)];
+    let mut listener = Listener::new(listener, &permits, Arc::clone(&shared.telemetry.refusals));
     loop {
-        let Accepted { stream, place, .. } = listener.accept().await;
+        let Accepted { stream, permit, .. } = listener.accept().await;
         let shared = Arc::clone(&shared);
         env::spawn(async move {
             // A client that is too slow or does not use HTTP needs no response.
             drop(tokio::time::timeout(CONNECTION_MAX, serve(shared, stream)).await);
-            drop(place);
+            drop(permit);
         });
     }
 }

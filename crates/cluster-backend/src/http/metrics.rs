@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use pentad_engine::Stats;
 
 use super::exposition::Exposition;
-use crate::disk::DiskRoom;
+use crate::disk::DiskSpace;
 use crate::raft::{Group, State};
 use crate::state::Shared;
 use crate::telemetry::{CALLS, Process, Reason};
@@ -32,7 +32,7 @@ pub(super) fn text(shared: &Shared) -> String {
         consensus(&mut out, shared, &group, &state);
         members(&mut out, shared, &state);
         store(&mut out, &group.view().store().stats());
-        disk(&mut out, group.room());
+        disk(&mut out, group.space());
     }
     process(&mut out);
     out.finish()
@@ -237,10 +237,10 @@ fn store(out: &mut Exposition, stats: &Stats) {
     }
 }
 
-fn disk(out: &mut Exposition, room: &DiskRoom) {
-    out.gauge("pentad_disk_free_bytes", "Free bytes on the disk of the node.", room.free_bytes());
-    out.gauge("pentad_disk_size_bytes", "Size of the disk of the node.", room.total_bytes());
-    out.gauge("pentad_disk_kept_bytes", "Puts are refused while less than this is free.", room.kept_bytes());
+fn disk(out: &mut Exposition, space: &DiskSpace) {
+    out.gauge("pentad_disk_free_bytes", "Free bytes on the disk of the node.", space.free_bytes());
+    out.gauge("pentad_disk_size_bytes", "Size of the disk of the node.", space.total_bytes());
+    out.gauge("pentad_disk_kept_bytes", "Puts are refused while less than this is free.", space.kept_bytes());
 }
 
 /// Metrics of the process, under the names that all exporters use.

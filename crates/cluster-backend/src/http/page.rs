@@ -4,48 +4,48 @@ use pentad_client::wire::{Role, Writability};
 
 use super::amounts::{at_most, bytes, count, rate, time};
 use super::markup::Markup;
-use super::page_data::{Facts, Member};
+use super::page_data::{Member, PageData};
 use crate::telemetry::Severity;
 
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
 
 /// Renders the page. Style and script carry `nonce`.
-pub(super) fn render(facts: &Facts, nonce: &str) -> String {
+pub(super) fn render(data: &PageData, nonce: &str) -> String {
     let mut page = Markup::default();
-    let verdict = if facts.writability.is_writable { "accepts writes" } else { "accepts no writes" };
+    let verdict = if data.writability.is_writable { "accepts writes" } else { "accepts no writes" };
     page.raw("<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n");
     page.raw("<meta name=\"viewport\" content=\"width=device-width\">\n<meta name=\"color-scheme\" content=\"light dark\">\n");
     page.raw("<noscript><meta http-equiv=\"refresh\" content=\"5\"></noscript>\n<title>");
-    page.text(&name(facts)).text(": ").text(verdict).raw("</title>\n<style nonce=\"").text(nonce).raw("\">");
+    page.text(&name(data)).text(": ").text(verdict).raw("</title>\n<style nonce=\"").text(nonce).raw("\">");
     page.raw(STYLE)
         .raw("</style>\n</head>\n<body>\n<header>\n<h1>Pentad <span>")
-        .text(&name(facts))
+        .text(&name(data))
         .raw("</span></h1>\n<p>");
-    page.text(&facts.me.address).text(" · version ").text(env!("CARGO_PKG_VERSION"));
+    page.text(&data.me.address).text(" · version ").text(env!("CARGO_PKG_VERSION"));
     page.raw("</p>\n</header>\n<p id=\"lost\" role=\"alert\" hidden>This node does not answer. The page shows its last state.</p>\n<main>\n");
-    writes(&mut page, facts);
-    members(&mut page, facts);
-    calls(&mut page, facts);
-    node(&mut page, facts);
-    events(&mut page, facts);
+    writes(&mut page, data);
+    members(&mut page, data);
+    calls(&mut page, data);
+    node(&mut page, data);
+    events(&mut page, data);
     page.raw("<p class=\"note\">As of <time>")
-        .text(&time(facts.now))
+        .text(&time(data.now))
         .raw("</time> UTC</p>\n</main>\n<footer>");
     page.raw("<a href=\"/metrics\">Metrics</a> <a href=\"/livez\">Live</a> <a href=\"/readyz\">Ready</a></footer>\n");
     page.raw("<script nonce=\"").text(nonce).raw("\">").raw(SCRIPT).raw("</script>\n</body>\n</html>\n");
     page.finish()
 }
 
-fn name(facts: &Facts) -> String {
-    match facts.me.node_id {
+fn name(data: &PageData) -> String {
+    match data.me.node_id {
         0 => "a node without a cluster".to_owned(),
         id => format!("node {id}"),
     }
 }
 
-fn writes(page: &mut Markup, facts: &Facts) {
-    let Writability { is_writable, why_not, warning } = &facts.writability;
+fn writes(page: &mut Markup, data: &PageData) {
+    let Writability { is_writable, why_not, warning } = &data.writability;
     page.raw(match (is_writable, warning.is_empty()) {
         (true, true) => "<p class=\"verdict well\"><strong>The cluster accepts writes.</strong>",
         (true, false) => "<p class=\"verdict warned\"><strong>The cluster accepts writes.</strong> ",
@@ -65,14 +65,14 @@ fn sentence(text: &str) -> String {
     format!("{first}{}{end}", letters.as_str())
 }
 
-fn members(page: &mut Markup, facts: &Facts) {
-    if facts.members.is_empty() {
+fn members(page: &mut Markup, data: &PageData) {
+    if data.members.is_empty() {
         return;
     }
     page.raw("<section>\n<h2>Members</h2>\n<div class=\"wide\"><table>\n<thead><tr><th scope=\"col\">Node<th scope=\"col\">Address");
     page.raw("<th scope=\"col\">Role<th scope=\"col\">State<th scope=\"col\" class=\"n\">Entries behind");
     page.raw("<th scope=\"col\" class=\"n\">Free on disk<th scope=\"col\">Version</tr></thead>\n<tbody>\n");
-    for Member { member, status, health } in &facts.members {
+    for Member { member, status, health } in &data.members {
         let role = match member.role() {
             Role::Leader => "leader",
             Role::Follower => "follower",
@@ -80,14 +80,14 @@ fn members(page: &mut Markup, facts: &Facts) {
             Role::Learner => "learner",
             Role::Unspecified => "not known",
         };
-        let differs = facts.differing.contains(&member.id);
+        let differs = data.differing.contains(&member.id);
         page.raw(if status.is_some() && !differs && health.problem.is_empty() {
             "<tr>"
         } else {
             "<tr class=\"ill\">"
         });
         page.raw("<th scope=\"row\">").text(&member.id.to_string());
-        page.raw(if member.id == facts.me.node_id { " <small>this one</small>" } else { "" });
+        page.raw(if member.id == data.me.node_id { " <small>this one</small>" } else { "" });
         page.raw("<td>").text(&member.address);
         match status {
             None => {
@@ -95,7 +95,7 @@ fn members(page: &mut Markup, facts: &Facts) {
                 page.raw("<td>–<td>does not answer<td class=\"n\">–<td class=\"n\">–");
             }
             Some(status) => {
-                let behind = facts.last_log.saturating_sub(status.applied_index.unwrap_or(0));
+                let behind = data.last_log.saturating_sub(status.applied_index.unwrap_or(0));
                 let free = status.disk_free_bytes.map_or_else(|| "not known".to_owned(), bytes);
                 let condition = match health.problem.as_str() {
                     _ if differs => "holds other data than the others",
@@ -112,14 +112,14 @@ fn members(page: &mut Markup, facts: &Facts) {
     page.raw("</tbody>\n</table></div>\n</section>\n");
 }
 
-fn calls(page: &mut Markup, facts: &Facts) {
+fn calls(page: &mut Markup, data: &PageData) {
     page.raw("<section>\n<h2>Calls to this node in the last minute</h2>\n");
-    if facts.calls.is_empty() {
+    if data.calls.is_empty() {
         page.raw("<p>None.</p>\n");
     } else {
         page.raw("<div class=\"wide\"><table>\n<thead><tr><th scope=\"col\">Call<th scope=\"col\" class=\"n\">A second");
         page.raw("<th scope=\"col\" class=\"n\">Half within<th scope=\"col\" class=\"n\">99 % within</tr></thead>\n<tbody>\n");
-        for call in &facts.calls {
+        for call in &data.calls {
             page.raw("<tr><th scope=\"row\">")
                 .text(call.call)
                 .raw("<td class=\"n\">")
@@ -132,17 +132,17 @@ fn calls(page: &mut Markup, facts: &Facts) {
     page.raw("</section>\n");
 }
 
-fn node(page: &mut Markup, facts: &Facts) {
-    let Some(stats) = &facts.stats else { return };
+fn node(page: &mut Markup, data: &PageData) {
+    let Some(stats) = &data.stats else { return };
     page.raw("<section>\n<h2>This node</h2>\n<dl>\n");
-    let memory = facts.process.resident_bytes.map_or_else(|| "not known".to_owned(), bytes);
+    let memory = data.process.resident_bytes.map_or_else(|| "not known".to_owned(), bytes);
     for (name, value) in [
         ("Keys", count(stats.keys)),
-        ("Commits a second", rate(facts.applied_per_second)),
+        ("Commits a second", rate(data.applied_per_second)),
         ("Store on disk", bytes(stats.disk_bytes)),
         ("Free after compaction", bytes(stats.dead_bytes)),
-        ("Free on disk", bytes(facts.disk_free_bytes)),
-        ("Puts are refused below", bytes(facts.disk_kept_bytes)),
+        ("Free on disk", bytes(data.disk_free_bytes)),
+        ("Puts are refused below", bytes(data.disk_kept_bytes)),
         ("Memory", memory),
         ("Memory of the indexes", bytes(stats.index_bytes)),
     ] {
@@ -152,19 +152,19 @@ fn node(page: &mut Markup, facts: &Facts) {
     let checkpoint =
         stats.checkpoint_failure.iter().map(|why| format!("No checkpoint could be written: {why}"));
     let poisoned = stats.poisoned.then(|| "The disk has failed, and the store accepts no writes.".to_owned());
-    for trouble in checkpoint.chain(stats.upkeep_failures.iter().cloned()).chain(poisoned) {
-        page.raw("<p class=\"ill\">").text(&trouble).raw("</p>\n");
+    for warning in checkpoint.chain(stats.upkeep_failures.iter().cloned()).chain(poisoned) {
+        page.raw("<p class=\"ill\">").text(&warning).raw("</p>\n");
     }
     page.raw("</section>\n");
 }
 
-fn events(page: &mut Markup, facts: &Facts) {
+fn events(page: &mut Markup, data: &PageData) {
     page.raw("<section>\n<h2>Events <small>in UTC</small></h2>\n");
-    if facts.events.is_empty() {
+    if data.events.is_empty() {
         page.raw("<p>None since this node was started.</p>\n");
     } else {
         page.raw("<ol reversed>\n");
-        for event in &facts.events {
+        for event in &data.events {
             page.raw(match event.severity {
                 Severity::Info => "<li>",
                 Severity::Warning => "<li class=\"ill\">",

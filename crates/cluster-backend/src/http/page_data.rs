@@ -12,7 +12,7 @@ use crate::telemetry::{CallRate, Event, Process};
 
 /// The state of the node and its cluster at one moment.
 #[derive(Debug)]
-pub(super) struct Facts {
+pub(super) struct PageData {
     pub(super) now: SystemTime,
     pub(super) me: wire::NodeIdentity,
     pub(super) writability: Writability,
@@ -39,20 +39,20 @@ pub(super) struct Member {
     pub(super) health: wire::MemberHealth,
 }
 
-impl Facts {
+impl PageData {
     /// Asks all members for their status. Members that do not respond in time are shown as such.
     pub(super) async fn gather(shared: &Arc<Shared>) -> Self {
         let refuses = |why_not: String| Writability { why_not, ..Writability::default() };
         let (members, mut writability) = match shared.members_and_answers().await {
-            Ok((told, answers)) => {
-                let members = told.members.into_iter().zip(answers).zip(told.health);
+            Ok((reported, answers)) => {
+                let members = reported.members.into_iter().zip(answers).zip(reported.health);
                 let members =
                     members.map(|((member, status), health)| Member { member, status, health }).collect();
-                (members, told.writability.unwrap_or_default())
+                (members, reported.writability.unwrap_or_default())
             }
             Err(error) => (Vec::new(), refuses(error.to_string())),
         };
-        if let Err(error) = shared.check_belongs() {
+        if let Err(error) = shared.check_not_removed() {
             writability = refuses(error.to_string());
         }
         let group = shared.group().ok();
@@ -71,8 +71,8 @@ impl Facts {
             applied_per_second: telemetry.recent.applied_per_second(applied),
             calls: telemetry.recent.calls(&telemetry.calls),
             stats: group.as_ref().map(|group| group.view().store().stats()),
-            disk_free_bytes: group.as_ref().map_or(0, |group| group.room().free_bytes()),
-            disk_kept_bytes: group.as_ref().map_or(0, |group| group.room().kept_bytes()),
+            disk_free_bytes: group.as_ref().map_or(0, |group| group.space().free_bytes()),
+            disk_kept_bytes: group.as_ref().map_or(0, |group| group.space().kept_bytes()),
             process: Process::now(),
             events: telemetry.events.newest(),
         }

@@ -9,7 +9,7 @@ use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue}
 use hyper::{Method, Response, StatusCode};
 use tokio::time::Instant;
 
-use super::page_data::Facts;
+use super::page_data::PageData;
 use super::{metrics, page};
 use crate::error::{Error, ErrorKind, Result};
 use crate::raft::Certainty;
@@ -63,10 +63,10 @@ async fn ready(shared: &Shared) -> Result<()> {
             format!("clients refuse the certificate of this node: {why}"),
         ));
     }
-    shared.check_belongs()?;
+    shared.check_not_removed()?;
     let group = shared.group()?;
-    let until = Instant::now() + READY_MAX;
-    shared.catch_up(&group, Certainty::Confirmed, until).await?;
+    let deadline = Instant::now() + READY_MAX;
+    shared.catch_up(&group, Certainty::Confirmed, deadline).await?;
     shared.check_commits().await
 }
 
@@ -76,7 +76,7 @@ async fn status_page(shared: &Arc<Shared>) -> Response<Full<Bytes>> {
         Ok(id) => id.iter().map(|byte| format!("{byte:02x}")).collect(),
         Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     };
-    let html = page::render(&Facts::gather(shared).await, &nonce);
+    let html = page::render(&PageData::gather(shared).await, &nonce);
     let mut response = respond(StatusCode::OK, HTML, html);
     let policy = format!(
         "default-src 'none'; style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; connect-src 'self'; base-uri 'none'; form-action \

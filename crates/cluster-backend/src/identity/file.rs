@@ -14,7 +14,7 @@ use pentad_client::security::Credentials;
 use pentad_client::wire;
 use prost::Message;
 
-use super::membership_status::Belonging;
+use super::membership_status::MembershipStatus;
 use crate::env::{Channel, DiskPath};
 use crate::error::{Error, ErrorKind, Result};
 use crate::{peers, random};
@@ -129,20 +129,20 @@ impl Identity {
 
 /// The identity of this node, shared by all its tasks.
 #[derive(Debug)]
-pub(crate) struct Me {
+pub(crate) struct LocalNode {
     path: DiskPath,
     current: ArcSwap<Identity>,
     /// Held during a change.
     changing: Mutex<()>,
     /// The local address for outgoing connections, if the system would choose another. Not stored.
-    speaks_from: OnceLock<IpAddr>,
+    source_address: OnceLock<IpAddr>,
     /// The certificates for connections to other nodes; unset without encryption. Not stored.
     credentials: OnceLock<Arc<Credentials>>,
     /// Not stored.
-    belonging: Belonging,
+    membership_status: MembershipStatus,
 }
 
-impl Me {
+impl LocalNode {
     /// Reads the identity from the file at `path`. `None` if the file does not exist.
     ///
     /// # Errors
@@ -176,9 +176,9 @@ impl Me {
             path: path.clone(),
             current,
             changing: Mutex::new(()),
-            speaks_from: OnceLock::new(),
+            source_address: OnceLock::new(),
             credentials: OnceLock::new(),
-            belonging: Belonging::default(),
+            membership_status: MembershipStatus::default(),
         })
     }
 
@@ -188,7 +188,7 @@ impl Me {
     ///
     /// A description of the invalid address.
     pub(crate) fn channel(&self, address: &str) -> std::result::Result<Channel, String> {
-        peers::channel(address, self.speaks_from.get().copied(), self.credentials.get())
+        peers::channel(address, self.source_address.get().copied(), self.credentials.get())
     }
 
     /// The certificates of the node; `None` without encryption.
@@ -197,13 +197,13 @@ impl Me {
     }
 
     /// Sets the certificates of the node.
-    pub(crate) fn encrypts_with(&self, credentials: Arc<Credentials>) {
+    pub(crate) fn set_credentials(&self, credentials: Arc<Credentials>) {
         // Called once, when the node starts.
         self.credentials.get_or_init(|| credentials);
     }
 
     /// Sets the address that the node listens on.
-    pub(crate) fn listens_on(&self, address: IpAddr) {
+    pub(crate) fn set_listen_address(&self, address: IpAddr) {
         if !address.is_loopback() {
             // For other machines the system chooses the right address.
             return;
@@ -211,23 +211,23 @@ impl Me {
         // A socket that is bound before it connects occupies a whole port, and ports are limited.
         if ![IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)].contains(&address) {
             // Called once, when the node starts.
-            self.speaks_from.get_or_init(|| address);
+            self.source_address.get_or_init(|| address);
         }
     }
 
     /// The statements of other nodes about this one.
-    pub(crate) fn belonging(&self) -> &Belonging {
-        &self.belonging
+    pub(crate) fn membership_status(&self) -> &MembershipStatus {
+        &self.membership_status
     }
 
     /// Evaluates why another node refuses this one.
-    pub(crate) fn hear_refusal(&self, why: &str) {
-        self.belonging.hear_refusal(self.now().node_id, why);
+    pub(crate) fn note_refused(&self, why: &str) {
+        self.membership_status.note_refused(self.now().node_id, why);
     }
 
     /// Waits until the node is removed from its cluster.
     pub(crate) fn removal(&self) -> impl Future<Output = ()> + Send + 'static {
-        self.belonging.removal()
+        self.membership_status.removal()
     }
 
     /// Whether the node has recorded that it is or was a member.
@@ -276,14 +276,14 @@ mod tests {
     fn an_identity_comes_back() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = DiskPath::new(dir.path().join("node"));
-        assert!(Me::load(&path).expect("nothing there").is_none());
-        let me = Me::create(&path, identity()).expect("written");
+        assert!(LocalNode::load(&path).expect("nothing there").is_none());
+        let me = LocalNode::create(&path, identity()).expect("written");
         me.change(|identity| {
             identity.stage = Stage::Member;
             Ok(())
         })
         .expect("written");
-        let again = Me::load(&path).expect("read").expect("there").now();
+        let again = LocalNode::load(&path).expect("read").expect("there").now();
         assert_eq!(again, me.now());
         assert_eq!(again.stage, Stage::Member);
     }

@@ -17,7 +17,7 @@ pub(crate) fn removed(node: &wire::NodeIdentity) -> String {
 
 /// The reports of other nodes about this node.
 #[derive(Debug, Default)]
-pub(super) struct Belonging {
+pub(super) struct MembershipStatus {
     is_removed: watch::Sender<bool>,
     /// A member of another cluster that takes this node for a member of its own.
     pub(crate) claim: watch::Sender<Option<Claim>>,
@@ -30,17 +30,17 @@ pub(crate) struct Claim {
     pub(crate) node_id: u32,
 }
 
-impl Belonging {
+impl MembershipStatus {
     /// Evaluates why another node refuses the node `id`.
-    pub(crate) fn hear_refusal(&self, id: u32, why: &str) {
+    pub(crate) fn note_refused(&self, id: u32, why: &str) {
         if why.contains(REMOVED) && why.contains(&format!("node {id} at ")) {
             self.note_removed(id);
         }
     }
 
     pub(crate) fn note_removed(&self, id: u32) {
-        let is_news = self.is_removed.send_if_modified(|is_removed| !std::mem::replace(is_removed, true));
-        if is_news {
+        let is_first = self.is_removed.send_if_modified(|is_removed| !std::mem::replace(is_removed, true));
+        if is_first {
             tracing::warn!(
                 node = id,
                 "this node was removed from its cluster, and answers no calls any more"
@@ -69,12 +69,12 @@ mod tests {
 
     #[test]
     fn f23_a_node_hears_that_it_was_removed_and_not_that_others_were() {
-        let belonging = Belonging::default();
+        let membership_status = MembershipStatus::default();
         let node = |node_id| wire::NodeIdentity { node_id, address: "a:1".into(), ..Default::default() };
-        belonging.hear_refusal(2, &removed(&node(3)));
-        belonging.hear_refusal(2, "node 2 at a:1 belongs to another cluster");
-        assert!(!belonging.is_removed());
-        belonging.hear_refusal(2, &removed(&node(2)));
-        assert!(belonging.is_removed());
+        membership_status.note_refused(2, &removed(&node(3)));
+        membership_status.note_refused(2, "node 2 at a:1 belongs to another cluster");
+        assert!(!membership_status.is_removed());
+        membership_status.note_refused(2, &removed(&node(2)));
+        assert!(membership_status.is_removed());
     }
 }

@@ -8,5 +8,5 @@
 mod file;
 mod membership_status;
 
-pub(crate) use file::{Identity, Me, Stage};
+pub(crate) use file::{Identity, LocalNode, Stage};
 pub(crate) use membership_status::{Claim, removed};

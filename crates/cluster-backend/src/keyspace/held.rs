@@ -29,12 +29,12 @@ const NODE_VIEWS_MAX: usize = 16_384;
 
 /// The limits that all streams of a node share.
 #[derive(Clone, Debug)]
-pub(crate) struct ViewRoom {
+pub(crate) struct ViewLimits {
     views: Arc<Semaphore>,
     listings: Arc<Semaphore>,
 }
 
-impl ViewRoom {
+impl ViewLimits {
     /// `listings` has a permit for each listing by age.
     pub(crate) fn new(listings: Arc<Semaphore>) -> Self {
         Self { views: Arc::new(Semaphore::new(NODE_VIEWS_MAX)), listings }
@@ -44,7 +44,7 @@ impl ViewRoom {
 #[derive(Clone)]
 pub(crate) struct HeldViews {
     slots: Arc<Mutex<HashMap<u64, Arc<Slot>>>>,
-    room: ViewRoom,
+    limits: ViewLimits,
 }
 
 type Slot = Mutex<Option<Holding>>;
@@ -56,8 +56,8 @@ struct Holding {
 }
 
 impl HeldViews {
-    pub(crate) fn new(room: ViewRoom) -> Self {
-        Self { slots: Arc::default(), room }
+    pub(crate) fn new(limits: ViewLimits) -> Self {
+        Self { slots: Arc::default(), limits }
     }
 
     /// Executes `call` if it is a release. That needs no right, and does not count against the rate of a token.
@@ -96,8 +96,8 @@ impl HeldViews {
 
     fn slot(&self, id: u64) -> Option<Arc<Slot>> {
         let mut slots = locked(&self.slots);
-        let has_room = id != 0 && (slots.len() < STREAM_VIEWS_MAX || slots.contains_key(&id));
-        has_room.then(|| Arc::clone(slots.entry(id).or_default()))
+        let has_capacity = id != 0 && (slots.len() < STREAM_VIEWS_MAX || slots.contains_key(&id));
+        has_capacity.then(|| Arc::clone(slots.entry(id).or_default()))
     }
 
     async fn page(
@@ -127,7 +127,7 @@ impl HeldViews {
         self.keep(holder, &view, None);
         let cursor = own.and_then(|slot| locked(slot).as_mut()?.cursor.take());
         let mut cursor = cursor.filter(|cursor| cursor.page == request.page).unwrap_or_default();
-        let page = cursor.next_page(&view, request, &self.room.listings).await?;
+        let page = cursor.next_page(&view, request, &self.limits.listings).await?;
         let is_held = (page.has_more || request.hold) && self.keep(own, &view, Some(cursor));
         if !is_held && request.hold && matches!(request.kind, Some(Kind::Open(_))) {
             let text = format!(
@@ -144,7 +144,7 @@ impl HeldViews {
         match &mut *slot {
             Some(holding) => holding.cursor = cursor,
             None => {
-                let permit = Arc::clone(&self.room.views).try_acquire_owned().ok();
+                let permit = Arc::clone(&self.limits.views).try_acquire_owned().ok();
                 *slot = permit.map(|_permit| Holding { view: view.clone(), cursor, _permit });
             }
         }

@@ -23,12 +23,12 @@ use tokio::task::unconstrained;
 
 use crate::access::Access;
 use crate::error::failure_in;
-use crate::handler::{Admitted, Answers as _};
+use crate::handler::{Authorized, CallHandler as _};
 use crate::state::Shared;
 use crate::telemetry::Timer;
 
 /// After this many reads that have not waited, a thread lets its other tasks run.
-const READS_PER_TURN: u32 = 128;
+const READS_PER_YIELD: u32 = 128;
 
 #[derive(Clone)]
 pub(crate) struct Host {
@@ -61,16 +61,16 @@ impl Host {
     pub(super) async fn store(&self, consistency: Consistency) -> Result<Arc<Store>, Failure> {
         let consistency = consistency.into();
         if consistency == wire::Consistency::Eventual {
-            take_turns().await;
+            yield_periodically().await;
         }
-        let until = Shared::end_of_read();
+        let deadline = Shared::read_deadline();
         if let Some(store) = unconstrained(self.shared.store_at_once(consistency)).await {
             return Ok(store);
         }
         let shared = Arc::clone(&self.shared);
         let waiting = Box::pin(self.run(async move {
-            shared.check_belongs()?;
-            shared.store_for(consistency, until).await
+            shared.check_not_removed()?;
+            shared.store_for(consistency, deadline).await
         }));
         Ok(waiting.await.ok_or_else(stopped)??)
     }
@@ -97,8 +97,8 @@ impl Host {
         if matches!(self.access, Access::Full) {
             return Ok(());
         }
-        let within = wire::WithinRequest { namespace: name.to_owned(), kind: Some(read()) };
-        self.access.check(&call::Kind::Within(within))
+        let request = wire::WithinRequest { namespace: name.to_owned(), kind: Some(read()) };
+        self.access.check(&call::Kind::Within(request))
     }
 
     /// Admits a view of a namespace. Only the reads on it count against the rate.
@@ -174,7 +174,7 @@ impl CompleteCaller for Host {
     async fn call_complete(&self, kind: call::Kind) -> Result<reply::Kind, Failure> {
         let outcome_unknown = kind.is_write();
         let call = wire::Call { number: 0, timeout_ms: 0, kind: Some(kind) };
-        let answering = Admitted::with_access(&self.shared, self.access.clone()).call(call);
+        let answering = Authorized::with_access(&self.shared, self.access.clone()).call(call);
         match self.run(answering).await.and_then(|reply| reply.kind) {
             Some(reply::Kind::Failure(failure)) => Err(failure),
             Some(kind) => Ok(kind),
@@ -214,11 +214,11 @@ pub(super) fn stopped() -> Failure {
 
 /// Yields now and then, in a way that suits every executor. Otherwise a loop of reads that never wait would starve
 /// the other tasks of its thread.
-async fn take_turns() {
+async fn yield_periodically() {
     thread_local! {
         static READS: Cell<u32> = const { Cell::new(0) };
     }
-    let mut is_due = READS.replace(READS.get().wrapping_add(1)) % READS_PER_TURN == READS_PER_TURN - 1;
+    let mut is_due = READS.replace(READS.get().wrapping_add(1)) % READS_PER_YIELD == READS_PER_YIELD - 1;
     poll_fn(|context| {
         if !std::mem::take(&mut is_due) {
             return Poll::Ready(());

@@ -17,6 +17,6 @@ mod tests;
 mod view;
 mod watch;
 
-pub(crate) use held::{HeldViews, ViewRoom};
+pub(crate) use held::{HeldViews, ViewLimits};
 pub(crate) use host::Host;
 pub(crate) use replica::Replica;

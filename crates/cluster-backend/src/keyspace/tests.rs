@@ -16,7 +16,7 @@ use pentad_keyspace::{
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use super::{HeldViews, Host, Replica, ViewRoom};
+use super::{HeldViews, Host, Replica, ViewLimits};
 use crate::Node;
 use crate::access::{Access, Bearer, Rates, TokenStore};
 use crate::telemetry::Reason;
@@ -117,7 +117,7 @@ async fn f24_a_writer_sees_metadata_only_while_it_prepares_writes_and_reads_coun
 async fn f24_the_views_of_a_client_are_checked_against_the_token_and_are_limited() {
     let (_dir, node) = start().await;
     let (host, _) = shop(&node, Scope::Read, 0);
-    let views = HeldViews::new(ViewRoom::new(Arc::new(Semaphore::new(1))));
+    let views = HeldViews::new(ViewLimits::new(Arc::new(Semaphore::new(1))));
     let call = |id, kind| {
         let request = ViewRequest { id, hold: id > 0, kind: Some(kind), ..Default::default() };
         ViewCall { consistency: pentad_client::Consistency::Eventual.into(), request: Some(request) }

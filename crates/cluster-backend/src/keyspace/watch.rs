@@ -17,7 +17,7 @@ use tokio::task::{JoinHandle, unconstrained};
 
 use super::host::Host;
 use crate::reads::keyspace;
-use crate::telemetry::OpenOne;
+use crate::telemetry::OpenGuard;
 
 /// The interval of progress reports.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -30,7 +30,7 @@ pub(super) struct ReplicaWatch {
     watch: Box<dyn Watch>,
     /// A timer on the threads of the node; `None` after the end of the watch.
     tick: Option<JoinHandle<()>>,
-    _open: OpenOne,
+    _open: OpenGuard,
 }
 
 impl ReplicaWatch {
@@ -39,7 +39,7 @@ impl ReplicaWatch {
             WatchFilter::Key(key) | WatchFilter::Prefix(key) => &key[..],
             WatchFilter::All => b"",
         };
-        host.access.check_told(name, prefix)?;
+        host.access.check_stream_rights(name, prefix)?;
         host.access.count()?;
         let store = host.store(Consistency::Linearizable).await?;
         let watch = Directory::new(keyspace(&store, name)?).watch(request.clone()).await?;
@@ -65,7 +65,7 @@ impl ReplicaWatch {
             Poll::Pending => match ready!(unconstrained(&mut *timer).poll_unpin(context)) {
                 Ok(()) => {
                     *timer = tick(&self.host);
-                    self.host.shared.check_belongs().map_err(Failure::from)?;
+                    self.host.shared.check_not_removed().map_err(Failure::from)?;
                     Some(Event::Progress(self.watch.resume_at()))
                 }
                 // The node was shut down.

@@ -27,15 +27,15 @@ const FAST_AGAIN: Duration = Duration::from_secs(30);
 const LEADERLESS: Duration = Duration::from_secs(5);
 
 /// Events to report.
-type Told = Vec<(Severity, String)>;
+type Reports = Vec<(Severity, String)>;
 
 /// The observed state at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Sight {
+struct Observation {
     me: u32,
     term: u64,
     leader: Option<u32>,
-    members: BTreeMap<u32, Seen>,
+    members: BTreeMap<u32, MemberObservation>,
     is_leaderless: bool,
     /// Whether this node is the leader but no majority responds.
     is_cut_off: bool,
@@ -47,7 +47,7 @@ struct Sight {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Seen {
+struct MemberObservation {
     address: String,
     is_voter: bool,
     /// `None` if this node does not know.
@@ -62,8 +62,8 @@ struct Seen {
 
 /// The previous state, and the start of conditions that have to last before they are reported.
 #[derive(Debug, Default)]
-struct Lookout {
-    last: Option<Sight>,
+struct Monitor {
+    last: Option<Observation>,
     led_since: Option<Instant>,
     leaderless_since: Option<Instant>,
     slow_at: Option<Instant>,
@@ -74,7 +74,7 @@ struct Lookout {
 /// Observes the cluster until the runtime ends.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut ticks = env::interval(ROUND);
-    let mut lookout = Lookout::default();
+    let mut monitor = Monitor::default();
     loop {
         ticks.tick().await;
         let Ok(group) = shared.group() else { continue };
@@ -83,17 +83,17 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             continue;
         }
         group.sample_lag(&state);
-        let sight = lookout.look(&shared, &group, &state);
-        lookout.count(&shared, &state, &sight);
-        for (severity, text) in differences(lookout.last.as_ref(), &sight) {
+        let observation = monitor.observe(&shared, &group, &state);
+        monitor.count(&shared, &state, &observation);
+        for (severity, text) in differences(monitor.last.as_ref(), &observation) {
             shared.telemetry.events.add(severity, text);
         }
-        lookout.last = Some(sight);
+        monitor.last = Some(observation);
     }
 }
 
-impl Lookout {
-    fn look(&mut self, shared: &Shared, group: &Group, state: &State) -> Sight {
+impl Monitor {
+    fn observe(&mut self, shared: &Shared, group: &Group, state: &State) -> Observation {
         let silent_max = shared.timing.silent_max();
         let led_for = since(&mut self.led_since, state.is_leader());
         let me = shared.me.now().node_id;
@@ -106,7 +106,7 @@ impl Lookout {
             let (id, replication) = (member.info.id, &member.replication);
             let was_lagging =
                 self.last.as_ref().and_then(|last| last.members.get(&id)).is_some_and(|was| was.is_lagging);
-            let seen = Seen {
+            let current = MemberObservation {
                 address: member.info.address.clone(),
                 is_voter: member.is_voter,
                 answers,
@@ -119,7 +119,7 @@ impl Lookout {
                     false => replication.lag > LAG_MAX && answers != Some(false),
                 },
             };
-            (id, seen)
+            (id, current)
         });
         let leaderless_for = since(&mut self.leaderless_since, state.leader.is_none());
 
@@ -129,16 +129,16 @@ impl Lookout {
         }
         self.appends = appends;
 
-        let room = group.room();
-        let scarce = (room.is_scarce() && !room.is_low()).then(|| {
-            let (free, kept) = (room.free_bytes() >> 20, room.kept_bytes() >> 20);
+        let space = group.space();
+        let scarce = (space.is_scarce() && !space.is_low()).then(|| {
+            let (free, kept) = (space.free_bytes() >> 20, space.kept_bytes() >> 20);
             format!(
                 "the disk fills up: {free} MiB are free, and puts are refused when there are less than {kept}"
             )
         });
         let is_cut_off =
             state.is_leader() && !group.is_alone() && state.confirmed.is_some_and(|ago| ago > silent_max);
-        Sight {
+        Observation {
             me,
             term: state.term,
             leader: state.leader,
@@ -152,7 +152,7 @@ impl Lookout {
     }
 
     /// Updates the counters for the metrics.
-    fn count(&mut self, shared: &Shared, state: &State, sight: &Sight) {
+    fn count(&mut self, shared: &Shared, state: &State, observation: &Observation) {
         let telemetry = &shared.telemetry;
         telemetry.recent.sample(&telemetry.calls, state.applied.unwrap_or(0));
         if state.snapshot > self.snapshot && self.last.is_some() {
@@ -160,8 +160,9 @@ impl Lookout {
         }
         self.snapshot = state.snapshot;
         let Some(last) = &self.last else { return };
-        telemetry.elections.fetch_add(sight.term.saturating_sub(last.term), Ordering::Relaxed);
-        if sight.leader.is_some() && (sight.leader, sight.term) != (last.leader, last.term) {
+        telemetry.elections.fetch_add(observation.term.saturating_sub(last.term), Ordering::Relaxed);
+        if observation.leader.is_some() && (observation.leader, observation.term) != (last.leader, last.term)
+        {
             telemetry.leader_changes.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -179,125 +180,128 @@ fn since(begun: &mut Option<Instant>, holds: bool) -> Option<Duration> {
 }
 
 /// The events that lead from one observed state to the next.
-fn differences(before: Option<&Sight>, now: &Sight) -> Told {
-    let (nothing, is_first) = (Sight::default(), before.is_none());
+fn differences(before: Option<&Observation>, now: &Observation) -> Reports {
+    let (nothing, is_first) = (Observation::default(), before.is_none());
     let before = before.unwrap_or(&nothing);
-    let mut told = Told::new();
-    leader(before, now, &mut told);
-    members(before, now, is_first, &mut told);
-    let mut say = |severity, text: &str| told.push((severity, text.to_owned()));
+    let mut reports = Reports::new();
+    leader(before, now, &mut reports);
+    members(before, now, is_first, &mut reports);
+    let mut report = |severity, text: &str| reports.push((severity, text.to_owned()));
     match (before.is_cut_off, now.is_cut_off) {
-        (false, true) => say(
+        (false, true) => report(
             Severity::Warning,
             "no majority of the voters answers this leader: writes and linearizable reads fail",
         ),
         (true, false) if now.leader == Some(now.me) => {
-            say(Severity::Info, "a majority of the voters answers this leader again")
+            report(Severity::Info, "a majority of the voters answers this leader again")
         }
         _ => {}
     }
     match (&before.stall, &now.stall) {
-        (None, Some(why)) => say(Severity::Warning, &format!("the cluster accepts no writes: {why}")),
+        (None, Some(why)) => report(Severity::Warning, &format!("the cluster accepts no writes: {why}")),
         (Some(_), None) if now.leader == Some(now.me) && !now.is_cut_off => {
-            say(Severity::Info, "the cluster commits writes again")
+            report(Severity::Info, "the cluster commits writes again")
         }
         _ => {}
     }
     match (before.is_slow, now.is_slow) {
-        (false, true) => say(
+        (false, true) => report(
             Severity::Warning,
             "the disk is slow: it took more than a second to have entries of the log, and every write waits for that",
         ),
-        (true, false) => say(Severity::Info, "the disk is fast enough again"),
+        (true, false) => report(Severity::Info, "the disk is fast enough again"),
         _ => {}
     }
     if let (None, Some(scarce)) = (&before.scarce, &now.scarce) {
-        say(Severity::Warning, scarce);
+        report(Severity::Warning, scarce);
     }
-    told
+    reports
 }
 
-fn leader(before: &Sight, now: &Sight, told: &mut Told) {
+fn leader(before: &Observation, now: &Observation, reports: &mut Reports) {
     if now.is_leaderless && !before.is_leaderless {
         let text = "the cluster has had no leader for 5 seconds: writes and linearizable reads fail until a majority of the voters reach \
                     each other";
-        told.push((Severity::Warning, text.to_owned()));
+        reports.push((Severity::Warning, text.to_owned()));
     }
     if now.leader == before.leader && now.term == before.term {
         return;
     }
     match now.leader {
         Some(leader) if leader == now.me => {
-            told.push((Severity::Info, format!("this node leads, in term {}", now.term)));
+            reports.push((Severity::Info, format!("this node leads, in term {}", now.term)));
         }
         Some(leader) => {
-            told.push((Severity::Info, format!("{} leads, in term {}", named(now, leader), now.term)));
+            reports.push((Severity::Info, format!("{} leads, in term {}", named(now, leader), now.term)));
         }
         None if before.leader.is_some() => {
-            told.push((Severity::Info, "no leader is known any more; the voters elect one".to_owned()));
+            reports.push((Severity::Info, "no leader is known any more; the voters elect one".to_owned()));
         }
         None => {}
     }
 }
 
-fn members(before: &Sight, now: &Sight, is_first: bool, told: &mut Told) {
-    for (id, seen) in &now.members {
+fn members(before: &Observation, now: &Observation, is_first: bool, reports: &mut Reports) {
+    for (id, current) in &now.members {
         let name = named(now, *id);
         let was = before.members.get(id);
         match was {
-            None if !is_first => told.push((Severity::Info, format!("{name} is a member now"))),
-            Some(was) if seen.is_voter && !was.is_voter => {
-                told.push((Severity::Info, format!("{name} has caught up and is a voter now")));
+            None if !is_first => reports.push((Severity::Info, format!("{name} is a member now"))),
+            Some(was) if current.is_voter && !was.is_voter => {
+                reports.push((Severity::Info, format!("{name} has caught up and is a voter now")));
             }
             _ => {}
         }
-        match (was.and_then(|was| was.answers), seen.answers) {
+        match (was.and_then(|was| was.answers), current.answers) {
             (None | Some(true), Some(false)) => {
-                told.push((Severity::Warning, format!("{name} does not answer the leader")));
+                reports.push((Severity::Warning, format!("{name} does not answer the leader")));
             }
-            (Some(false), Some(true)) => told.push((Severity::Info, format!("{name} answers again"))),
+            (Some(false), Some(true)) => reports.push((Severity::Info, format!("{name} answers again"))),
             _ => {}
         }
         // A node knows this of the others only while it leads, and keeps its counts from one term to the next.
         if *id == now.me || now.leader == Some(now.me) {
             let is_known = *id == now.me || before.leader == now.leader;
-            let unknown = Seen { log_losses: if is_known { 0 } else { seen.log_losses }, ..Seen::default() };
-            replication(&name, was.filter(|_| is_known).unwrap_or(&unknown), seen, told);
+            let unknown = MemberObservation {
+                log_losses: if is_known { 0 } else { current.log_losses },
+                ..MemberObservation::default()
+            };
+            replication(&name, was.filter(|_| is_known).unwrap_or(&unknown), current, reports);
         }
     }
     let gone = before.members.keys().filter(|id| !now.members.contains_key(id) && !now.members.is_empty());
-    told.extend(gone.map(|id| (Severity::Info, format!("{} is no member any more", named(before, *id)))));
+    reports.extend(gone.map(|id| (Severity::Info, format!("{} is no member any more", named(before, *id)))));
 }
 
-fn replication(name: &str, was: &Seen, seen: &Seen, told: &mut Told) {
-    let is_loss = seen.log_losses > was.log_losses || (seen.is_set_back && !was.is_set_back);
+fn replication(name: &str, was: &MemberObservation, current: &MemberObservation, reports: &mut Reports) {
+    let is_loss = current.log_losses > was.log_losses || (current.is_set_back && !was.is_set_back);
     if is_loss {
         let text = format!(
             "{name} has lost log entries that it had acknowledged: was it started from an older image of its disk? It gets them again \
              from the leader"
         );
-        told.push((Severity::Warning, text));
+        reports.push((Severity::Warning, text));
     }
-    if (is_loss || was.is_set_back) && !seen.is_set_back {
-        told.push((Severity::Info, format!("{name} has its lost entries back")));
+    if (is_loss || was.is_set_back) && !current.is_set_back {
+        reports.push((Severity::Info, format!("{name} has its lost entries back")));
     }
-    if let (None, Some(why)) = (&was.refusal, &seen.refusal) {
+    if let (None, Some(why)) = (&was.refusal, &current.refusal) {
         let text = format!(
             "{name} refuses the snapshot that it needs, and stays behind: {why}. The leader sends it again after longer and longer pauses"
         );
-        told.push((Severity::Warning, text));
+        reports.push((Severity::Warning, text));
     }
-    match (was.is_lagging, seen.is_lagging) {
+    match (was.is_lagging, current.is_lagging) {
         (false, true) => {
-            told.push((Severity::Warning, format!("{name} lags more than {} s behind", LAG_MAX.as_secs())))
+            reports.push((Severity::Warning, format!("{name} lags more than {} s behind", LAG_MAX.as_secs())))
         }
-        (true, false) => told.push((Severity::Info, format!("{name} no longer lags"))),
+        (true, false) => reports.push((Severity::Info, format!("{name} no longer lags"))),
         _ => {}
     }
 }
 
-fn named(sight: &Sight, id: u32) -> String {
-    match sight.members.get(&id) {
+fn named(observation: &Observation, id: u32) -> String {
+    match observation.members.get(&id) {
         Some(member) if !member.address.is_empty() => format!("node {id} at {}", member.address),
         _ => format!("node {id}"),
     }

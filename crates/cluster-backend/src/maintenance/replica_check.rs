@@ -78,42 +78,42 @@ fn part(
 
 /// The position of the comparison.
 #[derive(Debug, Default)]
-struct Place {
+struct Position {
     namespace: String,
     start: Bytes,
 }
 
 /// Compares one part every `pause`, as long as the node runs.
 pub(crate) async fn run(shared: Arc<Shared>, pause: Duration) {
-    let (mut place, mut differed) = (Place::default(), 0);
+    let (mut position, mut differed) = (Position::default(), 0);
     loop {
         env::sleep(pause).await;
         let Ok(group) = shared.group() else { continue };
         if !group.is_leader() || group.is_alone() {
-            (place, differed) = (Place::default(), 0);
+            (position, differed) = (Position::default(), 0);
             continue;
         }
-        match shared.compare(&group, &place).await {
-            Ok(Compared { odd, .. }) if !odd.is_empty() && differed + 1 < TIMES => differed += 1,
-            Ok(Compared { odd, next }) => {
-                for node in odd {
-                    let what = match place.namespace.is_empty() {
-                        true => format!("from the key {} on", pentad_engine::escape_key(&place.start)),
-                        false => format!("in the namespace {}", place.namespace),
+        match shared.compare(&group, &position).await {
+            Ok(Compared { differing, .. }) if !differing.is_empty() && differed + 1 < TIMES => differed += 1,
+            Ok(Compared { differing, next }) => {
+                for node in differing {
+                    let what = match position.namespace.is_empty() {
+                        true => format!("from the key {} on", pentad_engine::escape_key(&position.start)),
+                        false => format!("in the namespace {}", position.namespace),
                     };
                     shared.differences.note(node, &what);
                 }
                 differed = 0;
-                let is_over = next.is_none();
-                place = next.unwrap_or_default();
-                if is_over {
+                let is_last = next.is_none();
+                position = next.unwrap_or_default();
+                if is_last {
                     env::sleep(pause * ROUND_PARTS).await;
                 }
             }
             // A namespace was dropped, or the leadership changed.
             Err(error) => {
                 tracing::debug!(%error, "a part of the replicas was not compared");
-                (place, differed) = (Place::default(), 0);
+                (position, differed) = (Position::default(), 0);
             }
         }
     }
@@ -122,16 +122,16 @@ pub(crate) async fn run(shared: Arc<Shared>, pause: Duration) {
 /// The result of one comparison.
 struct Compared {
     /// The nodes that differ from the majority of the responses; all nodes if there is no majority.
-    odd: Vec<u32>,
+    differing: Vec<u32>,
     /// `None` after the last part.
-    next: Option<Place>,
+    next: Option<Position>,
 }
 
 impl Shared {
-    async fn compare(&self, group: &Group, place: &Place) -> Result<Compared> {
+    async fn compare(&self, group: &Group, position: &Position) -> Result<Compared> {
         let store = group.view().store();
         let sequence = store.sequence().0;
-        let (namespace, start) = (place.namespace.clone(), place.start.clone());
+        let (namespace, start) = (position.namespace.clone(), position.start.clone());
         let names = store.namespaces();
         let own = blocking(move || part(&store, sequence, &namespace, &start, None, PART_BYTES));
         let (own, end) = own.await?;
@@ -142,8 +142,8 @@ impl Shared {
             let request = wire::DigestRequest {
                 header: Some(self.me.header(id)),
                 sequence,
-                namespace: place.namespace.clone(),
-                start: place.start.clone(),
+                namespace: position.namespace.clone(),
+                start: position.start.clone(),
                 end: end.clone(),
             };
             let mut client = peers::client(self.channel(address).ok()?);
@@ -155,15 +155,15 @@ impl Shared {
         let mut parts: Vec<(u32, Part)> = join_all(asked).await.into_iter().flatten().collect();
         parts.push((me, own));
         let next = match end {
-            Some(start) => Some(Place { namespace: place.namespace.clone(), start }),
+            Some(start) => Some(Position { namespace: position.namespace.clone(), start }),
             // Namespaces are compared in the order of their names, after the default keyspace.
             None => names
                 .into_iter()
-                .filter(|name| *name > place.namespace)
+                .filter(|name| *name > position.namespace)
                 .min()
-                .map(|namespace| Place { namespace, start: Bytes::new() }),
+                .map(|namespace| Position { namespace, start: Bytes::new() }),
         };
-        Ok(Compared { odd: odd(&parts), next })
+        Ok(Compared { differing: differing(&parts), next })
     }
 
     /// Computes the checksum of a part of this replica, for the leader.
@@ -184,7 +184,7 @@ impl Shared {
 }
 
 /// The nodes that differ from the majority; all nodes if there is no majority.
-fn odd(parts: &[(u32, Part)]) -> Vec<u32> {
+fn differing(parts: &[(u32, Part)]) -> Vec<u32> {
     let same = |part: &Part| parts.iter().filter(|(_, other)| other == part).count();
     let right = parts.iter().map(|(_, part)| part).find(|part| same(part) * 2 > parts.len());
     parts.iter().filter(|(_, part)| Some(part) != right).map(|(id, _)| *id).collect()
@@ -202,9 +202,9 @@ mod tests {
     #[test]
     fn one_of_three_is_odd_and_of_two_nobody_knows_which() {
         let part = |checksum| Part { checksum, rows: 1 };
-        assert_eq!(odd(&[(1, part(7)), (2, part(7)), (3, part(7))]), [0; 0]);
-        assert_eq!(odd(&[(1, part(8)), (2, part(7)), (3, part(7))]), [1]);
-        assert_eq!(odd(&[(1, part(8)), (2, part(7))]), [1, 2]);
-        assert_eq!(odd(&[(1, part(8))]), [0; 0]);
+        assert_eq!(differing(&[(1, part(7)), (2, part(7)), (3, part(7))]), [0; 0]);
+        assert_eq!(differing(&[(1, part(8)), (2, part(7)), (3, part(7))]), [1]);
+        assert_eq!(differing(&[(1, part(8)), (2, part(7))]), [1, 2]);
+        assert_eq!(differing(&[(1, part(8))]), [0; 0]);
     }
 }

@@ -24,7 +24,7 @@ impl Shared {
     /// [`ErrorKind::Unavailable`](crate::ErrorKind::Unavailable) without a majority; other kinds if the
     /// snapshot fails.
     pub(crate) async fn backup(self: &Arc<Self>) -> Result<Arc<SnapshotFiles>> {
-        self.check_belongs()?;
+        self.check_not_removed()?;
         let group = self.group()?;
         self.catch_up(&group, Certainty::Confirmed, Instant::now() + CATCH_UP_MAX).await?;
         group.backup().await

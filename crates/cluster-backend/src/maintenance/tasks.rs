@@ -135,7 +135,7 @@ async fn rounds(shared: Arc<Shared>) {
             && (highest_id >= u64::from(me.node_id) || planted(Bug::OlderMembersMeanRemoval))
             && state.member(me.node_id).is_none()
         {
-            shared.me.belonging().note_removed(me.node_id);
+            shared.me.membership_status().note_removed(me.node_id);
         }
         let is_saving = saving.as_ref().is_some_and(|saving| !saving.is_finished());
         if !is_saving && wants_snapshot(&shared, &group, &state) && asked_at != state.applied {

@@ -62,7 +62,7 @@ impl Shared {
                 if state.member(me.node_id).is_none_or(|member| member.info.address == me.address) {
                     return;
                 }
-                shared.tell_address(&group, &state, &seeds).await;
+                shared.publish_address(&group, &state, &seeds).await;
                 env::sleep(AGAIN).await;
             }
         });
@@ -71,16 +71,16 @@ impl Shared {
 
     /// Greets all members once. Learns the addresses of others that have moved from the seeds, and from the
     /// members that respond.
-    async fn tell_address(&self, group: &Group, state: &State, seeds: &[String]) {
+    async fn publish_address(&self, group: &Group, state: &State, seeds: &[String]) {
         let me = self.me.now().node_id;
         let others = state.members.iter().map(|member| &member.info).filter(|member| member.id != me);
         let known = others.map(|member| group.addresses().now(member.id, &member.address));
         let mut asked: BTreeSet<String> = known.chain(seeds.iter().cloned()).collect();
         let answering = self.find_members(group, state, asked.iter()).await;
         let lists = join_all(answering.iter().map(|address| self.members_of(address))).await;
-        let told: BTreeSet<String> =
+        let learned: BTreeSet<String> =
             lists.into_iter().flatten().filter(|address| asked.insert(address.clone())).collect();
-        self.find_members(group, state, told.iter()).await;
+        self.find_members(group, state, learned.iter()).await;
     }
 
     /// Greets the nodes at these addresses and records which members they are. Returns the addresses that
@@ -155,9 +155,9 @@ impl Shared {
     }
 
     /// Records the address that a greeting node gives for itself.
-    pub(crate) fn hear_greeting(&self, node: &NodeIdentity) {
+    pub(crate) fn note_greeting(&self, node: &NodeIdentity) {
         if let Ok(group) = self.group() {
-            group.hear_address(node);
+            group.note_address(node);
         }
     }
 }

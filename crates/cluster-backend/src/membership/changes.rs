@@ -14,7 +14,7 @@ use std::time::Duration;
 use pentad_client::wire;
 use pentad_client::wire::MemberInfo;
 
-use super::join::goes_by_another;
+use super::join::address_mismatch;
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
@@ -24,13 +24,13 @@ use crate::state::Shared;
 /// How long a learner may take to catch up before its promotion fails.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 /// How many times voters are asked to take over the leadership. Each attempt lasts as long as an election.
-const PASS_ON_TRIES: usize = 6;
+const TRANSFER_TRIES: usize = 6;
 /// The maximum number of missing log entries with which a learner can become a voter.
 const BEHIND_MAX: u64 = 1_000;
 
 impl Shared {
     /// The Raft group and its state, if this node is the leader.
-    fn led(&self) -> Result<(Group, State)> {
+    fn as_leader(&self) -> Result<(Group, State)> {
         let group = self.group()?;
         let state = group.state();
         if state.is_leader() {
@@ -46,15 +46,15 @@ impl Shared {
         Err(Error::new(ErrorKind::NotLeader, text).with_leader(leader))
     }
 
-    /// As `led`, after a majority has confirmed the leadership. Without a majority, a change would wait in
+    /// As `as_leader`, after a majority has confirmed the leadership. Without a majority, a change would wait in
     /// the log and take effect when nobody expects it any more.
-    async fn led_by_majority(&self) -> Result<(Group, State)> {
-        let (group, _) = self.led()?;
+    async fn as_confirmed_leader(&self) -> Result<(Group, State)> {
+        let (group, _) = self.as_leader()?;
         let confirmed = env::timeout(self.timing.silent_max(), group.read_index(Certainty::Confirmed));
         let answer = confirmed.await;
         if !matches!(&answer, Ok(Ok(_))) {
             // The node may have lost the leadership in the meantime.
-            let (_, state) = self.led()?;
+            let (_, state) = self.as_leader()?;
             if let Ok(Err(error)) = answer
                 && error.kind() != ErrorKind::Unavailable
             {
@@ -66,7 +66,7 @@ impl Shared {
             );
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
-        self.led()
+        self.as_leader()
     }
 
     /// Makes a change in a task of its own, so that its second step does not depend on a waiting caller.
@@ -85,23 +85,23 @@ impl Shared {
     }
 
     /// Admits a node that asks to join.
-    pub(crate) async fn let_in(
+    pub(crate) async fn admit_node(
         self: &Arc<Self>,
         node: wire::NodeIdentity,
         level: u32,
         becomes_voter: bool,
     ) -> Result<wire::JoinResponse> {
         let shared = Arc::clone(self);
-        self.change(async move { shared.let_in_now(node, level, becomes_voter).await }).await
+        self.change(async move { shared.admit_node_now(node, level, becomes_voter).await }).await
     }
 
-    async fn let_in_now(
+    async fn admit_node_now(
         &self,
         node: wire::NodeIdentity,
         level: u32,
         becomes_voter: bool,
     ) -> Result<wire::JoinResponse> {
-        let (group, state) = self.led_by_majority().await?;
+        let (group, state) = self.as_confirmed_leader().await?;
         let cluster_id = self.me.now().cluster_id.clone();
         if !node.cluster_id.is_empty() && node.cluster_id != cluster_id {
             let text = format!(
@@ -145,7 +145,7 @@ impl Shared {
     }
 
     async fn add_now(&self, address: &str, becomes_voter: bool) -> Result<()> {
-        let (group, state) = self.led_by_majority().await?;
+        let (group, state) = self.as_confirmed_leader().await?;
         let (node, level) = self.greet_with_level(address).await?;
         let cluster_id = self.me.now().cluster_id.clone();
         if !node.cluster_id.is_empty() && node.cluster_id != cluster_id {
@@ -155,7 +155,7 @@ impl Shared {
             ));
         }
         if node.address != address {
-            return Err(goes_by_another(address, &node.address));
+            return Err(address_mismatch(address, &node.address));
         }
         let id = self.admit(&group, &state, node, level, becomes_voter).await?;
         self.invite(address, id, becomes_voter).await.map(drop)
@@ -163,7 +163,7 @@ impl Shared {
 
     /// Promotes a learner to a voter when it has caught up.
     pub(crate) async fn promote(self: &Arc<Self>, id: u32) -> Result<()> {
-        let (group, state) = self.led()?;
+        let (group, state) = self.as_leader()?;
         if member(&state, id)?.is_voter {
             return Ok(());
         }
@@ -179,13 +179,13 @@ impl Shared {
     }
 
     async fn promote_now(&self, id: u32) -> Result<()> {
-        let (group, _) = self.led()?;
+        let (group, _) = self.as_leader()?;
         let (me, silent_max) = (self.me.now().node_id, self.timing.silent_max());
         // A member that was added or returned a moment ago may not have responded to the leader yet.
         let settled =
             |state: &State| !state.is_leader() || may_be_promoted(state, id, me, silent_max).is_ok();
         group.wait_for(silent_max, settled).await;
-        let (group, state) = self.led_by_majority().await?;
+        let (group, state) = self.as_confirmed_leader().await?;
         if member(&state, id)?.is_voter {
             return Ok(());
         }
@@ -201,7 +201,7 @@ impl Shared {
     }
 
     async fn remove_now(&self, id: u32) -> Result<()> {
-        let (group, state) = self.led_by_majority().await?;
+        let (group, state) = self.as_confirmed_leader().await?;
         let is_voter = member(&state, id)?.is_voter;
         let (me, silent_max) = (self.me.now().node_id, self.timing.silent_max());
         if is_voter {
@@ -214,19 +214,19 @@ impl Shared {
             }
             // A member that has just become a voter may not have responded to the leader yet.
             let is_majority = |state: &State| {
-                let (others, there) = without(state, id, me, silent_max);
-                there > others / 2
+                let (others, responsive) = without(state, id, me, silent_max);
+                responsive > others / 2
             };
             if group.wait_for(silent_max, is_majority).await.is_none() {
-                let (others, there) = without(&group.state(), id, me, silent_max);
+                let (others, responsive) = without(&group.state(), id, me, silent_max);
                 let text = format!(
-                    "without node {id} the cluster would have {others} voters, of which {there} answer: that is no majority. Start the others first"
+                    "without node {id} the cluster would have {others} voters, of which {responsive} answer: that is no majority. Start the others first"
                 );
                 return Err(Error::new(ErrorKind::Refused, text));
             }
         }
         if id == me {
-            let leader = self.pass_on(&group, None).await?;
+            let leader = self.hand_over_leadership(&group, None).await?;
             let text = format!("node {} leads now; it is asked to remove node {id}", leader.id);
             return Err(Error::new(ErrorKind::NotLeader, text).with_leader(Some(leader)));
         }
@@ -235,25 +235,29 @@ impl Shared {
 
     /// Transfers the leadership to the given voter, or to the most up-to-date one. Returns the new leader.
     pub(crate) async fn transfer(self: &Arc<Self>, to: Option<u32>) -> Result<wire::LeaderHint> {
-        let (group, state) = self.led()?;
+        let (group, state) = self.as_leader()?;
         if to == Some(self.me.now().node_id) {
             return state
                 .leader_hint()
                 .ok_or_else(|| Error::new(ErrorKind::Unavailable, "no leader is known"));
         }
-        self.pass_on(&group, to).await
+        self.hand_over_leadership(&group, to).await
     }
 
     /// Transfers the leadership, and waits until another node has it. A request to take over can get lost or
     /// reach a voter that is not ready, and the cluster then has no leader until the others notice. So the
     /// request is repeated, to another voter if the caller named none.
-    pub(crate) async fn pass_on(&self, group: &Group, to: Option<u32>) -> Result<wire::LeaderHint> {
+    pub(crate) async fn hand_over_leadership(
+        &self,
+        group: &Group,
+        to: Option<u32>,
+    ) -> Result<wire::LeaderHint> {
         let me = self.me.now().node_id;
-        let passed = |state: &State| state.leader.is_some_and(|leader| leader != me);
+        let has_moved = |state: &State| state.leader.is_some_and(|leader| leader != me);
         let mut asked = Vec::new();
-        for _ in 0..PASS_ON_TRIES {
+        for _ in 0..TRANSFER_TRIES {
             let state = group.state();
-            if passed(&state) {
+            if has_moved(&state) {
                 break;
             }
             let next = match to {
@@ -266,7 +270,7 @@ impl Shared {
             };
             asked.push(next);
             group.transfer(next).await?;
-            if group.wait_for(self.timing.election_max, passed).await.is_some() {
+            if group.wait_for(self.timing.election_max, has_moved).await.is_some() {
                 break;
             }
         }
@@ -282,9 +286,9 @@ impl Shared {
     fn next_leader(&self, state: &State, asked: &[u32]) -> Result<u32> {
         let (me, silent_max) = (self.me.now().node_id, self.timing.silent_max());
         let others = state.members.iter().filter(|member| member.is_voter && member.info.id != me);
-        let there = others.filter(|member| member.is_responsive(silent_max));
+        let responsive = others.filter(|member| member.is_responsive(silent_max));
         let times = |id: u32| asked.iter().filter(|asked| **asked == id).count();
-        let best = there.max_by_key(|member| (Reverse(times(member.info.id)), member.matched));
+        let best = responsive.max_by_key(|member| (Reverse(times(member.info.id)), member.matched));
         let nobody = || {
             Error::new(ErrorKind::Refused, "there is no other voter that answers, so nobody else can lead")
         };
@@ -378,8 +382,8 @@ pub(crate) fn may_be_promoted(state: &State, id: u32, me: u32, silent_max: Durat
     if !state.has_applied_log(id) {
         return refused(format!("node {id} has not caught up: it has not applied its log yet; try again"));
     }
-    let (others, there) = without(state, id, me, silent_max);
-    let (voters, answer) = (others + 1, there + 1);
+    let (others, responsive) = without(state, id, me, silent_max);
+    let (voters, answer) = (others + 1, responsive + 1);
     if answer <= voters / 2 {
         return refused(format!(
             "with node {id} the cluster would have {voters} voters, of which {answer} answer: that is no majority. Start the others first"
@@ -391,8 +395,8 @@ pub(crate) fn may_be_promoted(state: &State, id: u32, me: u32, silent_max: Durat
 /// The number of voters without `id`, and the number of those that respond.
 fn without(state: &State, id: u32, me: u32, silent_max: Duration) -> (usize, usize) {
     let others = || state.members.iter().filter(|member| member.is_voter && member.info.id != id);
-    let there = |other: &&MemberState| other.info.id == me || other.is_responsive(silent_max);
-    (others().count(), others().filter(there).count())
+    let responsive = |other: &&MemberState| other.info.id == me || other.is_responsive(silent_max);
+    (others().count(), others().filter(responsive).count())
 }
 
 #[cfg(test)]

@@ -15,13 +15,13 @@ use crate::state::Shared;
 
 impl Shared {
     /// Checks the sender of a message, and the member that the sender expects here.
-    pub(crate) fn hear_sender(&self, header: Option<&wire::PeerHeader>) {
+    pub(crate) fn note_sender(&self, header: Option<&wire::PeerHeader>) {
         let Some(from) = header.and_then(|header| header.from.as_ref()) else { return };
         let (me, node_id) = (self.me.now(), header.map_or(0, |header| header.to_node_id));
         // Invitations and greetings name no id.
         if node_id != 0 && !from.cluster_id.is_empty() && from.cluster_id != me.cluster_id {
             let claim = Claim { from: from.address.clone(), node_id };
-            self.me.belonging().claim.send_if_modified(|known| {
+            self.me.membership_status().claim.send_if_modified(|known| {
                 let is_first = known.is_none();
                 known.get_or_insert(claim);
                 is_first
@@ -35,7 +35,7 @@ impl Shared {
     ///
     /// [`ErrorKind::Mismatch`] if a member contacts this node.
     pub(crate) async fn listen_for_members(&self) -> Result<()> {
-        let mut claim = self.me.belonging().claim.subscribe();
+        let mut claim = self.me.membership_status().claim.subscribe();
         tracing::info!(
             "the directory is empty: for a moment this node listens whether a cluster knows its address"
         );
@@ -49,7 +49,7 @@ impl Shared {
     /// Ends this node if it has founded a cluster alone, and members of another cluster that knows its
     /// address appear later.
     pub(crate) async fn end_when_claimed(&self) {
-        let mut claim = self.me.belonging().claim.subscribe();
+        let mut claim = self.me.membership_status().claim.subscribe();
         let Ok(claim) = claim.wait_for(Option::is_some).await.map(|claim| claim.clone()) else { return };
         let is_alone = self.group().is_ok_and(|group| group.is_alone() && group.view().highest_id() <= 1);
         if let Some(claim) = claim.filter(|_| is_alone) {

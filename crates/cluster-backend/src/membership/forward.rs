@@ -14,7 +14,7 @@ use crate::state::Shared;
 use crate::{env, peers};
 
 /// The header that marks a change forwarded by another node.
-pub(crate) const PASSED_ON: &str = "pentad-passed-on";
+pub(crate) const FORWARDED: &str = "pentad-passed-on";
 /// How many leaders are tried, one after the other.
 const LEADERS_MAX: usize = 4;
 /// How long to wait for a leader.
@@ -23,18 +23,18 @@ const LEADER_MAX: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_millis(300);
 
 /// A change that only the leader can make: how this node makes it, and how another node is asked.
-macro_rules! asked {
+macro_rules! leader_call {
     ($name:ident, $request:ty => $response:ty, $method:ident, $here:ident) => {
         pub(crate) async fn $name(
             self: &Arc<Self>,
             message: $request,
-            may_pass_on: bool,
+            may_forward_once: bool,
         ) -> Result<$response> {
             let mut answer = self.$here(message.clone()).await;
             // The leadership may move in the meantime. It always does when the leader is to be removed.
             for _ in 0..LEADERS_MAX {
                 let error = match answer {
-                    Err(error) if error.kind() == ErrorKind::NotLeader && may_pass_on => error,
+                    Err(error) if error.kind() == ErrorKind::NotLeader && may_forward_once => error,
                     answer => return answer,
                 };
                 let hint = error.leader().map(|(id, address)| (id, address.to_owned()));
@@ -52,9 +52,11 @@ macro_rules! asked {
                 }
                 let mut client = peers::cluster_client(self.channel(&address)?);
                 let mut request = Request::new(message.clone());
-                request.metadata_mut().insert(PASSED_ON, tonic::metadata::MetadataValue::from_static("1"));
-                let told = client.$method(request).await;
-                answer = told.map(tonic::Response::into_inner).map_err(|status| not_made(&address, status));
+                request.metadata_mut().insert(FORWARDED, tonic::metadata::MetadataValue::from_static("1"));
+                let response = client.$method(request).await;
+                answer = response
+                    .map(tonic::Response::into_inner)
+                    .map_err(|status| forwarding_error(&address, status));
                 if answer
                     .as_ref()
                     .is_err_and(|error| error.kind() == ErrorKind::NotLeader && error.leader().is_none())
@@ -70,10 +72,10 @@ macro_rules! asked {
 
 /// Explains why the probable leader at `address` has not made a change. If the connection broke, the outcome
 /// is unknown.
-fn not_made(address: &str, status: Status) -> Error {
-    let is_its_word = !status.details().is_empty();
+fn forwarding_error(address: &str, status: Status) -> Error {
+    let is_from_node = !status.details().is_empty();
     let failure = Failure::of_change(status);
-    if is_its_word || failure.outcome_unknown {
+    if is_from_node || failure.outcome_unknown {
         return failure.into();
     }
     let text = format!("the node at {address}, which led until now, does not answer: {}", failure.message);
@@ -81,11 +83,11 @@ fn not_made(address: &str, status: Status) -> Error {
 }
 
 impl Shared {
-    asked!(ask_join, wire::JoinRequest => wire::JoinResponse, join, join_here);
-    asked!(ask_add, wire::AddLearnerRequest => wire::MembersResponse, add_learner, add_here);
-    asked!(ask_promote, wire::PromoteRequest => wire::MembersResponse, promote, promote_here);
-    asked!(ask_remove, wire::RemoveRequest => wire::MembersResponse, remove, remove_here);
-    asked!(
+    leader_call!(ask_join, wire::JoinRequest => wire::JoinResponse, join, join_here);
+    leader_call!(ask_add, wire::AddLearnerRequest => wire::MembersResponse, add_learner, add_here);
+    leader_call!(ask_promote, wire::PromoteRequest => wire::MembersResponse, promote, promote_here);
+    leader_call!(ask_remove, wire::RemoveRequest => wire::MembersResponse, remove, remove_here);
+    leader_call!(
         ask_transfer,
         wire::TransferLeadershipRequest => wire::TransferLeadershipResponse,
         transfer_leadership,
@@ -94,7 +96,7 @@ impl Shared {
 
     async fn join_here(self: &Arc<Self>, request: wire::JoinRequest) -> Result<wire::JoinResponse> {
         let unnamed = || Error::new(ErrorKind::InvalidInput, "the node that wants to join is not named");
-        self.let_in(request.node.ok_or_else(unnamed)?, request.level, request.becomes_voter).await
+        self.admit_node(request.node.ok_or_else(unnamed)?, request.level, request.becomes_voter).await
     }
 
     async fn add_here(self: &Arc<Self>, request: wire::AddLearnerRequest) -> Result<wire::MembersResponse> {

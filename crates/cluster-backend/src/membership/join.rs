@@ -68,7 +68,7 @@ impl Shared {
     ///
     /// The reason why the cluster refuses the node. While no node responds, this method keeps asking.
     pub(crate) async fn join(self: &Arc<Self>, addresses: &[String], becomes_voter: bool) -> Result<()> {
-        let mut told = false;
+        let mut has_warned = false;
         loop {
             let mut why = None;
             for address in addresses {
@@ -78,9 +78,9 @@ impl Shared {
                     Err(error) => why = Some(error),
                 }
             }
-            if let Some(why) = why.filter(|_| !told) {
+            if let Some(why) = why.filter(|_| !has_warned) {
                 tracing::warn!(%why, ?addresses, "cannot join yet; the cluster is asked again");
-                told = true;
+                has_warned = true;
             }
             env::sleep(ASK_AGAIN).await;
         }
@@ -112,7 +112,7 @@ impl Shared {
                 return Ok(());
             }
             if me.cluster_id != cluster_id || me.node_id != node_id {
-                return Err(belongs_elsewhere(me));
+                return Err(already_a_member(me));
             }
             Ok(())
         })?;
@@ -131,7 +131,7 @@ impl Shared {
     /// # Errors
     ///
     /// The reason why a founder refuses, or a changed address of this node.
-    pub(crate) async fn go_on_founding(self: &Arc<Self>) -> Result<()> {
+    pub(crate) async fn resume_founding(self: &Arc<Self>) -> Result<()> {
         let me = self.me.now();
         if !me.founders.contains(&me.address) {
             let text = format!(
@@ -143,13 +143,13 @@ impl Shared {
             return Err(Error::new(ErrorKind::Mismatch, text));
         }
         tracing::info!(founders = ?me.founders, "the node goes on with the cluster that it was about to begin");
-        let mut told = false;
+        let mut has_warned = false;
         loop {
             match self.bootstrap(&me.founders).await {
                 Err(error) if !is_final(&error) => {
-                    if !told {
+                    if !has_warned {
                         tracing::warn!(why = %error, "cannot begin the cluster yet; the others are asked again");
-                        told = true;
+                        has_warned = true;
                     }
                 }
                 begun => return begun,
@@ -206,7 +206,7 @@ impl Shared {
                 );
                 Err(Error::new(ErrorKind::Mismatch, text))
             }
-            _ => Err(belongs_elsewhere(me)),
+            _ => Err(already_a_member(me)),
         })?;
         let mut members = vec![me.as_member(true)];
         for (place, address) in addresses.iter().enumerate().filter(|(place, _)| *place != own) {
@@ -230,7 +230,7 @@ impl Shared {
     async fn check_founder(&self, address: &str) -> Result<()> {
         let node = self.greet(address).await?;
         if node.address != address {
-            return Err(goes_by_another(address, &node.address));
+            return Err(address_mismatch(address, &node.address));
         }
         if !node.cluster_id.is_empty() {
             let text = format!("the node at {address} belongs to a cluster already; name one that waits");
@@ -267,7 +267,7 @@ impl Shared {
         }
         let node = answer.node.ok_or_else(|| unavailable("it does not say who it is"))?;
         if node.address != address {
-            return Err(goes_by_another(address, &node.address));
+            return Err(address_mismatch(address, &node.address));
         }
         Ok(node)
     }
@@ -296,7 +296,7 @@ impl Shared {
     }
 }
 
-pub(super) fn goes_by_another(address: &str, own: &str) -> Error {
+pub(super) fn address_mismatch(address: &str, own: &str) -> Error {
     let text = format!("the node at {address} says that others reach it at {own}; name that address");
     Error::new(ErrorKind::Mismatch, text)
 }
@@ -309,7 +309,7 @@ fn is_final(error: &Error) -> bool {
     )
 }
 
-fn belongs_elsewhere(me: &Identity) -> Error {
+fn already_a_member(me: &Identity) -> Error {
     let text = format!(
         "the node at {} is node {} of a cluster already; an empty directory can be added to another one",
         me.address, me.node_id

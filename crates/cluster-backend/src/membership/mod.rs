@@ -15,4 +15,4 @@ mod forward;
 mod join;
 
 pub(crate) use changes::may_be_promoted;
-pub(crate) use forward::PASSED_ON;
+pub(crate) use forward::FORWARDED;

@@ -21,7 +21,7 @@ use crate::keyspace::{Host, Replica};
 use crate::state::Shared;
 
 /// How long a stopping leader waits for another node to take over.
-const PASS_ON_MAX: Duration = Duration::from_secs(10);
+const TRANSFER_MAX: Duration = Duration::from_secs(10);
 
 /// A node of a cluster, running in this process. Clones share it.
 ///
@@ -317,7 +317,7 @@ impl Node {
     /// finishes those in progress. Problems are logged.
     pub async fn shutdown(&self) {
         let shared = Arc::clone(self.shared());
-        let stopped = self.running.handle.spawn(async move { shared.stop(PASS_ON_MAX).await }).await;
+        let stopped = self.running.handle.spawn(async move { shared.stop(TRANSFER_MAX).await }).await;
         if stopped.is_err() {
             return;
         }

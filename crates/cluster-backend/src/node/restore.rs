@@ -10,7 +10,7 @@ use std::path::Path;
 use super::handle::Node;
 use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};
-use crate::identity::{Identity, Me, Stage};
+use crate::identity::{Identity, LocalNode, Stage};
 use crate::raft::{GroupDirectory, StoppedGroup};
 use crate::random;
 
@@ -78,8 +78,8 @@ fn make<T, E: From<Error>>(dir: &DiskPath, fill: impl FnOnce(&Path) -> Result<T,
         cluster_id: random::id()?.to_vec().into(),
         ..Identity::new(String::new())?
     };
-    stopped.go_on_alone(identity.as_member(true))?;
-    Me::create(&dir.join("node"), identity)?;
+    stopped.make_sole_member(identity.as_member(true))?;
+    LocalNode::create(&dir.join("node"), identity)?;
     Ok(filled)
 }
 

@@ -15,7 +15,7 @@ use super::directory::DataDirectory;
 use super::handle::{Bound, Node};
 use super::survivor::check_recovered;
 use crate::error::{Error, ErrorKind, Result};
-use crate::identity::{Identity, Me, Stage};
+use crate::identity::{Identity, LocalNode, Stage};
 use crate::maintenance::{replica_check, tasks};
 use crate::raft::GroupDirectory;
 use crate::state::{ReadIndexes, Shared};
@@ -68,7 +68,7 @@ impl NodeBuilder {
         let group = GroupDirectory::open_with(directory.group(), self.retention, options)?;
         let me = self.identity(&directory.identity(), &address)?;
         if let Some(credentials) = credentials {
-            me.encrypts_with(credentials);
+            me.set_credentials(credentials);
         }
         let runtime = self.runtime()?;
         let mut limits = self.limits;
@@ -78,7 +78,7 @@ impl NodeBuilder {
         let interface = self.interface;
         let bound = listener.as_ref().and_then(|listener| listener.local_addr().ok());
         if let Some(bound) = bound {
-            shared.me.listens_on(bound.ip());
+            shared.me.set_listen_address(bound.ip());
         }
 
         let (done, answer) = mpsc::sync_channel(1);
@@ -130,7 +130,7 @@ impl NodeBuilder {
             Stage::Founding if !shared.me.now().founders.is_empty() => {
                 let shared = Arc::clone(shared);
                 env::spawn(async move {
-                    if let Err(error) = shared.go_on_founding().await {
+                    if let Err(error) = shared.resume_founding().await {
                         shared.fail(error);
                     }
                 });
@@ -231,9 +231,9 @@ impl NodeBuilder {
     }
 
     /// The identity in the file at `path`, or a new one.
-    pub(super) fn identity(&self, path: &env::DiskPath, address: &str) -> Result<Arc<Me>> {
-        let Some(me) = Me::load(path)? else {
-            return Me::create(path, Identity::new(address.to_owned())?);
+    pub(super) fn identity(&self, path: &env::DiskPath, address: &str) -> Result<Arc<LocalNode>> {
+        let Some(me) = LocalNode::load(path)? else {
+            return LocalNode::create(path, Identity::new(address.to_owned())?);
         };
         check_recovered(&me, &self.dir)?;
         // Whether a member may move is checked later, when its cluster is known.

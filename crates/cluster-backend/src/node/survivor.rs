@@ -11,7 +11,7 @@ use pentad_client::wire;
 
 use super::directory::DataDirectory;
 use crate::error::{Error, ErrorKind, Result};
-use crate::identity::{Me, Stage};
+use crate::identity::{LocalNode, Stage};
 use crate::raft::{GroupDirectory, StoppedGroup};
 use crate::random;
 
@@ -30,7 +30,7 @@ use crate::random;
 pub struct Survivor {
     // Fields drop in this order, so the lock of the node is released last.
     group: StoppedGroup,
-    me: Arc<Me>,
+    me: Arc<LocalNode>,
     _directory: DataDirectory,
 }
 
@@ -52,7 +52,8 @@ impl Survivor {
             return Err(no_member("it is not the directory of a node"));
         }
         let directory = DataDirectory::open(dir)?;
-        let me = Me::load(&directory.identity())?.ok_or_else(|| no_member("the node has no identity"))?;
+        let me =
+            LocalNode::load(&directory.identity())?.ok_or_else(|| no_member("the node has no identity"))?;
         if matches!(me.now().stage, Stage::Waiting | Stage::Founding) {
             return Err(no_member("the node has never belonged to a cluster"));
         }
@@ -106,7 +107,7 @@ impl Survivor {
             }
             Ok(())
         })?;
-        self.group.go_on_alone(me.as_member(true))?;
+        self.group.make_sole_member(me.as_member(true))?;
         self.me.change(|me| {
             me.stage = Stage::Member;
             Ok(())
@@ -116,7 +117,7 @@ impl Survivor {
 }
 
 /// Refuses to start a node whose recovery was interrupted.
-pub(super) fn check_recovered(me: &Me, dir: &Path) -> Result<()> {
+pub(super) fn check_recovered(me: &LocalNode, dir: &Path) -> Result<()> {
     if me.now().stage != Stage::Recovering {
         return Ok(());
     }

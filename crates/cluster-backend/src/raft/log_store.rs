@@ -25,7 +25,7 @@ use prost::Message as _;
 use tokio::sync::oneshot;
 
 use super::convert::Wire;
-use super::network::commit_notices::Announcements;
+use super::network::commit_notices::CommitNotices;
 use super::types::{Entry, LogId, Payload, Types, Vote};
 use crate::env::DiskPath;
 use crate::planted::{Bug, planted};
@@ -66,7 +66,7 @@ pub(crate) struct LogStore {
     unwritten: Arc<AtomicU64>,
     /// The time from the request of an append until it is on stable storage.
     appends: Arc<Durations>,
-    pub(super) announcements: Announcements,
+    pub(super) commit_notices: CommitNotices,
 }
 
 impl LogStore {
@@ -95,7 +95,7 @@ impl LogStore {
             log: options.open(path)?,
             unwritten: Arc::default(),
             appends: Arc::default(),
-            announcements: Announcements::default(),
+            commit_notices: CommitNotices::default(),
         };
         // The id is written before the purge, so a power cut can separate the two.
         if let Ok(Some(purged)) = store.id(PURGED) {
@@ -160,9 +160,9 @@ impl LogStore {
 
     /// Waits until all earlier calls are durable.
     pub(super) async fn sync(&self) -> io::Result<()> {
-        let (tell, told) = oneshot::channel();
-        self.queue().flush(move |result| drop(tell.send(result)))?;
-        heard(told.await)
+        let (sender, outcome) = oneshot::channel();
+        self.queue().flush(move |result| drop(sender.send(result)))?;
+        callback_result(outcome.await)
     }
 
     /// Whether this node has ever voted or received an entry.
@@ -205,13 +205,13 @@ impl LogStore {
     }
 
     /// Waits until the pending writes leave room for more.
-    async fn room(&self) -> io::Result<()> {
+    async fn wait_for_capacity(&self) -> io::Result<()> {
         if self.unwritten.load(Ordering::Relaxed) <= UNWRITTEN_BYTES_MAX {
             return Ok(());
         }
-        let (tell, told) = oneshot::channel();
-        self.queue().flush(move |result| drop(tell.send(result)))?;
-        heard(told.await)
+        let (sender, outcome) = oneshot::channel();
+        self.queue().flush(move |result| drop(sender.send(result)))?;
+        callback_result(outcome.await)
     }
 }
 
@@ -222,8 +222,8 @@ fn options(path: &DiskPath, segment_bytes: u64) -> RecordLogOptions {
 }
 
 /// Converts the result of a callback.
-fn heard(told: Result<pentad_engine::Result<()>, oneshot::error::RecvError>) -> io::Result<()> {
-    Ok(told.map_err(|_| io::Error::other("the Raft log was given up"))??)
+fn callback_result(outcome: Result<pentad_engine::Result<()>, oneshot::error::RecvError>) -> io::Result<()> {
+    Ok(outcome.map_err(|_| io::Error::other("the Raft log was given up"))??)
 }
 
 impl RaftLogStorage<Types> for LogStore {
@@ -238,17 +238,17 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let (tell, told) = oneshot::channel();
+        let (sender, outcome) = oneshot::channel();
         self.queue()
-            .put_small(VOTE, vote.to_wire().encode_to_vec(), move |result| drop(tell.send(result)))?;
+            .put_small(VOTE, vote.to_wire().encode_to_vec(), move |result| drop(sender.send(result)))?;
         if planted(Bug::VoteNotSynced) {
             return Ok(());
         }
-        heard(told.await)
+        callback_result(outcome.await)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.announcements.committed(committed.map(|id| id.index));
+        self.commit_notices.committed(committed.map(|id| id.index));
         // This record only saves time after a restart, so nothing waits for it.
         Ok(self.queue().put_small_later(COMMITTED, stored_entry::encode_id(committed))?)
     }
@@ -278,7 +278,7 @@ impl RaftLogStorage<Types> for LogStore {
             bytes += record.len() as u64;
             records.push(record);
         }
-        self.room().await?;
+        self.wait_for_capacity().await?;
         let unwritten = Arc::clone(&self.unwritten);
         unwritten.fetch_add(bytes, Ordering::Relaxed);
         let (appends, begun) = (Arc::clone(&self.appends), Instant::now());
@@ -293,7 +293,7 @@ impl RaftLogStorage<Types> for LogStore {
             Some(first) => self.queue().append(first, records, done),
             None => self.queue().flush(done),
         };
-        last.inspect(|&last| self.announcements.appended(last));
+        last.inspect(|&last| self.commit_notices.appended(last));
         asked.map_err(io::Error::from)
     }
 

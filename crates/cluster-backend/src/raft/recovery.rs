@@ -39,15 +39,15 @@ impl StoppedGroup {
     ///
     /// [`ErrorKind::Damaged`] if entries between the store and the log are missing.
     pub(crate) fn open(directory: &GroupDirectory) -> Result<Self> {
-        let log = LogStore::open_existing(&directory.log(), directory.room().segment_bytes())?;
-        Self::of(log, StoppedStore::look(directory)?)
+        let log = LogStore::open_existing(&directory.log(), directory.space().segment_bytes())?;
+        Self::of(log, StoppedStore::read(directory)?)
     }
 
     /// Creates the group around a restored store. The log begins after the last entry that the store has
     /// applied.
-    pub(crate) fn around_restored(directory: &GroupDirectory) -> Result<Self> {
-        let store = StoppedStore::look_or_mark(directory)?;
-        Self::of(LogStore::open(&directory.log(), directory.room().segment_bytes())?, store)
+    pub(crate) fn for_restored_store(directory: &GroupDirectory) -> Result<Self> {
+        let store = StoppedStore::read_or_initialize(directory)?;
+        Self::of(LogStore::open(&directory.log(), directory.space().segment_bytes())?, store)
     }
 
     fn of(log: LogStore, store: StoppedStore) -> Result<Self> {
@@ -107,7 +107,7 @@ impl StoppedGroup {
 
     /// Makes `member` the only member of the group. The change is durable when this returns, and can be
     /// repeated.
-    pub(crate) fn go_on_alone(self, member: wire::MemberInfo) -> Result<()> {
+    pub(crate) fn make_sole_member(self, member: wire::MemberInfo) -> Result<()> {
         let (id, member) = member_from_wire(member);
         let voters = vec![std::iter::once(id).collect()];
         let membership = Membership::new(voters, std::iter::once((id, member)).collect::<BTreeMap<_, _>>());
@@ -118,7 +118,7 @@ impl StoppedGroup {
         if let Some(applied) = self.applied
             && self.log.lacks(applied).map_err(unreadable)?
         {
-            self.log.begin_behind(applied).map_err(unwritten)?;
+            self.log.restart_after(applied).map_err(unwritten)?;
         }
         let vote = self.log.last_vote().map_err(unreadable)?;
         let terms = [vote.map(|vote| vote.leader_id.term), self.last.map(|last| last.leader_id.term)];

@@ -46,23 +46,23 @@ impl ClusterTime {
         if planted(Bug::WallClockLeads) {
             return Reading::now().wall_ns;
         }
-        let floor = self.view.store().now().0;
-        self.with(|known| known.lead(Reading::now(), floor))
+        let store_time = self.view.store().now().0;
+        self.with(|known| known.lead(Reading::now(), store_time))
     }
 
     /// Records the time that a leader sent with an append.
-    pub(super) fn hear_leader(&self, time_ns: u64) {
+    pub(super) fn observe_leader(&self, time_ns: u64) {
         // Older nodes send no time.
         if time_ns != 0 {
-            self.with(|known| known.hear_leader(time_ns, Reading::now()));
+            self.with(|known| known.observe_leader(time_ns, Reading::now()));
         }
     }
 
     /// Records the time that the voter `node` sent with its response to this candidate.
-    pub(super) fn hear_voter(&self, node: u32, answer: &wire::VoteResponse) {
+    pub(super) fn observe_voter(&self, node: u32, answer: &wire::VoteResponse) {
         if answer.time_ns != 0 {
             let (time_ns, is_of_leader) = (answer.time_ns, answer.is_time_of_leader);
-            self.with(|known| known.hear_voter(node, time_ns, is_of_leader, Reading::now()));
+            self.with(|known| known.observe_voter(node, time_ns, is_of_leader, Reading::now()));
         }
     }
 
@@ -104,22 +104,23 @@ struct Known {
 }
 
 impl Known {
-    fn lead(&mut self, now: Reading, floor_ns: u64) -> u64 {
+    fn lead(&mut self, now: Reading, store_time_ns: u64) -> u64 {
         let last = *self.last.get_or_insert_with(|| {
             let lowest = self.wall_clocks.values().copied().fold(now.wall_ns, u64::min);
-            Moment { time_ns: lowest.max(floor_ns), running_ns: now.running_ns }
+            Moment { time_ns: lowest.max(store_time_ns), running_ns: now.running_ns }
         });
         let elapsed = last.elapsed_ns(now);
         let counted = last.time_ns.saturating_add(elapsed);
         let steered = elapsed / STEERED_PART;
-        let time_ns = now.wall_ns.clamp(counted - steered, counted.saturating_add(steered)).max(floor_ns);
-        if elapsed >= COUNTED_MAX_NS || time_ns == floor_ns {
+        let time_ns =
+            now.wall_ns.clamp(counted - steered, counted.saturating_add(steered)).max(store_time_ns);
+        if elapsed >= COUNTED_MAX_NS || time_ns == store_time_ns {
             self.last = Some(Moment { time_ns, running_ns: now.running_ns });
         }
         time_ns
     }
 
-    fn hear_leader(&mut self, time_ns: u64, now: Reading) {
+    fn observe_leader(&mut self, time_ns: u64, now: Reading) {
         let mut time_ns = time_ns;
         if let Some(last) = self.last {
             let elapsed = last.elapsed_ns(now);
@@ -132,7 +133,7 @@ impl Known {
         self.wall_clocks.clear();
     }
 
-    fn hear_voter(&mut self, node: u32, time_ns: u64, is_of_leader: bool, now: Reading) {
+    fn observe_voter(&mut self, node: u32, time_ns: u64, is_of_leader: bool, now: Reading) {
         if self.last.is_some() {
             return;
         }

@@ -16,7 +16,7 @@ pub(crate) fn answer(store: &Store, kind: &call::Kind) -> reply::Kind {
         call::Kind::Extent(_) => Ok(reply::Kind::Extent(log::extent(store))),
         call::Kind::Batch(request) => log::batch(store, request).map(reply::Kind::Batch),
         call::Kind::Namespaces(_) => namespaces::list(store).map(reply::Kind::Namespaces),
-        call::Kind::Within(request) => within(store, request),
+        call::Kind::Within(request) => read_in_namespace(store, request),
         call::Kind::Write(_) | call::Kind::PruneBatches(_) | call::Kind::View(_) | call::Kind::Turn(_) => {
             Err(Failure::new(
                 pentad_client::FailureKind::Unsupported,
@@ -27,7 +27,7 @@ pub(crate) fn answer(store: &Store, kind: &call::Kind) -> reply::Kind {
     answered.unwrap_or_else(reply::Kind::Failure)
 }
 
-fn within(store: &Store, request: &WithinRequest) -> Result<reply::Kind, Failure> {
+fn read_in_namespace(store: &Store, request: &WithinRequest) -> Result<reply::Kind, Failure> {
     use within_request::Kind;
     let store = namespaces::keyspace(store, &request.namespace)?;
     let text = "the read of a namespace is of a kind that this node does not know; is the client newer?";

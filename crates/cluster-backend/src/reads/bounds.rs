@@ -14,7 +14,7 @@ pub(crate) fn engine_bounds(bounds: Option<&Bounds>) -> Result<(Bound<Bytes>, Bo
         if !bounds.end.is_empty() || bounds.end_inclusive || bounds.start_exclusive {
             return Err(Failure::invalid("bounds by prefix have a start and nothing else"));
         }
-        return Ok((Bound::Included(start.clone()), behind_prefix(&start)));
+        return Ok((Bound::Included(start.clone()), prefix_end(&start)));
     }
     let lower = if bounds.start_exclusive { Bound::Excluded(start) } else { Bound::Included(start) };
     let upper = match (bounds.end_inclusive, bounds.end.is_empty()) {
@@ -27,7 +27,7 @@ pub(crate) fn engine_bounds(bounds: Option<&Bounds>) -> Result<(Bound<Bytes>, Bo
 
 /// The first key after all keys with this prefix: increments the last byte that is not 0xff, and drops the
 /// bytes after it.
-fn behind_prefix(prefix: &[u8]) -> Bound<Bytes> {
+fn prefix_end(prefix: &[u8]) -> Bound<Bytes> {
     let kept = prefix.iter().rposition(|&byte| byte != u8::MAX);
     kept.map_or(Bound::Unbounded, |last| {
         let mut end = prefix[..=last].to_vec();

@@ -25,7 +25,7 @@ pub(crate) struct NewestFirst {
     keys_only: bool,
     /// The first row of the next message.
     next: Option<NewestRow>,
-    is_over: bool,
+    resolve: bool,
 }
 
 impl NewestFirst {
@@ -35,7 +35,7 @@ impl NewestFirst {
         let entries = snapshot.newest_first().map_err(|error| failure_of(&error))?;
         let left = if request.limit == 0 { u64::MAX } else { request.limit };
         let (sequence, keys_only) = (snapshot.sequence().0, request.keys_only);
-        Ok(Self { entries, sequence, left, keys_only, next: None, is_over: false })
+        Ok(Self { entries, sequence, left, keys_only, next: None, resolve: false })
     }
 
     fn row(&mut self) -> Result<Option<NewestRow>, Failure> {
@@ -73,11 +73,11 @@ impl Stream for NewestFirst {
     type Item = Result<NewestFirstResponse, Failure>;
 
     fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.is_over {
+        if self.resolve {
             return Poll::Ready(None);
         }
         let message = self.message().transpose();
-        self.is_over = !matches!(message, Some(Ok(_)));
+        self.resolve = !matches!(message, Some(Ok(_)));
         Poll::Ready(message)
     }
 }

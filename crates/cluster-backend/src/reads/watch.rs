@@ -26,7 +26,7 @@ use crate::error::failure_of;
 use crate::planted::{Bug, planted};
 
 /// The interval of progress reports while there are no events.
-const TELL_EVERY: Duration = Duration::from_secs(2);
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 /// The messages of one watch. Poll it within a Tokio runtime.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(crate) struct Watching {
     /// Messages to send before the next event.
     due: VecDeque<Event>,
     tick: env::Interval,
-    is_over: bool,
+    resolve: bool,
 }
 
 impl Watching {
@@ -65,14 +65,14 @@ impl Watching {
         let watch = if request.previous { watch.with_previous() } else { watch };
         let whole_log = request.whole_log.then(|| WholeLog::new(store, watch.resume_at())).transpose();
         let whole_log = whole_log.map_err(|error| failure_of(&error))?;
-        let mut tick = env::interval(TELL_EVERY);
+        let mut tick = env::interval(PROGRESS_EVERY);
         tick.reset();
         let due = VecDeque::from([Event::WatchingFrom(watch.resume_at().0)]);
-        Ok(Self { watch, until_now: request.until_now, whole_log, due, tick, is_over: false })
+        Ok(Self { watch, until_now: request.until_now, whole_log, due, tick, resolve: false })
     }
 
     /// The commit before which everything was sent.
-    fn told_before(&self) -> Event {
+    fn sent_before(&self) -> Event {
         let next = self.whole_log.as_ref().map_or_else(|| self.watch.resume_at(), |log| log.next);
         Event::ToldBefore(next.0)
     }
@@ -88,7 +88,7 @@ impl Watching {
         self.watch.poll_next(context)
     }
 
-    fn tell(&mut self, event: WatchEvent) {
+    fn push_event(&mut self, event: WatchEvent) {
         match event {
             WatchEvent::Commit(commit) => {
                 let (sequence, time_ns) = (commit.sequence.0, commit.time.0);
@@ -117,7 +117,7 @@ impl Watching {
     }
 
     /// Handles an error of the engine: reports the position where the watch continues, or fails.
-    fn tell_error(&mut self, error: &pentad_engine::Error) -> Result<(), Failure> {
+    fn push_error(&mut self, error: &pentad_engine::Error) -> Result<(), Failure> {
         if error.kind() != ErrorKind::NotRetained {
             return Err(failure_of(error));
         }
@@ -139,30 +139,30 @@ impl Stream for Watching {
                 self.tick.reset();
                 return Poll::Ready(Some(Ok(WatchResponse { event: Some(event) })));
             }
-            if self.is_over {
+            if self.resolve {
                 return Poll::Ready(None);
             }
-            let told = match self.take(context) {
+            let sent = match self.take(context) {
                 Poll::Ready(Some(Ok(event))) => {
-                    self.tell(event);
+                    self.push_event(event);
                     Ok(())
                 }
-                Poll::Ready(Some(Err(error))) => self.tell_error(&error),
+                Poll::Ready(Some(Err(error))) => self.push_error(&error),
                 Poll::Ready(None) => {
-                    self.is_over = true;
-                    let told_before = self.told_before();
-                    self.due.push_back(told_before);
+                    self.resolve = true;
+                    let sent_before = self.sent_before();
+                    self.due.push_back(sent_before);
                     Ok(())
                 }
                 Poll::Pending => {
                     ready!(self.tick.poll_tick(context));
-                    let told_before = self.told_before();
-                    self.due.push_back(told_before);
+                    let sent_before = self.sent_before();
+                    self.due.push_back(sent_before);
                     Ok(())
                 }
             };
-            if let Err(failure) = told {
-                self.is_over = true;
+            if let Err(failure) = sent {
+                self.resolve = true;
                 return Poll::Ready(Some(Err(failure)));
             }
         }

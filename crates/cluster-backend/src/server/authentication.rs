@@ -25,10 +25,10 @@ use crate::access::{Access, Bearer, Rates, TokenStore, refuse, unnamed};
 use crate::error::{Error, ErrorKind, status_of};
 use crate::state::Shared;
 use crate::telemetry::Reason;
-use crate::transport::{Side, Standing};
+use crate::transport::{ConnectionInfo, Side};
 
 /// How long the lookup in the newest commit may take.
-const LOOK_MAX: Duration = Duration::from_secs(3);
+const LOOKUP_MAX: Duration = Duration::from_secs(3);
 
 /// The reason for refusing a client without a token, in the log.
 pub(crate) const NO_TOKEN: &str = "it sent no token";
@@ -56,7 +56,7 @@ impl Guard {
 
     async fn admit(
         &self,
-        standing: Option<Standing>,
+        info: Option<ConnectionInfo>,
         path: &str,
         headers: &HeaderMap,
     ) -> Result<Access, Status> {
@@ -67,8 +67,8 @@ impl Guard {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
             _ => "",
         });
-        let is_client = standing.as_ref().is_some_and(|standing| standing.side() == Side::Client);
-        let access = self.access(token, is_client, standing.as_ref().map(Standing::peer)).await?;
+        let is_client = info.as_ref().is_some_and(|info| info.side() == Side::Client);
+        let access = self.access(token, is_client, info.as_ref().map(ConnectionInfo::peer)).await?;
         access.check_scope(scope_of(path)).map_err(|failure| refuse(Code::PermissionDenied, failure))?;
         Ok(access)
     }
@@ -100,8 +100,8 @@ impl Guard {
         };
         let bearer = Bearer::new(&token, Arc::new(records));
         if !bearer.is_known()? {
-            let until = Instant::now() + LOOK_MAX;
-            self.shared.store_for(Consistency::Linearizable, until).await.map_err(status_of)?;
+            let deadline = Instant::now() + LOOKUP_MAX;
+            self.shared.store_for(Consistency::Linearizable, deadline).await.map_err(status_of)?;
         }
         Access::Limited(bearer.clone())
             .check_scope(None)
@@ -176,14 +176,14 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let standing = request.extensions().get::<Standing>().cloned();
+        let info = request.extensions().get::<ConnectionInfo>().cloned();
         // Only the present service was polled ready, not its clone, so the request must go to the present
         // one.
         let next = self.service.clone();
         let mut service = std::mem::replace(&mut self.service, next);
         let guard = self.guard.clone();
         Box::pin(async move {
-            match guard.admit(standing, request.uri().path(), request.headers()).await {
+            match guard.admit(info, request.uri().path(), request.headers()).await {
                 Ok(access) => {
                     request.extensions_mut().insert(access);
                     service.call(request).await

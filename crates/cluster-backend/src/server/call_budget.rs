@@ -12,26 +12,26 @@ const STREAM_BYTES_MAX: u32 = 64 << 20;
 
 /// The room of a node. Clones share it.
 #[derive(Clone, Debug)]
-pub(super) struct Room {
+pub(super) struct CallBudget {
     node: Arc<Semaphore>,
     bytes_max: u32,
 }
 
 /// The room of a stream, which is part of the room of the node.
 #[derive(Clone, Debug)]
-pub(super) struct StreamRoom {
+pub(super) struct StreamBudget {
     stream: Arc<Semaphore>,
-    room: Room,
+    budget: CallBudget,
 }
 
 /// Reserved room, released when this guard is dropped.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct Reservation {
     _stream: Option<OwnedSemaphorePermit>,
     _node: OwnedSemaphorePermit,
 }
 
-impl Room {
+impl CallBudget {
     /// Room for `bytes_max` bytes of calls, and at least for one message of maximum length.
     pub(super) fn new(bytes_max: u32) -> Self {
         let bytes_max = bytes_max.max(STREAM_BYTES_MAX);
@@ -39,31 +39,32 @@ impl Room {
     }
 
     /// The room of a new stream.
-    pub(super) fn of_stream(&self) -> StreamRoom {
-        StreamRoom { stream: semaphore(STREAM_BYTES_MAX), room: self.clone() }
+    pub(super) fn of_stream(&self) -> StreamBudget {
+        StreamBudget { stream: semaphore(STREAM_BYTES_MAX), budget: self.clone() }
     }
 
     /// Waits for room for a single call.
-    pub(super) async fn take(&self, bytes: usize) -> Held {
-        Held { _stream: None, _node: permits(&self.node, bytes, self.bytes_max).await }
+    pub(super) async fn take(&self, bytes: usize) -> Reservation {
+        Reservation { _stream: None, _node: permits(&self.node, bytes, self.bytes_max).await }
     }
 }
 
-impl StreamRoom {
+impl StreamBudget {
     /// Reserves room for a message, if it is available immediately.
-    pub(super) fn try_take(&self, bytes: usize) -> Option<Held> {
+    pub(super) fn try_take(&self, bytes: usize) -> Option<Reservation> {
         let stream =
             Arc::clone(&self.stream).try_acquire_many_owned(bounded(bytes, STREAM_BYTES_MAX)).ok()?;
-        let node =
-            Arc::clone(&self.room.node).try_acquire_many_owned(bounded(bytes, self.room.bytes_max)).ok()?;
-        Some(Held { _stream: Some(stream), _node: node })
+        let node = Arc::clone(&self.budget.node)
+            .try_acquire_many_owned(bounded(bytes, self.budget.bytes_max))
+            .ok()?;
+        Some(Reservation { _stream: Some(stream), _node: node })
     }
 
     /// Waits for room for a message.
-    pub(super) async fn take(self, bytes: usize) -> Held {
+    pub(super) async fn take(self, bytes: usize) -> Reservation {
         let stream = permits(&self.stream, bytes, STREAM_BYTES_MAX).await;
-        let held = self.room.take(bytes).await;
-        Held { _stream: Some(stream), ..held }
+        let held = self.budget.take(bytes).await;
+        Reservation { _stream: Some(stream), ..held }
     }
 }
 
@@ -88,16 +89,16 @@ mod tests {
 
     #[tokio::test]
     async fn f24_a_stream_and_a_node_hold_so_much_and_no_more() {
-        let room = Room::new(4 * STREAM_BYTES_MAX);
-        let streams: Vec<StreamRoom> = (0..5).map(|_| room.of_stream()).collect();
+        let budget = CallBudget::new(4 * STREAM_BYTES_MAX);
+        let streams: Vec<StreamBudget> = (0..5).map(|_| budget.of_stream()).collect();
         let held = streams[0].try_take(STREAM).expect("a message of the greatest length fits");
         assert!(streams[0].try_take(1).is_none(), "the stream is full");
         let others: Vec<_> = streams[1..4].iter().map(|stream| stream.try_take(STREAM).unwrap()).collect();
         assert!(streams[4].try_take(1).is_none(), "the node is full");
         let waiting = tokio::spawn(streams[4].clone().take(1));
         let alone = tokio::spawn({
-            let room = room.clone();
-            async move { room.take(STREAM).await }
+            let budget = budget.clone();
+            async move { budget.take(STREAM).await }
         });
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());

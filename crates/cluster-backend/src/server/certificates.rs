@@ -13,7 +13,7 @@ use crate::env;
 use crate::state::Shared;
 
 /// The pause between two checks of the files.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long before its expiry a certificate is reported.
 const SOON_SECONDS: u64 = 30 * 86_400;
 /// The pause between two reports.
@@ -29,9 +29,9 @@ pub(super) fn keep(shared: Arc<Shared>, credentials: Arc<Credentials>) {
     env::spawn(async move {
         let (mut reminded, mut reminded_at) = (Vec::new(), Instant::now());
         loop {
-            let looked = Arc::clone(&credentials);
+            let checked = Arc::clone(&credentials);
             // The disk with the files may hang.
-            let news = tokio::task::spawn_blocking(move || looked.refresh()).await.unwrap_or_default();
+            let news = tokio::task::spawn_blocking(move || checked.refresh()).await.unwrap_or_default();
             match news {
                 Some(News::Replaced) => {
                     tracing::info!("the certificates have changed; new connections use the new ones");
@@ -47,7 +47,7 @@ pub(super) fn keep(shared: Arc<Shared>, credentials: Arc<Credentials>) {
                 due.iter().for_each(|text| shared.telemetry.events.warn(text));
                 (reminded, reminded_at) = (due, Instant::now());
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(CHECK_EVERY).await;
         }
     });
 }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_spoken_of_a_month_before_its_end() {
+    fn a_certificate_causes_a_warning_a_month_before_it_expires() {
         let (path, end) = (Path::new("certs/node.crt"), 1_829_122_201);
         assert_eq!(reminder(path, end, end - SOON_SECONDS), None);
         let soon = reminder(path, end, end - SOON_SECONDS + 1).unwrap();

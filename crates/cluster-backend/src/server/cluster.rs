@@ -10,7 +10,7 @@ use super::backup;
 use super::backup::Pieces;
 use crate::error::{Result, status_of};
 use crate::handler::access_of;
-use crate::membership::PASSED_ON;
+use crate::membership::FORWARDED;
 use crate::state::Shared;
 
 pub(super) struct ClusterService {
@@ -18,8 +18,8 @@ pub(super) struct ClusterService {
 }
 
 /// Whether no other node has forwarded the request yet.
-fn is_fresh<T>(request: &Request<T>) -> bool {
-    request.metadata().get(PASSED_ON).is_none()
+fn may_forward<T>(request: &Request<T>) -> bool {
+    request.metadata().get(FORWARDED).is_none()
 }
 
 fn respond<T>(answer: Result<T>) -> Result<Response<T>, Status> {
@@ -54,40 +54,40 @@ impl Cluster for ClusterService {
         &self,
         request: Request<wire::JoinRequest>,
     ) -> Result<Response<wire::JoinResponse>, Status> {
-        let fresh = is_fresh(&request);
-        respond(self.shared.ask_join(request.into_inner(), fresh).await)
+        let forwardable = may_forward(&request);
+        respond(self.shared.ask_join(request.into_inner(), forwardable).await)
     }
 
     async fn add_learner(
         &self,
         request: Request<wire::AddLearnerRequest>,
     ) -> Result<Response<wire::MembersResponse>, Status> {
-        let fresh = is_fresh(&request);
-        respond(self.shared.ask_add(request.into_inner(), fresh).await)
+        let forwardable = may_forward(&request);
+        respond(self.shared.ask_add(request.into_inner(), forwardable).await)
     }
 
     async fn promote(
         &self,
         request: Request<wire::PromoteRequest>,
     ) -> Result<Response<wire::MembersResponse>, Status> {
-        let fresh = is_fresh(&request);
-        respond(self.shared.ask_promote(request.into_inner(), fresh).await)
+        let forwardable = may_forward(&request);
+        respond(self.shared.ask_promote(request.into_inner(), forwardable).await)
     }
 
     async fn remove(
         &self,
         request: Request<wire::RemoveRequest>,
     ) -> Result<Response<wire::MembersResponse>, Status> {
-        let fresh = is_fresh(&request);
-        respond(self.shared.ask_remove(request.into_inner(), fresh).await)
+        let forwardable = may_forward(&request);
+        respond(self.shared.ask_remove(request.into_inner(), forwardable).await)
     }
 
     async fn transfer_leadership(
         &self,
         request: Request<wire::TransferLeadershipRequest>,
     ) -> Result<Response<wire::TransferLeadershipResponse>, Status> {
-        let fresh = is_fresh(&request);
-        respond(self.shared.ask_transfer(request.into_inner(), fresh).await)
+        let forwardable = may_forward(&request);
+        respond(self.shared.ask_transfer(request.into_inner(), forwardable).await)
     }
 
     async fn snapshot(

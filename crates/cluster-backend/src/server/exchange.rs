@@ -21,10 +21,10 @@ use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
-use super::call_budget::{Held, StreamRoom};
+use super::call_budget::{Reservation, StreamBudget};
 use crate::calls::reply_to;
 use crate::env;
-use crate::handler::Answers;
+use crate::handler::CallHandler;
 
 /// Maximum number of calls in progress on one stream.
 const CALLS_MAX: usize = 4_096;
@@ -40,20 +40,20 @@ const REPLY_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16;
 const UNREAD_MAX: Duration = Duration::from_secs(15);
 
 /// The stream of replies.
-pub(super) struct Exchange<A: Answers> {
+pub(super) struct Exchange<A: CallHandler> {
     work: Arc<Mutex<Work<A>>>,
 }
 
 /// The state of a stream.
-struct Work<A: Answers> {
-    answers: A,
+struct Work<A: CallHandler> {
+    handler: A,
     incoming: Incoming,
-    room: StreamRoom,
+    budget: StreamBudget,
     /// The last message, while it waits for room.
     entering: Option<Entering>,
     /// The remaining calls of the present message in reverse order, and the room that all of its calls share.
     waiting: Vec<Call>,
-    held: Option<Arc<Held>>,
+    held: Option<Arc<Reservation>>,
     running: FuturesUnordered<Pin<Box<dyn Future<Output = Reply> + Send>>>,
     /// A reply that did not fit into the previous message.
     kept: Option<Reply>,
@@ -71,16 +71,16 @@ enum Incoming {
 
 struct Entering {
     calls: Vec<Call>,
-    room: Pin<Box<dyn Future<Output = Held> + Send>>,
+    budget: Pin<Box<dyn Future<Output = Reservation> + Send>>,
 }
 
-impl<A: Answers> Exchange<A> {
+impl<A: CallHandler> Exchange<A> {
     /// Creates the exchange for a stream. Call this within a Tokio runtime.
-    pub(super) fn new(answers: A, incoming: Streaming<Calls>, room: StreamRoom) -> Self {
+    pub(super) fn new(handler: A, incoming: Streaming<Calls>, budget: StreamBudget) -> Self {
         let work = Arc::new(Mutex::new(Work {
-            answers,
+            handler,
             incoming: Incoming::Open(Box::new(incoming)),
-            room,
+            budget,
             entering: None,
             waiting: Vec::new(),
             held: None,
@@ -90,12 +90,12 @@ impl<A: Answers> Exchange<A> {
             end: None,
             asked: Instant::now(),
         }));
-        env::spawn(give_up_unread(Arc::downgrade(&work), UNREAD_MAX));
+        env::spawn(watch_for_unread(Arc::downgrade(&work), UNREAD_MAX));
         Self { work }
     }
 }
 
-impl<A: Answers> Work<A> {
+impl<A: CallHandler> Work<A> {
     /// Starts calls as long as there are any and the limits allow it.
     fn begin(&mut self, context: &mut Context<'_>) {
         while self.running.len() < CALLS_MAX {
@@ -122,9 +122,9 @@ impl<A: Answers> Work<A> {
 
     fn run(&mut self, call: Call) {
         let is_write = call.kind.as_ref().is_some_and(call::Kind::is_write);
-        let (answer, held) = (self.answers.call(call), self.held.clone());
+        let (answer, held) = (self.handler.call(call), self.held.clone());
         self.running.push(Box::pin(async move {
-            let reply = fitting(answer.await, is_write);
+            let reply = fit_into_message(answer.await, is_write);
             drop(held);
             reply
         }));
@@ -133,31 +133,31 @@ impl<A: Answers> Work<A> {
     /// Admits the waiting message if there is room now.
     fn enter(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if let Some(entering) = &mut self.entering {
-            let held = ready!(entering.room.as_mut().poll(context));
+            let held = ready!(entering.budget.as_mut().poll(context));
             let calls = std::mem::take(&mut entering.calls);
             self.entering = None;
-            self.let_in(calls, held);
+            self.admit(calls, held);
         }
         Poll::Ready(())
     }
 
     fn take(&mut self, message: Calls) {
         if std::mem::take(&mut self.is_first)
-            && let Err(failure) = self.answers.check_stream(&message.cluster_id, message.group_id)
+            && let Err(failure) = self.handler.check_stream(&message.cluster_id, message.group_id)
         {
             return self.end(Some(failure.into()));
         }
         let bytes = message.encoded_len();
-        match self.room.try_take(bytes) {
-            Some(held) => self.let_in(message.calls, held),
+        match self.budget.try_take(bytes) {
+            Some(held) => self.admit(message.calls, held),
             None => {
-                let room = Box::pin(self.room.clone().take(bytes));
-                self.entering = Some(Entering { calls: message.calls, room });
+                let budget = Box::pin(self.budget.clone().take(bytes));
+                self.entering = Some(Entering { calls: message.calls, budget });
             }
         }
     }
 
-    fn let_in(&mut self, calls: Vec<Call>, held: Held) {
+    fn admit(&mut self, calls: Vec<Call>, held: Reservation) {
         self.waiting = calls;
         self.waiting.reverse();
         self.held = Some(Arc::new(held));
@@ -206,7 +206,7 @@ impl<A: Answers> Work<A> {
     }
 
     /// Drops all calls if no reply was read for longer than any call lasts.
-    fn give_up(&mut self, unread_max: Duration) {
+    fn abort_if_unread(&mut self, unread_max: Duration) {
         if self.is_idle() || self.asked.elapsed() <= unread_max {
             return;
         }
@@ -220,7 +220,7 @@ impl<A: Answers> Work<A> {
     }
 }
 
-impl<A: Answers> Stream for Exchange<A> {
+impl<A: CallHandler> Stream for Exchange<A> {
     type Item = Result<Replies, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -229,11 +229,11 @@ impl<A: Answers> Stream for Exchange<A> {
 }
 
 /// Checks regularly whether the replies of a stream are read, as long as the stream exists.
-async fn give_up_unread<A: Answers>(work: Weak<Mutex<Work<A>>>, unread_max: Duration) {
+async fn watch_for_unread<A: CallHandler>(work: Weak<Mutex<Work<A>>>, unread_max: Duration) {
     loop {
         tokio::time::sleep(unread_max / 3).await;
         let Some(work) = work.upgrade() else { return };
-        locked(&work).give_up(unread_max);
+        locked(&work).abort_if_unread(unread_max);
     }
 }
 
@@ -243,7 +243,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// The reply, or a failure if it is too long for a message.
-fn fitting(answer: Reply, is_write: bool) -> Reply {
+fn fit_into_message(answer: Reply, is_write: bool) -> Reply {
     let bytes = answer.encoded_len();
     if bytes <= REPLY_BYTES_MAX {
         return answer;

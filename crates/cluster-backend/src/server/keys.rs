@@ -23,50 +23,50 @@ use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::call_budget::Room;
+use super::call_budget::CallBudget;
 use super::exchange::Exchange;
-use super::long_changes::fitted;
+use super::long_changes::fit_into_messages;
 use super::with_views::WithViews;
-use crate::handler::{Admitted, Answers};
-use crate::keyspace::{HeldViews, ViewRoom};
+use crate::handler::{Authorized, CallHandler};
+use crate::keyspace::{HeldViews, ViewLimits};
 use crate::state::Shared;
 
 /// Maximum number of concurrent listings by age on a node. Each reads the whole log first, and needs 24 bytes
 /// of memory for every entry.
 const LISTINGS_MAX: usize = 4;
 
-/// The service over `answers`, with all message limits set. `node` reads the views that clients hold.
-pub(crate) fn keys_server<A: Answers>(answers: A, node: Option<Arc<Shared>>) -> KeysServer<impl Keys> {
-    let limits = answers.limits();
+/// The service over `handler`, with all message limits set. `node` reads the views that clients hold.
+pub(crate) fn keys_server<A: CallHandler>(handler: A, node: Option<Arc<Shared>>) -> KeysServer<impl Keys> {
+    let limits = handler.limits();
     let watches = Arc::new(Semaphore::new(limits.watches));
     let listings = Arc::new(Semaphore::new(LISTINGS_MAX));
-    let views = ViewRoom::new(Arc::clone(&listings));
+    let views = ViewLimits::new(Arc::clone(&listings));
     KeysServer::new(KeysService {
-        answers,
+        handler,
         node,
         watches,
         listings,
         views,
-        room: Room::new(limits.call_bytes),
+        budget: CallBudget::new(limits.call_bytes),
     })
     .max_decoding_message_size(MESSAGE_BYTES_MAX)
     .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 struct KeysService<A> {
-    answers: A,
+    handler: A,
     node: Option<Arc<Shared>>,
     watches: Arc<Semaphore>,
     listings: Arc<Semaphore>,
-    views: ViewRoom,
-    room: Room,
+    views: ViewLimits,
+    budget: CallBudget,
 }
 
-impl<A: Answers> KeysService<A> {
+impl<A: CallHandler> KeysService<A> {
     /// The handler for a request that may hold views.
     fn with_views<T>(&self, request: &Request<T>) -> WithViews<A> {
-        let (answers, views) = (Admitted::new(&self.answers, request), HeldViews::new(self.views.clone()));
-        WithViews { answers, views, node: self.node.clone() }
+        let (handler, views) = (Authorized::new(&self.handler, request), HeldViews::new(self.views.clone()));
+        WithViews { handler, views, node: self.node.clone() }
     }
 
     /// Executes one call, within the time that its client waits.
@@ -76,26 +76,26 @@ impl<A: Answers> KeysService<A> {
         kind: impl FnOnce(T) -> call::Kind,
     ) -> Result<reply::Kind, Status> {
         let timeout_ms = timeout_ms(&request);
-        let _held = self.room.take(request.get_ref().encoded_len()).await;
-        let answers = Admitted::new(&self.answers, &request);
+        let _held = self.budget.take(request.get_ref().encoded_len()).await;
+        let handler = Authorized::new(&self.handler, &request);
         let call = Call { number: 0, timeout_ms, kind: Some(kind(request.into_inner())) };
-        match answers.call(call).await.kind {
+        match handler.call(call).await.kind {
             Some(reply::Kind::Failure(failure)) => Err(failure.into()),
             Some(reply) => Ok(reply),
-            None => Err(unfit()),
+            None => Err(wrong_reply_kind()),
         }
     }
 
     async fn watch_in(
         &self,
-        answers: Admitted<A>,
+        handler: Authorized<A>,
         namespace: String,
         request: WatchRequest,
         in_pieces: bool,
     ) -> Result<Response<Watching>, Status> {
-        let permit = place(&self.watches, "watches", self.answers.limits().watches)?;
-        let told = fitted(answers.watch(namespace, request).await?, in_pieces).boxed();
-        Ok(Response::new(ResponseStream { told: Box::pin(told), _permit: permit }))
+        let permit = acquire_permit(&self.watches, "watches", self.handler.limits().watches)?;
+        let stream = fit_into_messages(handler.watch(namespace, request).await?, in_pieces).boxed();
+        Ok(Response::new(ResponseStream { stream: Box::pin(stream), _permit: permit }))
     }
 
     async fn write<T: Message>(
@@ -105,22 +105,22 @@ impl<A: Answers> KeysService<A> {
     ) -> Result<Response<WriteResult>, Status> {
         match self.answer(request, |request| call::Kind::Write(parts(request))).await? {
             reply::Kind::Write(result) => Ok(Response::new(result)),
-            _ => Err(unfit()),
+            _ => Err(wrong_reply_kind()),
         }
     }
 }
 
 #[tonic::async_trait]
-impl<A: Answers> Keys for KeysService<A> {
+impl<A: CallHandler> Keys for KeysService<A> {
     type WatchStream = Watching;
     type WatchWithinStream = Watching;
-    type NewestFirstStream = ResponseStream<<Admitted<A> as Answers>::NewestFirst>;
+    type NewestFirstStream = ResponseStream<<Authorized<A> as CallHandler>::NewestFirst>;
     type ExchangeStream = Exchange<WithViews<A>>;
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
         match self.answer(request, call::Kind::Get).await? {
             reply::Kind::Get(response) => Ok(Response::new(response)),
-            _ => Err(unfit()),
+            _ => Err(wrong_reply_kind()),
         }
     }
 
@@ -130,7 +130,7 @@ impl<A: Answers> Keys for KeysService<A> {
     ) -> Result<Response<GetMultiResponse>, Status> {
         match self.answer(request, call::Kind::GetMulti).await? {
             reply::Kind::GetMulti(response) => Ok(Response::new(response)),
-            _ => Err(unfit()),
+            _ => Err(wrong_reply_kind()),
         }
     }
 
@@ -174,7 +174,7 @@ impl<A: Answers> Keys for KeysService<A> {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
         match self.answer(request, call::Kind::Range).await? {
             reply::Kind::Range(response) => Ok(Response::new(response)),
-            _ => Err(unfit()),
+            _ => Err(wrong_reply_kind()),
         }
     }
 
@@ -184,43 +184,43 @@ impl<A: Answers> Keys for KeysService<A> {
     ) -> Result<Response<DescribeResponse>, Status> {
         match self.answer(request, call::Kind::Describe).await? {
             reply::Kind::Describe(response) => Ok(Response::new(response)),
-            _ => Err(unfit()),
+            _ => Err(wrong_reply_kind()),
         }
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let answers = Admitted::new(&self.answers, &request);
-        self.watch_in(answers, String::new(), request.into_inner(), false).await
+        let handler = Authorized::new(&self.handler, &request);
+        self.watch_in(handler, String::new(), request.into_inner(), false).await
     }
 
     async fn watch_within(
         &self,
         request: Request<WatchWithinRequest>,
     ) -> Result<Response<Self::WatchWithinStream>, Status> {
-        let answers = Admitted::new(&self.answers, &request);
+        let handler = Authorized::new(&self.handler, &request);
         let WatchWithinRequest { namespace, watch, in_pieces } = request.into_inner();
-        self.watch_in(answers, namespace, watch.unwrap_or_default(), in_pieces).await
+        self.watch_in(handler, namespace, watch.unwrap_or_default(), in_pieces).await
     }
 
     async fn newest_first(
         &self,
         request: Request<NewestFirstRequest>,
     ) -> Result<Response<Self::NewestFirstStream>, Status> {
-        let permit = place(&self.listings, "listings by age", LISTINGS_MAX)?;
-        let answers = Admitted::new(&self.answers, &request);
-        let told = answers.newest_first(request.into_inner()).await?;
-        Ok(Response::new(ResponseStream { told: Box::pin(told), _permit: permit }))
+        let permit = acquire_permit(&self.listings, "listings by age", LISTINGS_MAX)?;
+        let handler = Authorized::new(&self.handler, &request);
+        let stream = handler.newest_first(request.into_inner()).await?;
+        Ok(Response::new(ResponseStream { stream: Box::pin(stream), _permit: permit }))
     }
 
     async fn ask(&self, request: Request<Call>) -> Result<Response<Reply>, Status> {
-        let _held = self.room.take(request.get_ref().encoded_len()).await;
+        let _held = self.budget.take(request.get_ref().encoded_len()).await;
         let waits_ms = timeout_ms(&request);
-        let answers = self.with_views(&request);
+        let handler = self.with_views(&request);
         let mut call = request.into_inner();
         if call.timeout_ms == 0 {
             call.timeout_ms = waits_ms;
         }
-        let reply = answers.call(call).await;
+        let reply = handler.call(call).await;
         match reply.kind {
             Some(reply::Kind::Failure(failure)) => Err(failure.into()),
             _ => Ok(Response::new(reply)),
@@ -230,14 +230,14 @@ impl<A: Answers> Keys for KeysService<A> {
     async fn batch(&self, request: Request<BatchRequest>) -> Result<Response<BatchResponse>, Status> {
         match self.answer(request, call::Kind::Batch).await? {
             reply::Kind::Batch(response) => Ok(Response::new(response)),
-            _ => Err(unfit()),
+            _ => Err(wrong_reply_kind()),
         }
     }
 
     async fn extent(&self, request: Request<ExtentRequest>) -> Result<Response<ExtentResponse>, Status> {
         match self.answer(request, call::Kind::Extent).await? {
             reply::Kind::Extent(response) => Ok(Response::new(response)),
-            _ => Err(unfit()),
+            _ => Err(wrong_reply_kind()),
         }
     }
 
@@ -245,14 +245,18 @@ impl<A: Answers> Keys for KeysService<A> {
         &self,
         request: Request<Streaming<Calls>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let answers = self.with_views(&request);
-        Ok(Response::new(Exchange::new(answers, request.into_inner(), self.room.of_stream())))
+        let handler = self.with_views(&request);
+        Ok(Response::new(Exchange::new(handler, request.into_inner(), self.budget.of_stream())))
     }
 }
 
 /// Reserves one of the limited streams of this kind.
-fn place(places: &Arc<Semaphore>, what: &str, limit: usize) -> Result<OwnedSemaphorePermit, Status> {
-    Arc::clone(places).try_acquire_owned().map_err(|_| {
+fn acquire_permit(
+    permits: &Arc<Semaphore>,
+    what: &str,
+    limit: usize,
+) -> Result<OwnedSemaphorePermit, Status> {
+    Arc::clone(permits).try_acquire_owned().map_err(|_| {
         let text = format!("this node has {limit} {what}, and takes no more");
         Failure::new(FailureKind::Overloaded, text).into()
     })
@@ -263,7 +267,7 @@ type Watching = ResponseStream<BoxStream<'static, Result<WatchResponse, Failure>
 
 /// A stream, and its place among the limited number of streams.
 pub(crate) struct ResponseStream<S> {
-    told: Pin<Box<S>>,
+    stream: Pin<Box<S>>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -271,7 +275,7 @@ impl<T, S: Stream<Item = Result<T, Failure>>> Stream for ResponseStream<S> {
     type Item = Result<T, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.told
+        self.stream
             .as_mut()
             .poll_next(context)
             .map(|message| message.map(|message| message.map_err(Status::from)))
@@ -288,7 +292,7 @@ fn operation(
     WriteRequest { write: Some(Write { conditions, operations, ..Write::default() }), request, turn: None }
 }
 
-fn unfit() -> Status {
+fn wrong_reply_kind() -> Status {
     Failure::malformed(
         "the node answered with another kind of reply than it was asked for; this is a defect of the node",
     )

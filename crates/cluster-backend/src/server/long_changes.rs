@@ -12,7 +12,7 @@ use prost::Message as _;
 
 use crate::reads::{ANSWER_BYTES_MAX, check_answer};
 
-pub(super) fn fitted(
+pub(super) fn fit_into_messages(
     messages: impl Stream<Item = Result<WatchResponse, Failure>>,
     in_pieces: bool,
 ) -> impl Stream<Item = Result<WatchResponse, Failure>> {

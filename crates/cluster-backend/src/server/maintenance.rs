@@ -116,7 +116,7 @@ impl Job {
             .events
             .info(format!("a requested compaction has replaced {before} bytes by {after}"));
         // The last snapshot has links to the old segments, so they still take their space.
-        match shared.group()?.snapshot_anew().await {
+        match shared.group()?.force_snapshot().await {
             // On a full disk `maintenance/disk_space.rs` takes this snapshot, with the help of the ballast.
             Err(error) if error.kind() != ErrorKind::DiskFull => {
                 let text = format!(

@@ -29,7 +29,7 @@ const FIRST_MAX: Duration = Duration::from_secs(1);
 impl PeerService {
     /// Returns the Raft group of this node for a message with this header.
     fn group_for(&self, header: Option<&wire::PeerHeader>) -> Result<Group, Status> {
-        self.shared.hear_sender(header);
+        self.shared.note_sender(header);
         self.shared.group().map_err(status_of)
     }
 }
@@ -53,7 +53,7 @@ impl Peer for PeerService {
             return Err(status_of(Error::new(ErrorKind::Mismatch, text)));
         }
         if let Some(node) = &greeting.node {
-            self.shared.hear_greeting(node);
+            self.shared.note_greeting(node);
         }
         let answer = wire::Greeting {
             versions: VERSIONS.to_vec(),
@@ -76,18 +76,18 @@ impl Peer for PeerService {
             Err(error) => {
                 // The first message names the member that the sender expects at this address.
                 if let Ok(Some(Ok(first))) = env::timeout(FIRST_MAX, messages.next()).await {
-                    self.shared.hear_sender(first.header.as_ref());
+                    self.shared.note_sender(first.header.as_ref());
                 }
                 return Err(status_of(error));
             }
         };
         let shared = Arc::clone(&self.shared);
-        let heard = messages.inspect(move |message| {
+        let inspected = messages.inspect(move |message| {
             if let Ok(wire::AppendRequest { header: Some(header), .. }) = message {
-                shared.hear_sender(Some(header));
+                shared.note_sender(Some(header));
             }
         });
-        let answers = group.append(Box::pin(heard));
+        let answers = group.append(Box::pin(inspected));
         Ok(Response::new(Box::pin(answers.map(|answer| answer.map_err(status_of)))))
     }
 
@@ -183,7 +183,7 @@ impl Peer for PeerService {
         };
         let answer = match group.read_index(certainty).await {
             Ok(index) => {
-                group.announce(index);
+                group.notify_commit(index);
                 wire::ReadIndexResponse { index, failure: None }
             }
             Err(error) => wire::ReadIndexResponse { index: 0, failure: Some(error.into()) },

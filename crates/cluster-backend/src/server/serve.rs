@@ -22,7 +22,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::peers::MESSAGE_BYTES_MAX;
 use crate::state::Shared;
 use crate::telemetry::{Reason, Refusals};
-use crate::transport::{Side, Standing, incoming, warn_of_few_descriptors};
+use crate::transport::{ConnectionInfo, Side, incoming, warn_of_few_descriptors};
 
 /// Maximum bytes of the headers of a request.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
@@ -79,7 +79,7 @@ pub(crate) fn serve(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
     let mut closing = shared.closing.subscribe();
     let shared = Arc::clone(shared);
     env::spawn(async move {
-        tell_health(&shared, &health);
+        report_health(&shared, &health);
         let closed = async move { drop(closing.wait_for(|closing| *closing).await) };
         let served = server.serve_with_incoming_shutdown(connections, closed).await;
         if let Err(error) = served {
@@ -99,10 +99,10 @@ fn description() -> tonic_reflection::server::Builder<'static> {
 fn for_clients(refusals: &Arc<Refusals>) -> impl Interceptor + Clone + use<> {
     let refusals = Arc::clone(refusals);
     move |request: Request<()>| {
-        if let Some(standing) = request.extensions().get::<Standing>()
-            && let Err(status) = standing.check()
+        if let Some(info) = request.extensions().get::<ConnectionInfo>()
+            && let Err(status) = info.check()
         {
-            refusals.record(Reason::ConnectionLimit, Some(standing.peer()), status.message());
+            refusals.record(Reason::ConnectionLimit, Some(info.peer()), status.message());
             return Err(status);
         }
         Ok(request)
@@ -113,13 +113,13 @@ fn for_clients(refusals: &Arc<Refusals>) -> impl Interceptor + Clone + use<> {
 fn for_nodes(refusals: &Arc<Refusals>) -> impl Interceptor + Clone + use<> {
     let refusals = Arc::clone(refusals);
     move |request: Request<()>| {
-        let Some(standing) = request.extensions().get::<Standing>() else { return Ok(request) };
-        if standing.side() == Side::Client {
+        let Some(info) = request.extensions().get::<ConnectionInfo>() else { return Ok(request) };
+        if info.side() == Side::Client {
             let text = "only nodes call this service; they show a certificate of their own CA";
-            refusals.record(Reason::NotPermitted, Some(standing.peer()), text);
+            refusals.record(Reason::NotPermitted, Some(info.peer()), text);
             return Err(Status::permission_denied(text));
         }
-        standing.note_node();
+        info.note_node();
         Ok(request)
     }
 }
@@ -129,12 +129,12 @@ const SERVICES: [&str; 4] = ["", "pentad.v1.Keys", "pentad.v1.Cluster", "pentad.
 
 /// Updates the health service. A service counts as serving if the node belongs to a cluster with a leader.
 /// `Cluster` and `Peer` always serve, because a node without a cluster needs them to join one.
-fn tell_health(shared: &Arc<Shared>, health: &tonic_health::server::HealthReporter) {
+fn report_health(shared: &Arc<Shared>, health: &tonic_health::server::HealthReporter) {
     let (shared, health) = (Arc::clone(shared), health.clone());
     env::spawn(async move {
         loop {
             let has_leader = shared.group().is_ok_and(|group| group.state().leader.is_some());
-            let answers = has_leader && shared.check_belongs().is_ok();
+            let answers = has_leader && shared.check_not_removed().is_ok();
             for service in SERVICES {
                 let status = match answers || matches!(service, "pentad.v1.Cluster" | "pentad.v1.Peer") {
                     true => tonic_health::ServingStatus::Serving,

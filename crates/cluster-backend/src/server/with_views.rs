@@ -14,24 +14,24 @@ use pentad_client::{Failure, InterfaceLimits};
 use tokio::runtime::Handle;
 
 use crate::calls::{reply_to, unknown_kind};
-use crate::handler::{Admitted, Answers};
+use crate::handler::{Authorized, CallHandler};
 use crate::keyspace::{HeldViews, Host};
 use crate::state::{ServiceLimits, Shared};
 
 #[derive(Clone)]
 pub(super) struct WithViews<A> {
-    pub(super) answers: Admitted<A>,
+    pub(super) handler: Authorized<A>,
     pub(super) views: HeldViews,
     /// The node that reads the views; `None` for a server that has no views, like an older node.
     pub(super) node: Option<Arc<Shared>>,
 }
 
-impl<A: Answers> WithViews<A> {
+impl<A: CallHandler> WithViews<A> {
     fn view(&self, number: u64, call: ViewCall) -> BoxFuture<'static, Reply> {
         let answering = match (self.views.releases(&call), self.host()) {
             (true, _) => ready(Ok(ViewResponse::default())).boxed(),
             (false, None) => return ready(unknown_kind(number)).boxed(),
-            (false, Some(host)) => match self.answers.access().count() {
+            (false, Some(host)) => match self.handler.access().count() {
                 Ok(()) => self.views.answer(host, call),
                 Err(failure) => ready(Err(failure)).boxed(),
             },
@@ -43,37 +43,37 @@ impl<A: Answers> WithViews<A> {
         let (shared, runtime) = (self.node.clone()?, Handle::try_current().ok()?);
         Some(Host {
             shared,
-            access: self.answers.access().uncounted(),
+            access: self.handler.access().uncounted(),
             limits: InterfaceLimits::default(),
             runtime,
         })
     }
 }
 
-impl<A: Answers> Answers for WithViews<A> {
-    type Watching = <Admitted<A> as Answers>::Watching;
-    type NewestFirst = <Admitted<A> as Answers>::NewestFirst;
+impl<A: CallHandler> CallHandler for WithViews<A> {
+    type Watching = <Authorized<A> as CallHandler>::Watching;
+    type NewestFirst = <Authorized<A> as CallHandler>::NewestFirst;
 
     fn call(&self, call: Call) -> impl Future<Output = Reply> + Send + 'static {
         match call {
             Call { number, kind: Some(call::Kind::View(view)), .. } => Either::Left(self.view(number, view)),
-            call => Either::Right(self.answers.call(call)),
+            call => Either::Right(self.handler.call(call)),
         }
     }
 
     async fn watch(&self, namespace: String, request: WatchRequest) -> Result<Self::Watching, Failure> {
-        self.answers.watch(namespace, request).await
+        self.handler.watch(namespace, request).await
     }
 
     async fn newest_first(&self, request: NewestFirstRequest) -> Result<Self::NewestFirst, Failure> {
-        self.answers.newest_first(request).await
+        self.handler.newest_first(request).await
     }
 
     fn check_stream(&self, cluster_id: &[u8], group_id: u64) -> Result<(), Failure> {
-        self.answers.check_stream(cluster_id, group_id)
+        self.handler.check_stream(cluster_id, group_id)
     }
 
     fn limits(&self) -> ServiceLimits {
-        self.answers.limits()
+        self.handler.limits()
     }
 }

@@ -120,7 +120,7 @@ fn describe(process: &Process) -> String {
         node.me.now().node_id,
         state.role,
         state.term,
-        node.check_belongs().is_err(),
+        node.check_not_removed().is_err(),
         state.is_changing,
         state.purged,
         state.last_log,

@@ -91,7 +91,7 @@ async fn ask(shared: &Shared, certainty: Certainty) -> Result<u64> {
     };
     let answer = answer.map_err(|_| unavailable("in time".into()))?;
     let answer = answer.map_err(|status| {
-        shared.me.hear_refusal(status.message());
+        shared.me.note_refused(status.message());
         unavailable(status.message().to_owned())
     })?;
     let answer = answer.into_inner();

@@ -11,7 +11,7 @@ use crate::random;
 
 /// The node in its role as a client of its cluster.
 #[derive(Debug)]
-pub(super) struct Outgoing {
+pub(super) struct RequestIds {
     client: Bytes,
     numbers: Mutex<Numbers>,
 }
@@ -23,7 +23,7 @@ struct Numbers {
     open: BTreeSet<u64>,
 }
 
-impl Outgoing {
+impl RequestIds {
     /// A client with a new random id, which does not inherit the numbers of an earlier run.
     pub(crate) fn new() -> Result<Self> {
         Ok(Self { client: random::id()?.to_vec().into(), numbers: Mutex::default() })
@@ -36,19 +36,19 @@ impl Outgoing {
         let number = numbers.last;
         numbers.open.insert(number);
         let settled_below = numbers.open.first().copied().unwrap_or(number);
-        Open { outgoing: self, id: wire::RequestId { client: self.client.clone(), number, settled_below } }
+        Open { request_ids: self, id: wire::RequestId { client: self.client.clone(), number, settled_below } }
     }
 }
 
 /// A request that may be repeated while this guard exists.
 pub(crate) struct Open<'a> {
-    outgoing: &'a Outgoing,
+    request_ids: &'a RequestIds,
     pub(crate) id: wire::RequestId,
 }
 
 impl Drop for Open<'_> {
     fn drop(&mut self) {
-        let mut numbers = self.outgoing.numbers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut numbers = self.request_ids.numbers.lock().unwrap_or_else(PoisonError::into_inner);
         numbers.open.remove(&self.id.number);
     }
 }
@@ -59,14 +59,14 @@ mod tests {
 
     #[test]
     fn f19_only_what_nobody_repeats_is_settled() {
-        let outgoing = Outgoing::new().expect("random bytes");
-        let first = outgoing.begin();
-        let second = outgoing.begin();
+        let request_ids = RequestIds::new().expect("random bytes");
+        let first = request_ids.begin();
+        let second = request_ids.begin();
         assert_eq!((first.id.number, first.id.settled_below), (1, 1));
         assert_eq!((second.id.number, second.id.settled_below), (2, 1));
         drop(second);
-        assert_eq!(outgoing.begin().id.settled_below, 1);
+        assert_eq!(request_ids.begin().id.settled_below, 1);
         drop(first);
-        assert_eq!(outgoing.begin().id.settled_below, 4);
+        assert_eq!(request_ids.begin().id.settled_below, 4);
     }
 }

@@ -12,11 +12,11 @@ use tokio::sync::watch;
 
 use super::limits::{Limits, ServiceLimits};
 use super::read_index::ReadIndexes;
-use super::request_ids::Outgoing;
+use super::request_ids::RequestIds;
 use super::turn_queue::Queue;
 use crate::env::Channel;
 use crate::error::{Error, ErrorKind, Result};
-use crate::identity::{Me, Stage};
+use crate::identity::{LocalNode, Stage};
 use crate::raft::{Group, GroupDirectory, Timing};
 use crate::telemetry::Telemetry;
 
@@ -25,7 +25,7 @@ pub(super) type Failed = watch::Sender<Option<Error>>;
 
 /// A node without its runtime and its directory.
 pub(crate) struct Shared {
-    pub(crate) me: Arc<Me>,
+    pub(crate) me: Arc<LocalNode>,
     pub(crate) directory: Arc<GroupDirectory>,
     pub(crate) timing: Timing,
     pub(crate) limits: Limits,
@@ -33,7 +33,7 @@ pub(crate) struct Shared {
     pub(crate) group: watch::Sender<Option<Group>>,
     /// Set when the node has failed.
     pub(crate) failed: Failed,
-    pub(crate) outgoing: Outgoing,
+    pub(crate) request_ids: RequestIds,
     pub(crate) turns: Queue,
     pub(crate) read_indexes: OnceLock<ReadIndexes>,
     /// Replicas that differ from the majority.
@@ -50,7 +50,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(
-        me: Arc<Me>,
+        me: Arc<LocalNode>,
         directory: Arc<GroupDirectory>,
         timing: Timing,
         limits: Limits,
@@ -62,7 +62,7 @@ impl Shared {
             limits,
             group: watch::Sender::new(None),
             failed: watch::Sender::new(None),
-            outgoing: Outgoing::new()?,
+            request_ids: RequestIds::new()?,
             turns: Queue::default(),
             read_indexes: OnceLock::new(),
             differences: Differences::default(),
@@ -168,8 +168,8 @@ impl Shared {
     /// # Errors
     ///
     /// [`ErrorKind::Stopped`], which makes clients try another node.
-    pub(crate) fn check_belongs(&self) -> Result<()> {
-        if !self.me.belonging().is_removed() {
+    pub(crate) fn check_not_removed(&self) -> Result<()> {
+        if !self.me.membership_status().is_removed() {
             return Ok(());
         }
         Err(Error::new(ErrorKind::Stopped, "this node was removed from its cluster; ask another one"))

@@ -40,13 +40,13 @@ pub(crate) struct Open(Arc<AtomicU64>);
 
 /// One of them. It is counted until it is dropped.
 #[derive(Debug)]
-pub(crate) struct OpenOne(Open);
+pub(crate) struct OpenGuard(Open);
 
 impl Open {
     /// Counts one more.
-    pub(crate) fn one(&self) -> OpenOne {
+    pub(crate) fn one(&self) -> OpenGuard {
         self.0.fetch_add(1, Ordering::Relaxed);
-        OpenOne(self.clone())
+        OpenGuard(self.clone())
     }
 
     /// Their number now.
@@ -55,7 +55,7 @@ impl Open {
     }
 }
 
-impl Drop for OpenOne {
+impl Drop for OpenGuard {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::Relaxed);
     }

@@ -21,11 +21,11 @@ mod refusals;
 mod warnings;
 
 pub(crate) use calls::{CALLS, Timer};
-pub(crate) use counters::OpenOne;
+pub(crate) use counters::OpenGuard;
 pub(crate) use counters::Telemetry;
 pub(crate) use durations::{Counted, Durations};
 pub(crate) use events::{Event, Severity};
 pub(crate) use process::Process;
 pub(crate) use recent::CallRate;
 pub(crate) use refusals::{Reason, Refusals};
-pub(crate) use warnings::Troubles;
+pub(crate) use warnings::Warnings;

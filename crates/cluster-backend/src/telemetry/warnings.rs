@@ -7,31 +7,31 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
 /// The number of remembered problems. If there are more, some are logged again.
-const TROUBLES_MAX: usize = 1_000;
+const SUBJECTS_MAX: usize = 1_000;
 
 /// The logged problems, by their subject.
 #[derive(Debug, Default)]
-pub(crate) struct Troubles {
-    said: Mutex<HashMap<String, String>>,
+pub(crate) struct Warnings {
+    logged: Mutex<HashMap<String, String>>,
 }
 
-impl Troubles {
+impl Warnings {
     /// Whether to log this problem. False if the same one was the last about this subject.
-    pub(crate) fn is_news(&self, about: &str, what: &str) -> bool {
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        if said.get(about).is_some_and(|said| said == what) {
+    pub(crate) fn should_log(&self, about: &str, what: &str) -> bool {
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged.get(about).is_some_and(|logged| logged == what) {
             return false;
         }
-        if said.len() >= TROUBLES_MAX {
-            said.clear();
+        if logged.len() >= SUBJECTS_MAX {
+            logged.clear();
         }
-        said.insert(about.to_owned(), what.to_owned());
+        logged.insert(about.to_owned(), what.to_owned());
         true
     }
 
     /// Forgets the problem of a subject that has recovered. Returns whether there was one.
-    pub(crate) fn is_over(&self, about: &str) -> bool {
-        self.said.lock().unwrap_or_else(PoisonError::into_inner).remove(about).is_some()
+    pub(crate) fn resolve(&self, about: &str) -> bool {
+        self.logged.lock().unwrap_or_else(PoisonError::into_inner).remove(about).is_some()
     }
 }
 
@@ -41,21 +41,21 @@ mod tests {
 
     /// Regression: the leader logged two lines a second about a follower that was away.
     #[test]
-    fn f21_a_trouble_is_said_when_it_begins_and_when_it_changes() {
-        let troubles = Troubles::default();
-        let said = |about, what| troubles.is_news(about, what);
-        assert!(said("node 2", "gone") && !said("node 2", "gone") && said("node 3", "gone"));
-        assert!(said("node 2", "refuses") && !said("node 2", "refuses"));
-        assert!(troubles.is_over("node 2") && !troubles.is_over("node 2"));
-        assert!(said("node 2", "refuses"));
+    fn f21_a_problem_is_logged_when_it_begins_and_when_it_changes() {
+        let warnings = Warnings::default();
+        let logged = |about, what| warnings.should_log(about, what);
+        assert!(logged("node 2", "gone") && !logged("node 2", "gone") && logged("node 3", "gone"));
+        assert!(logged("node 2", "refuses") && !logged("node 2", "refuses"));
+        assert!(warnings.resolve("node 2") && !warnings.resolve("node 2"));
+        assert!(logged("node 2", "refuses"));
     }
 
     #[test]
     fn f24_what_is_remembered_is_bounded() {
-        let troubles = Troubles::default();
-        for number in 0..3 * TROUBLES_MAX {
-            assert!(troubles.is_news(&number.to_string(), "gone"));
+        let warnings = Warnings::default();
+        for number in 0..3 * SUBJECTS_MAX {
+            assert!(warnings.should_log(&number.to_string(), "gone"));
         }
-        assert!(troubles.said.lock().unwrap().len() <= TROUBLES_MAX);
+        assert!(warnings.logged.lock().unwrap().len() <= SUBJECTS_MAX);
     }
 }

@@ -14,7 +14,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::telemetry::{Reason, Refusals, Troubles};
+use crate::telemetry::{Reason, Refusals, Warnings};
 
 /// The first byte of a TLS handshake.
 const HANDSHAKE: u8 = 22;
@@ -43,7 +43,7 @@ pub(crate) enum Side {
 pub(crate) struct Handshakes {
     credentials: Arc<Credentials>,
     refusal: &'static [u8],
-    troubles: Troubles,
+    warnings: Warnings,
     refusals: Arc<Refusals>,
 }
 
@@ -55,7 +55,7 @@ impl fmt::Debug for Handshakes {
 
 impl Handshakes {
     pub(crate) fn new(credentials: Arc<Credentials>, refusals: Arc<Refusals>) -> Self {
-        Self { credentials, refusal: REFUSAL, troubles: Troubles::default(), refusals }
+        Self { credentials, refusal: REFUSAL, warnings: Warnings::default(), refusals }
     }
 
     /// The same, with this answer to clients without TLS.
@@ -70,7 +70,7 @@ impl Handshakes {
         let mut side = Side::Client;
         match self.encrypt(stream, &mut side).await {
             Ok(Some(stream)) => {
-                if side == Side::Node && self.troubles.is_over(&from.to_string()) {
+                if side == Side::Node && self.warnings.resolve(&from.to_string()) {
                     tracing::info!(%from, "a node connects again");
                 }
                 Some((stream, side))
@@ -85,7 +85,7 @@ impl Handshakes {
                 }
                 // Warnings about clients must not hide those about nodes.
                 self.refusals.count(Reason::Handshake);
-                if self.troubles.is_news(&from.to_string(), &why) {
+                if self.warnings.should_log(&from.to_string(), &why) {
                     tracing::warn!(%from, %why, "a node cannot connect to this one");
                 }
                 None

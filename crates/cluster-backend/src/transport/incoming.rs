@@ -27,7 +27,7 @@ use tonic::transport::server::Connected;
 use super::handshake::{Handshakes, Side};
 use super::listener::{Accepted, Listener, Purpose};
 use super::stream::Transport;
-use crate::telemetry::{OpenOne, Telemetry};
+use crate::telemetry::{OpenGuard, Telemetry};
 
 /// Additional connections for other nodes only: several for each, including old ones that are not closed yet.
 const NODES_MAX: usize = 64;
@@ -44,8 +44,8 @@ pub(crate) fn incoming(
     credentials: Option<Arc<Credentials>>,
     telemetry: &Telemetry,
 ) -> Pin<Box<dyn Stream<Item = io::Result<Connection>> + Send>> {
-    let places = [(Purpose::Clients, connections_max), (Purpose::Nodes, NODES_MAX)];
-    let listener = Listener::new(listener, &places, Arc::clone(&telemetry.refusals));
+    let permits = [(Purpose::Clients, connections_max), (Purpose::Nodes, NODES_MAX)];
+    let listener = Listener::new(listener, &permits, Arc::clone(&telemetry.refusals));
     let accepted =
         stream::unfold(listener, |mut listener| async move { Some((listener.accept().await, listener)) });
     let open = telemetry.connections.clone();
@@ -63,11 +63,11 @@ pub(crate) fn incoming(
 }
 
 /// The place of a connection, until it is closed.
-type Place = (OwnedSemaphorePermit, OpenOne);
+type Slot = (OwnedSemaphorePermit, OpenGuard);
 
 /// The purpose of a connection. All its requests have this among their extensions.
 #[derive(Clone, Debug)]
-pub(crate) struct Standing {
+pub(crate) struct ConnectionInfo {
     /// Present if the connection is reserved for nodes.
     reserved: Option<Arc<Reserved>>,
     side: Side,
@@ -81,7 +81,7 @@ struct Reserved {
     has_client_request: AtomicBool,
 }
 
-impl Standing {
+impl ConnectionInfo {
     /// The kind of the peer.
     pub(crate) fn side(&self) -> Side {
         self.side
@@ -124,30 +124,30 @@ pub(crate) struct Connection {
     stream: Transport,
     /// The missing bytes of the preface, and its deadline.
     beginning: Option<(usize, Pin<Box<Sleep>>)>,
-    standing: Standing,
-    _counted: Place,
+    info: ConnectionInfo,
+    _counted: Slot,
 }
 
 impl Connection {
-    fn new(Accepted { stream, peer, purpose, place }: Accepted, open: OpenOne) -> Self {
+    fn new(Accepted { stream, peer, purpose, permit }: Accepted, open: OpenGuard) -> Self {
         let reserved = (purpose == Purpose::Nodes).then(Arc::default);
-        let standing = Standing { reserved, side: Side::default(), peer };
+        let info = ConnectionInfo { reserved, side: Side::default(), peer };
         Self {
             stream: Transport::Plain(stream),
             beginning: Some(beginning()),
-            standing,
-            _counted: (place, open),
+            info,
+            _counted: (permit, open),
         }
     }
 
     /// Adds TLS to the connection; `None` if the handshake fails.
     async fn encrypt(self, handshakes: Arc<Handshakes>) -> Option<Self> {
-        let Self { stream: Transport::Plain(stream), standing, _counted, .. } = self else {
+        let Self { stream: Transport::Plain(stream), info, _counted, .. } = self else {
             return Some(self);
         };
         let (stream, side) = tokio::time::timeout(SILENT_MAX, handshakes.greet(stream)).await.ok()??;
-        let (stream, standing) = (Transport::Encrypted(Box::new(stream)), Standing { side, ..standing });
-        Some(Self { stream, beginning: Some(beginning()), standing, _counted })
+        let (stream, info) = (Transport::Encrypted(Box::new(stream)), ConnectionInfo { side, ..info });
+        Some(Self { stream, beginning: Some(beginning()), info, _counted })
     }
 }
 
@@ -157,10 +157,10 @@ fn beginning() -> (usize, Pin<Box<Sleep>>) {
 }
 
 impl Connected for Connection {
-    type ConnectInfo = Standing;
+    type ConnectInfo = ConnectionInfo;
 
-    fn connect_info(&self) -> Standing {
-        self.standing.clone()
+    fn connect_info(&self) -> ConnectionInfo {
+        self.info.clone()
     }
 }
 
@@ -170,13 +170,13 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.standing.has_ended() {
+        if self.info.has_ended() {
             // Behaves as if the peer had closed the connection.
             return Poll::Ready(Ok(()));
         }
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
-        let awaits_node = self.standing.awaits_node();
+        let awaits_node = self.info.awaits_node();
         let Some((missing, deadline)) = &mut self.beginning else {
             return read;
         };
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn f24_what_comes_beyond_the_limit_is_closed_and_room_comes_back() {
+    async fn f24_connections_beyond_the_limit_are_closed_until_one_ends() {
         let (listener, address) = listener().await;
         let mut connections = incoming(listener, 2, None, &Telemetry::default());
         let _clients =
@@ -248,7 +248,7 @@ mod tests {
         for _ in 0..NODES_MAX {
             let client = TcpStream::connect(address).await.unwrap();
             let connection = connections.next().await.unwrap().unwrap();
-            assert!(connection.standing.awaits_node(), "clients have their number");
+            assert!(connection.info.awaits_node(), "clients have their number");
             of_nodes.push((client, connection));
         }
         let mut beyond = TcpStream::connect(address).await.unwrap();
@@ -261,7 +261,7 @@ mod tests {
         drop(first);
         let _client = TcpStream::connect(address).await.unwrap();
         let connection = connections.next().await.unwrap().unwrap();
-        assert!(!connection.standing.awaits_node());
+        assert!(!connection.info.awaits_node());
     }
 
     #[tokio::test]
@@ -271,7 +271,7 @@ mod tests {
         let mut client = TcpStream::connect(address).await.unwrap();
         let first = connections.next().await.unwrap().unwrap();
         first.connect_info().check().expect("it is for everybody");
-        assert!(!first.standing.has_ended());
+        assert!(!first.info.has_ended());
         drop(first);
         drop(client);
 

@@ -56,7 +56,7 @@ impl Purpose {
 pub(crate) struct Listener {
     incoming: TcpIncoming,
     /// The free places for each purpose, in the order in which they are taken.
-    places: Vec<(Purpose, Arc<Semaphore>)>,
+    permits: Vec<(Purpose, Arc<Semaphore>)>,
     refusals: Arc<Refusals>,
 }
 
@@ -66,15 +66,16 @@ pub(crate) struct Accepted {
     pub(crate) peer: SocketAddr,
     pub(crate) purpose: Purpose,
     /// Hold this until the connection is closed.
-    pub(crate) place: OwnedSemaphorePermit,
+    pub(crate) permit: OwnedSemaphorePermit,
 }
 
 impl Listener {
-    /// `places` has the maximum number of connections for each purpose.
-    pub(crate) fn new(listener: TcpListener, places: &[(Purpose, usize)], refusals: Arc<Refusals>) -> Self {
+    /// `permits` has the maximum number of connections for each purpose.
+    pub(crate) fn new(listener: TcpListener, permits: &[(Purpose, usize)], refusals: Arc<Refusals>) -> Self {
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).with_keepalive(Some(KEEPALIVE));
-        let places = places.iter().map(|(purpose, max)| (*purpose, Arc::new(Semaphore::new(*max)))).collect();
-        Self { incoming, places, refusals }
+        let permits =
+            permits.iter().map(|(purpose, max)| (*purpose, Arc::new(Semaphore::new(*max)))).collect();
+        Self { incoming, permits, refusals }
     }
 
     /// The next connection that has a place. Closes all others immediately.
@@ -104,10 +105,10 @@ impl Listener {
         let (peer, local) = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
         let (limit, descriptor) = (descriptors_max(), u64::from(stream.as_raw_fd().cast_unsigned()));
         let mut lacks_descriptors = false;
-        for (purpose, places) in &self.places {
-            let Ok(place) = Arc::clone(places).try_acquire_owned() else { continue };
+        for (purpose, permits) in &self.permits {
+            let Ok(permit) = Arc::clone(permits).try_acquire_owned() else { continue };
             if descriptor < purpose.descriptors_end(limit) {
-                return Some(Accepted { stream, peer, purpose: *purpose, place });
+                return Some(Accepted { stream, peer, purpose: *purpose, permit });
             }
             lacks_descriptors = true;
         }
@@ -126,10 +127,10 @@ impl Listener {
 /// Warns if the process cannot open as many connections as clients may have.
 pub(crate) fn warn_of_few_descriptors(connections_max: usize) {
     let limit = descriptors_max();
-    let room = Purpose::Clients.descriptors_end(limit);
-    if room < connections_max as u64 {
+    let available = Purpose::Clients.descriptors_end(limit);
+    if available < connections_max as u64 {
         tracing::warn!(
-            "the process may open {limit} files, so clients get fewer than {room} connections instead of \
+            "the process may open {limit} files, so clients get fewer than {available} connections instead of \
              {connections_max}; {REMEDY}"
         );
     }

@@ -13,7 +13,7 @@ mod listener;
 mod stream;
 
 pub(crate) use handshake::{Handshakes, Side};
-pub(crate) use incoming::{Standing, incoming};
+pub(crate) use incoming::{ConnectionInfo, incoming};
 pub(crate) use listener::{
     Accepted, Listener, Purpose, addresses_of, bind, listen_on, warn_of_few_descriptors,
 };

@@ -223,7 +223,7 @@ async fn f12_a_node_retains_a_bounded_part_of_its_batch_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f05_a_node_of_a_newer_version_is_not_told_to_leave_its_cluster() {
+async fn f05_a_node_of_a_newer_version_gets_no_advice_to_leave_its_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let start = || Node::builder(dir.path()).threads(2).start();
     start().unwrap().shutdown().await;

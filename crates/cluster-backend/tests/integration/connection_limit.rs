@@ -9,12 +9,12 @@ use crate::support::{Trio, get, log, set, until};
 
 /// The start of every HTTP/2 connection. It requests nothing.
 const BEGINNING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-const ROOM: usize = 8;
+const CONNECTIONS: usize = 8;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f24_nodes_that_are_full_of_clients_before_they_find_each_other_elect_a_leader() {
     log();
-    let mut trio = Trio::start_with_room_for(ROOM).await;
+    let mut trio = Trio::start_with_connections_max(CONNECTIONS).await;
     set(trio.node(0), "before", "1").await;
     trio.agree().await;
     (0..3).for_each(|number| trio.kill(number));
@@ -22,15 +22,17 @@ async fn f24_nodes_that_are_full_of_clients_before_they_find_each_other_elect_a_
     let crowds = [1, 2].map(|number| {
         let address = trio.address(number);
         tokio::spawn(async move {
-            let mut crowd = Vec::new();
-            while crowd.len() < ROOM + 4 {
+            let mut idle_clients = Vec::new();
+            while idle_clients.len() < CONNECTIONS + 4 {
                 match TcpStream::connect(&address).await {
                     // A connection that is closed immediately may fail at the first write.
-                    Ok(mut client) => drop(client.write_all(BEGINNING).await.map(|()| crowd.push(client))),
+                    Ok(mut client) => {
+                        drop(client.write_all(BEGINNING).await.map(|()| idle_clients.push(client)))
+                    }
                     Err(_) => tokio::time::sleep(Duration::from_millis(1)).await,
                 }
             }
-            crowd
+            idle_clients
         })
     });
     for number in [1, 2] {
@@ -42,7 +44,7 @@ async fn f24_nodes_that_are_full_of_clients_before_they_find_each_other_elect_a_
     .await;
     set(trio.node(1), "after", "2").await;
     assert_eq!(get(trio.node(2), "before").await.as_deref(), Some("1"));
-    for crowd in crowds {
-        assert!(crowd.await.unwrap().len() >= ROOM, "they were there all the time");
+    for idle_clients in crowds {
+        assert!(idle_clients.await.unwrap().len() >= CONNECTIONS, "they were there all the time");
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn metric(text: &str, name: &str) -> Option<f64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_tells_how_it_is() {
+async fn a_node_reports_its_health() {
     log();
     let directory = tempfile::tempdir().unwrap();
     let node = Node::builder(directory.path().join("n")).http("127.0.0.1:0").start().unwrap();
@@ -94,7 +94,7 @@ async fn dashboard_and_alerts_ask_for_metrics_that_there_are() {
 /// A silent client, or one with a head that is too long, occupies a connection for five seconds. Others must
 /// be served in the meantime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f24_connections_that_say_nothing_keep_nobody_from_looking() {
+async fn f24_idle_connections_do_not_block_the_http_pages() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::builder(directory.path().join("n")).http("127.0.0.1:0").start().unwrap();
     let address = node.http_address().unwrap();

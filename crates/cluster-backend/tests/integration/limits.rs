@@ -15,7 +15,7 @@ async fn connect(node: &Node) -> KeysClient<Channel> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f24_a_watch_beyond_the_limit_is_refused_and_room_comes_back() {
+async fn f24_a_watch_beyond_the_limit_is_refused_until_one_ends() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::builder(directory.path()).listen("127.0.0.1:0").watches_max(2).start().unwrap();
     set(&node, "k", "v").await;

@@ -95,8 +95,8 @@ async fn serve(front: TcpListener, back: SocketAddr, to: usize, cut: watch::Rece
         tokio::spawn(async move {
             let Ok(outgoing) = TcpStream::connect(back).await else { return };
             let (asks, answers) = incoming.into_split();
-            let (hears, says) = outgoing.into_split();
-            tokio::join!(pump(asks, says, (from, to), cut.clone()), pump(hears, answers, (from, to), cut));
+            let (reader, writer) = outgoing.into_split();
+            tokio::join!(pump(asks, writer, (from, to), cut.clone()), pump(reader, answers, (from, to), cut));
         });
     }
 }

@@ -80,8 +80,8 @@ async fn f23_watches_on_a_leader_that_is_removed_go_on_elsewhere() {
     .await;
     set(trio.node(1), "a", "1").await;
     for watch in &mut watches {
-        let told = tokio::time::timeout(SOON, watch.next()).await.expect("the commit is told");
-        assert!(matches!(told, Some(Ok(WatchEvent::Commit(_)))), "{told:?}");
+        let event = tokio::time::timeout(SOON, watch.next()).await.expect("the commit is told");
+        assert!(matches!(event, Some(Ok(WatchEvent::Commit(_)))), "{event:?}");
     }
 }
 

@@ -22,9 +22,9 @@ const VALUES: usize = 40;
 /// attempt ends, which the flow-control window limits.
 const AROUND_BYTES: u64 = 14 << 20;
 
-/// The fault of the first connection that has carried `TROUBLE_AT` bytes.
+/// The fault of the first connection that has carried `FAULT_AT` bytes.
 #[derive(Clone, Copy)]
-enum Trouble {
+enum Fault {
     /// The connection closes.
     BreaksOff,
     /// One byte of a value is changed.
@@ -32,33 +32,33 @@ enum Trouble {
 }
 
 /// The position of the fault: within the snapshot, and beyond the bytes that may be sent in vain.
-const TROUBLE_AT: u64 = 30 << 20;
+const FAULT_AT: u64 = 30 << 20;
 
 struct Front {
     carried: AtomicU64,
-    trouble: Mutex<Option<Trouble>>,
+    fault: Mutex<Option<Fault>>,
 }
 
 impl Front {
     /// Forwards bytes and causes the fault. Returns whether the connection stays open.
     fn pass(&self, carried: u64, bytes: &mut [u8]) -> bool {
         self.carried.fetch_add(bytes.len() as u64, Ordering::Relaxed);
-        let mut trouble = self.trouble.lock().unwrap();
-        if carried < TROUBLE_AT {
+        let mut fault = self.fault.lock().unwrap();
+        if carried < FAULT_AT {
             return true;
         }
-        match *trouble {
+        match *fault {
             None => true,
-            Some(Trouble::BreaksOff) => {
-                *trouble = None;
+            Some(Fault::BreaksOff) => {
+                *fault = None;
                 false
             }
-            Some(Trouble::Damages) => {
+            Some(Fault::Damages) => {
                 // Within a run of equal bytes, so that the change hits a value and not its framing.
                 let is_run = |bytes: &[u8]| bytes.iter().all(|byte| *byte == bytes[0] && *byte >= b'a');
                 if let Some(at) = bytes.windows(64).position(is_run) {
                     bytes[at + 32] ^= 1;
-                    *trouble = None;
+                    *fault = None;
                 }
                 true
             }
@@ -73,14 +73,14 @@ async fn serve(listener: TcpListener, back: SocketAddr, front: Arc<Front>) {
         tokio::spawn(async move {
             let Ok(outgoing) = TcpStream::connect(back).await else { return };
             let (mut asks, mut answers) = incoming.into_split();
-            let (mut hears, mut says) = outgoing.into_split();
+            let (mut reader, mut writer) = outgoing.into_split();
             let asked = async {
                 let (mut bytes, mut carried) = (vec![0; 64 << 10], 0);
                 loop {
                     let read = asks.read(&mut bytes).await.unwrap_or(0);
                     carried += read as u64;
                     let goes_on = read > 0 && front.pass(carried, &mut bytes[..read]);
-                    if !goes_on || says.write_all(&bytes[..read]).await.is_err() {
+                    if !goes_on || writer.write_all(&bytes[..read]).await.is_err() {
                         return;
                     }
                 }
@@ -88,14 +88,14 @@ async fn serve(listener: TcpListener, back: SocketAddr, front: Arc<Front>) {
             // Both directions end together.
             tokio::select! {
                 () = asked => {}
-                _ = tokio::io::copy(&mut hears, &mut answers) => {}
+                _ = tokio::io::copy(&mut reader, &mut answers) => {}
             }
         });
     }
 }
 
-/// Lets a node join that receives a snapshot while `trouble` occurs. Returns the number of bytes sent to it.
-async fn join_amid(trouble: Option<Trouble>) -> u64 {
+/// Lets a node join that receives a snapshot while `fault` occurs. Returns the number of bytes sent to it.
+async fn join_amid(fault: Option<Fault>) -> u64 {
     log();
     let dir = tempfile::tempdir().unwrap();
     let start = |name: &str| {
@@ -122,7 +122,7 @@ async fn join_amid(trouble: Option<Trouble>) -> u64 {
     drop(free);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let front = Arc::new(Front { carried: AtomicU64::new(0), trouble: Mutex::new(trouble) });
+    let front = Arc::new(Front { carried: AtomicU64::new(0), fault: Mutex::new(fault) });
     tokio::spawn(serve(listener, back, Arc::clone(&front)));
     let joined = Node::builder(dir.path().join("second")).listen(back.to_string()).advertise(&address);
     let first_address = first.address().unwrap().to_string();
@@ -132,7 +132,7 @@ async fn join_amid(trouble: Option<Trouble>) -> u64 {
     })
     .await;
     assert_eq!(second.status().snapshots_installed, 1, "it came by a snapshot");
-    assert!(front.trouble.lock().unwrap().is_none(), "there was the trouble that there was to be");
+    assert!(front.fault.lock().unwrap().is_none(), "there was the trouble that there was to be");
     second.shutdown().await;
     first.shutdown().await;
     front.carried.load(Ordering::Relaxed)
@@ -144,13 +144,13 @@ const SNAPSHOT_BYTES: u64 = (VALUE_BYTES * VALUES) as u64;
 async fn f22_a_snapshot_that_is_broken_off_goes_on_where_it_was() {
     let undisturbed = join_amid(None).await;
     assert!(undisturbed >= SNAPSHOT_BYTES, "{undisturbed}");
-    let carried = join_amid(Some(Trouble::BreaksOff)).await;
+    let carried = join_amid(Some(Fault::BreaksOff)).await;
     assert!(carried < SNAPSHOT_BYTES + AROUND_BYTES, "{carried} bytes were sent for {SNAPSHOT_BYTES}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f22_a_chunk_that_arrives_damaged_is_refused_and_sent_anew() {
-    let carried = join_amid(Some(Trouble::Damages)).await;
+    let carried = join_amid(Some(Fault::Damages)).await;
     // Only the damaged chunk is sent again, not the ones before it.
     assert!(carried < SNAPSHOT_BYTES + AROUND_BYTES, "{carried} bytes were sent for {SNAPSHOT_BYTES}");
     assert!(carried > SNAPSHOT_BYTES + (256 << 10), "{carried} bytes were sent for {SNAPSHOT_BYTES}");

@@ -144,7 +144,7 @@ impl Trio {
     }
 
     /// Limits the number of connections of each node.
-    pub(crate) async fn start_with_room_for(connections_max: usize) -> Self {
+    pub(crate) async fn start_with_connections_max(connections_max: usize) -> Self {
         Self::start_as(Timing::default(), connections_max).await
     }
 

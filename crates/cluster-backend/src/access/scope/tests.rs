@@ -54,14 +54,14 @@ fn reading_and_writing_are_two_scopes() {
     assert!(allows(&reader, &read).is_ok() && allows(&writer, &put).is_ok());
     assert_eq!(allows(&writer, &read).unwrap_err(), "lacks the scope read");
     assert_eq!(allows(&reader, &put).unwrap_err(), "lacks the scope write");
-    let telling: [fn(&mut Batch) -> &mut Batch; 4] = [
+    let revealing: [fn(&mut Batch) -> &mut Batch; 4] = [
         |batch| batch.put("a", "1").with_previous(),
         |batch| batch.put("a", "1").require("a", Expect::Absent),
         |batch| batch.increment("a", 1),
         |batch| batch.delete("b").require("a", Expect::Value("1".into())),
     ];
     let both = token(&[Scope::Read, Scope::Write], None, "");
-    for fill in telling {
+    for fill in revealing {
         assert!(allows(&writer, &write(fill)).is_err(), "the answer tells what is there");
         allows(&both, &write(fill)).unwrap();
     }
@@ -125,7 +125,7 @@ fn ranges_are_within_a_prefix_or_refused() {
         assert!(allows(&token, &range(bounds.clone())).is_err(), "{bounds:?}");
     }
     assert!(allows(&token, &call::Kind::Range(RangeRequest::default())).is_err());
-    assert!(allows_telling(&token, "", b"abc").is_ok() && allows_telling(&token, "", b"a").is_err());
+    assert!(allows_stream(&token, "", b"abc").is_ok() && allows_stream(&token, "", b"a").is_err());
 }
 
 #[test]

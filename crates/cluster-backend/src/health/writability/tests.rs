@@ -23,22 +23,23 @@ fn answers(which: [bool; 4]) -> Vec<Option<wire::StatusResponse>> {
 
 #[test]
 fn f21_writes_need_a_leader_and_a_majority_of_the_voters() {
-    let judged = |leader, which| judge(&state(leader), &answers(which));
-    let told = |leader, which| judged(leader, which).why_not;
-    assert_eq!(told(Some(1), [true; 4]), "");
-    assert_eq!(told(Some(1), [true, true, false, false]), "", "two of three are enough");
+    let judged = |leader, which| writability_of(&state(leader), &answers(which));
+    let reason = |leader, which| judged(leader, which).why_not;
+    assert_eq!(reason(Some(1), [true; 4]), "");
+    assert_eq!(reason(Some(1), [true, true, false, false]), "", "two of three are enough");
     assert_eq!(
         judged(Some(1), [true, true, false, true]).warning,
         "no answer from node 3 at 10.0.0.3:7420; writes stop when another voter is lost"
     );
     assert_eq!(judged(Some(1), [true, true, true, false]).warning, "", "a learner does not count");
     assert_eq!(
-        told(Some(1), [true, false, false, true]),
+        reason(Some(1), [true, false, false, true]),
         "1 of 3 voters answer, and 2 are needed; no answer from node 2 at 10.0.0.2:7420, node 3 at 10.0.0.3:7420"
     );
-    assert!(told(None, [true; 4]).contains("no leader"));
+    assert!(reason(None, [true; 4]).contains("no leader"));
     assert!(
-        told(Some(2), [true, false, true, true]).starts_with("node 2 at 10.0.0.2:7420, which led until now")
+        reason(Some(2), [true, false, true, true])
+            .starts_with("node 2 at 10.0.0.2:7420, which led until now")
     );
 }
 
@@ -46,8 +47,8 @@ fn f21_writes_need_a_leader_and_a_majority_of_the_voters() {
 fn f09_the_leader_says_that_its_disk_is_full() {
     let mut answers = answers([true; 4]);
     answers[1].as_mut().unwrap().puts_refused = "the disk is nearly full".into();
-    assert!(judge(&state(Some(1)), &answers).is_writable, "it does not lead");
-    assert_eq!(judge(&state(Some(2)), &answers).why_not, "the disk is nearly full");
+    assert!(writability_of(&state(Some(1)), &answers).is_writable, "it does not lead");
+    assert_eq!(writability_of(&state(Some(2)), &answers).why_not, "the disk is nearly full");
 }
 
 /// Regression: a follower answered but took no entries. When another one died, puts hung while the status said
@@ -63,7 +64,7 @@ fn f28_a_voter_that_is_behind_counts_for_no_majority() {
             ..Default::default()
         };
         answers[0].as_mut().unwrap().health = vec![health];
-        judge(&state(Some(1)), &answers)
+        writability_of(&state(Some(1)), &answers)
     };
     let warned = judged([true; 4]);
     assert!(warned.is_writable);

@@ -9,7 +9,7 @@ use crate::telemetry::{Event, Process};
 
 const EVIL: &str = "<script>alert(1)</script>";
 
-fn facts() -> Facts {
+fn data() -> PageData {
     let member = |id: u32| Member {
         member: wire::Member {
             id,
@@ -20,7 +20,7 @@ fn facts() -> Facts {
         status: (id != 3).then(|| wire::StatusResponse { applied_index: Some(1_000), ..Default::default() }),
         health: wire::MemberHealth { version: EVIL.into(), ..Default::default() },
     };
-    Facts {
+    PageData {
         now: SystemTime::UNIX_EPOCH,
         me: wire::NodeIdentity { node_id: 1, address: EVIL.into(), ..Default::default() },
         writability: wire::Writability { is_writable: true, ..Default::default() },
@@ -37,8 +37,8 @@ fn facts() -> Facts {
     }
 }
 
-fn refusing(why: &str) -> Facts {
-    Facts { writability: wire::Writability { why_not: why.into(), ..Default::default() }, ..facts() }
+fn refusing(why: &str) -> PageData {
+    PageData { writability: wire::Writability { why_not: why.into(), ..Default::default() }, ..data() }
 }
 
 #[test]
@@ -51,27 +51,27 @@ fn f24_texts_of_others_are_no_markup() {
 
 #[test]
 fn the_page_marks_a_replica_that_differs() {
-    let page = render(&facts(), "");
+    let page = render(&data(), "");
     assert!(!page.contains("other data"));
-    let page = render(&Facts { differing: vec![2], ..facts() }, "");
+    let page = render(&PageData { differing: vec![2], ..data() }, "");
     assert_eq!(page.matches("<td>holds other data than the others").count(), 1, "{page}");
 }
 
 #[test]
 fn f28_the_page_shows_the_version_and_the_problem_of_a_member() {
-    let mut facts = facts();
-    facts.members[1].health = wire::MemberHealth {
+    let mut data = data();
+    data.members[1].health = wire::MemberHealth {
         version: "7.8.9".into(),
         problem: "lags 12 s behind".into(),
         ..Default::default()
     };
-    let page = render(&facts, "");
+    let page = render(&data, "");
     assert!(page.contains("<td>lags 12 s behind<td") && page.contains("<td>7.8.9</tr>"), "{page}");
 }
 
 #[test]
 fn the_page_says_first_whether_the_cluster_accepts_writes() {
-    let page = render(&facts(), "");
+    let page = render(&data(), "");
     assert!(
         page.contains("The cluster accepts writes.")
             && page.contains("<title>node 1: accepts writes</title>")
@@ -79,7 +79,7 @@ fn the_page_says_first_whether_the_cluster_accepts_writes() {
     assert!(page.contains("does not answer<td") && page.contains(">2,500<"), "{page}");
     let page = render(&refusing("it has no leader"), "");
     assert!(page.contains("The cluster accepts no writes.</strong> It has no leader.</p>"), "{page}");
-    let mut warned = facts();
+    let mut warned = data();
     warned.writability.warning = "no answer from node 3".into();
     assert!(render(&warned, "").contains("accepts writes.</strong> No answer from node 3.</p>"));
 }

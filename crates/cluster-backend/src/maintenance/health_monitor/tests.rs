@@ -2,43 +2,51 @@
 
 use super::*;
 
-fn sight(leader: Option<u32>, term: u64, answers: [Option<bool>; 3]) -> Sight {
+fn observation(leader: Option<u32>, term: u64, answers: [Option<bool>; 3]) -> Observation {
     let members = (1..).zip(answers).map(|(id, answers)| {
-        (id, Seen { address: format!("10.0.0.{id}:7420"), is_voter: true, answers, ..Seen::default() })
+        (
+            id,
+            MemberObservation {
+                address: format!("10.0.0.{id}:7420"),
+                is_voter: true,
+                answers,
+                ..MemberObservation::default()
+            },
+        )
     });
-    Sight { me: 1, term, leader, members: members.collect(), ..Sight::default() }
+    Observation { me: 1, term, leader, members: members.collect(), ..Observation::default() }
 }
 
-fn texts(before: Option<&Sight>, now: &Sight) -> Vec<String> {
+fn texts(before: Option<&Observation>, now: &Observation) -> Vec<String> {
     differences(before, now).into_iter().map(|(_, text)| text).collect()
 }
 
 /// Regression: the leader logged two lines a second about a follower that was away.
 #[test]
-fn f21_a_lost_member_is_told_once_and_so_is_its_return() {
-    let well = sight(Some(1), 3, [None, Some(true), Some(true)]);
-    let lost = sight(Some(1), 3, [None, Some(true), Some(false)]);
+fn f21_a_lost_member_is_reported_once_and_so_is_its_return() {
+    let well = observation(Some(1), 3, [None, Some(true), Some(true)]);
+    let lost = observation(Some(1), 3, [None, Some(true), Some(false)]);
     assert_eq!(texts(Some(&well), &lost), ["node 3 at 10.0.0.3:7420 does not answer the leader"]);
     assert_eq!(texts(Some(&lost), &lost), [""; 0]);
     assert_eq!(texts(Some(&lost), &well), ["node 3 at 10.0.0.3:7420 answers again"]);
 }
 
 #[test]
-fn f21_elections_are_told_by_who_won() {
-    let well = sight(Some(2), 3, [None; 3]);
-    let none = sight(None, 4, [None; 3]);
-    let leads = sight(Some(1), 4, [None; 3]);
+fn f21_elections_are_reported_with_their_winner() {
+    let well = observation(Some(2), 3, [None; 3]);
+    let none = observation(None, 4, [None; 3]);
+    let leads = observation(Some(1), 4, [None; 3]);
     assert_eq!(texts(None, &well), ["node 2 at 10.0.0.2:7420 leads, in term 3"]);
     assert_eq!(texts(Some(&well), &none), ["no leader is known any more; the voters elect one"]);
     assert_eq!(texts(Some(&none), &leads), ["this node leads, in term 4"]);
-    let late = Sight { is_leaderless: true, ..none.clone() };
+    let late = Observation { is_leaderless: true, ..none.clone() };
     assert_eq!(differences(Some(&none), &late)[0].0, Severity::Warning);
     assert_eq!(texts(Some(&late), &late), [""; 0]);
 }
 
 #[test]
-fn members_that_come_and_go_are_told() {
-    let three = sight(Some(1), 3, [None; 3]);
+fn added_and_removed_members_are_reported() {
+    let three = observation(Some(1), 3, [None; 3]);
     let mut two = three.clone();
     two.members.remove(&3);
     assert_eq!(texts(Some(&two), &three), ["node 3 at 10.0.0.3:7420 is a member now"]);
@@ -49,19 +57,19 @@ fn members_that_come_and_go_are_told() {
 }
 
 #[test]
-fn f09_a_slow_disk_and_one_that_fills_up_are_told_once() {
-    let well = sight(Some(1), 3, [None; 3]);
-    let ill = Sight { is_slow: true, scarce: Some("the disk fills up".into()), ..well.clone() };
+fn f09_a_slow_disk_and_a_filling_disk_are_reported_once() {
+    let well = observation(Some(1), 3, [None; 3]);
+    let ill = Observation { is_slow: true, scarce: Some("the disk fills up".into()), ..well.clone() };
     assert_eq!(texts(Some(&well), &ill).len(), 2);
-    let still = Sight { scarce: Some("the disk fills up more".into()), ..ill.clone() };
+    let still = Observation { scarce: Some("the disk fills up more".into()), ..ill.clone() };
     assert_eq!(texts(Some(&ill), &still), [""; 0]);
     assert_eq!(texts(Some(&ill), &well), ["the disk is fast enough again"]);
 }
 
 #[test]
 fn f21_a_leader_without_a_majority_says_so_once() {
-    let well = sight(Some(1), 3, [None; 3]);
-    let cut_off = Sight { is_cut_off: true, ..well.clone() };
+    let well = observation(Some(1), 3, [None; 3]);
+    let cut_off = Observation { is_cut_off: true, ..well.clone() };
     assert!(texts(Some(&well), &cut_off)[0].starts_with("no majority of the voters answers"));
     assert_eq!(texts(Some(&cut_off), &cut_off), [""; 0]);
     assert_eq!(texts(Some(&cut_off), &well), ["a majority of the voters answers this leader again"]);
@@ -70,25 +78,25 @@ fn f21_a_leader_without_a_majority_says_so_once() {
 /// Regression: the log said nothing about a follower that answered and stayed behind.
 #[test]
 fn f28_a_member_that_stays_behind_is_reported_once() {
-    let well = sight(Some(1), 3, [None; 3]);
-    let with = |change: fn(&mut Seen)| {
-        let mut sight = well.clone();
-        change(sight.members.get_mut(&3).unwrap());
-        sight
+    let well = observation(Some(1), 3, [None; 3]);
+    let with = |change: fn(&mut MemberObservation)| {
+        let mut observation = well.clone();
+        change(observation.members.get_mut(&3).unwrap());
+        observation
     };
-    let lagging = with(|seen| seen.is_lagging = true);
+    let lagging = with(|current| current.is_lagging = true);
     assert_eq!(texts(Some(&well), &lagging), ["node 3 at 10.0.0.3:7420 lags more than 10 s behind"]);
     assert_eq!(texts(Some(&lagging), &well), ["node 3 at 10.0.0.3:7420 no longer lags"]);
-    let refusing = with(|seen| seen.refusal = Some("no room".into()));
-    let set_back = with(|seen| (seen.log_losses, seen.is_set_back) = (1, true));
-    let stalled = Sight { stall: Some("writes wait".into()), ..well.clone() };
+    let refusing = with(|current| current.refusal = Some("no room".into()));
+    let set_back = with(|current| (current.log_losses, current.is_set_back) = (1, true));
+    let stalled = Observation { stall: Some("writes wait".into()), ..well.clone() };
     for ill in [&lagging, &refusing, &set_back, &stalled] {
         let severities = differences(Some(&well), ill).into_iter().map(|(severity, _)| severity);
         assert_eq!(Vec::from_iter(severities), [Severity::Warning]);
         assert_eq!(texts(Some(ill), ill), [""; 0]);
     }
-    let healed = with(|seen| seen.log_losses = 1);
+    let healed = with(|current| current.log_losses = 1);
     assert_eq!(texts(Some(&set_back), &healed), ["node 3 at 10.0.0.3:7420 has its lost entries back"]);
     assert_eq!(texts(Some(&well), &healed).len(), 2, "a loss that heals between two checks");
-    assert_eq!(texts(Some(&sight(Some(2), 2, [None; 3])), &healed), ["this node leads, in term 3"]);
+    assert_eq!(texts(Some(&observation(Some(2), 2, [None; 3])), &healed), ["this node leads, in term 3"]);
 }

@@ -131,7 +131,7 @@ async fn f23_who_asks_while_the_cluster_begins_is_let_in() {
             address: "127.0.0.1:7".to_owned(),
             ..wire::NodeIdentity::default()
         };
-        let answer = node.shared().let_in(asking, crate::raft::LEVEL, false).await.unwrap();
+        let answer = node.shared().admit_node(asking, crate::raft::LEVEL, false).await.unwrap();
         assert_eq!(answer.node_id, 2, "round {round}");
         node.shutdown().await;
     }

@@ -18,18 +18,18 @@ use super::lifecycle::LogSettings;
 use super::membership::is_too_early;
 use super::proposal_queue::Proposals;
 use crate::clock::Sleep;
-use crate::disk::DiskRoom;
+use crate::disk::DiskSpace;
 use crate::error::{Error, ErrorKind, Result};
-use crate::identity::Me;
+use crate::identity::LocalNode;
 use crate::raft::log_store::LogStore;
 use crate::raft::lost_entries::LostEntries;
 use crate::raft::network::addresses::Addresses;
 use crate::raft::network::followers::Followers;
-use crate::raft::replica::{Applier, GroupDirectory, Saver, View};
+use crate::raft::replica::{Applier, GroupDirectory, Snapshotter, View};
 use crate::raft::time::ClusterTime;
 use crate::raft::timing::Timing;
 use crate::raft::types::{Command, Types};
-use crate::telemetry::Troubles;
+use crate::telemetry::Warnings;
 
 /// The version of this program.
 pub(in crate::raft) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -59,15 +59,15 @@ pub(crate) struct Parts {
     pub(in crate::raft) log: LogStore,
     pub(super) log_settings: LogSettings,
     pub(in crate::raft) view: Arc<View>,
-    pub(super) saver: Arc<Saver>,
+    pub(super) snapshotter: Arc<Snapshotter>,
     pub(in crate::raft) directory: Arc<GroupDirectory>,
-    pub(in crate::raft) me: Arc<Me>,
+    pub(in crate::raft) me: Arc<LocalNode>,
     pub(in crate::raft) timing: Timing,
     /// The node gives no vote before this time, because it may have promised a leader not to before it
     /// stopped.
     pub(in crate::raft) silent_until: Instant,
     pub(in crate::raft) time: Arc<ClusterTime>,
-    pub(in crate::raft) troubles: Arc<Troubles>,
+    pub(in crate::raft) warnings: Arc<Warnings>,
     pub(super) followers: Arc<Followers>,
     pub(super) lag: Mutex<Lag>,
     pub(in crate::raft) lost_entries: Arc<LostEntries>,
@@ -88,8 +88,8 @@ impl Group {
     }
 
     /// The room on the disk of this node.
-    pub(crate) fn room(&self) -> &DiskRoom {
-        self.directory.room()
+    pub(crate) fn space(&self) -> &DiskSpace {
+        self.directory.space()
     }
 
     /// The new addresses of members that have moved.

@@ -19,7 +19,7 @@ use super::proposal_queue::Proposals;
 use crate::clock::{Reading, Sleep};
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
-use crate::identity::Me;
+use crate::identity::LocalNode;
 use crate::planted::{Bug, planted};
 use crate::raft::cause::{kind_of, start_error};
 use crate::raft::convert::member_from_wire;
@@ -57,14 +57,14 @@ fn follow_store(log: &LogStore, view: &View) -> io::Result<()> {
     }
     // The log cannot replay these entries any more.
     view.store().sync()?;
-    log.begin_behind(applied)
+    log.restart_after(applied)
 }
 
 impl Group {
     /// Opens the log and the state machine, and joins the group.
     pub(crate) fn start(
         directory: Arc<GroupDirectory>,
-        me: Arc<Me>,
+        me: Arc<LocalNode>,
         timing: Timing,
         log_settings: LogSettings,
         must_have_log: bool,
@@ -72,7 +72,7 @@ impl Group {
     ) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let config = timing.config()?;
-            let segment_bytes = directory.room().segment_bytes();
+            let segment_bytes = directory.space().segment_bytes();
             let log = match must_have_log {
                 true => LogStore::open_existing(&directory.log(), segment_bytes)?,
                 false => LogStore::open(&directory.log(), segment_bytes)?,
@@ -85,12 +85,12 @@ impl Group {
             }
             let shared_log = log_settings.one_copy.then(|| log.clone());
             let applier = Applier::start(Arc::clone(&directory))?.sharing(shared_log);
-            let (view, saver) = (Arc::clone(applier.view()), Arc::clone(applier.saver()));
+            let (view, snapshotter) = (Arc::clone(applier.view()), Arc::clone(applier.snapshotter()));
             follow_store(&log, &view).map_err(|error| {
                 Error::new(kind_of(&error), format!("cannot continue the Raft log after the store: {error}"))
             })?;
-            if saver.newest_index() < log.purged() && !planted(Bug::SnapshotOlderThanPurge) {
-                match saver.take().await {
+            if snapshotter.newest_index() < log.purged() && !planted(Bug::SnapshotOlderThanPurge) {
+                match snapshotter.take().await {
                     Err(error) if error.kind() == ErrorKind::DiskFull => {
                         tracing::warn!(%error, "cannot take the snapshot yet that others may need; it is tried again");
                     }
@@ -106,12 +106,12 @@ impl Group {
                 time,
                 followers: Arc::default(),
                 lost_entries: Arc::new(lost_entries),
-                troubles: Arc::default(),
+                warnings: Arc::default(),
                 addresses: Arc::default(),
                 log: log.clone(),
             };
             let raft = Raft::new(id, config, network.clone(), log, applier).await;
-            let Network { me, time, followers, lost_entries, troubles, addresses, log } = network;
+            let Network { me, time, followers, lost_entries, warnings, addresses, log } = network;
             let raft = raft.map_err(|error| start_error(&error))?;
             let silent_until = if had_log { env::now() + timing.election_min } else { env::now() };
             let sleep = Sleep::new(Reading::now());
@@ -126,13 +126,13 @@ impl Group {
                 log,
                 log_settings,
                 view,
-                saver,
+                snapshotter,
                 directory,
                 me,
                 timing,
                 silent_until,
                 time,
-                troubles,
+                warnings,
                 followers,
                 lag: Mutex::default(),
                 lost_entries,

@@ -98,7 +98,7 @@ impl Group {
     async fn change_now(&self, change: ChangeMembers<NodeId, Member>) -> Result<()> {
         // A new leader first has to commit its first entry, and to complete a half-done change. Until then
         // openraft refuses changes before it writes anything.
-        let until = env::now() + self.timing.silent_max();
+        let deadline = env::now() + self.timing.silent_max();
         loop {
             // A node can lead during its own removal and just after it, but may only complete that removal.
             let is_removed = self.state().member(self.me.now().node_id).is_none();
@@ -111,7 +111,7 @@ impl Group {
             }
             match self.raft.change_membership(change.clone(), false).await {
                 Ok(_) => return Ok(()),
-                Err(error) if is_too_early(&error) && env::now() < until => {
+                Err(error) if is_too_early(&error) && env::now() < deadline => {
                     env::sleep(CHANGE_AGAIN).await;
                 }
                 Err(error) => return Err(self.write_error(error)),

@@ -113,7 +113,7 @@ impl Group {
     ) -> BoxFuture<'a, Option<State>> {
         Box::pin(async move {
             let mut metrics = self.raft.metrics();
-            let until = env::now() + limit;
+            let deadline = env::now() + limit;
             loop {
                 let state = self.state();
                 if fits(&state) {
@@ -122,7 +122,7 @@ impl Group {
                 if state.stopped.is_some() {
                     return None;
                 }
-                match env::timeout_at(until, metrics.changed()).await {
+                match env::timeout_at(deadline, metrics.changed()).await {
                     Ok(Ok(())) => {}
                     _ => return None,
                 }

@@ -79,7 +79,7 @@ impl Group {
     }
 
     /// Tells the other nodes at once that an entry is committed, because a reader waits for it there.
-    pub(crate) fn announce(&self, index: u64) {
-        self.log.announcements.hurry(index);
+    pub(crate) fn notify_commit(&self, index: u64) {
+        self.log.commit_notices.expedite(index);
     }
 }

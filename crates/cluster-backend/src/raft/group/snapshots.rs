@@ -21,13 +21,13 @@ impl Group {
 
     /// As `snapshot`, but also takes a new one if the last snapshot has the same index. This releases files
     /// that were compacted since.
-    pub(crate) async fn snapshot_anew(&self) -> Result<()> {
+    pub(crate) async fn force_snapshot(&self) -> Result<()> {
         self.take_snapshot(true).await
     }
 
     /// A snapshot of the present state for a backup. Its files exist until the last holder drops it.
     pub(crate) async fn backup(&self) -> Result<Arc<SnapshotFiles>> {
-        self.saver.take().await
+        self.snapshotter.take().await
     }
 
     /// Purges the log through an entry, as far as a snapshot covers it.
@@ -35,11 +35,12 @@ impl Group {
         Box::pin(async move { self.raft.trigger().purge_log(through).await.map_err(|error| stopped(&error)) })
     }
 
-    fn take_snapshot(&self, anew: bool) -> BoxFuture<'_, Result<()>> {
+    fn take_snapshot(&self, is_forced: bool) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let (group, saver) = (self.clone(), Arc::clone(&self.saver));
+            let (group, snapshotter) = (self.clone(), Arc::clone(&self.snapshotter));
             let taken = env::spawn(async move {
-                let files = if anew { saver.take_anew().await? } else { saver.take().await? };
+                let files =
+                    if is_forced { snapshotter.take_forced().await? } else { snapshotter.take().await? };
                 let index = files.meta.last_log_id.map(|id| id.index);
                 drop(files);
                 group.raft.trigger().snapshot().await.map_err(|error| stopped(&error))?;

@@ -34,7 +34,7 @@ impl LogStore {
     }
 
     /// Starts the log after `through`, which the store has applied and the log lacks. Drops all entries.
-    pub(in crate::raft) fn begin_behind(&self, through: LogId) -> io::Result<()> {
+    pub(in crate::raft) fn restart_after(&self, through: LogId) -> io::Result<()> {
         self.log.truncate_after(through.index.checked_sub(1))?;
         self.log.put_small_later(PURGED, stored_entry::encode_id(Some(through)))?;
         Ok(self.log.purge(through.index)?)
@@ -49,12 +49,12 @@ impl LogStore {
 
     /// Writes a vote and then a new last entry. Both are durable when this returns.
     pub(in crate::raft) fn write_now(&self, vote: &Vote, entry: &Entry) -> io::Result<()> {
-        let (tell, told) = mpsc::channel::<Written<()>>();
-        let voted = tell.clone();
+        let (sender, outcome) = mpsc::channel::<Written<()>>();
+        let voted = sender.clone();
         self.log.put_small(VOTE, vote.to_wire().encode_to_vec(), move |result| drop(voted.send(result)))?;
         let records = vec![stored_entry::encode(entry)];
-        self.log.append(entry.log_id.index, records, move |result| drop(tell.send(result)))?;
-        for result in told {
+        self.log.append(entry.log_id.index, records, move |result| drop(sender.send(result)))?;
+        for result in outcome {
             result?;
         }
         Ok(())

@@ -47,9 +47,9 @@ fn open(disk: &SimDisk) -> LogStore {
 
 /// Appends, and returns the result that the callback gets.
 async fn append(store: &mut LogStore, entries: Vec<Entry>) -> io::Result<()> {
-    let (tell, told) = Types::oneshot();
-    store.append(entries, IOFlushed::signal(tell)).await?;
-    told.await.unwrap()
+    let (sender, outcome) = Types::oneshot();
+    store.append(entries, IOFlushed::signal(sender)).await?;
+    outcome.await.unwrap()
 }
 
 async fn ids(store: &mut LogStore) -> Vec<LogId> {
@@ -133,21 +133,21 @@ async fn f09_f20_a_full_disk_is_waited_for_and_ends_nothing() {
     let mut next = 5;
     for is_closed in [false, true] {
         disk.set_capacity(Some(0));
-        let (tell, mut told) = Types::oneshot();
-        store.append(entries(1, next..next + 500), IOFlushed::signal(tell)).await.unwrap();
+        let (sender, mut outcome) = Types::oneshot();
+        store.append(entries(1, next..next + 500), IOFlushed::signal(sender)).await.unwrap();
         assert_eq!(ids(&mut store).await.len() as u64, next + 500, "they can be read");
         // The log retries regularly, and each attempt accesses the disk.
         let tries = disk.operations() + 10;
         while disk.operations() < tries {
-            assert!(futures_util::poll!(&mut told).is_pending());
+            assert!(futures_util::poll!(&mut outcome).is_pending());
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
         if is_closed {
             store.close().unwrap_err();
-            told.await.unwrap().unwrap_err();
+            outcome.await.unwrap().unwrap_err();
         } else {
             disk.set_capacity(None);
-            told.await.unwrap().unwrap();
+            outcome.await.unwrap().unwrap();
             next += 500;
         }
     }
@@ -164,7 +164,7 @@ async fn f20_a_log_that_has_gone_is_missed() {
 }
 
 #[tokio::test]
-async fn f20_rot_in_what_was_acknowledged_is_refused_with_its_place() {
+async fn f20_corruption_of_acknowledged_entries_is_refused_with_its_position() {
     let disk = SimDisk::new(1);
     let mut store = open(&disk);
     append(&mut store, entries(1, 0..9)).await.unwrap();
@@ -174,9 +174,9 @@ async fn f20_rot_in_what_was_acknowledged_is_refused_with_its_place() {
         image.iter().find(|(path, _)| path.extension().is_some_and(|e| e == "log")).unwrap();
     let mut refused = 0;
     for at in 128..bytes.len() {
-        let rotten = SimDisk::from_image(2, &image);
-        rotten.edit(segment, |bytes| bytes[at] ^= 4);
-        let error = LogStore::open_with(Path::new(LOG), &options(&rotten, false)).unwrap_err();
+        let corrupted = SimDisk::from_image(2, &image);
+        corrupted.edit(segment, |bytes| bytes[at] ^= 4);
+        let error = LogStore::open_with(Path::new(LOG), &options(&corrupted, false)).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
         let text = error.to_string();
         assert!(text.contains(".log") && text.contains("offset") && text.contains("join again"), "{text}");
@@ -300,9 +300,9 @@ async fn f20_what_is_purged_is_missed_and_what_was_never_there_is_the_end() {
         store.entries_stream(range).await.map(|entry| Ok(entry?.log_id)).collect().await
     };
     for range in [0..3, 2..6, 5..6, 4..9] {
-        let told = read(&mut store, range.clone()).await;
-        assert_eq!(told.len(), 1, "{range:?}");
-        assert_eq!(told[0].as_ref().unwrap_err().kind(), io::ErrorKind::NotFound, "{range:?}");
+        let outcome = read(&mut store, range.clone()).await;
+        assert_eq!(outcome.len(), 1, "{range:?}");
+        assert_eq!(outcome[0].as_ref().unwrap_err().kind(), io::ErrorKind::NotFound, "{range:?}");
     }
     let all = read(&mut store, 6..100).await.into_iter().map(Result::unwrap).collect::<Vec<_>>();
     assert_eq!(all, (6..10).map(|index| id(1, index)).collect::<Vec<_>>());

@@ -21,7 +21,7 @@ const WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// The events that a stream waits for. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(in crate::raft) struct Announcements(watch::Sender<Events>);
+pub(in crate::raft) struct CommitNotices(watch::Sender<Events>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Events {
@@ -39,7 +39,7 @@ pub(super) struct Coverage {
     pub(in crate::raft) committed: Option<u64>,
 }
 
-impl Announcements {
+impl CommitNotices {
     /// Notes the new last entry of the log.
     pub(in crate::raft) fn appended(&self, index: u64) {
         self.0.send_modify(|events| events.appended = Some(index));
@@ -51,16 +51,16 @@ impl Announcements {
     }
 
     /// Notes that a reader on another node waits until it has applied this entry.
-    pub(in crate::raft) fn hurry(&self, index: u64) {
+    pub(in crate::raft) fn expedite(&self, index: u64) {
         self.0.send_if_modified(|events| events.awaited.replace(index) != Some(index));
     }
 
-    /// Passes the requests on, but takes the next one only when it is due. `told` is `None` for a request
+    /// Passes the requests on, but takes the next one only when it is due. `coverage` is `None` for a request
     /// without entries.
-    pub(super) fn pace<T, S: Stream<Item = T> + Unpin>(
+    pub(super) fn throttle<T, S: Stream<Item = T> + Unpin>(
         &self,
         requests: S,
-        told: fn(&T) -> Option<Coverage>,
+        coverage: fn(&T) -> Option<Coverage>,
     ) -> impl Stream<Item = T> + use<T, S> {
         stream::unfold(
             (requests, self.0.subscribe(), None),
@@ -69,18 +69,19 @@ impl Announcements {
                     until_due(&mut events, last).await;
                 }
                 let request = requests.next().await?;
-                let last = told(&request);
+                let last = coverage(&request);
                 Some((request, (requests, events, last)))
             },
         )
     }
 }
 
-/// Waits until the request after the one that `told` this is worth sending.
-async fn until_due(events: &mut watch::Receiver<Events>, told: Coverage) {
-    let is_urgent = |events: &Events| events.appended > Some(told.last) || events.awaited > told.committed;
-    let news = events.wait_for(|events| is_urgent(events) || events.committed > told.committed);
-    if env::timeout(WAIT_MAX, news).await.is_ok() {
+/// Waits until the request after the one that `coverage` this is worth sending.
+async fn until_due(events: &mut watch::Receiver<Events>, coverage: Coverage) {
+    let is_urgent =
+        |events: &Events| events.appended > Some(coverage.last) || events.awaited > coverage.committed;
+    let event = events.wait_for(|events| is_urgent(events) || events.committed > coverage.committed);
+    if env::timeout(WAIT_MAX, event).await.is_ok() {
         // The request is due in both cases.
         drop(env::timeout(COMMIT_WAIT, events.wait_for(is_urgent)).await);
     }
@@ -91,19 +92,19 @@ mod tests {
     use futures_util::{StreamExt as _, stream};
     use tokio::time::{Duration, Instant, sleep};
 
-    use super::{Announcements, Coverage};
+    use super::{CommitNotices, Coverage};
 
     /// The milliseconds until a stream takes its second request, if `event` happens after 10.
-    async fn pause(first_has_entries: bool, event: fn(&Announcements)) -> u128 {
-        let announcements = Announcements::default();
-        announcements.appended(7);
-        announcements.committed(Some(6));
-        let told = |has_entries: &bool| has_entries.then_some(Coverage { last: 7, committed: Some(6) });
-        let requests = announcements.pace(stream::iter([first_has_entries, false]), told);
+    async fn pause(first_has_entries: bool, event: fn(&CommitNotices)) -> u128 {
+        let commit_notices = CommitNotices::default();
+        commit_notices.appended(7);
+        commit_notices.committed(Some(6));
+        let coverage = |has_entries: &bool| has_entries.then_some(Coverage { last: 7, committed: Some(6) });
+        let requests = commit_notices.throttle(stream::iter([first_has_entries, false]), coverage);
         let begun = Instant::now();
         tokio::spawn(async move {
             sleep(Duration::from_millis(10)).await;
-            event(&announcements);
+            event(&commit_notices);
             std::future::pending::<()>().await;
         });
         assert_eq!(requests.count().await, 2);
@@ -111,11 +112,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_news_of_a_commit_waits_and_only_for_a_moment() {
+    async fn only_a_commit_notice_waits_and_only_for_a_moment() {
         assert_eq!(pause(true, |events| events.committed(Some(7))).await, 11);
         assert_eq!(pause(true, |events| events.appended(8)).await, 10);
-        assert_eq!(pause(true, |events| events.hurry(7)).await, 10);
-        assert_eq!(pause(true, |events| events.hurry(6)).await, 50);
+        assert_eq!(pause(true, |events| events.expedite(7)).await, 10);
+        assert_eq!(pause(true, |events| events.expedite(6)).await, 50);
         assert_eq!(pause(false, |_| ()).await, 0);
     }
 }

@@ -46,7 +46,7 @@ impl Group {
     /// [`ErrorKind::Mismatch`] with the field that does not match.
     pub(crate) fn check(&self, header: Option<&wire::PeerHeader>) -> Result<()> {
         self.fits(header).map_err(|why| {
-            if self.troubles.is_news(&format!("refused {}", sender(header)), &why) {
+            if self.warnings.should_log(&format!("refused {}", sender(header)), &why) {
                 tracing::warn!(%why, "a message of another node was refused");
             }
             Error::new(ErrorKind::Mismatch, why)
@@ -54,7 +54,7 @@ impl Group {
     }
 
     /// Records the address of a node, which may be a member that has moved.
-    pub(crate) fn hear_address(&self, node: &wire::NodeIdentity) {
+    pub(crate) fn note_address(&self, node: &wire::NodeIdentity) {
         let Some(membership) = self.membership().filter(|_| node.cluster_id == self.me.now().cluster_id)
         else {
             return;
@@ -132,7 +132,7 @@ impl Group {
                     opening.get_or_init(|| (leader, acknowledged));
                     group.log.add_former_clusters(&message.former_cluster_ids).map_err(unwritten)?;
                 }
-                group.time.hear_leader(message.time_ns);
+                group.time.observe_leader(message.time_ns);
                 let request = append_request(message)?;
                 group.check_history(&request)?;
                 group.lost_entries.note_commit(request.leader_commit);
@@ -152,7 +152,7 @@ impl Group {
             }
             Ok(match answer {
                 Ok(result) => wire::AppendResponse {
-                    is_full: group.room().is_full(),
+                    is_full: group.space().is_full(),
                     applied_index: Some(group.view.progress().applied.map_or(0, |id| id.index)),
                     version: std::mem::take(&mut version),
                     level: crate::raft::LEVEL,
@@ -347,14 +347,14 @@ fn append_request(message: wire::AppendRequest) -> Result<AppendEntriesRequest<T
 }
 
 fn append_answer(result: StreamAppendResult<Types>) -> wire::AppendResponse {
-    let told = match result {
+    let outcome = match result {
         Ok(matched) => {
             append_response::Result::Matched(wire::Matched { through: matched.as_ref().map(Wire::to_wire) })
         }
         Err(StreamAppendError::Conflict(at)) => append_response::Result::Conflict(at.to_wire()),
         Err(StreamAppendError::HigherVote(vote)) => append_response::Result::HigherVote(vote.to_wire()),
     };
-    wire::AppendResponse { result: Some(told), ..Default::default() }
+    wire::AppendResponse { result: Some(outcome), ..Default::default() }
 }
 
 fn append_failure(error: Error) -> wire::AppendResponse {

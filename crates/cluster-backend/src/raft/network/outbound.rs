@@ -30,7 +30,7 @@ use super::pipeline::Pipeline;
 use super::snapshot_sender;
 use super::snapshot_sender::Unsent;
 use crate::env::Channel;
-use crate::identity::Me;
+use crate::identity::LocalNode;
 use crate::planted::{Bug, planted};
 use crate::raft::convert::{Malformed, Wire};
 use crate::raft::log_store::LogStore;
@@ -38,7 +38,7 @@ use crate::raft::lost_entries::LostEntries;
 use crate::raft::replica::SnapshotData;
 use crate::raft::time::ClusterTime;
 use crate::raft::types::{LeaderId, LogId, Member, NodeId, Types, Vote};
-use crate::telemetry::Troubles;
+use crate::telemetry::Warnings;
 use crate::{env, peers};
 
 /// How long a follower may take to respond to an append, as a multiple of openraft's timeout for a message
@@ -55,11 +55,11 @@ type Answer = Result<StreamAppendResult<Types>, RPCError<Types>>;
 /// Creates connections to other nodes.
 #[derive(Clone)]
 pub(crate) struct Network {
-    pub(in crate::raft) me: Arc<Me>,
+    pub(in crate::raft) me: Arc<LocalNode>,
     pub(in crate::raft) time: Arc<ClusterTime>,
     pub(in crate::raft) followers: Arc<Followers>,
     pub(in crate::raft) lost_entries: Arc<LostEntries>,
-    pub(in crate::raft) troubles: Arc<Troubles>,
+    pub(in crate::raft) warnings: Arc<Warnings>,
     pub(in crate::raft) addresses: Arc<Addresses>,
     pub(in crate::raft) log: LogStore,
 }
@@ -103,15 +103,16 @@ impl PeerLink {
     fn failed(&self, status: &tonic::Status) -> RPCError<Types> {
         let text = format!("node {} at {}: {}", self.target, self.address, status.message());
         if status.code() == Code::FailedPrecondition {
-            self.network.me.hear_refusal(status.message());
+            self.network.me.note_refused(status.message());
             // Logged separately because an operator has to act.
-            if self.network.troubles.is_news(&format!("refusal of node {}", self.target), status.message()) {
+            if self.network.warnings.should_log(&format!("refusal of node {}", self.target), status.message())
+            {
                 tracing::warn!(node = self.target.0, address = %self.address, why = status.message(), "refused by another node");
             }
         }
         if let Some(fault) = Fault::of(status) {
             let why = fault.to_string();
-            if self.network.troubles.is_news(&format!("certificates of node {}", self.target), &why) {
+            if self.network.warnings.should_log(&format!("certificates of node {}", self.target), &why) {
                 tracing::warn!(node = self.target.0, address = %self.address, %why, "cannot connect to another node");
             }
         }
@@ -153,8 +154,8 @@ impl PeerLink {
     async fn pause_after_refusal(&self, why: &str) {
         let (followers, node) = (&self.network.followers, self.target.0);
         let doubled = 2_u32.saturating_pow(followers.note_refusal(node, why) - 1);
-        let until = env::now() + REFUSAL_PAUSE.saturating_mul(doubled).min(REFUSAL_PAUSE_MAX);
-        while env::now() < until
+        let deadline = env::now() + REFUSAL_PAUSE.saturating_mul(doubled).min(REFUSAL_PAUSE_MAX);
+        while env::now() < deadline
             && followers.replication(node).snapshot_refusal.is_some()
             && !planted(Bug::SnapshotResentAtOnce)
         {
@@ -169,7 +170,7 @@ impl PeerLink {
         rpc: &VoteRequest<Types>,
         mut answer: wire::VoteResponse,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.network.time.hear_voter(self.target.0, &answer);
+        self.network.time.observe_voter(self.target.0, &answer);
         answer.granted &= self.network.lost_entries.allow(rpc.last_log_id);
         vote_answer(answer).map_err(|error| malformed(&error))
     }
@@ -222,7 +223,7 @@ impl RaftNetworkV2<Types> for PeerLink {
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
             let record = self.network.followers.begin_stream(self.target.0, first.vote.leader_id);
             let input = futures_util::stream::once(std::future::ready(first)).chain(input);
-            let input = Box::pin(self.network.log.announcements.pace(input, told_by));
+            let input = Box::pin(self.network.log.commit_notices.throttle(input, coverage_of));
             let mut client = self.client()?;
             let mut opening = wire::AppendRequest {
                 header: Some(self.header()),
@@ -239,7 +240,7 @@ impl RaftNetworkV2<Types> for PeerLink {
                 Ok(answers) => answers.map_err(|status| self.failed(&status))?.into_inner(),
                 Err(_) => return Err(self.late(RPCTypes::AppendEntries, answer_max)),
             };
-            let way: &'s Self = self;
+            let link: &'s Self = self;
             let stream = futures_util::stream::unfold(
                 Some((answers, pipeline, record, None)),
                 move |state| async move {
@@ -248,16 +249,16 @@ impl RaftNetworkV2<Types> for PeerLink {
                     loop {
                         let message = match env::timeout(answer_max, answers.message()).await {
                             Ok(Ok(message)) => message?,
-                            Ok(Err(status)) => return Some((Err(way.failed(&status)), None)),
+                            Ok(Err(status)) => return Some((Err(link.failed(&status)), None)),
                             // No request is pending, so no response is due.
                             Err(_) if pipeline.is_idle() => continue,
                             Err(_) => {
-                                return Some((Err(way.late(RPCTypes::AppendEntries, answer_max)), None));
+                                return Some((Err(link.late(RPCTypes::AppendEntries, answer_max)), None));
                             }
                         };
-                        way.network.followers.note_answer(&mut record, &message);
+                        link.network.followers.note_answer(&mut record, &message);
                         if let Some(wire::append_response::Result::Failure(failure)) = &message.result {
-                            way.network.me.hear_refusal(&failure.message);
+                            link.network.me.note_refused(&failure.message);
                         }
                         let answer = append_answer(message);
                         if !matches!(answer, Ok(Ok(_))) {
@@ -322,7 +323,7 @@ impl RaftNetworkV2<Types> for PeerLink {
                 return Err(Unreachable::from_string(why).into());
             }
             Err(Unsent::Failed(status)) => {
-                if self.network.troubles.is_news(&about, "it did not arrive") {
+                if self.network.warnings.should_log(&about, "it did not arrive") {
                     let (node, error) = (self.target.0, status.message());
                     tracing::warn!(node, error, "a snapshot did not arrive; it is sent again until it does");
                 }
@@ -330,7 +331,7 @@ impl RaftNetworkV2<Types> for PeerLink {
             }
         };
         self.network.followers.forget_refusal(self.target.0);
-        if self.network.troubles.is_over(&about) {
+        if self.network.warnings.resolve(&about) {
             tracing::info!(node = self.target.0, "the snapshot has arrived");
         }
         Ok(SnapshotResponse::new(vote))
@@ -378,24 +379,24 @@ fn append_message(
 }
 
 fn append_answer(message: wire::AppendResponse) -> Answer {
-    use wire::append_response::Result as Told;
+    use wire::append_response::Result as Outcome;
     let nothing = Malformed("an answer to an append says nothing");
     Ok(match message.result.ok_or_else(|| malformed(&nothing))? {
-        Told::Matched(matched) => Ok(LogId::optional(matched.through).map_err(|error| malformed(&error))?),
-        Told::Conflict(at) if planted(Bug::ConflictCountsAsMatch) => Ok(LogId::from_wire(at).ok()),
-        Told::Conflict(at) => {
+        Outcome::Matched(matched) => Ok(LogId::optional(matched.through).map_err(|error| malformed(&error))?),
+        Outcome::Conflict(at) if planted(Bug::ConflictCountsAsMatch) => Ok(LogId::from_wire(at).ok()),
+        Outcome::Conflict(at) => {
             Err(StreamAppendError::Conflict(LogId::from_wire(at).map_err(|error| malformed(&error))?))
         }
-        Told::HigherVote(vote) => {
+        Outcome::HigherVote(vote) => {
             Err(StreamAppendError::HigherVote(Vote::from_wire(vote).map_err(|error| malformed(&error))?))
         }
-        Told::Failure(failure) => {
+        Outcome::Failure(failure) => {
             return Err(RPCError::Unreachable(Unreachable::from_string(failure.message)));
         }
     })
 }
 
-fn told_by(request: &AppendEntriesRequest<Types>) -> Option<Coverage> {
+fn coverage_of(request: &AppendEntriesRequest<Types>) -> Option<Coverage> {
     let last = request.entries.last()?.log_id.index;
     Some(Coverage { last, committed: request.leader_commit.map(|id| id.index) })
 }

@@ -60,11 +60,11 @@ pub(in crate::raft) async fn send(
         files: files.clone(),
     };
     let state = env::timeout(ANSWER_MAX, client.snapshot_state(question));
-    let there = state.await.map_err(|_| Status::unavailable("no answer"))??.into_inner().bytes;
+    let present = state.await.map_err(|_| Status::unavailable("no answer"))??.into_inner().bytes;
     let bytes: u64 = files.iter().map(|file| file.bytes).sum();
     tracing::info!(
         bytes,
-        there = there.iter().sum::<u64>(),
+        there = present.iter().sum::<u64>(),
         "a snapshot is sent, but for what is there of it"
     );
     let start = wire::SnapshotStart {
@@ -75,7 +75,7 @@ pub(in crate::raft) async fn send(
     };
     let (chunks, receiver) = mpsc::channel(CHUNKS_AHEAD);
     let reading =
-        Reading { snapshot: Arc::clone(snapshot), files, there, chunks, hasher: crc32fast::Hasher::new() };
+        Reading { snapshot: Arc::clone(snapshot), files, present, chunks, hasher: crc32fast::Hasher::new() };
     env::spawn(async move {
         if let Err(error) = reading.run(start).await {
             tracing::warn!(%error, "cannot read a snapshot that is to be sent");
@@ -94,7 +94,7 @@ struct Reading {
     snapshot: Arc<SnapshotFiles>,
     files: Vec<wire::SnapshotFile>,
     /// The bytes of each file that the receiver already has.
-    there: Vec<u64>,
+    present: Vec<u64>,
     chunks: mpsc::Sender<wire::SnapshotChunk>,
     hasher: crc32fast::Hasher,
 }
@@ -108,8 +108,9 @@ impl Reading {
         }
         let files = std::mem::take(&mut self.files);
         for (number, file) in (0..).zip(&files) {
-            let there = self.there.get(usize::try_from(number).unwrap_or(usize::MAX)).copied().unwrap_or(0);
-            if !self.file(number, file, there).await? {
+            let present =
+                self.present.get(usize::try_from(number).unwrap_or(usize::MAX)).copied().unwrap_or(0);
+            if !self.file(number, file, present).await? {
                 return Ok(());
             }
         }
@@ -118,7 +119,7 @@ impl Reading {
         Ok(())
     }
 
-    async fn file(&mut self, number: u32, file: &wire::SnapshotFile, there: u64) -> io::Result<bool> {
+    async fn file(&mut self, number: u32, file: &wire::SnapshotFile, present: u64) -> io::Result<bool> {
         let mut offset = 0;
         while offset < file.bytes {
             let path = self.snapshot.path().join(&file.name);
@@ -137,11 +138,11 @@ impl Reading {
             }
             self.hasher.update(&bytes);
             let end = offset + read as u64;
-            if end > there {
-                let skipped = usize::try_from(there.saturating_sub(offset)).unwrap_or(0);
+            if end > present {
+                let skipped = usize::try_from(present.saturating_sub(offset)).unwrap_or(0);
                 let bytes = bytes::Bytes::from(bytes).slice(skipped..);
                 let checksum = crc32fast::hash(&bytes);
-                let data = wire::SnapshotData { file: number, offset: offset.max(there), bytes, checksum };
+                let data = wire::SnapshotData { file: number, offset: offset.max(present), bytes, checksum };
                 if !self.put(Part::Data(data)).await {
                     return Ok(false);
                 }

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::directory::GroupDirectory;
 use super::machine::Machine;
 use super::snapshot::{SnapshotData, SnapshotFiles};
-use super::snapshotter::Saver;
+use super::snapshotter::Snapshotter;
 use super::view::{Progress, View};
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
@@ -61,7 +61,7 @@ struct Replacement {
 pub(crate) struct Applier {
     jobs: mpsc::Sender<Job>,
     view: Arc<View>,
-    saver: Arc<Saver>,
+    snapshotter: Arc<Snapshotter>,
     /// The log to whose long values the store may refer.
     log: Option<LogStore>,
 }
@@ -78,18 +78,18 @@ impl Applier {
         };
         let view =
             View::new(machine.store().clone(), progress, machine.membership().clone(), machine.highest_id());
-        let saver = Saver::new(Arc::clone(&group), Arc::clone(&view), newest);
+        let snapshotter = Snapshotter::new(Arc::clone(&group), Arc::clone(&view), newest);
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
         let worker = Worker {
             machine,
-            saver: Arc::clone(&saver),
+            snapshotter: Arc::clone(&snapshotter),
             group,
             view: Arc::clone(&view),
             has_failed: false,
             was_full: false,
         };
         worker.start(receiver).map_err(|error| Error::io("start the thread that applies entries", &error))?;
-        Ok(Self { jobs, view, saver, log: None })
+        Ok(Self { jobs, view, snapshotter, log: None })
     }
 
     /// Lets the store refer to long values in `log`, so that it need not write them again.
@@ -103,8 +103,8 @@ impl Applier {
     }
 
     /// The component that takes the snapshots.
-    pub(crate) fn saver(&self) -> &Arc<Saver> {
-        &self.saver
+    pub(crate) fn snapshotter(&self) -> &Arc<Snapshotter> {
+        &self.snapshotter
     }
 
     /// Submits a job without blocking the runtime if the thread lags behind.
@@ -152,7 +152,7 @@ impl RaftStateMachine<Types> for Applier {
     /// treats a failure as the end of the node, so snapshots are taken in advance. If openraft requires one,
     /// which happens only during the start, it is taken now.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Built> {
-        match self.saver.newest() {
+        match self.snapshotter.newest() {
             Some(newest) => Some(Built(Some(Ok(newest)))),
             None if force => Some(self.get_snapshot_builder().await),
             None => None,
@@ -160,7 +160,7 @@ impl RaftStateMachine<Types> for Applier {
     }
 
     async fn get_snapshot_builder(&mut self) -> Built {
-        Built(Some(self.saver.take().await.map_err(io::Error::other)))
+        Built(Some(self.snapshotter.take().await.map_err(io::Error::other)))
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
@@ -168,7 +168,7 @@ impl RaftStateMachine<Types> for Applier {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        Ok(self.saver.newest().map(as_snapshot))
+        Ok(self.snapshotter.newest().map(as_snapshot))
     }
 }
 
@@ -193,7 +193,7 @@ fn stopped() -> io::Error {
 
 struct Worker {
     machine: Machine,
-    saver: Arc<Saver>,
+    snapshotter: Arc<Snapshotter>,
     group: Arc<GroupDirectory>,
     view: Arc<View>,
     has_failed: bool,
@@ -238,7 +238,7 @@ impl Worker {
         let (result, done) = match job {
             Job::Apply(mut entries, done) => {
                 let applied = self.apply(&mut entries);
-                if self.waits_for_room(&applied, &done) {
+                if self.waits_for_space(&applied, &done) {
                     return Some(Job::Apply(entries, done));
                 }
                 if let Err(error) = &applied
@@ -268,7 +268,7 @@ impl Worker {
                     &replacement.path
                 };
                 let named = self.group.set_current(path).map_err(io::Error::other);
-                if self.waits_for_room(&named, &done) {
+                if self.waits_for_space(&named, &done) {
                     return Some(Job::Switch(replacement, done));
                 }
                 (named.map(|()| self.switch(*replacement)), done)
@@ -290,7 +290,7 @@ impl Worker {
     }
 
     /// Whether to repeat an attempt, because the disk was full and the caller still waits.
-    fn waits_for_room(&mut self, attempt: &io::Result<()>, done: &Done<()>) -> bool {
+    fn waits_for_space(&mut self, attempt: &io::Result<()>, done: &Done<()>) -> bool {
         let full = attempt.as_ref().err().filter(|error| kind_of(*error) == ErrorKind::DiskFull);
         let full = full.filter(|_| !self.view.is_ending() && !done.is_closed());
         match full {
@@ -345,7 +345,7 @@ impl Worker {
         discard(&self.group, &old);
         tracing::info!(index = files.meta.last_log_id.map(|id| id.index), store = %path.display(), "a snapshot was installed");
         match SnapshotFiles::adopt(&self.group, files) {
-            Ok(files) => self.saver.keep(files),
+            Ok(files) => self.snapshotter.keep(files),
             Err(error) => tracing::warn!(%error, "the snapshot is not kept for others"),
         }
     }

@@ -17,13 +17,13 @@ use prost::Message;
 
 use super::keys::RequestKey;
 use super::machine::{Machine, Request, Tail, add_entry, fatal, request_of, written};
-use super::requests::{Row, Seen};
+use super::requests::{RequestStatus, Row};
 use crate::command::{StagedValues, batch_of};
 use crate::error::{Error, ErrorKind};
 use crate::raft::types::{Command, CommandResult, Entry, LogId};
 
 /// Maximum bytes of commands in a run, if it has more than one.
-const RUN_BYTES_MAX: usize = 4 << 20;
+const COMMAND_BYTES_MAX: usize = 4 << 20;
 /// Maximum bytes of a run as the store counts them. A group of the store has at most 8 MiB; the difference
 /// leaves room for the entries that leave the table of requests.
 const GROUP_BYTES_MAX: usize = 6 << 20;
@@ -37,15 +37,15 @@ const RESULT_BYTES_MAX: u64 = 128;
 
 /// The size and kind of the present run.
 #[derive(Default)]
-struct Run {
+struct ApplyGroup {
     command_bytes: usize,
     group_bytes: usize,
     is_of_deletes: Option<bool>,
 }
 
-impl Run {
+impl ApplyGroup {
     /// Adds the command if it fits into the run. The first one always does.
-    fn takes(&mut self, command: &wire::Command) -> bool {
+    fn try_add(&mut self, command: &wire::Command) -> bool {
         let Some(Kind::Write(write)) = &command.kind else { return false };
         let is_delete =
             |operation: &wire::Operation| matches!(operation.kind, Some(operation::Kind::Delete(_)));
@@ -53,7 +53,7 @@ impl Run {
         let bytes = command.encoded_len();
         let group_bytes = self.group_bytes + COMMIT_BYTES + ENTRY_BYTES * write.operations.len() + bytes;
         let is_first = self.is_of_deletes.is_none();
-        let fits = self.command_bytes <= RUN_BYTES_MAX
+        let fits = self.command_bytes <= COMMAND_BYTES_MAX
             && group_bytes <= GROUP_BYTES_MAX
             && self.is_of_deletes == Some(is_of_deletes);
         if !is_first && !fits {
@@ -82,13 +82,13 @@ impl Machine {
         &mut self,
         entries: impl IntoIterator<Item = &'e Entry>,
     ) -> io::Result<Vec<CommandResult>> {
-        let (mut planned, mut batches, mut run) = (Vec::new(), Vec::new(), Run::default());
+        let (mut planned, mut batches, mut group) = (Vec::new(), Vec::new(), ApplyGroup::default());
         let mut tail = Tail { last: self.store.sequence().0, offsets: self.offsets };
         for entry in entries {
             let next = planned.last().map_or(self.applied, |before: &Planned| Some(before.log_id));
             let follows = entry.log_id.index == next.map_or(0, |next| next.index + 1);
             let batch = match &entry.payload {
-                EntryPayload::Normal(command) if follows && run.takes(&command.0) => {
+                EntryPayload::Normal(command) if follows && group.try_add(&command.0) => {
                     self.plan(entry, command, &mut tail)
                 }
                 _ => None,
@@ -141,7 +141,7 @@ impl Machine {
         let request = request_of(command).ok()?;
         let is_new = |(key, _): &(RequestKey, u64)| {
             // An eviction for want of bytes would depend on the lengths of the earlier results.
-            self.requests.look(key) == Seen::New && self.requests.has_bytes_for(RESULT_BYTES_MAX)
+            self.requests.lookup(key) == RequestStatus::New && self.requests.has_bytes_for(RESULT_BYTES_MAX)
         };
         if !is_plain(write) || !request.as_ref().is_none_or(is_new) {
             return None;
@@ -151,9 +151,9 @@ impl Machine {
         let request = request.map(|(key, settled_below)| Request {
             key,
             settled_below,
-            passing: self.requests.make_room(&key, settled_below),
+            eviction: self.requests.plan_eviction(&key, settled_below),
         });
-        if request.as_ref().is_some_and(|request| request.passing.is_long()) {
+        if request.as_ref().is_some_and(|request| request.eviction.is_long()) {
             return None;
         }
         if self.is_extended {
@@ -162,10 +162,10 @@ impl Machine {
             tail.last += u64::from(write.always || !write.operations.is_empty());
         }
         add_entry(&mut batch, entry, command, request.as_ref(), None);
-        if let Some(Request { key, settled_below, passing }) = &request {
+        if let Some(Request { key, settled_below, eviction }) = &request {
             let row =
                 Row { index: entry.log_id.index, settled_below: *settled_below, bytes: RESULT_BYTES_MAX };
-            self.requests.apply(passing, *key, row);
+            self.requests.apply(eviction, *key, row);
         }
         Some((batch, request.map(|request| request.key)))
     }
@@ -181,7 +181,7 @@ fn is_plain(write: &wire::Write) -> bool {
         && write.keys_max.is_none()
         // Far below the limits of a commit, which also has the entries that leave the table of requests.
         && write.operations.len() <= OPERATIONS_MAX
-        && write.encoded_len() <= RUN_BYTES_MAX
+        && write.encoded_len() <= COMMAND_BYTES_MAX
         && write.operations.iter().all(is_plain)
         && write.check_limits().is_ok()
 }

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use pentad_engine::seams::{Environment, StoppedClock};
 use pentad_engine::{Durability, Options, Retention, Store};
 
-use crate::disk::{Ballast, DiskRoom};
+use crate::disk::{Ballast, DiskSpace};
 use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -34,7 +34,7 @@ pub(crate) struct GroupDirectory {
     /// The options of its stores.
     options: Options,
     next_store: AtomicU64,
-    room: DiskRoom,
+    space: DiskSpace,
     ballast: Ballast,
 }
 
@@ -52,7 +52,7 @@ impl GroupDirectory {
         options: Options,
     ) -> Result<Arc<Self>> {
         let ballast = Ballast::at(path.join("ballast"));
-        ballast.give_up();
+        ballast.release();
         for dir in [path.clone(), path.join("snapshots"), path.join("incoming")] {
             dir.create_dir_all()?;
         }
@@ -63,27 +63,27 @@ impl GroupDirectory {
         for name in path.names()? {
             last = last.max(store_number(&name).unwrap_or(0));
         }
-        let room = DiskRoom::of(&path)?;
+        let space = DiskSpace::of(&path)?;
         let options = retention.into_iter().fold(options, Options::retention);
         let options = options
-            .default_retention(Retention::Bytes(room.retained_bytes()))
-            .segment_bytes(room.segment_bytes());
-        Ok(Arc::new(Self { path, options, next_store: AtomicU64::new(last + 1), room, ballast }))
+            .default_retention(Retention::Bytes(space.retained_bytes()))
+            .segment_bytes(space.segment_bytes());
+        Ok(Arc::new(Self { path, options, next_store: AtomicU64::new(last + 1), space, ballast }))
     }
 
     /// The room on the disk of this directory.
-    pub(crate) fn room(&self) -> &DiskRoom {
-        &self.room
+    pub(crate) fn space(&self) -> &DiskSpace {
+        &self.space
     }
 
     /// Reserves blocks for the next start, in proportion to the size of the node.
-    pub(crate) fn hold_ballast(&self, node_bytes: u64) -> io::Result<()> {
-        self.ballast.hold(node_bytes, self.room.free_bytes(), self.room.segment_bytes())
+    pub(crate) fn reserve_ballast_blocks(&self, node_bytes: u64) -> io::Result<()> {
+        self.ballast.hold(node_bytes, self.space.free_bytes(), self.space.segment_bytes())
     }
 
     /// Releases the blocks for the next start.
-    pub(crate) fn give_up_ballast(&self) {
-        self.ballast.give_up();
+    pub(crate) fn release_ballast(&self) {
+        self.ballast.release();
     }
 
     /// The path of the Raft log.

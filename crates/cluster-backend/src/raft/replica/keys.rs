@@ -16,7 +16,7 @@ pub(super) const MEMBERSHIP: &[u8] = b"raft/membership";
 /// The highest id that any member ever had, u64 big-endian. Ids are never reused.
 pub(super) const HIGHEST_ID: &[u8] = b"raft/highest-id";
 /// The first sequence that the batch log has to retain, u64 big-endian.
-pub(super) const BATCH_FLOOR: &[u8] = b"raft/batch-floor";
+pub(super) const RETENTION_WATERMARK: &[u8] = b"raft/batch-floor";
 /// The prefix for requests, followed by the client (16 bytes) and the number (u64 big-endian). The value has
 /// the index of the entry, the number below which the client had settled its requests (both u64 big-endian),
 /// and the `wire::CommandResult`.
@@ -24,7 +24,7 @@ pub(super) const REQUESTS: &[u8] = b"raft/requests/";
 /// The prefix for clients with forgotten requests, followed by the client (16 bytes). The value has the index
 /// of the entry of the last forgotten request, and the number below which no request is applied any more
 /// (both u64 big-endian).
-pub(super) const FLOORS: &[u8] = b"raft/forgotten/";
+pub(super) const WATERMARKS: &[u8] = b"raft/forgotten/";
 /// The level that the members know, as a `wire::KnownLevel`.
 pub(super) const KNOWN_LEVEL: &[u8] = b"raft/known-level";
 /// The highest level of any applied command, u64 big-endian; absent for 0.
@@ -55,13 +55,13 @@ pub(super) fn request_of(name: &[u8]) -> Option<RequestKey> {
 }
 
 /// The name of the entry for a floor.
-pub(super) fn floor_entry(client: &[u8; CLIENT_BYTES]) -> Vec<u8> {
-    [FLOORS, client].concat()
+pub(super) fn watermark_entry(client: &[u8; CLIENT_BYTES]) -> Vec<u8> {
+    [WATERMARKS, client].concat()
 }
 
 /// The client of a floor entry; `None` if the name has another form.
-pub(super) fn floor_of(name: &[u8]) -> Option<[u8; CLIENT_BYTES]> {
-    name.strip_prefix(FLOORS)?.try_into().ok()
+pub(super) fn watermark_of(name: &[u8]) -> Option<[u8; CLIENT_BYTES]> {
+    name.strip_prefix(WATERMARKS)?.try_into().ok()
 }
 
 /// The value of [`APPLIED`].
@@ -100,13 +100,13 @@ impl RequestRecord {
 
 /// The value of a floor entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct FloorRecord {
+pub(super) struct WatermarkRecord {
     pub(super) index: u64,
     /// Requests with lower numbers may have been applied.
     pub(super) below: u64,
 }
 
-impl FloorRecord {
+impl WatermarkRecord {
     pub(super) fn encode(&self) -> Vec<u8> {
         [self.index.to_be_bytes(), self.below.to_be_bytes()].concat()
     }
@@ -198,11 +198,11 @@ mod tests {
     }
 
     #[test]
-    fn a_floor_comes_back() {
-        let floor = FloorRecord { index: 7, below: 258 };
-        assert_eq!(FloorRecord::decode(&floor.encode()), Some(floor));
-        assert_eq!(FloorRecord::decode(b"short"), None);
-        assert_eq!(floor_of(&floor_entry(&[7; CLIENT_BYTES])), Some([7; CLIENT_BYTES]));
-        assert_eq!((floor_of(REQUESTS), request_of(FLOORS)), (None, None));
+    fn a_watermark_survives_encoding() {
+        let watermark = WatermarkRecord { index: 7, below: 258 };
+        assert_eq!(WatermarkRecord::decode(&watermark.encode()), Some(watermark));
+        assert_eq!(WatermarkRecord::decode(b"short"), None);
+        assert_eq!(watermark_of(&watermark_entry(&[7; CLIENT_BYTES])), Some([7; CLIENT_BYTES]));
+        assert_eq!((watermark_of(REQUESTS), request_of(WATERMARKS)), (None, None));
     }
 }

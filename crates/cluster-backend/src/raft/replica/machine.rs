@@ -17,7 +17,7 @@ use prost::Message;
 
 use super::keys::{self, CLIENT_BYTES, RequestKey, RequestRecord};
 use super::offsets::Offsets;
-use super::requests::{Passing, Requests, Row, Seen};
+use super::requests::{Eviction, RequestStatus, Requests, Row};
 use super::uploads::Uploads;
 use crate::clock::Reading;
 use crate::command::write_result;
@@ -32,7 +32,7 @@ pub(super) struct Machine {
     pub(super) applied: Option<LogId>,
     membership: StoredMembership,
     highest_id: u64,
-    batch_floor: u64,
+    retention_watermark: u64,
     pub(super) requests: Requests,
     /// Whether a command of level 1 was applied.
     pub(super) is_extended: bool,
@@ -44,14 +44,14 @@ impl Machine {
     /// Loads the state machine from `store`.
     pub(super) fn load(store: Store) -> Result<Self> {
         let SnapshotMeta { last_log_id: applied, last_membership: membership } = meta_of(&store)?;
-        let (highest_id, batch_floor) =
-            (number(&store, keys::HIGHEST_ID)?, number(&store, keys::BATCH_FLOOR)?);
+        let (highest_id, retention_watermark) =
+            (number(&store, keys::HIGHEST_ID)?, number(&store, keys::RETENTION_WATERMARK)?);
         let rows = if planted(Bug::RequestsNotLoaded) {
             Vec::new()
         } else {
             store.system_entries(keys::REQUESTS)?
         };
-        let requests = Requests::load(rows, store.system_entries(keys::FLOORS)?);
+        let requests = Requests::load(rows, store.system_entries(keys::WATERMARKS)?);
         let (is_extended, offsets, uploads) =
             (used_level(&store)? > 0, Offsets::load(&store)?, Uploads::load(&store)?);
         let machine = Self {
@@ -59,7 +59,7 @@ impl Machine {
             applied,
             membership,
             highest_id,
-            batch_floor,
+            retention_watermark,
             requests,
             is_extended,
             offsets,
@@ -131,28 +131,28 @@ impl Machine {
             Ok(request) => request,
             Err(error) => return self.refuse(entry, command, None, error),
         };
-        let passing = match &request {
-            None => Passing::default(),
-            Some((key, settled_below)) => match self.requests.look(key) {
-                Seen::New => self.requests.make_room(key, *settled_below),
-                Seen::Answered if planted(Bug::RetryAppliedTwice) => Passing::default(),
-                Seen::Answered => {
+        let eviction = match &request {
+            None => Eviction::default(),
+            Some((key, settled_below)) => match self.requests.lookup(key) {
+                RequestStatus::New => self.requests.plan_eviction(key, *settled_below),
+                RequestStatus::Answered if planted(Bug::RetryAppliedTwice) => Eviction::default(),
+                RequestStatus::Answered => {
                     let first = self.first_result(key)?;
                     self.commit_system(entry, at(command))?;
                     return Ok(first);
                 }
-                Seen::Settled => {
+                RequestStatus::Settled => {
                     let text =
                         "the request was answered before, and its client said that it would not repeat it";
                     return self.forgotten(entry, command, text);
                 }
-                Seen::Forgotten => {
+                RequestStatus::Forgotten => {
                     let text = "so many requests came since that it cannot be told whether this one was applied before";
                     return self.forgotten(entry, command, text);
                 }
             },
         };
-        let request = request.map(|(key, settled_below)| Request { key, settled_below, passing });
+        let request = request.map(|(key, settled_below)| Request { key, settled_below, eviction });
         match command.kind.as_ref() {
             Some(Kind::Write(write) | Kind::LargeWrite(write) | Kind::ExtendedWrite(write)) => {
                 self.write(entry, command, request, write)
@@ -166,16 +166,16 @@ impl Machine {
                 self.answer(entry, batch, request, result)
             }
             Some(Kind::PruneBatches(prune)) => {
-                let floor = self.batch_floor.max(1);
+                let watermark = self.retention_watermark.max(1);
                 let end = self.store.sequence().0.saturating_add(1);
-                let before = prune.before.clamp(floor, end.max(floor));
+                let before = prune.before.clamp(watermark, end.max(watermark));
                 let result = command_result::Result::PruneBatches(wire::PruneBatchesResult {
-                    dropped: before - floor,
+                    dropped: before - watermark,
                 });
                 let mut batch = at(command);
-                batch.put_system(keys::BATCH_FLOOR, before.to_be_bytes());
+                batch.put_system(keys::RETENTION_WATERMARK, before.to_be_bytes());
                 let result = self.answer(entry, batch, request, result)?;
-                self.batch_floor = before;
+                self.retention_watermark = before;
                 if let Err(error) = self.prune() {
                     if error.kind() != ErrorKind::DiskFull {
                         return Err(fatal(error));
@@ -229,7 +229,7 @@ impl Machine {
         if let Some(request) = &request {
             let record = RequestRecord::encode(entry.log_id.index, request.settled_below, &message);
             batch.put_system(keys::request_entry(&request.key), record);
-            request.passing.add_to(&mut batch);
+            request.eviction.add_to(&mut batch);
         }
         self.commit_system(entry, batch)?;
         if let Some(request) = request {
@@ -255,7 +255,7 @@ impl Machine {
     pub(super) fn settle(&mut self, request: Request, index: u64, result_bytes: usize) {
         let bytes = u64::try_from(result_bytes).unwrap_or(u64::MAX);
         let row = Row { index, settled_below: request.settled_below, bytes };
-        self.requests.apply(&request.passing, request.key, row);
+        self.requests.apply(&request.eviction, request.key, row);
     }
 
     /// The result that a request got when it was applied.
@@ -275,14 +275,14 @@ impl Machine {
     /// refused.
     pub(super) fn reload_requests(&mut self) -> Result<()> {
         let rows = self.store.system_entries(keys::REQUESTS)?;
-        self.requests.reload(rows, self.store.system_entries(keys::FLOORS)?);
+        self.requests.reload(rows, self.store.system_entries(keys::WATERMARKS)?);
         Ok(())
     }
 
     /// Drops the batches below the floor.
     fn prune(&self) -> Result<()> {
-        if self.store.oldest_batch().is_some_and(|oldest| oldest.0 < self.batch_floor) {
-            self.store.prune(Sequence(self.batch_floor))?;
+        if self.store.oldest_batch().is_some_and(|oldest| oldest.0 < self.retention_watermark) {
+            self.store.prune(Sequence(self.retention_watermark))?;
         }
         Ok(())
     }
@@ -307,7 +307,7 @@ pub(super) fn add_entry(
         batch.put_system_with(keys::request_entry(&request.key), move |outcome| {
             RequestRecord::encode(index, settled_below, &written(outcome, tail))
         });
-        request.passing.add_to(batch);
+        request.eviction.add_to(batch);
     }
 }
 
@@ -340,7 +340,7 @@ fn damaged(store: &Store, what: &str) -> Error {
 pub(super) struct Request {
     pub(super) key: RequestKey,
     pub(super) settled_below: u64,
-    pub(super) passing: Passing,
+    pub(super) eviction: Eviction,
 }
 
 /// The request of a command and the numbers that its client has settled, if the command has one.

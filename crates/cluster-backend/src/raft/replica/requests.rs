@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-pub(super) use self::eviction::Passing;
-use super::keys::{CLIENT_BYTES, FloorRecord, RequestKey, RequestRecord, floor_of, request_of};
+pub(super) use self::eviction::Eviction;
+use super::keys::{CLIENT_BYTES, RequestKey, RequestRecord, WatermarkRecord, request_of, watermark_of};
 
 /// The limits of the table. They are part of the storage format: with other limits a node would give other
 /// results.
@@ -24,12 +24,12 @@ pub(super) struct Limits {
     pub(super) rows: usize,
     pub(super) bytes: u64,
     /// Maximum number of clients with a floor, with or without rows.
-    pub(super) floors: usize,
+    pub(super) watermarks: usize,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { rows: 100_000, bytes: 64 << 20, floors: 100_000 }
+        Self { rows: 100_000, bytes: 64 << 20, watermarks: 100_000 }
     }
 }
 
@@ -51,12 +51,12 @@ struct Client {
     rows: BTreeMap<u64, Row>,
     /// The highest `settled_below` of the rows, including evicted ones that left a higher floor.
     settled_below: u64,
-    floor: Option<FloorRecord>,
+    watermark: Option<WatermarkRecord>,
 }
 
 /// The state of a request before it is applied.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum RequestStatus {
     /// The request is new and must be applied.
     New,
     /// The request was applied, and the store has its result.
@@ -74,7 +74,7 @@ pub(super) struct Requests {
     /// The request of each row, by the index of its entry.
     by_index: BTreeMap<u64, RequestKey>,
     /// The client of each floor, by the index of the entry whose eviction set the floor.
-    floors: BTreeMap<u64, ClientId>,
+    watermarks: BTreeMap<u64, ClientId>,
     bytes: u64,
 }
 
@@ -82,7 +82,7 @@ impl Requests {
     /// Loads the table from the system entries for requests and floors. Ignores entries with other names.
     pub(super) fn load(
         rows: impl IntoIterator<Item = (Bytes, Bytes)>,
-        floors: impl IntoIterator<Item = (Bytes, Bytes)>,
+        watermarks: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Self {
         let mut table = Self::default();
         for (name, value) in rows {
@@ -91,9 +91,9 @@ impl Requests {
                 table.insert(key, Row { index, settled_below, bytes: length(&result) });
             }
         }
-        for (name, value) in floors {
-            if let (Some(client), Some(floor)) = (floor_of(&name), FloorRecord::decode(&value)) {
-                table.set_floor(client, floor);
+        for (name, value) in watermarks {
+            if let (Some(client), Some(watermark)) = (watermark_of(&name), WatermarkRecord::decode(&value)) {
+                table.set_watermark(client, watermark);
             }
         }
         table
@@ -103,9 +103,9 @@ impl Requests {
     pub(super) fn reload(
         &mut self,
         rows: impl IntoIterator<Item = (Bytes, Bytes)>,
-        floors: impl IntoIterator<Item = (Bytes, Bytes)>,
+        watermarks: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) {
-        *self = Self { limits: self.limits, ..Self::load(rows, floors) };
+        *self = Self { limits: self.limits, ..Self::load(rows, watermarks) };
     }
 
     /// The same table with other limits, so that tests can reach them.
@@ -114,47 +114,51 @@ impl Requests {
         Self { limits, ..self }
     }
 
-    pub(super) fn look(&self, (client, number): &RequestKey) -> Seen {
-        let Some(client) = self.clients.get(client) else { return Seen::New };
+    pub(super) fn lookup(&self, (client, number): &RequestKey) -> RequestStatus {
+        let Some(client) = self.clients.get(client) else { return RequestStatus::New };
         if client.rows.contains_key(number) {
-            Seen::Answered
-        } else if client.floor.is_some_and(|floor| *number < floor.below) {
-            Seen::Forgotten
+            RequestStatus::Answered
+        } else if client.watermark.is_some_and(|watermark| *number < watermark.below) {
+            RequestStatus::Forgotten
         } else if *number < client.settled_below {
-            Seen::Settled
+            RequestStatus::Settled
         } else {
-            Seen::New
+            RequestStatus::New
         }
     }
 
     /// Determines the rows to remove when `key` is applied: those that its client has settled, and the oldest
     /// beyond the limits. The table changes only in [`Requests::apply`].
-    pub(super) fn make_room(&self, key: &RequestKey, settled_below: u64) -> Passing {
-        Passing::new(self, key, settled_below.min(key.1))
+    pub(super) fn plan_eviction(&self, key: &RequestKey, settled_below: u64) -> Eviction {
+        Eviction::new(self, key, settled_below.min(key.1))
     }
 
     /// Removes these rows, and adds the request.
-    pub(super) fn apply(&mut self, passing: &Passing, key: RequestKey, row: Row) {
-        for key in passing.rows() {
+    pub(super) fn apply(&mut self, eviction: &Eviction, key: RequestKey, row: Row) {
+        for key in eviction.rows() {
             self.remove(key);
         }
-        for (client, floor) in passing.raised() {
-            self.set_floor(*client, *floor);
+        for (client, watermark) in eviction.raised() {
+            self.set_watermark(*client, *watermark);
         }
-        for client in passing.given_up() {
-            self.drop_floor(client);
+        for client in eviction.dropped() {
+            self.drop_watermark(client);
             // Recompute this from the rows, as a restart would.
             if let Some(known) = self.clients.get_mut(client) {
                 known.settled_below = known.rows.values().map(|row| row.settled_below).max().unwrap_or(0);
             }
         }
-        if passing.is_floor_settled() {
+        if eviction.is_watermark_settled() {
             // The new row implies the floor.
-            self.drop_floor(&key.0);
+            self.drop_watermark(&key.0);
         }
         self.insert(key, row);
-        for client in passing.clients() {
-            if self.clients.get(client).is_some_and(|known| known.rows.is_empty() && known.floor.is_none()) {
+        for client in eviction.clients() {
+            if self
+                .clients
+                .get(client)
+                .is_some_and(|known| known.rows.is_empty() && known.watermark.is_none())
+            {
                 self.clients.remove(client);
             }
         }
@@ -179,8 +183,8 @@ impl Requests {
         self.clients.get(client)?.rows.get(number).copied()
     }
 
-    fn floor(&self, client: &ClientId) -> Option<FloorRecord> {
-        self.clients.get(client)?.floor
+    fn watermark(&self, client: &ClientId) -> Option<WatermarkRecord> {
+        self.clients.get(client)?.watermark
     }
 
     fn remove(&mut self, (client, number): &RequestKey) {
@@ -200,17 +204,17 @@ impl Requests {
         }
     }
 
-    fn set_floor(&mut self, id: ClientId, floor: FloorRecord) {
+    fn set_watermark(&mut self, id: ClientId, watermark: WatermarkRecord) {
         let client = self.clients.entry(id).or_default();
-        if let Some(lower) = client.floor.replace(floor) {
-            self.floors.remove(&lower.index);
+        if let Some(lower) = client.watermark.replace(watermark) {
+            self.watermarks.remove(&lower.index);
         }
-        self.floors.insert(floor.index, id);
+        self.watermarks.insert(watermark.index, id);
     }
 
-    fn drop_floor(&mut self, id: &ClientId) {
-        if let Some(floor) = self.clients.get_mut(id).and_then(|client| client.floor.take()) {
-            self.floors.remove(&floor.index);
+    fn drop_watermark(&mut self, id: &ClientId) {
+        if let Some(watermark) = self.clients.get_mut(id).and_then(|client| client.watermark.take()) {
+            self.watermarks.remove(&watermark.index);
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::env;
 use crate::error::{Error, ErrorKind, Result};
 
 /// The newest snapshot, and the means to take another.
-pub(crate) struct Saver {
+pub(crate) struct Snapshotter {
     group: Arc<GroupDirectory>,
     view: Arc<View>,
     newest: Mutex<Option<Arc<SnapshotFiles>>>,
@@ -22,7 +22,7 @@ pub(crate) struct Saver {
     taking: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Saver {
+impl Snapshotter {
     pub(super) fn new(
         group: Arc<GroupDirectory>,
         view: Arc<View>,
@@ -70,16 +70,16 @@ impl Saver {
     ///
     /// # Errors
     ///
-    /// As [`Saver::take`].
-    pub(crate) async fn take_anew(self: &Arc<Self>) -> Result<Arc<SnapshotFiles>> {
+    /// As [`Snapshotter::take`].
+    pub(crate) async fn take_forced(self: &Arc<Self>) -> Result<Arc<SnapshotFiles>> {
         self.take_unless(false).await
     }
 
     async fn take_unless(self: &Arc<Self>, unless_there: bool) -> Result<Arc<SnapshotFiles>> {
         let taking = Arc::clone(&self.taking).lock_owned().await;
-        let saver = Arc::clone(self);
+        let snapshotter = Arc::clone(self);
         let taken = env::spawn_blocking(move || {
-            let taken = saver.take_here(unless_there);
+            let taken = snapshotter.take_here(unless_there);
             drop(taking);
             taken
         });
@@ -106,7 +106,7 @@ impl Saver {
     }
 }
 
-impl fmt::Debug for Saver {
+impl fmt::Debug for Snapshotter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Saver").field("newest", &self.newest()).finish_non_exhaustive()
     }

@@ -19,7 +19,7 @@ pub(in crate::raft) struct StoppedStore {
 
 impl StoppedStore {
     /// Reads the current store of `group`.
-    pub(in crate::raft) fn look(group: &GroupDirectory) -> Result<Self> {
+    pub(in crate::raft) fn read(group: &GroupDirectory) -> Result<Self> {
         let machine = Machine::load(group.open_current()?)?;
         let found = Self {
             applied: machine.applied(),
@@ -30,10 +30,10 @@ impl StoppedStore {
         Ok(found)
     }
 
-    /// As `look`, for a store that may never have been a replica. Such a store is marked as the result of the
+    /// As `read`, for a store that may never have been a replica. Such a store is marked as the result of the
     /// first log entry. Members that join then get it as a snapshot, because no log has its contents.
-    pub(in crate::raft) fn look_or_mark(group: &GroupDirectory) -> Result<Self> {
-        let found = Self::look(group)?;
+    pub(in crate::raft) fn read_or_initialize(group: &GroupDirectory) -> Result<Self> {
+        let found = Self::read(group)?;
         if found.applied.is_some() {
             return Ok(found);
         }

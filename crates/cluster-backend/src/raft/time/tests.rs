@@ -26,14 +26,14 @@ impl Machine {
         Reading { wall_ns, running_ns, awake_ns: running_ns }
     }
 
-    fn lead(&mut self, passed_ns: u64, floor_ns: u64) -> u64 {
+    fn lead(&mut self, passed_ns: u64, store_time_ns: u64) -> u64 {
         let now = self.at(passed_ns);
-        self.known.lead(now, floor_ns)
+        self.known.lead(now, store_time_ns)
     }
 
     fn hear(&mut self, passed_ns: u64, time_ns: u64) {
         let now = self.at(passed_ns);
-        self.known.hear_leader(time_ns, now);
+        self.known.observe_leader(time_ns, now);
     }
 }
 
@@ -58,8 +58,11 @@ fn f18_time_goes_on_by_durations_whoever_leads() {
                 }
             }
         }
-        let (told, right) = (store - begun, passed);
-        assert!(told.abs_diff(right) <= right / 500 + SECOND / 10, "{told} for {right} in round {round}");
+        let (reported, right) = (store - begun, passed);
+        assert!(
+            reported.abs_diff(right) <= right / 500 + SECOND / 10,
+            "{reported} for {right} in round {round}"
+        );
     }
 }
 
@@ -79,8 +82,8 @@ fn f17_f18_a_wall_clock_that_is_set_moves_time_by_a_thousandth() {
 fn f18_after_all_were_restarted_the_lowest_clock_of_the_voters_counts() {
     let mut machine = Machine::new(3_600);
     let now = machine.at(HOUR);
-    machine.known.hear_voter(2, BEGIN + HOUR, false, now);
-    machine.known.hear_voter(3, BEGIN + 2 * HOUR, false, now);
+    machine.known.observe_voter(2, BEGIN + HOUR, false, now);
+    machine.known.observe_voter(3, BEGIN + 2 * HOUR, false, now);
     assert_eq!(machine.lead(HOUR, BEGIN), BEGIN + HOUR);
 
     let mut behind = Machine::new(-3_600);
@@ -92,8 +95,8 @@ fn f18_after_all_were_restarted_the_lowest_clock_of_the_voters_counts() {
 fn f18_a_voter_that_has_heard_a_leader_is_believed_before_any_wall_clock() {
     let mut machine = Machine::new(3_600);
     let now = machine.at(HOUR);
-    machine.known.hear_voter(2, 5, false, now);
-    machine.known.hear_voter(3, BEGIN + HOUR, true, now);
+    machine.known.observe_voter(2, 5, false, now);
+    machine.known.observe_voter(3, BEGIN + HOUR, true, now);
     assert_eq!(machine.lead(HOUR, 0), BEGIN + HOUR);
     assert_eq!(machine.known.estimate(machine.at(HOUR + SECOND)), (BEGIN + HOUR + SECOND, true));
     assert!(!Machine::new(0).known.estimate(now).1);

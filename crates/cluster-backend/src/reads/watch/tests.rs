@@ -20,7 +20,7 @@ async fn next(watching: &mut Watching) -> Event {
 }
 
 #[test]
-fn a_watch_tells_the_past_and_then_what_comes() {
+fn a_watch_reports_past_commits_and_then_new_ones() {
     let (_directory, store) = store();
     store.put("user:1", "Ada").unwrap();
     store.put("other", "").unwrap();
@@ -83,7 +83,7 @@ fn f24_a_large_commit_goes_in_parts() {
 }
 
 #[test]
-fn f12_a_watch_that_falls_behind_is_told_where_it_goes_on() {
+fn f12_a_watch_that_falls_behind_learns_where_it_continues() {
     let directory = tempfile::tempdir().unwrap();
     let store = Options::new().retention(Retention::Commits(2)).open(directory.path().join("store")).unwrap();
     store.put("a", "").unwrap();
@@ -108,7 +108,7 @@ fn f12_a_watch_that_falls_behind_is_told_where_it_goes_on() {
 }
 
 #[test]
-fn a_receiver_of_nothing_is_told_how_far_the_watch_is() {
+fn an_idle_watch_reports_its_progress() {
     let (_directory, store) = store();
     runtime().block_on(async {
         let filter = Some(watch_request::Filter::Key(Bytes::from_static(b"never")));
@@ -132,7 +132,7 @@ fn the_whole_log_has_the_commits_too_that_changed_nothing() {
     store.delete("a").unwrap();
     let whole = WatchRequest { from: Some(1), until_now: true, whole_log: true, ..WatchRequest::default() };
     runtime().block_on(async {
-        let told = async |store: &Store, request: &WatchRequest| {
+        let sent = async |store: &Store, request: &WatchRequest| {
             let events: Vec<_> = Watching::new(store, request.clone()).unwrap().collect().await;
             let event = |event: Result<WatchResponse, Failure>| match event.unwrap().event.unwrap() {
                 Event::Commit(commit) => format!("{} {}", commit.sequence, commit.changes.len()),
@@ -142,13 +142,13 @@ fn the_whole_log_has_the_commits_too_that_changed_nothing() {
             };
             events.into_iter().map(event).collect::<Vec<_>>().join(", ")
         };
-        assert_eq!(told(&store, &whole).await, "from 1, 1 1, 2 0, 3 0, 4 1, before 5");
+        assert_eq!(sent(&store, &whole).await, "from 1, 1 1, 2 0, 3 0, 4 1, before 5");
         let n = store.find_namespace("n").unwrap().unwrap();
-        assert_eq!(told(&n, &whole).await, "from 1, 1 0, 2 1, 3 0, 4 0, before 5");
+        assert_eq!(sent(&n, &whole).await, "from 1, 1 0, 2 1, 3 0, 4 0, before 5");
         let ended = WatchRequest { from: Some(5), ..whole.clone() };
-        assert_eq!(told(&store, &ended).await, "from 5, before 5");
+        assert_eq!(sent(&store, &ended).await, "from 5, before 5");
         let without = WatchRequest { whole_log: false, ..whole.clone() };
-        assert_eq!(told(&store, &without).await, "from 1, 1 1, 4 1, before 5");
+        assert_eq!(sent(&store, &without).await, "from 1, 1 1, 4 1, before 5");
     });
     for request in [
         WatchRequest { until_now: false, ..whole.clone() },

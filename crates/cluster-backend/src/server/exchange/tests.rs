@@ -8,13 +8,13 @@ use pentad_client::wire::complete::{
 };
 
 use super::*;
-use crate::server::call_budget::Room;
+use crate::server::call_budget::CallBudget;
 
 /// Never replies.
 #[derive(Clone)]
 struct Stuck;
 
-impl Answers for Stuck {
+impl CallHandler for Stuck {
     type Watching = Empty<Result<WatchResponse, Failure>>;
     type NewestFirst = Empty<Result<NewestFirstResponse, Failure>>;
 
@@ -35,11 +35,11 @@ impl Answers for Stuck {
     }
 }
 
-fn work(room: StreamRoom) -> Work<Stuck> {
+fn work(budget: StreamBudget) -> Work<Stuck> {
     Work {
-        answers: Stuck,
+        handler: Stuck,
         incoming: Incoming::Ended,
-        room,
+        budget,
         entering: None,
         waiting: Vec::new(),
         held: None,
@@ -62,31 +62,31 @@ fn message(bytes: usize) -> Calls {
 const MESSAGE: usize = 40 << 20;
 
 #[tokio::test]
-async fn f24_a_message_waits_until_there_is_room_for_it() {
-    let room = Room::new(u32::MAX).of_stream();
-    let held = room.try_take(MESSAGE).unwrap();
-    let mut work = work(room);
+async fn f24_a_message_waits_until_the_budget_allows_it() {
+    let budget = CallBudget::new(u32::MAX).of_stream();
+    let held = budget.try_take(MESSAGE).unwrap();
+    let mut work = work(budget);
     let mut context = Context::from_waker(Waker::noop());
     work.take(message(MESSAGE));
     assert!(work.poll_next(&mut context).is_pending() && work.running.is_empty(), "there is no room");
     drop(held);
     assert!(work.poll_next(&mut context).is_pending() && work.running.len() == 1);
-    assert!(work.room.try_take(MESSAGE).is_none(), "the call holds what it takes");
+    assert!(work.budget.try_take(MESSAGE).is_none(), "the call holds what it takes");
 }
 
 /// Regression: a client that sent calls and never read the replies held its room for ever, and blocked
 /// everybody else.
 #[tokio::test]
-async fn f24_calls_whose_answers_nobody_reads_give_their_room_back() {
-    let mut work = work(Room::new(u32::MAX).of_stream());
+async fn f24_calls_with_unread_answers_release_their_budget() {
+    let mut work = work(CallBudget::new(u32::MAX).of_stream());
     let mut context = Context::from_waker(Waker::noop());
     work.take(message(MESSAGE));
     assert!(work.poll_next(&mut context).is_pending());
-    work.give_up(UNREAD_MAX);
-    assert!(work.room.try_take(MESSAGE).is_none(), "their time is not over");
+    work.abort_if_unread(UNREAD_MAX);
+    assert!(work.budget.try_take(MESSAGE).is_none(), "their time is not over");
     std::thread::sleep(Duration::from_millis(2));
-    work.give_up(Duration::ZERO);
-    assert!(work.room.try_take(MESSAGE).is_some());
+    work.abort_if_unread(Duration::ZERO);
+    assert!(work.budget.try_take(MESSAGE).is_some());
     let Poll::Ready(Some(Err(status))) = work.poll_next(&mut context) else { panic!("it goes on") };
     assert_eq!(Failure::from(status).kind(), FailureKind::Overloaded);
     assert!(matches!(work.poll_next(&mut context), Poll::Ready(None)));
@@ -98,9 +98,9 @@ fn f24_an_answer_that_no_message_holds_is_a_failure_of_its_call() {
         let value = Some(vec![0; bytes].into());
         reply_to(7, reply::Kind::Get(pentad_client::wire::GetResponse { value, applied_sequence: 1 }))
     };
-    assert!(matches!(fitting(long(1_000), false).kind, Some(reply::Kind::Get(_))));
+    assert!(matches!(fit_into_message(long(1_000), false).kind, Some(reply::Kind::Get(_))));
     for is_write in [false, true] {
-        let answer = fitting(long(MESSAGE_BYTES_MAX), is_write);
+        let answer = fit_into_message(long(MESSAGE_BYTES_MAX), is_write);
         let Some(reply::Kind::Failure(failure)) = answer.kind else { panic!("it does not fit") };
         assert_eq!((answer.number, failure.outcome_unknown), (7, is_write));
         assert!(failure.message.contains("67108848"), "{failure}");

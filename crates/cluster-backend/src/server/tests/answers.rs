@@ -5,12 +5,12 @@ use pentad_client::wire::keys_client::KeysClient;
 use pentad_client::wire::{Call, Calls, GetMultiRequest, GetRequest, Reply, call, reply};
 use pentad_client::{Batch, ClientApi, FailureKind, MESSAGE_BYTES_MAX};
 
-use super::local::Manners;
+use super::local::Behavior;
 use super::server::Server;
 
 async fn started() -> (tempfile::TempDir, Server) {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     (directory, server)
 }
 

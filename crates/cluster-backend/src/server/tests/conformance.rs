@@ -10,7 +10,7 @@ use pentad_traits::conformance::client_api::{self, ClientApiFactory};
 use pentad_traits::conformance::kv_backend::{self, KvBackendFactory, OptionLimits};
 use pentad_traits::conformance::{Factory, Limits, Report, Verdict};
 
-use super::local::Manners;
+use super::local::Behavior;
 use super::server::{Server, VALUE_BYTES_MAX};
 
 /// Starts servers, and connects a client to each.
@@ -26,9 +26,9 @@ impl Remote {
         Self { directory, count: AtomicU32::new(0), servers: Mutex::default() }
     }
 
-    async fn start(&self, manners: Manners, builder: ClientBuilder) -> Client {
+    async fn start(&self, behavior: Behavior, builder: ClientBuilder) -> Client {
         let name = self.count.fetch_add(1, Ordering::Relaxed).to_string();
-        let server = Server::start(&self.directory.path().join(name), manners).await;
+        let server = Server::start(&self.directory.path().join(name), behavior).await;
         self.connect(server, builder).await
     }
 
@@ -47,7 +47,7 @@ impl Factory for Remote {
     type Store = Client;
 
     async fn create(&self) -> Client {
-        self.start(Manners::default(), Self::builder()).await
+        self.start(Behavior::default(), Self::builder()).await
     }
 
     async fn reopen(&self, store: Client) -> Client {
@@ -72,8 +72,8 @@ impl ClientApiFactory for Remote {
     }
 
     async fn create_unanswered(&self) -> Option<Client> {
-        let manners = Manners { is_silent: true, ..Manners::default() };
-        Some(self.start(manners, Self::builder().deadline(Duration::from_millis(200))).await)
+        let behavior = Behavior { is_silent: true, ..Behavior::default() };
+        Some(self.start(behavior, Self::builder().deadline(Duration::from_millis(200))).await)
     }
 }
 
@@ -86,7 +86,7 @@ impl KvBackendFactory for Remote {
         if let Some(keys) = limits.keys_max {
             builder = builder.kv_keys_max(keys as u64);
         }
-        Some(self.start(Manners::default(), builder).await)
+        Some(self.start(Behavior::default(), builder).await)
     }
 }
 

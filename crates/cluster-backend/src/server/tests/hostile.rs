@@ -13,12 +13,12 @@ use pentad_client::{ClientApi, Failure, FailureKind};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::local::Manners;
+use super::local::Behavior;
 use super::server::Server;
 
 async fn started() -> (tempfile::TempDir, Server, KeysClient<tonic::transport::Channel>) {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let keys = KeysClient::connect(format!("http://{}", server.address)).await.unwrap();
     (directory, server, keys)
 }

@@ -15,7 +15,7 @@ use pentad_engine::{Batch, Expect, Expiry, Sequence, Store, Timestamp};
 
 use crate::calls::{reply_to, unknown_kind};
 use crate::error::failure_of;
-use crate::handler::Answers;
+use crate::handler::CallHandler;
 use crate::reads::{NewestFirst, Watching, answer, engine_bounds, keyspace};
 
 /// Results by client and request number.
@@ -26,12 +26,12 @@ type Results = HashMap<(Vec<u8>, u64), WriteResult>;
 pub(super) struct Local {
     pub(super) store: Store,
     results: Arc<Mutex<Results>>,
-    pub(super) manners: Arc<Manners>,
+    pub(super) behavior: Arc<Behavior>,
 }
 
 /// The ways to misbehave.
 #[derive(Debug, Default)]
-pub(super) struct Manners {
+pub(super) struct Behavior {
     /// Never replies.
     pub(super) is_silent: bool,
     /// How many writes are applied without a reply in time.
@@ -47,12 +47,12 @@ pub(super) struct Manners {
 }
 
 impl Local {
-    pub(super) fn new(store: Store, manners: Manners) -> Self {
-        Self { store, results: Arc::default(), manners: Arc::new(manners) }
+    pub(super) fn new(store: Store, behavior: Behavior) -> Self {
+        Self { store, results: Arc::default(), behavior: Arc::new(behavior) }
     }
 
     async fn write(self, write: Write, request: Option<RequestId>) -> Result<WriteResult, Failure> {
-        self.manners.writes.fetch_add(1, Ordering::Relaxed);
+        self.behavior.writes.fetch_add(1, Ordering::Relaxed);
         let name = request.map(|request| (request.client.to_vec(), request.number));
         let first = name.as_ref().and_then(|name| self.results.lock().unwrap().get(name).cloned());
         let result = match first {
@@ -78,17 +78,17 @@ impl Local {
         if let Some(name) = name {
             self.results.lock().unwrap().insert(name, result.clone());
         }
-        if takes_one(&self.manners.swallows) {
+        if takes_one(&self.behavior.swallows) {
             tokio::time::sleep(Duration::from_secs(3_600)).await;
         }
         Ok(result)
     }
 
     async fn kind(self, kind: call::Kind) -> Result<reply::Kind, Failure> {
-        if self.manners.is_silent {
+        if self.behavior.is_silent {
             std::future::pending::<()>().await;
         }
-        if takes_one(&self.manners.refuses) {
+        if takes_one(&self.behavior.refuses) {
             return Err(Failure::new(FailureKind::NotLeader, "this node does not lead"));
         }
         match kind {
@@ -106,7 +106,7 @@ impl Local {
     }
 }
 
-impl Answers for Local {
+impl CallHandler for Local {
     type Watching = Watching;
     type NewestFirst = NewestFirst;
 
@@ -119,7 +119,7 @@ impl Answers for Local {
     }
 
     async fn watch(&self, namespace: String, request: WatchRequest) -> Result<Watching, Failure> {
-        if takes_one(&self.manners.is_behind) {
+        if takes_one(&self.behavior.is_behind) {
             return Err(Failure::new(FailureKind::Pruned, "the commit is not there yet"));
         }
         Watching::new(&keyspace(&self.store, &namespace)?, request)
@@ -130,7 +130,7 @@ impl Answers for Local {
     }
 
     fn check_stream(&self, cluster_id: &[u8], group_id: u64) -> Result<(), Failure> {
-        let is_foreign = self.manners.is_foreign.load(Ordering::Relaxed);
+        let is_foreign = self.behavior.is_foreign.load(Ordering::Relaxed);
         if is_foreign || group_id != 0 || !(cluster_id.is_empty() || cluster_id == super::server::CLUSTER_ID)
         {
             return Err(Failure::new(FailureKind::Mismatch, "this node is of another cluster"));

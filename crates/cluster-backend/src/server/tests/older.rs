@@ -3,13 +3,13 @@
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::{At, Consistency::Linearizable, ErrorKind, KeyRange, Lookup, Row, Scan, Values};
 
-use super::local::Manners;
+use super::local::Behavior;
 use super::server::Server;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_node_reads_a_view_from_its_history() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let (store, keyspace) = (&server.local.store, server.client().await.keyspace());
     let empty = keyspace.view(At::NOW).await.unwrap();
     for key in ["a", "b", "c"] {

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use pentad_client::{Batch, Client, ClientApi, FailureKind, KvBackend};
 
-use super::local::Manners;
+use super::local::Behavior;
 use super::server::Server;
 
-fn swallowing(count: u32) -> Manners {
-    Manners { swallows: AtomicU32::new(count), ..Manners::default() }
+fn swallowing(count: u32) -> Behavior {
+    Behavior { swallows: AtomicU32::new(count), ..Behavior::default() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -20,7 +20,7 @@ async fn f19_a_write_whose_answer_is_lost_is_repeated_and_applied_once() {
     let client = builder.connect([server.address.clone()]).await.unwrap();
     assert_eq!(client.increment("n", 1).await.unwrap(), 1);
     assert_eq!(client.increment("n", 1).await.unwrap(), 2);
-    assert_eq!(server.local.manners.writes.load(Ordering::Relaxed), 4);
+    assert_eq!(server.local.behavior.writes.load(Ordering::Relaxed), 4);
     assert_eq!(server.local.store.sequence().0, 2);
 }
 
@@ -41,17 +41,17 @@ async fn f19_a_write_that_is_not_answered_is_of_unknown_outcome() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_that_a_follower_refuses_is_asked_again() {
     let directory = tempfile::tempdir().unwrap();
-    let manners = Manners { refuses: AtomicU32::new(3), ..Manners::default() };
-    let server = Server::start(&directory.path().join("store"), manners).await;
+    let behavior = Behavior { refuses: AtomicU32::new(3), ..Behavior::default() };
+    let server = Server::start(&directory.path().join("store"), behavior).await;
     let client = server.client().await;
     ClientApi::put(&client, "k", "v").await.unwrap();
-    assert_eq!(server.local.manners.refuses.load(Ordering::Relaxed), 0);
+    assert_eq!(server.local.behavior.refuses.load(Ordering::Relaxed), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f13_calls_go_on_when_a_node_is_killed_and_comes_back() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = server.client().await;
     client.set("before", b"1").await.unwrap();
     let writing = tokio::spawn({
@@ -72,7 +72,7 @@ async fn f13_calls_go_on_when_a_node_is_killed_and_comes_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_not_there_is_named_and_the_others_are_asked() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = Client::connect(["127.0.0.1:1".to_owned(), server.address.clone()]).await.unwrap();
     for number in 0..20 {
         client.set(&format!("k{number}"), b"v").await.unwrap();
@@ -86,7 +86,7 @@ async fn a_node_that_is_not_there_is_named_and_the_others_are_asked() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_never_left_is_not_of_unknown_outcome() {
     let directory = tempfile::tempdir().unwrap();
-    let mut server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let mut server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = server.client().await.with_deadline(Duration::from_millis(300));
     client.set("k", b"v").await.unwrap();
     server.kill();
@@ -106,7 +106,7 @@ async fn a_write_that_never_left_is_not_of_unknown_outcome() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_that_are_made_together_travel_together() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = server.client().await;
     let writes = (0..500).map(|number| {
         let client = client.clone();
@@ -127,11 +127,11 @@ async fn calls_that_are_made_together_travel_together() {
 /// Regression: if a node of another cluster had taken over an address, the client asked it until the deadline
 /// and then reported it as unavailable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_of_another_cluster_is_told_as_such_at_once() {
+async fn a_node_of_another_cluster_is_reported_at_once() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = server.client().await;
-    server.local.manners.is_foreign.store(true, Ordering::Relaxed);
+    server.local.behavior.is_foreign.store(true, Ordering::Relaxed);
     let begun = Instant::now();
     let mut batch = Batch::new();
     batch.put("k", "v");
@@ -145,7 +145,7 @@ async fn a_node_of_another_cluster_is_told_as_such_at_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f19_f23_a_change_of_the_members_whose_connection_breaks_is_asked_for_once_and_of_unknown_outcome() {
     let directory = tempfile::tempdir().unwrap();
-    let mut server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let mut server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = server.client().await;
     let removing = tokio::spawn(async move { client.cluster().remove(1).await });
     super::server::until("it is asked for", async || server.removals.load(Ordering::Relaxed) > 0).await;

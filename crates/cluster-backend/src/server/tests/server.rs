@@ -16,7 +16,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::local::{Local, Manners};
+use super::local::{Behavior, Local};
 use crate::server::keys::keys_server;
 
 /// The cluster id of all servers in these tests.
@@ -36,17 +36,17 @@ pub(super) struct Server {
 
 impl Server {
     /// Serves a new store at `path`.
-    pub(super) async fn start(path: &Path, manners: Manners) -> Self {
+    pub(super) async fn start(path: &Path, behavior: Behavior) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("there is a free port");
-        Self::serve(path.to_owned(), manners, listener)
+        Self::serve(path.to_owned(), behavior, listener)
     }
 
-    fn serve(path: PathBuf, manners: Manners, listener: TcpListener) -> Self {
+    fn serve(path: PathBuf, behavior: Behavior, listener: TcpListener) -> Self {
         let store =
             Options::new().value_bytes_max(VALUE_BYTES_MAX as u64).open(&path).expect("the store opens");
         let address = listener.local_addr().unwrap().to_string();
         let listener = listener.into_std().unwrap();
-        let local = Local::new(store, manners);
+        let local = Local::new(store, behavior);
         let removals = Arc::default();
         let cluster = TestCluster { address: Arc::from(address.as_str()), removals: Arc::clone(&removals) };
         let services = tonic::transport::Server::builder()
@@ -87,7 +87,7 @@ impl Server {
         let path = self.path.clone();
         // Drops the last handle, which releases the lock on the store.
         drop(self);
-        Self::serve(path, Manners::default(), listener.expect("it was bound"))
+        Self::serve(path, Behavior::default(), listener.expect("it was bound"))
     }
 }
 

@@ -8,7 +8,7 @@ use pentad_client::{Batch, ClientApi, FailureKind, Watch, WatchEvent, WatchFilte
 
 use pentad_engine::Sequence;
 
-use super::local::Manners;
+use super::local::Behavior;
 use super::server::Server;
 
 async fn next(watch: &mut Watch) -> WatchEvent {
@@ -29,7 +29,7 @@ async fn next_commit(watch: &mut Watch) -> (u64, usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f12_a_watch_outlives_the_connection() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = server.client().await;
     client.put("a", "1").await.unwrap();
     let mut watch = client.watch(WatchFilter::All, WatchFrom::sequence(1));
@@ -46,7 +46,7 @@ async fn f12_a_watch_outlives_the_connection() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_commit_arrives_whole() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = server.client().await;
     let mut batch = Batch::new();
     for number in 0..50_u8 {
@@ -61,7 +61,7 @@ async fn a_large_commit_arrives_whole() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_from_what_is_not_there_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = server.client().await;
     let mut watch = client.watch(WatchFilter::key("k"), WatchFrom::sequence(9));
     let failure = watch.next().await.expect("an event").unwrap_err();
@@ -74,23 +74,23 @@ async fn a_watch_from_what_is_not_there_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f12_a_watch_that_is_taken_up_at_a_node_that_is_behind_waits_for_it() {
     let directory = tempfile::tempdir().unwrap();
-    let manners = Manners { is_behind: AtomicU32::new(3), ..Manners::default() };
-    let server = Server::start(&directory.path().join("store"), manners).await;
+    let behavior = Behavior { is_behind: AtomicU32::new(3), ..Behavior::default() };
+    let server = Server::start(&directory.path().join("store"), behavior).await;
     let client = server.client().await;
     client.put("a", "1").await.unwrap();
     let mut watch = client.watch(WatchFilter::All, WatchFrom::sequence(2));
     assert_eq!(next(&mut watch).await, WatchEvent::Watching(2));
     client.put("a", "2").await.unwrap();
     assert_eq!(next_commit(&mut watch).await, (2, 1));
-    assert_eq!(server.local.manners.is_behind.load(Ordering::Relaxed), 0);
+    assert_eq!(server.local.behavior.is_behind.load(Ordering::Relaxed), 0);
 }
 
 /// Regression: a watch that lost its position while it was disconnected ended with an error instead of
 /// reporting the lost commits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f12_what_was_pruned_while_a_watch_was_cut_off_is_told_as_lost() {
+async fn f12_commits_pruned_while_a_watch_was_cut_off_are_reported_as_lost() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = server.client().await;
     client.put("a", "1").await.unwrap();
     let mut watch = client.watch(WatchFilter::All, WatchFrom::sequence(1));
@@ -113,14 +113,14 @@ async fn f12_what_was_pruned_while_a_watch_was_cut_off_is_told_as_lost() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f12_a_watch_of_what_seldom_changes_outlives_the_connection_too() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Manners::default()).await;
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = server.client().await.with_deadline(Duration::from_secs(1));
     let mut watch = client.watch(WatchFilter::All, WatchFrom::now());
     assert_eq!(next(&mut watch).await, WatchEvent::Watching(1));
-    let told = tokio::spawn(async move { next_commit(&mut watch).await });
+    let stream = tokio::spawn(async move { next_commit(&mut watch).await });
     // Longer than the client's deadline, but shorter than the longest silence of a node.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     let server = server.restart().await;
     server.local.store.put("a", "1").unwrap();
-    assert_eq!(told.await.unwrap(), (1, 1));
+    assert_eq!(stream.await.unwrap(), (1, 1));
 }

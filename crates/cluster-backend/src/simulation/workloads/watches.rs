@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use pentad_client::wire::{self, watch_request::Filter, watch_response::Event};
 
 use super::lists::PREFIX;
-use crate::handler::Answers;
+use crate::handler::CallHandler;
 use crate::simulation::cluster::{cluster, on_node};
 use crate::simulation::executor::{MS, below, count, fail};
 use crate::simulation::invariants::Changes;

@@ -152,7 +152,7 @@ fn copy(from: &Path, to: &Path) {
 fn loaded(path: &Path, create: bool) -> Machine {
     let mut machine =
         Machine::load(open_store(&DiskPath::new(path), create, Default::default()).unwrap()).unwrap();
-    machine.requests = machine.requests.limited(Limits { rows: 2, bytes: 1 << 20, floors: 2 });
+    machine.requests = machine.requests.limited(Limits { rows: 2, bytes: 1 << 20, watermarks: 2 });
     machine
 }
 
@@ -164,7 +164,7 @@ fn f18_f19_f20_a_replica_that_stops_after_any_entry_replays_to_the_same() {
     let mut forgot = 0;
     let mut apply = |entry: &Entry| {
         let result = whole.apply(entry).unwrap();
-        forgot += whole.store().system_entries(keys::FLOORS).unwrap().len();
+        forgot += whole.store().system_entries(keys::WATERMARKS).unwrap().len();
         result
     };
     let results: Vec<_> = log.iter().map(&mut apply).collect();
@@ -259,8 +259,8 @@ fn f18_f20_entries_that_are_applied_together_come_to_what_they_come_to_alone() {
     let log = runs();
     for (name, limits) in [
         ("roomy", Limits::default()),
-        ("narrow", Limits { rows: 2, bytes: 1 << 20, floors: 2 }),
-        ("short", Limits { rows: 100, bytes: 400, floors: 2 }),
+        ("narrow", Limits { rows: 2, bytes: 1 << 20, watermarks: 2 }),
+        ("short", Limits { rows: 100, bytes: 400, watermarks: 2 }),
     ] {
         let begin = |what: &str| {
             let path = dir.path().join(format!("{name}-{what}"));

@@ -8,37 +8,37 @@ use std::collections::BTreeMap;
 use pentad_engine::Batch;
 
 use super::{ClientId, Requests};
-use crate::raft::replica::keys::{FloorRecord, RequestKey, floor_entry, request_entry};
+use crate::raft::replica::keys::{RequestKey, WatermarkRecord, request_entry, watermark_entry};
 
 /// A commit with at most this many removed entries does not count as long.
 const ENTRIES_FEW: usize = 64;
 
 #[derive(Debug, Default)]
-pub(in crate::raft::replica) struct Passing {
+pub(in crate::raft::replica) struct Eviction {
     rows: Vec<RequestKey>,
-    raised: BTreeMap<ClientId, FloorRecord>,
+    raised: BTreeMap<ClientId, WatermarkRecord>,
     /// Clients whose floors are dropped for want of room.
-    given_up: Vec<ClientId>,
+    dropped: Vec<ClientId>,
     /// The client of the new request, if the request settles the client's floor.
     settled: Option<ClientId>,
 }
 
-impl Passing {
+impl Eviction {
     pub(super) fn new(table: &Requests, (client, number): &RequestKey, settled_below: u64) -> Self {
         debug_assert!(settled_below <= *number, "a request settles those before it");
         let known = table.clients.get(client);
         let settled_rows = known.into_iter().flat_map(|known| known.rows.range(..settled_below));
         let rows: Vec<RequestKey> = settled_rows.map(|(number, _)| (*client, *number)).collect();
-        let mut passing = Self { rows, ..Self::default() };
-        passing.evict(table, |key| key.0 == *client && key.1 < settled_below);
-        let floor = table.floor(client).filter(|_| !passing.raised.contains_key(client));
-        passing.settled = floor.filter(|floor| floor.below <= settled_below).map(|_| *client);
-        passing.give_up_floors(table);
-        passing
+        let mut eviction = Self { rows, ..Self::default() };
+        eviction.evict(table, |key| key.0 == *client && key.1 < settled_below);
+        let watermark = table.watermark(client).filter(|_| !eviction.raised.contains_key(client));
+        eviction.settled = watermark.filter(|watermark| watermark.below <= settled_below).map(|_| *client);
+        eviction.drop_oldest_watermarks(table);
+        eviction
     }
 
     /// Evicts the oldest rows until the rest and a new one fit. Rows that leave anyway do not count.
-    fn evict(&mut self, table: &Requests, goes_anyway: impl Fn(&RequestKey) -> bool) {
+    fn evict(&mut self, table: &Requests, is_removed_anyway: impl Fn(&RequestKey) -> bool) {
         let bytes_of = |key: &RequestKey| table.row(key).map_or(0, |row| row.bytes);
         let mut rows_left = table.by_index.len() - self.rows.len();
         let mut bytes_left = table.bytes - self.rows.iter().map(bytes_of).sum::<u64>();
@@ -46,73 +46,74 @@ impl Passing {
             if rows_left < table.limits.rows && bytes_left <= table.limits.bytes {
                 break;
             }
-            if goes_anyway(key) {
+            if is_removed_anyway(key) {
                 continue;
             }
             self.rows.push(*key);
             rows_left -= 1;
             bytes_left -= bytes_of(key);
             let (client, number) = *key;
-            let before = self.raised.get(&client).copied().or(table.floor(&client));
-            let below = number.saturating_add(1).max(before.map_or(0, |floor| floor.below));
-            self.raised.insert(client, FloorRecord { index: *index, below });
+            let before = self.raised.get(&client).copied().or(table.watermark(&client));
+            let below = number.saturating_add(1).max(before.map_or(0, |watermark| watermark.below));
+            self.raised.insert(client, WatermarkRecord { index: *index, below });
         }
     }
 
     /// Drops the oldest floors until the rest fit. The raised ones are newer than all others.
-    fn give_up_floors(&mut self, table: &Requests) {
-        let is_new = |client: &&ClientId| table.floor(client).is_none();
-        let mut count = table.floors.len() + self.raised.keys().filter(is_new).count();
+    fn drop_oldest_watermarks(&mut self, table: &Requests) {
+        let is_new = |client: &&ClientId| table.watermark(client).is_none();
+        let mut count = table.watermarks.len() + self.raised.keys().filter(is_new).count();
         count -= usize::from(self.settled.is_some());
-        for client in table.floors.values() {
-            if count <= table.limits.floors {
+        for client in table.watermarks.values() {
+            if count <= table.limits.watermarks {
                 return;
             }
             if !self.raised.contains_key(client) && self.settled != Some(*client) {
-                self.given_up.push(*client);
+                self.dropped.push(*client);
                 count -= 1;
             }
         }
         let mut newest: Vec<(u64, ClientId)> =
-            self.raised.iter().map(|(client, floor)| (floor.index, *client)).collect();
+            self.raised.iter().map(|(client, watermark)| (watermark.index, *client)).collect();
         newest.sort_unstable();
-        for (_, client) in newest.into_iter().take(count.saturating_sub(table.limits.floors)) {
+        for (_, client) in newest.into_iter().take(count.saturating_sub(table.limits.watermarks)) {
             self.raised.remove(&client);
-            self.given_up.push(client);
+            self.dropped.push(client);
         }
     }
 
     /// Whether this removes so many entries that the commit is long.
     pub(in crate::raft::replica) fn is_long(&self) -> bool {
-        self.rows.len() + self.raised.len() + self.given_up.len() > ENTRIES_FEW
+        self.rows.len() + self.raised.len() + self.dropped.len() > ENTRIES_FEW
     }
 
     pub(super) fn rows(&self) -> &[RequestKey] {
         &self.rows
     }
 
-    pub(super) fn raised(&self) -> impl Iterator<Item = (&ClientId, &FloorRecord)> {
+    pub(super) fn raised(&self) -> impl Iterator<Item = (&ClientId, &WatermarkRecord)> {
         self.raised.iter()
     }
 
-    pub(super) fn given_up(&self) -> &[ClientId] {
-        &self.given_up
+    pub(super) fn dropped(&self) -> &[ClientId] {
+        &self.dropped
     }
 
-    pub(super) fn is_floor_settled(&self) -> bool {
+    pub(super) fn is_watermark_settled(&self) -> bool {
         self.settled.is_some()
     }
 
     /// All clients that lose a row or a floor.
     pub(super) fn clients(&self) -> impl Iterator<Item = &ClientId> {
-        self.rows.iter().map(|(client, _)| client).chain(&self.given_up)
+        self.rows.iter().map(|(client, _)| client).chain(&self.dropped)
     }
 
     /// The changed system entries: their names, and their new values or `None` if they are deleted.
     pub(super) fn entries(&self) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> + '_ {
         let rows = self.rows.iter().map(|key| (request_entry(key), None));
-        let raised = self.raised.iter().map(|(client, floor)| (floor_entry(client), Some(floor.encode())));
-        let gone = self.given_up.iter().chain(&self.settled).map(|client| (floor_entry(client), None));
+        let raised =
+            self.raised.iter().map(|(client, watermark)| (watermark_entry(client), Some(watermark.encode())));
+        let gone = self.dropped.iter().chain(&self.settled).map(|client| (watermark_entry(client), None));
         rows.chain(raised).chain(gone)
     }
 

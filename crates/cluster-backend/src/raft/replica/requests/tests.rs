@@ -17,18 +17,18 @@ struct Stored {
 }
 
 impl Stored {
-    fn new(rows: usize, bytes: u64, floors: usize) -> Self {
-        let table = Requests { limits: Limits { rows, bytes, floors }, ..Requests::default() };
+    fn new(rows: usize, bytes: u64, watermarks: usize) -> Self {
+        let table = Requests { limits: Limits { rows, bytes, watermarks }, ..Requests::default() };
         Self { table, entries: BTreeMap::new(), index: 0 }
     }
 
     /// Applies a new request whose result has `bytes` bytes.
     fn apply(&mut self, key: RequestKey, settled_below: u64, bytes: usize) {
-        assert_eq!(self.table.look(&key), Seen::New);
+        assert_eq!(self.table.lookup(&key), RequestStatus::New);
         self.index += 1;
         let settled_below = settled_below.min(key.1);
-        let passing = self.table.make_room(&key, settled_below);
-        for (name, value) in passing.entries() {
+        let eviction = self.table.plan_eviction(&key, settled_below);
+        for (name, value) in eviction.entries() {
             match value {
                 Some(value) => drop(self.entries.insert(name, value)),
                 None => drop(self.entries.remove(&name)),
@@ -38,7 +38,7 @@ impl Stored {
         record.resize(record.len() + bytes, 0);
         self.entries.insert(super::super::keys::request_entry(&key), record);
         let bytes = bytes.try_into().unwrap();
-        self.table.apply(&passing, key, Row { index: self.index, settled_below, bytes });
+        self.table.apply(&eviction, key, Row { index: self.index, settled_below, bytes });
     }
 
     /// The table as loaded after a restart.
@@ -54,12 +54,12 @@ fn f19_an_applied_request_is_known_until_it_is_settled() {
     stored.apply((A, 1), 1, 5);
     stored.apply((A, 2), 1, 5);
     let table = &stored.table;
-    assert_eq!(table.look(&(A, 1)), Seen::Answered);
-    assert_eq!(table.look(&(A, 3)), Seen::New);
-    assert_eq!(table.look(&(B, 1)), Seen::New);
+    assert_eq!(table.lookup(&(A, 1)), RequestStatus::Answered);
+    assert_eq!(table.lookup(&(A, 3)), RequestStatus::New);
+    assert_eq!(table.lookup(&(B, 1)), RequestStatus::New);
     stored.apply((A, 3), 3, 5);
-    assert_eq!(stored.table.look(&(A, 1)), Seen::Settled);
-    assert_eq!(stored.table.look(&(A, 3)), Seen::Answered);
+    assert_eq!(stored.table.lookup(&(A, 1)), RequestStatus::Settled);
+    assert_eq!(stored.table.lookup(&(A, 3)), RequestStatus::Answered);
     assert_eq!(stored.table.by_index.len(), 1);
 }
 
@@ -67,35 +67,37 @@ fn f19_an_applied_request_is_known_until_it_is_settled() {
 fn a_request_that_settles_itself_is_still_taken_up() {
     let mut stored = Stored::new(100, 1 << 20, 10);
     stored.apply((A, 1), 9, 5);
-    assert_eq!(stored.table.look(&(A, 1)), Seen::Answered);
+    assert_eq!(stored.table.lookup(&(A, 1)), RequestStatus::Answered);
 }
 
 #[test]
 fn f19_requests_under_way_together_are_applied_in_any_order() {
     let mut stored = Stored::new(100, 1 << 20, 10);
     stored.apply((A, 3), 2, 5);
-    assert_eq!(stored.table.look(&(A, 2)), Seen::New);
-    assert_eq!(stored.table.look(&(A, 1)), Seen::Settled);
+    assert_eq!(stored.table.lookup(&(A, 2)), RequestStatus::New);
+    assert_eq!(stored.table.lookup(&(A, 1)), RequestStatus::Settled);
 }
 
 /// Regression: a request that had been evicted was taken for a new one when its client repeated it, and was
 /// applied twice.
 #[test]
-fn f19_what_went_for_want_of_room_is_forgotten_and_never_new_again() {
+fn f19_an_evicted_request_never_counts_as_new_again() {
     let mut stored = Stored::new(3, 1 << 20, 10);
     for number in 1..=5 {
         stored.apply((A, number), 0, 5);
     }
     assert_eq!(stored.table.by_index.len(), 3);
-    for (number, seen) in [(2, Seen::Forgotten), (3, Seen::Answered), (6, Seen::New)] {
-        assert_eq!(stored.table.look(&(A, number)), seen);
+    for (number, seen) in
+        [(2, RequestStatus::Forgotten), (3, RequestStatus::Answered), (6, RequestStatus::New)]
+    {
+        assert_eq!(stored.table.lookup(&(A, number)), seen);
     }
     // The same holds if the client has no other row in the table.
     for number in 1..=3 {
         stored.apply((B, number), 0, 5);
     }
-    assert_eq!(stored.table.look(&(A, 5)), Seen::Forgotten);
-    assert_eq!(stored.table.look(&(A, 6)), Seen::New, "the client can go on");
+    assert_eq!(stored.table.lookup(&(A, 5)), RequestStatus::Forgotten);
+    assert_eq!(stored.table.lookup(&(A, 6)), RequestStatus::New, "the client can go on");
     assert_eq!(stored.loaded(), stored.table);
 }
 
@@ -106,30 +108,39 @@ fn results_that_are_too_long_together_go_in_the_order_of_the_log() {
         stored.apply((B, number), 0, 10);
     }
     assert_eq!((stored.table.by_index.len(), stored.table.bytes), (3, 30));
-    assert_eq!(stored.table.look(&(B, 6)), Seen::Forgotten);
+    assert_eq!(stored.table.lookup(&(B, 6)), RequestStatus::Forgotten);
 }
 
 #[test]
-fn a_floor_goes_when_its_client_has_settled_what_is_below_it() {
+fn a_watermark_is_dropped_when_its_client_has_settled_the_requests_below_it() {
     let mut stored = Stored::new(2, 1 << 20, 10);
     for number in 1..=4 {
         stored.apply((A, number), 1, 5);
     }
-    assert_eq!(stored.table.floors.len(), 1);
+    assert_eq!(stored.table.watermarks.len(), 1);
     stored.apply((A, 5), 5, 5);
-    assert_eq!(stored.table.floors.len(), 0);
-    assert_eq!(stored.table.look(&(A, 2)), Seen::Settled);
+    assert_eq!(stored.table.watermarks.len(), 0);
+    assert_eq!(stored.table.lookup(&(A, 2)), RequestStatus::Settled);
     assert_eq!(stored.entries.len(), 1, "nothing is left of it in the store");
 }
 
 #[test]
-fn floors_are_bounded_and_the_oldest_goes_first() {
+fn watermarks_are_bounded_and_the_oldest_is_dropped_first() {
     let mut stored = Stored::new(1, 1 << 20, 2);
     for client in 1..=5 {
         stored.apply(([client; 16], 1), 1, 5);
     }
-    let seen: Vec<Seen> = (1..=5).map(|client| stored.table.look(&([client; 16], 1))).collect();
-    assert_eq!(seen, [Seen::New, Seen::New, Seen::Forgotten, Seen::Forgotten, Seen::Answered]);
+    let seen: Vec<RequestStatus> = (1..=5).map(|client| stored.table.lookup(&([client; 16], 1))).collect();
+    assert_eq!(
+        seen,
+        [
+            RequestStatus::New,
+            RequestStatus::New,
+            RequestStatus::Forgotten,
+            RequestStatus::Forgotten,
+            RequestStatus::Answered
+        ]
+    );
     assert_eq!(stored.entries.len(), 3);
 }
 
@@ -163,25 +174,28 @@ fn f18_f19_whatever_comes_the_table_is_what_the_store_says_and_nothing_is_applie
             let at = &mut settled[usize::try_from(which).unwrap()];
             *at += below(3);
             let key = ([u8::try_from(which).unwrap(); 16], *at + below(4));
-            let seen = stored.table.look(&key);
+            let seen = stored.table.lookup(&key);
             match seen {
-                Seen::New => {
+                RequestStatus::New => {
                     assert!(applied.insert(key) || limits.2 < 100, "{key:?} is applied a second time");
                     stored.apply(key, *at, usize::try_from(below(15)).unwrap());
                 }
-                Seen::Answered => assert!(applied.contains(&key)),
-                Seen::Settled | Seen::Forgotten => {}
+                RequestStatus::Answered => assert!(applied.contains(&key)),
+                RequestStatus::Settled | RequestStatus::Forgotten => {}
             }
             let loaded = stored.loaded();
             for (client, settled) in settled.iter().enumerate() {
                 for number in 0..=settled + 4 {
                     let key = ([u8::try_from(client).unwrap(); 16], number);
-                    assert_eq!(loaded.look(&key), stored.table.look(&key), "{key:?} with {limits:?}");
+                    assert_eq!(loaded.lookup(&key), stored.table.lookup(&key), "{key:?} with {limits:?}");
                 }
             }
-            assert_eq!((&loaded.by_index, &loaded.floors), (&stored.table.by_index, &stored.table.floors));
+            assert_eq!(
+                (&loaded.by_index, &loaded.watermarks),
+                (&stored.table.by_index, &stored.table.watermarks)
+            );
             assert_eq!(loaded.clients.len(), stored.table.clients.len());
-            assert!(stored.table.floors.len() <= limits.2 && stored.table.by_index.len() <= limits.0);
+            assert!(stored.table.watermarks.len() <= limits.2 && stored.table.by_index.len() <= limits.0);
         }
     }
 }

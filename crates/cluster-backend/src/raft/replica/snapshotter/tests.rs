@@ -48,7 +48,7 @@ async fn f21_f22_entries_are_applied_while_a_snapshot_waits_for_a_compaction() {
     let dir = tempfile::tempdir().unwrap();
     let mut applier = Applier::start(group(&dir.path().join("group"))).unwrap();
     apply(&mut applier, 0..300).await;
-    let (store, saver) = (applier.view().store(), Arc::clone(applier.saver()));
+    let (store, snapshotter) = (applier.view().store(), Arc::clone(applier.snapshotter()));
 
     let (begun, begins) = mpsc::channel();
     let (release, released) = mpsc::channel::<()>();
@@ -63,7 +63,7 @@ async fn f21_f22_entries_are_applied_while_a_snapshot_waits_for_a_compaction() {
         store.compact_with(&mut hold).unwrap();
     });
     begins.recv_timeout(SOON).expect("the compaction begins");
-    let saving = tokio::spawn(async move { saver.take().await });
+    let saving = tokio::spawn(async move { snapshotter.take().await });
     tokio::time::sleep(Duration::from_millis(100)).await;
     tokio::time::timeout(SOON, apply(&mut applier, 300..400)).await.expect("entries are applied meanwhile");
     assert!(!saving.is_finished(), "a snapshot waits for the compaction");
@@ -79,7 +79,7 @@ async fn f22_a_snapshot_that_is_taken_amid_writes_is_of_the_entry_that_it_says()
     let dir = tempfile::tempdir().unwrap();
     let mut applier = Applier::start(group(&dir.path().join("group"))).unwrap();
     apply(&mut applier, 0..10).await;
-    let (view, saver) = (Arc::clone(applier.view()), Arc::clone(applier.saver()));
+    let (view, snapshotter) = (Arc::clone(applier.view()), Arc::clone(applier.snapshotter()));
     let (stop, stopped) = mpsc::channel::<()>();
     let applying = tokio::spawn(async move {
         let mut next = 10;
@@ -92,7 +92,7 @@ async fn f22_a_snapshot_that_is_taken_amid_writes_is_of_the_entry_that_it_says()
     let receiver = group(&dir.path().join("receiver"));
     let mut last = None;
     for round in 0..10 {
-        let taken = saver.take().await.unwrap();
+        let taken = snapshotter.take().await.unwrap();
         assert!(taken.meta.last_log_id > last, "each is newer");
         last = taken.meta.last_log_id;
         let arrived = receiver.incoming().join(format!("{round}"));
@@ -105,7 +105,7 @@ async fn f22_a_snapshot_that_is_taken_amid_writes_is_of_the_entry_that_it_says()
     drop(applying.await.unwrap());
 
     // Only the newest snapshot is left, and its contents do not count as unsaved.
-    assert_eq!(saver.newest().and_then(|newest| newest.meta.last_log_id), last);
+    assert_eq!(snapshotter.newest().and_then(|newest| newest.meta.last_log_id), last);
     let kept = fs::read_dir(dir.path().join("group").join("snapshots")).unwrap().count();
     assert_eq!(kept, 1);
     let behind = view.progress().applied.unwrap().index - last.unwrap().index;

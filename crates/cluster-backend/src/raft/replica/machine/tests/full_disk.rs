@@ -34,10 +34,10 @@ fn log() -> Vec<Entry> {
 /// the deletes after it had refused earlier puts. The last applied entry then came after entries that were
 /// never applied, and the replica continued without them.
 #[test]
-fn f09_f18_a_replica_whose_disk_was_full_has_applied_every_entry_when_there_is_room_again() {
+fn f09_f18_a_replica_whose_disk_was_full_applies_every_entry_when_space_is_free() {
     let log = log();
-    let mut roomy = on(&SimDisk::new(1));
-    let expected: Vec<_> = log.iter().map(|entry| roomy.apply(entry).unwrap()).collect();
+    let mut large = on(&SimDisk::new(1));
+    let expected: Vec<_> = log.iter().map(|entry| large.apply(entry).unwrap()).collect();
 
     let disk = SimDisk::new(2);
     let mut machine = on(&disk);
@@ -64,6 +64,6 @@ fn f09_f18_a_replica_whose_disk_was_full_has_applied_every_entry_when_there_is_r
     }
     assert!(refusals >= 6, "{refusals}");
     assert_eq!(results, expected);
-    assert_eq!(machine.requests, roomy.requests);
-    assert_eq!(contents(machine.store()), contents(roomy.store()));
+    assert_eq!(machine.requests, large.requests);
+    assert_eq!(contents(machine.store()), contents(large.store()));
 }
