@@ -143,7 +143,7 @@ impl TryFrom<reply::Kind> for wire::reply::Kind {
             reply::Kind::PruneBatches(result) => Self::PruneBatches(result),
             reply::Kind::Namespaces(response) => Self::Namespaces(response),
             reply::Kind::View(_) | reply::Kind::Turn(_) => {
-                return Err(Failure::malformed("the reply is of another kind than the call"));
+                return Err(Failure::malformed("the kind of the reply does not match the call"));
             }
         })
     }

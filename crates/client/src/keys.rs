@@ -237,14 +237,14 @@ impl<C: Caller> Keys<C> {
                 Ok(answer.values.into_iter().map(|value| value.value).collect())
             }
             reply::Kind::GetMulti(answer) => {
-                let text = format!("{} values were answered for {asked} keys", answer.values.len());
+                let text = format!("the reply has {} values for {asked} keys", answer.values.len());
                 Err(Failure::malformed(text))
             }
             other => Err(wrong_reply_kind(&other)),
         }
     }
 
-    /// Commits a batch. `applied` in the result tells whether its conditions held.
+    /// Commits a batch. `applied` in the result says whether its conditions held.
     ///
     /// # Errors
     ///
@@ -323,7 +323,7 @@ impl<C: Caller> Keys<C> {
         let asked = RangeRequest { estimate_only: true, keys_only: true, limit: 1, ..self.range_request() };
         let answer = self.range(RangeRequest { bounds: Some(bounds), ..asked }).await?;
         answer.estimate.ok_or_else(|| {
-            Failure::new(FailureKind::Unsupported, "the node is too old to say about how much there is")
+            Failure::new(FailureKind::Unsupported, "the node is too old to estimate the size of a range")
         })
     }
 
@@ -423,7 +423,7 @@ impl<C: Caller> Keys<C> {
 fn wrong_reply_kind(reply: &reply::Kind) -> Failure {
     match reply {
         reply::Kind::Failure(failure) => failure.clone(),
-        _ => Failure::malformed("the reply is of another kind than the call"),
+        _ => Failure::malformed("the kind of the reply does not match the call"),
     }
 }
 

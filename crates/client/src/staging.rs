@@ -29,7 +29,7 @@ impl Staging {
     pub(crate) fn new() -> Result<Self, Failure> {
         let mut id = vec![0; 16];
         getrandom::fill(&mut id).map_err(|error| {
-            Failure::new(FailureKind::Io, format!("the operating system gives no random bytes: {error}"))
+            Failure::new(FailureKind::Io, format!("the operating system returned no random bytes: {error}"))
         })?;
         Ok(Self { id: id.into(), length: 0 })
     }
@@ -49,7 +49,7 @@ impl Staging {
         send(caller, request).await.map_err(|failure| match failure.outcome_unknown {
             true => Failure::new(
                 FailureKind::Unavailable,
-                format!("an upload broke off, and no key was changed: {}", failure.message),
+                format!("an upload was interrupted, and no key was changed: {}", failure.message),
             ),
             false => failure,
         })?;
@@ -78,7 +78,7 @@ async fn send(
         reply::Kind::Write(result) => Ok(result),
         _ => Err(Failure {
             outcome_unknown: true,
-            ..Failure::malformed("the reply is of another kind than the call")
+            ..Failure::malformed("the kind of the reply does not match the call")
         }),
     }
 }

@@ -67,7 +67,7 @@ impl<C: Caller + Clone> Tokens<C> {
             for row in page.rows {
                 let id = String::from_utf8_lossy(&row.key).into_owned();
                 let record = TokenRecord::decode(row.value).map_err(|_| {
-                    let text = format!("what is stored of the token {id} cannot be read; revoke it");
+                    let text = format!("the record of the token {id} cannot be read; revoke it");
                     Failure::new(FailureKind::Damaged, text)
                 })?;
                 tokens.push((id, record.grant()));

@@ -38,7 +38,7 @@ pub enum ErrorKind {
     Stopped,
     /// The node does not know this call, because it is older than the caller.
     Unsupported,
-    /// The client has settled the request, or the node has forgotten it for want of room.
+    /// The client has settled the request, or the node has forgotten it because the table was full.
     RequestForgotten,
     /// The requested commit is no longer retained, or does not exist yet.
     Pruned,
@@ -104,7 +104,7 @@ impl Error {
         self
     }
 
-    /// The kind, which tells how to react.
+    /// The kind, which determines the reaction.
     pub fn kind(&self) -> ErrorKind {
         ErrorKind::of(self.failure.kind())
     }

@@ -129,7 +129,7 @@ impl Gateway {
         self.shared.me.credentials().is_some()
     }
 
-    /// A guest that may do everything, for the work of the protocol itself.
+    /// A client that may do everything, for the work of the protocol itself.
     pub fn trusted(&self) -> Guest {
         self.client_with(Access::Full)
     }
@@ -190,8 +190,8 @@ impl Guest {
         Arc::new(Replica::new(Host { shared, access, limits: self.limits, runtime }, None))
     }
 
-    /// The replica of this node for reading, once it has all that `call` has to see. The caller reads there what the call asks for, and
-    /// nothing else.
+    /// The replica of this node for reading, once it satisfies the consistency of `call`. The caller must
+    /// read only the keys of the call.
     ///
     /// # Errors
     ///
@@ -213,11 +213,11 @@ impl Guest {
         self.access.check(&call.clone().into())
     }
 
-    /// The same client for a protocol that looks at keys before it writes them, for example to count the keys
-    /// that a delete finds. The scope write then suffices for describing a key, and for conditions on its
-    /// existence and its version. Values stay closed.
+    /// The same client for a protocol that reads metadata of keys before it writes them, for example to count
+    /// the keys that a delete finds. The scope write then suffices for describing a key, and for conditions
+    /// on its existence and its version. Values stay closed.
     ///
-    /// The protocol first checks each request with [`Guest::permits`] of the ordinary guest.
+    /// The protocol first checks each request with [`Guest::permits`] of the ordinary client.
     #[must_use]
     pub fn preparing_writes(&self) -> Self {
         let access = self.access.preparing_writes();
@@ -241,7 +241,7 @@ impl Guest {
     ///
     /// # Errors
     ///
-    /// The token does not permit it, or the node cannot tell these changes.
+    /// The token does not permit it, or the node cannot report these changes.
     pub async fn watch(
         &self,
         namespace: &str,
@@ -289,8 +289,9 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) for an address that other machines reach, on a node without certificates;
-    /// [`ErrorKind::Io`](crate::ErrorKind::Io) when the address cannot be listened on.
+    /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) for an address that other machines reach,
+    /// on a node without certificates; [`ErrorKind::Io`](crate::ErrorKind::Io) when the address cannot be
+    /// listened on.
     pub async fn serve_protocol(&self, address: &str, protocol: impl Protocol) -> Result<SocketAddr> {
         let (shared, limits, address) =
             (Arc::clone(self.shared()), self.interface_limits(), address.to_owned());

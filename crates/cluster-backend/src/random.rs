@@ -18,6 +18,6 @@ pub(crate) fn number() -> Result<u64> {
 
 fn fill(bytes: &mut [u8]) -> Result<()> {
     env::environment().random.fill(bytes).map_err(|error| {
-        Error::new(ErrorKind::Io, format!("the operating system gave no random bytes: {error}"))
+        Error::new(ErrorKind::Io, format!("the operating system returned no random bytes: {error}"))
     })
 }

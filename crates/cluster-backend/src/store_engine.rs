@@ -6,7 +6,7 @@
 //! - Reads use this replica at its current sequence.
 //! - Calls block the caller's thread, never a thread of the node. A call lasts at most twice the limit of a
 //!   call: once for the decision of the cluster, once for this replica.
-//! - An error tells whether the write took place. A replica that lags behind does not undo a decided write.
+//! - An error says whether the write took place. A replica that lags behind does not undo a decided write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,7 @@ async fn wait_until_visible(
     applied: impl Future<Output = Result<(), Error>>,
     done: &str,
 ) -> Result<(), Error> {
-    let late = || Error::new(ErrorKind::TimedOut, "it is behind the cluster; what it reads catches up");
+    let late = || Error::new(ErrorKind::TimedOut, "it lags behind the cluster, and will catch up");
     let applied = tokio::time::timeout(limit, applied).await.unwrap_or_else(|_| Err(late()));
     applied.map_err(|error| {
         Error::new(error.kind(), format!("{done}, but this replica does not show it yet: {error}"))
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(stopped.kind(), ErrorKind::Stopped);
         let text = stopped.to_string();
         assert!(text.contains("took place") && text.contains("the node has stopped"), "{text}");
-        assert!(!text.contains("not known"), "{text}");
+        assert!(!text.contains("unknown"), "{text}");
 
         wait_until_visible(limit, async { Ok(()) }, "done").await.unwrap();
     }

@@ -51,7 +51,7 @@ impl Dialer {
                 let address = address.strip_prefix("https://").unwrap_or(address);
                 let origin = Uri::try_from(format!("https://{address}"));
                 let origin = origin
-                    .map_err(|error| Failure::invalid(format!("{address:?} is no address: {error}")))?;
+                    .map_err(|error| Failure::invalid(format!("{address:?} is not an address: {error}")))?;
                 let connector = Connector::new(Arc::clone(credentials), None, CONNECT);
                 endpoint(address)?.origin(origin).connect_with_connector_lazy(connector)
             }
@@ -76,7 +76,7 @@ impl Interceptor for Bearer {
 /// The endpoint for `address`.
 fn endpoint(address: &str) -> Result<Endpoint, Failure> {
     let invalid = |what: &str| {
-        let text = format!("{address:?} is no address: {what}; write host:port");
+        let text = format!("{address:?} is not an address: {what}; write host:port");
         Failure::new(FailureKind::InvalidInput, text).with_code(ErrorCode::InvalidAddress)
     };
     let authority = address.strip_prefix("http://").unwrap_or(address);
@@ -85,7 +85,7 @@ fn endpoint(address: &str) -> Result<Endpoint, Failure> {
     }
     let port = authority.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
     if !matches!(port, Some(Ok(1..))) {
-        return Err(invalid("it ends in no port"));
+        return Err(invalid("it has no port"));
     }
     let endpoint =
         Endpoint::from_shared(format!("http://{authority}")).map_err(|error| invalid(&error.to_string()))?;

@@ -43,7 +43,7 @@ impl BackupStream {
                     (stream.record, stream.cluster_id) = (record.freeze(), end.cluster_id);
                     return Ok(stream);
                 }
-                _ => return Err(Failure::malformed("the record of the backup did not arrive whole")),
+                _ => return Err(Failure::malformed("the record of the backup is incomplete")),
             }
         }
     }
@@ -82,7 +82,7 @@ impl BackupStream {
             Some(Piece::Data(data)) if data.checksum == crc32fast::hash(&data.bytes) => {
                 Ok(Some((usize::try_from(data.part).unwrap_or(usize::MAX), data.bytes)))
             }
-            Some(_) => Err(Failure::malformed("a piece of the backup is not what was sent")),
+            Some(_) => Err(Failure::malformed("a piece of the backup fails its checksum")),
         }
     }
 }

@@ -53,8 +53,8 @@ pub(super) enum Lost {
 impl Lost {
     fn of(status: Status) -> Self {
         let failure = Failure::of_change(status);
-        // A node refuses the first message like this before it looks at any call: it belongs to another
-        // cluster, or to none yet.
+        // A node refuses the first message like this before it reads any call: it belongs to another cluster,
+        // or to none yet.
         let is_refused = matches!(failure.kind(), FailureKind::Mismatch | FailureKind::Unavailable);
         if is_refused && !failure.outcome_unknown {
             return Self::Refused(failure);

@@ -60,7 +60,7 @@ impl<'c> Cluster<'c> {
         self.full_status_of(address).await.map(Into::into)
     }
 
-    /// As [`Self::status_of`], with the room on the disk and the replicas that differ.
+    /// As [`Self::status_of`], with the free disk space and the replicas that differ.
     ///
     /// # Errors
     ///
@@ -78,8 +78,8 @@ impl<'c> Cluster<'c> {
         status(link).await.1
     }
 
-    /// The ids that the cluster had before its recoveries, according to the nodes that respond. Its backups go on
-    /// in a directory of any of these.
+    /// The ids that the cluster had before its recoveries, according to the nodes that respond. Its backups
+    /// continue in a directory of any of these.
     pub async fn former_ids(self) -> Vec<[u8; 16]> {
         let links = self.client.inner.known_nodes.links();
         // A node of an older version knows no former ids, so those of all nodes count.
@@ -249,7 +249,7 @@ impl<'c> Cluster<'c> {
 /// Adds advice to a failure whose outcome is unknown.
 fn advised(failure: Failure) -> Failure {
     match failure.outcome_unknown {
-        true => failure.with_action("look at the members before you ask for it again"),
+        true => failure.with_action("check the members before you repeat the request"),
         false => failure,
     }
 }

@@ -86,7 +86,8 @@ pub(super) async fn connect(
     let versions = failures.into_iter().find_map(|(_, failure)| {
         (!failure.supported_versions.is_empty()).then_some(failure.supported_versions)
     });
-    let failure = Failure::new(kind, format!("no node answers as one of a cluster ({})", reasons.join("; ")));
+    let failure =
+        Failure::new(kind, format!("no node answers as a member of a cluster ({})", reasons.join("; ")));
     Err(Failure { supported_versions: versions.unwrap_or_default(), ..failure.with_retry_after_ms(1_000) })
 }
 
@@ -140,7 +141,8 @@ fn check_same(
         return Ok(());
     }
     let text = format!(
-        "{} and {} belong to two clusters; name the nodes of one. Has one of them begun anew with an empty directory?",
+        "{} and {} belong to two clusters; name the nodes of one. Has one of them founded a new cluster \
+         with an empty directory?",
         first.address(),
         second.address()
     );

@@ -1,6 +1,6 @@
 //! The connection to one node, established on demand and again after a loss.
 //!
-//! Invariant: a link sends a call at most once, and its error tells whether the call may have arrived.
+//! Invariant: a link sends a call at most once, and its error says whether the call may have arrived.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -175,7 +175,7 @@ impl Link {
                 let text = format!("{}: {}", self.address, failure.message);
                 Err(Failure { message: text, ..failure })
             }
-            Err(_) => Err(self.failure(FailureKind::Unavailable, "it does not take connections")),
+            Err(_) => Err(self.failure(FailureKind::Unavailable, "it does not accept connections")),
         }
     }
 

@@ -159,7 +159,7 @@ impl Client {
             u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.inner.settings.in_flight_bytes_max);
         let acquired = timeout_at(until, Arc::clone(&self.inner.in_flight).acquire_many_owned(permits)).await;
         let Ok(Ok(permit)) = acquired else {
-            let text = "as many bytes of calls are under way as may be; the nodes do not keep up";
+            let text = "the client is at its limit of bytes in flight; the nodes do not keep up";
             return Err(Unanswered::NotSent(Failure::new(FailureKind::Overloaded, text)));
         };
         let left = until.saturating_duration_since(Instant::now());
@@ -233,7 +233,7 @@ fn matching_reply(call: &call::Kind, reply: reply::Kind) -> Result<reply::Kind, 
         (call, &reply),
         (call::Kind::Within(WithinRequest { kind: Some(kind), .. }), reply) if is_read_by(kind, reply)
     );
-    let text = "the reply is of another kind than the call";
+    let text = "the kind of the reply does not match the call";
     if fits { Ok(reply) } else { Err(Unanswered::NotUnderstood(Failure::malformed(text))) }
 }
 

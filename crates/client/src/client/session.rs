@@ -31,7 +31,7 @@ impl Session {
     pub(super) fn new() -> Result<Self, Failure> {
         let mut id = [0; 16];
         getrandom::fill(&mut id).map_err(|error| {
-            Failure::new(FailureKind::Io, format!("the operating system gives no random bytes: {error}"))
+            Failure::new(FailureKind::Io, format!("the operating system returned no random bytes: {error}"))
         })?;
         let numbers = Numbers { next: 1, open: BTreeSet::new() };
         Ok(Self { client: Bytes::copy_from_slice(&id), numbers: Mutex::new(numbers) })

@@ -95,7 +95,7 @@ pub enum WatchEvent {
 /// A stream of changes. It ends after an error, or at the newest commit if [`WatchFrom::until_now`] is set.
 ///
 /// It returns an error if a node refuses the watch, or if no node responds within the client's deadline.
-/// [`Watch::resume_at`] tells where a new watch has to start.
+/// [`Watch::resume_at`] returns the start for a new watch.
 pub struct Watch {
     events: BoxStream<'static, Result<(WatchEvent, u64), Failure>>,
     next: Option<u64>,
@@ -233,7 +233,7 @@ impl Watching {
         let Some(from) = self.request.from else { return Missing::Nowhere };
         let left = until.saturating_duration_since(Instant::now());
         let Ok(extent) = self.client.with_deadline(left).keys().extent().await else {
-            // No node can tell at the moment.
+            // No node can answer at the moment.
             return Missing::Elsewhere;
         };
         let next = extent.sequence + 1;

@@ -58,7 +58,7 @@ impl Held {
     }
 }
 
-/// The result of a read, or that of `older` if the node does not know views.
+/// The result of a read, or the result of `older` if the node does not know views.
 pub(super) async fn or_older<T>(read: Result<T>, older: impl Future<Output = Result<T>>) -> Result<T> {
     match read {
         Err(error) if error.kind() == ErrorKind::Unsupported => Box::pin(older).await,

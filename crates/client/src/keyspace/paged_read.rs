@@ -77,7 +77,7 @@ impl PagedRead {
         let kind = call::Kind::View(ViewCall { consistency, request: Some(request) });
         let holds = Vec::from_iter(std::iter::once(&self.hold).chain(self.view.as_deref()));
         let reply::Kind::View(mut page) = self.client.call_holding(kind, &holds).await? else {
-            return Err(malformed("the reply is of another kind than the call"));
+            return Err(malformed("the kind of the reply does not match the call"));
         };
         if !page.has_more && !stays {
             self.hold.ended();

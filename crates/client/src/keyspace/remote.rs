@@ -155,7 +155,7 @@ impl Keyspace for Remote {
 
     async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {
         let client = self.client()?;
-        // A client without a private runtime makes its calls on that of the caller.
+        // A client without a private runtime makes its calls on the caller's runtime.
         let runtime = client.runtime().cloned().unwrap_or_else(tokio::runtime::Handle::current);
         turn::turn(client, &runtime, &self.name, ranges).await
     }

@@ -64,16 +64,16 @@ impl<C: CompleteCaller + 'static> Sender<C> {
 
     fn append(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
-            let room = match &self.state {
+            let capacity = match &self.state {
                 State::Unsent | State::Sending(_) => PIECE_BYTES - self.buffer.len(),
                 State::Unsupported(_) if self.buffer.len() + bytes.len() <= VALUE_BYTES_MAX => bytes.len(),
                 State::Unsupported(error) | State::Failed(error) => return Err(error.clone()),
             };
-            if room == 0 {
+            if capacity == 0 {
                 self.send()?;
                 continue;
             }
-            let (taken, rest) = bytes.split_at(room.min(bytes.len()));
+            let (taken, rest) = bytes.split_at(capacity.min(bytes.len()));
             self.buffer.extend_from_slice(taken);
             bytes = rest;
         }

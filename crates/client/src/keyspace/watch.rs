@@ -35,7 +35,7 @@ impl RemoteWatch {
             let (oldest, coming) = ends(&client.keys().in_namespace(name).extent().await?);
             let wanted = from.unwrap_or(coming);
             if wanted > coming {
-                let text = format!("commit {wanted} is not there yet; the next one will be {coming}");
+                let text = format!("commit {wanted} does not exist yet; the next one will be {coming}");
                 return Err(Error::new(ErrorKind::InvalidInput, text));
             }
             let next = if skip_lost { wanted.max(oldest) } else { wanted };

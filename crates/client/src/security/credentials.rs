@@ -319,7 +319,7 @@ fn from_nodes(provider: &Arc<CryptoProvider>, files: &Files) -> Result<ServerCon
 
 fn bearer(token: &str) -> Result<MetadataValue<Ascii>, String> {
     let value = MetadataValue::try_from(format!("Bearer {token}"));
-    let mut value = value.map_err(|_| "the token has characters that no token has".to_owned())?;
+    let mut value = value.map_err(|_| "the token contains invalid characters".to_owned())?;
     // Keeps the token out of HPACK compression and debug output.
     value.set_sensitive(true);
     Ok(value)

@@ -55,7 +55,7 @@ pub fn explain(error: &io::Error, ca: &str, ours: Option<&str>) -> String {
              node with --certs"
                 .to_owned()
         }
-        rustls::Error::NoCertificatesPresented => "the other side shows no certificate".to_owned(),
+        rustls::Error::NoCertificatesPresented => "the other side presents no certificate".to_owned(),
         other => format!("the connection could not be encrypted: {other}"),
     }
 }
@@ -91,7 +91,7 @@ fn wrong_certificate(wrong: &CertificateError, ca: &str) -> String {
             "its certificate is not valid for this address; make one with `pentad certs node`".to_owned()
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "its certificate is for another purpose; that of a node must be good for servers and clients"
+            "its certificate is for another purpose; a node's certificate must be valid for servers and clients"
                 .to_owned()
         }
         other => format!("its certificate is not acceptable: {other}"),
@@ -107,7 +107,7 @@ fn plain_name(name: &str) -> &str {
 /// Explains an alert from the other side.
 fn refused(alert: AlertDescription, ours: Option<&str>) -> String {
     let Some(ours) = ours else {
-        return format!("the other side breaks the handshake off ({alert:?})");
+        return format!("the other side aborted the handshake ({alert:?})");
     };
     match alert {
         AlertDescription::UnknownCA | AlertDescription::DecryptError | AlertDescription::BadCertificate => {

@@ -137,7 +137,7 @@ fn first_line(path: &Path) -> Result<String, (ErrorKind, String)> {
     let text = fs::read_to_string(path).map_err(|error| (error.kind(), error.to_string()))?;
     let line = text.trim_start().lines().next().unwrap_or_default().trim();
     match line.is_empty() {
-        true => Err((ErrorKind::InvalidData, "it is empty, where a token should be".to_owned())),
+        true => Err((ErrorKind::InvalidData, "the file is empty".to_owned())),
         false => Ok(line.to_owned()),
     }
 }

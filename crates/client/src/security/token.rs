@@ -27,8 +27,8 @@ const SECRET_BYTES: usize = 32;
 pub enum Scope {
     /// Read and watch keys.
     Read,
-    /// Write keys. Results that reveal previous values need [`Scope::Read`] as well; how many keys a write
-    /// deleted or changed is told without it.
+    /// Write keys. Results that reveal previous values need [`Scope::Read`] as well. The number of deleted or
+    /// changed keys does not.
     Write,
     /// Everything: members, tokens, all keys in all namespaces.
     Admin,
@@ -89,7 +89,10 @@ impl Token {
         let mut token = Self { id: [0; ID_BYTES], secret: [0; SECRET_BYTES] };
         getrandom::fill(&mut token.id).and_then(|()| getrandom::fill(&mut token.secret)).map_err(
             |error| {
-                Failure::new(FailureKind::Io, format!("the operating system gives no random bytes: {error}"))
+                Failure::new(
+                    FailureKind::Io,
+                    format!("the operating system returned no random bytes: {error}"),
+                )
             },
         )?;
         Ok(token)

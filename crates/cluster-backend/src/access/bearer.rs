@@ -67,7 +67,7 @@ impl Bearer {
         Self { id: token.id(), secret_hash: token.secret_hash(), store, rate: None, prepares_writes: false }
     }
 
-    /// The same token with the rate that it has on this node. Only for a token that was found good.
+    /// The same token with the rate that it has on this node. Only for a valid token.
     pub(crate) fn limited_by(mut self, rates: &Rates) -> Self {
         self.rate = rates.of(&self.id);
         self
@@ -84,7 +84,10 @@ impl Bearer {
         let record = record.ok_or_else(|| {
             self.deny(
                 Reason::InvalidToken,
-                format!("the token {} is not known: it was revoked, or it is another cluster's", self.id),
+                format!(
+                    "the token {} is not known: it was revoked, or it belongs to another cluster",
+                    self.id
+                ),
             )
         })?;
         match record.expires_ns {
@@ -128,7 +131,7 @@ impl Access {
         let Self::Limited(Bearer { id, rate: Some(rate), store, .. }) = self else { return Ok(()) };
         rate.take().map_err(|limit| {
             let text =
-                format!("the token {id} makes more than {limit} calls a second, the limit of this node");
+                format!("the token {id} makes more than {limit} calls per second, the limit of this node");
             store.refused(Reason::RateLimit, &text);
             Failure::new(FailureKind::Overloaded, text)
         })

@@ -25,7 +25,7 @@ pub(crate) struct Rates {
 pub(crate) struct Rate {
     calls_per_second: NonZeroU32,
     started: Instant,
-    /// When all calls so far would have come at an even pace, in nanoseconds since `started`.
+    /// When all calls so far would have come at the configured rate, in nanoseconds since `started`.
     paid_until_ns: AtomicU64,
 }
 
@@ -35,7 +35,8 @@ impl Rates {
         Self { calls_per_second, started: Instant::now(), tokens: Mutex::default() }
     }
 
-    /// The rate of the token `id`; `None` without a limit. Only for tokens that the cluster knows, so that their number is bounded.
+    /// The rate of the token `id`; `None` without a limit. Only for tokens that the cluster knows, so that
+    /// their number is bounded.
     pub(crate) fn of(&self, id: &str) -> Option<Arc<Rate>> {
         let calls_per_second = self.calls_per_second?;
         let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,8 +1,8 @@
 //! Decides which calls the record of a token permits.
 //!
 //! Invariant: this file checks every key that a call reads, writes or depends on, in the namespace of that
-//! key, and every namespace that the call names. The matches are exhaustive, so a new kind of call or operation does not compile until it is checked
-//! here.
+//! key, and every namespace that the call names. The matches are exhaustive, so a new kind of call or
+//! operation does not compile until it is checked here.
 
 use pentad_client::security::{Scope, TokenRecord};
 use pentad_client::wire::complete::{

@@ -84,7 +84,7 @@ fn deadline_of(call: &wire::Call) -> Instant {
 }
 
 pub(super) fn out_of_time(is_write: bool) -> Error {
-    let error = Error::new(ErrorKind::TimedOut, "the call was not answered in its time");
+    let error = Error::new(ErrorKind::TimedOut, "the call timed out");
     if is_write && !planted(Bug::TimeoutCalledRefusal) { error.with_unknown_outcome() } else { error }
 }
 

@@ -33,7 +33,7 @@ impl Shared {
         };
         match env::timeout_at(deadline, self.forward(leader, call::Kind::Turn(request), deadline)).await {
             Ok(Ok(answer)) => Ok(answer),
-            // The leader is too old, or gone. The transaction goes on without a turn.
+            // The leader is too old, or gone. The transaction continues without a turn.
             Ok(Err(_)) | Err(_) => Ok(response(None)),
         }
     }

@@ -20,7 +20,7 @@ use crate::raft::{Group, State};
 use crate::state::Shared;
 use crate::{env, peers};
 
-/// How long a write waits for room on the disk. It is refused before its call ends, so the client learns the cause.
+/// How long a write waits for disk space. It is refused before its call ends, so the client learns the cause.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(7);
 
 impl Shared {
@@ -88,7 +88,7 @@ impl Shared {
         let answer = client.forward(request).await.map_err(|status| {
             self.me.note_refused(status.message());
             let text = format!(
-                "node {} at {}, which leads, does not answer: {}",
+                "the leader, node {} at {}, does not answer: {}",
                 leader.id,
                 leader.address,
                 status.message()
@@ -129,7 +129,7 @@ impl Change {
             call::Kind::PruneBatches(wire::PruneBatchesRequest { prune, request }) => {
                 Ok(Self { kind: command::Kind::PruneBatches(prune.unwrap_or_default()), request, turn: None })
             }
-            _ => Err(Error::new(ErrorKind::Unsupported, "only writes are passed on to the leader")),
+            _ => Err(Error::new(ErrorKind::Unsupported, "only writes are forwarded to the leader")),
         }
     }
 
@@ -155,7 +155,7 @@ pub(crate) async fn propose(group: &Group, change: Change) -> Result<reply::Kind
     if level > 0 {
         Box::pin(group.require_level(level)).await?;
     }
-    // A node that is not the leader refuses the change for that reason, so it needs no room.
+    // A node that is not the leader refuses the change for that reason, so it needs no space.
     let _admission = match group.is_leader() && needs_space(&kind) {
         true => Some(group.space().admit_or_wait(bytes_of(&kind) as u64, SPACE_WAIT_MAX).await?),
         false => None,
@@ -222,7 +222,7 @@ fn bytes_of(kind: &command::Kind) -> usize {
 fn no_leader(state: &State) -> Error {
     match &state.stopped {
         Some(why) => {
-            Error::new(ErrorKind::Stopped, format!("the node takes no part in its cluster any more: {why}"))
+            Error::new(ErrorKind::Stopped, format!("the node no longer takes part in its cluster: {why}"))
         }
         None => Error::new(
             ErrorKind::Unavailable,

@@ -1,7 +1,8 @@
 //! Reserves disk blocks while a node runs, so that its next start succeeds on a disk that others have filled.
 //!
 //! Invariant: the contents of the file are irrelevant. The node deletes it before it opens anything else, and
-//! creates it again when it runs. A snapshot that frees space may borrow it. It never takes more than half of the free space.
+//! creates it again when it runs. A snapshot that frees space may borrow it. It never takes more than half of
+//! the free space.
 
 use std::io;
 

@@ -1,6 +1,6 @@
 //! Measures the free space on the disk of a node, and decides whether it is enough for puts.
 //!
-//! Invariant: puts are refused while there is still room for everything that frees space: deletes,
+//! Invariant: puts are refused while there is still space for everything that frees space: deletes,
 //! compaction, and snapshots that allow the log to be purged. An admitted write counts before it is written,
 //! once for the Raft log and once for the store.
 
@@ -19,15 +19,15 @@ use crate::error::{Error, ErrorKind, Result};
 const KEPT_BYTES_MAX: u64 = 256 << 20;
 /// On a smaller disk the reserve is this fraction.
 const KEPT_PART: u64 = 8;
-/// A small disk has room for at least this many segments. A node has two logs, and each allocates one segment
-/// at a time.
+/// A small disk has space for at least this many segments. A node has two logs, and each allocates one
+/// segment at a time.
 const SEGMENTS: u64 = 32;
 /// The length of a segment in either log, on a large disk.
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 /// Each write is stored twice: in the Raft log and in the store.
 const WRITTEN_TIMES: u64 = 2;
-/// The pause of a write that waits for room.
+/// The pause of a write that waits for space.
 const AGAIN: Duration = Duration::from_millis(20);
 
 /// The free space on the disk of a directory.
@@ -41,11 +41,11 @@ pub(crate) struct DiskSpace {
     /// Bytes of writes admitted since the last measurement.
     unmeasured_bytes: AtomicU64,
     is_low: AtomicBool,
-    /// Whether so many other voters lack room that no majority has any.
+    /// Whether so many other voters lack space that no majority has any.
     is_majority_low: AtomicBool,
     /// Whether the node may still free space: it has not tried since the disk became low.
     is_reclaiming: AtomicBool,
-    /// Since when no write has found room.
+    /// Since when no write has found space.
     short_since: Mutex<Option<Instant>>,
 }
 
@@ -106,12 +106,12 @@ impl DiskSpace {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether there is too little room for puts.
+    /// Whether there is too little space for puts.
     pub(crate) fn is_low(&self) -> bool {
         self.is_low.load(Ordering::Relaxed)
     }
 
-    /// Whether there is too little room for puts, and none will be freed soon.
+    /// Whether there is too little space for puts, and none will be freed soon.
     pub(crate) fn is_full(&self) -> bool {
         self.is_low() && !self.is_reclaiming.load(Ordering::Relaxed)
     }
@@ -137,7 +137,7 @@ impl DiskSpace {
         self.is_low.store(free_bytes < wanted, Ordering::Relaxed);
     }
 
-    /// Records whether so many voters lack room that no majority has any.
+    /// Records whether so many voters lack space that no majority has any.
     pub(crate) fn set_majority_low(&self, is_low: bool) {
         self.is_majority_low.store(is_low, Ordering::Relaxed);
     }
@@ -151,11 +151,11 @@ impl DiskSpace {
         self.is_reclaiming.store(is_reclaiming, Ordering::Relaxed);
     }
 
-    /// Admits a write that needs room. It counts until the guard is dropped.
+    /// Admits a write that needs space. It counts until the guard is dropped.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::DiskFull`] if there is too little room. Nothing was written.
+    /// [`ErrorKind::DiskFull`] if there is too little space. Nothing was written.
     fn admit(&self, bytes: u64) -> Result<Admission<'_>> {
         let unseen = self.unmeasured_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if unseen > self.kept_bytes() / 16 {
@@ -171,8 +171,8 @@ impl DiskSpace {
         }
     }
 
-    /// The same, but waits while the node may still free space. `limit` counts from the first write that found no
-    /// room, because a client gives up each attempt sooner and repeats it.
+    /// The same, but waits while the node may still free space. `limit` counts from the first write that
+    /// found no space, because a client gives up each attempt sooner and repeats it.
     pub(crate) async fn admit_or_wait(&self, bytes: u64, limit: Duration) -> Result<Admission<'_>> {
         let short_since = || self.short_since.lock().unwrap_or_else(PoisonError::into_inner);
         let mut deadline = None;
@@ -201,14 +201,15 @@ impl DiskSpace {
     fn refusal(&self, wanted_bytes: u64) -> Option<String> {
         if self.is_low() || self.free_bytes() < wanted_bytes {
             return Some(format!(
-                "the disk of the leader is nearly full: {} MiB are free, and {} MiB are kept for deletes and for the node itself. Reads and \
-                 deletes go on. Delete what can be done without, or make room on the disk",
+                "the disk of the leader is nearly full: {} MiB are free, and {} MiB are kept for deletes \
+                 and for the node itself. Reads and deletes continue. Delete unneeded keys, or free space on \
+                 the disk",
                 self.free_bytes() >> 20,
                 self.kept_bytes() >> 20,
             ));
         }
-        let text = "the disks of so many voters are nearly full that no majority could take the write; reads and deletes go on. Delete \
-                    what can be done without, or make room on these disks";
+        let text = "the disks of so many voters are nearly full that no majority could store the write; reads and \
+             deletes continue. Delete unneeded keys, or free space on these disks";
         self.is_majority_low.load(Ordering::Relaxed).then(|| text.to_owned())
     }
 }
@@ -247,7 +248,7 @@ fn free_bytes(path: &DiskPath) -> Result<u64> {
 }
 
 fn unmeasured(path: &DiskPath, error: &io::Error) -> Error {
-    Error::io(format!("find out how full the disk of {} is", path.display()), error)
+    Error::io(format!("measure the free space on the disk of {}", path.display()), error)
 }
 
 #[cfg(test)]
@@ -261,7 +262,7 @@ mod tests {
         DiskSpace::new(&DiskPath::new("/dev/null/none"), total_mib * MIB, free_mib * MIB)
     }
 
-    /// Regression: a node ended when its disk was full, and could not start again, because there was no room
+    /// Regression: a node ended when its disk was full, and could not start again, because there was no space
     /// even for the deletes that would have freed some.
     #[test]
     fn f09_puts_are_refused_while_there_is_space_for_deletes() {
@@ -281,7 +282,7 @@ mod tests {
             space.note(kept * MIB + 1);
             assert!(space.is_low(), "a little more is no reason yet");
             space.note(2 * kept * MIB);
-            space.admit(MIB).expect("there is room again");
+            space.admit(MIB).expect("there is space again");
         }
     }
 
@@ -294,8 +295,8 @@ mod tests {
         space.admit(1).unwrap();
     }
 
-    /// A write that was larger than the room above the reserve waited until its call ended. Its client then heard
-    /// of an unknown outcome, and not of the full disk.
+    /// A write that was larger than the space above the reserve waited until its call ended. Its client then
+    /// heard of an unknown outcome, and not of the full disk.
     #[tokio::test]
     async fn f09_a_write_that_never_fits_is_refused_as_that() {
         let space = space(64, 9);
@@ -304,8 +305,8 @@ mod tests {
         assert_eq!(admitted.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
     }
 
-    /// A client gives up an attempt after three seconds, and each attempt had seven seconds to wait for room. So the
-    /// client never heard of the full disk.
+    /// A client gives up an attempt after three seconds, and each attempt had seven seconds to wait for
+    /// space. So the client never heard of the full disk.
     #[tokio::test(start_paused = true)]
     async fn f09_the_attempts_of_a_write_share_one_wait_for_space() {
         let (space, second) = (space(64, 9), Duration::from_secs(1));

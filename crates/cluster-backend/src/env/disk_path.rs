@@ -193,7 +193,7 @@ impl DiskPath {
         if let Err(error) = self.remove()
             && error.kind() != ErrorKind::NotFound
         {
-            tracing::warn!(path = %self.display(), %error, "cannot remove files that are not needed any more");
+            tracing::warn!(path = %self.display(), %error, "cannot remove files that are no longer needed");
         }
     }
 

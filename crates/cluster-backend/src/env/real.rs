@@ -1,4 +1,4 @@
-//! The seams of the product: Tokio, tonic and the operating system.
+//! The real environment: Tokio, tonic and the operating system.
 
 use std::time::Duration;
 

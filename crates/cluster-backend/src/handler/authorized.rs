@@ -39,7 +39,7 @@ impl<A: CallHandler> Authorized<A> {
         Self::with_access(handler, access_of(request))
     }
 
-    /// The answers of `handler` that `access` permits.
+    /// Limits `handler` to the calls that `access` permits.
     pub(crate) fn with_access(handler: &A, access: Access) -> Self {
         Self { handler: handler.clone(), access }
     }

@@ -117,5 +117,5 @@ impl Summary {
 }
 
 fn unexpected() -> Failure {
-    Failure::malformed("the reply is of another kind than the call")
+    Failure::malformed("the kind of the reply does not match the call")
 }

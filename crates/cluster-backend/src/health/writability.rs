@@ -1,5 +1,4 @@
-//! Decides whether the cluster accepts writes, as far as one node can tell, and gives the reason for
-//! operators.
+//! Decides whether the cluster accepts writes, as far as one node knows, and gives the reason for operators.
 
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ impl Shared {
         let why_not = match state.leader.and_then(|id| state.member(id)) {
             None => "no leader is known at the moment".to_owned(),
             Some(leader) => match self.status_of(&group, &leader.info).await {
-                None => format!("{}, which leads, does not answer", named(leader)),
+                None => format!("the leader, {}, does not answer", named(leader)),
                 Some(status) if status.why_no_commits.is_empty() => return Ok(()),
                 Some(status) => status.why_no_commits,
             },
@@ -104,12 +103,14 @@ pub(crate) fn writability_of(state: &State, answers: &[Option<wire::StatusRespon
     let leaderless = |text: String| refuses([vec![text], problems].concat().join("; "));
     match leader {
         None => {
-            return leaderless("the cluster has no leader at the moment; its voters elect one".to_owned());
+            return leaderless(
+                "the cluster has no leader at the moment; its voters are electing one".to_owned(),
+            );
         }
         Some((member, None)) => {
             let name = named(member);
             return leaderless(format!(
-                "{name}, which led until now, does not answer; the others elect a leader"
+                "the last leader, {name}, does not answer; the others are electing a new one"
             ));
         }
         Some((_, Some(answer))) if !answer.puts_refused.is_empty() => {

@@ -29,7 +29,8 @@ pub(crate) fn bind(address: &str) -> Result<TcpListener> {
     let refused = |why: String| {
         Error::new(ErrorKind::InvalidInput, format!("cannot listen for HTTP on {address}: {why}"))
     };
-    let resolved = address.to_socket_addrs().map_err(|error| refused(format!("{error}; say host:port")))?;
+    let resolved =
+        address.to_socket_addrs().map_err(|error| refused(format!("{error}; use the form host:port")))?;
     let addresses: Vec<SocketAddr> = resolved.collect();
     let failed = |error: std::io::Error| Error::io(format!("listen for HTTP on {address}"), &error);
     let listener = TcpListener::bind(&*addresses).map_err(failed)?;
@@ -45,7 +46,7 @@ pub(crate) fn start(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
     match address.ip().is_loopback() {
         true => tracing::info!("metrics and the status page are at http://{address}/"),
         false => tracing::warn!(
-            "metrics and the status page are at http://{address}/, for everybody who reaches that address"
+            "metrics and the status page are at http://{address}/, open to everyone who can reach that address"
         ),
     }
     env::spawn(accept(Arc::clone(shared), listener));

@@ -17,7 +17,7 @@ use crate::telemetry::{CALLS, Process, Reason};
 pub(super) fn text(shared: &Shared) -> String {
     let mut out = Exposition::default();
     let version = env!("CARGO_PKG_VERSION");
-    out.gauges("pentad_build_info", "The program that runs.").sample(&[("version", version)], 1);
+    out.gauges("pentad_build_info", "The version of the running program.").sample(&[("version", version)], 1);
     calls(&mut out, shared);
     refusals(&mut out, shared);
     certificates(&mut out, shared);
@@ -77,7 +77,7 @@ fn certificates(out: &mut Exposition, shared: &Shared) {
     let credentials = shared.me.credentials();
     let mut family = out.gauges(
         "pentad_certificate_expiry_timestamp_seconds",
-        "When the first certificate in a file expires, in seconds since 1970.",
+        "Expiry of the first certificate in a file, in seconds since 1970.",
     );
     for (path, end) in credentials.iter().flat_map(|credentials| credentials.expiries()) {
         family.sample(&[("file", &path.file_name().unwrap_or_default().to_string_lossy())], end);
@@ -97,10 +97,10 @@ fn consensus(out: &mut Exposition, shared: &Shared, group: &Group, state: &State
         "1 on a leader that accepts writes. If it is 0 on all nodes, the cluster accepts none.",
         u8::from(accepts_writes),
     );
-    out.gauge("pentad_raft_is_leader", "Whether this node leads.", u8::from(state.is_leader()));
+    out.gauge("pentad_raft_is_leader", "Whether this node is the leader.", u8::from(state.is_leader()));
     out.gauge(
         "pentad_raft_has_leader",
-        "Whether this node knows who leads.",
+        "Whether this node knows a leader.",
         u8::from(state.leader.is_some()),
     );
     out.gauge("pentad_raft_term", "The Raft term.", state.term);
@@ -113,15 +113,15 @@ fn consensus(out: &mut Exposition, shared: &Shared, group: &Group, state: &State
         changes,
     );
     for (name, help, index) in [
-        ("pentad_raft_last_log_index", "The last entry of the Raft log.", state.last_log),
+        ("pentad_raft_last_log_index", "Index of the last entry of the Raft log.", state.last_log),
         (
             "pentad_raft_committed_index",
-            "The last entry that the node knows to be committed.",
+            "Index of the last entry that the node knows to be committed.",
             state.committed,
         ),
-        ("pentad_raft_applied_index", "The last entry that the node has applied.", state.applied),
-        ("pentad_raft_snapshot_index", "The entry that the newest snapshot is of.", state.snapshot),
-        ("pentad_raft_purged_index", "The last entry that was purged.", state.purged),
+        ("pentad_raft_applied_index", "Index of the last entry that the node has applied.", state.applied),
+        ("pentad_raft_snapshot_index", "Index of the last entry in the newest snapshot.", state.snapshot),
+        ("pentad_raft_purged_index", "Index of the last purged entry.", state.purged),
     ] {
         out.optional_gauge(name, help, index);
     }
@@ -134,7 +134,8 @@ fn consensus(out: &mut Exposition, shared: &Shared, group: &Group, state: &State
     );
     out.histograms(
         "pentad_raft_log_append_duration_seconds",
-        "Time until entries of the Raft log were on stable storage. Every write waits for this on a majority of the voters.",
+        "Time to write and sync entries of the Raft log. Every write waits for this on a majority of the \
+         voters.",
     )
     .histogram(&[], &telemetry.appends.read());
 }
@@ -149,7 +150,7 @@ fn members(out: &mut Exposition, shared: &Shared, state: &State) {
     let known = || state.members.iter().filter(|member| state.is_leader() || member.info.id == me);
     let mut family = out.counters(
         "pentad_raft_member_log_losses_total",
-        "Times that a member had lost acknowledged entries, for example to an older image of its disk.",
+        "Number of times that a member lost acknowledged entries, for example to an older image of its disk.",
     );
     for member in known() {
         family.sample(&[("member", &member.info.id.to_string())], member.replication.log_losses);
@@ -190,8 +191,8 @@ fn members(out: &mut Exposition, shared: &Shared, state: &State) {
 fn store(out: &mut Exposition, stats: &Stats) {
     for (name, help, value) in [
         ("pentad_store_keys", "Live keys.", stats.keys),
-        ("pentad_store_sequence", "The last commit.", stats.sequence.0),
-        ("pentad_store_disk_bytes", "Bytes that the files of the store take.", stats.disk_bytes),
+        ("pentad_store_sequence", "Sequence number of the last commit.", stats.sequence.0),
+        ("pentad_store_disk_bytes", "Size of the files of the store.", stats.disk_bytes),
         (
             "pentad_store_live_bytes",
             "Bytes of entries that readers can still reach, including older versions.",
@@ -209,7 +210,7 @@ fn store(out: &mut Exposition, stats: &Stats) {
         ("pentad_store_snapshots", "Open snapshots and ranges.", stats.snapshots),
         (
             "pentad_store_is_poisoned",
-            "Whether a failure of the disk keeps the store from taking writes.",
+            "Whether the store refuses writes after a disk failure.",
             u64::from(stats.poisoned),
         ),
     ] {
@@ -240,14 +241,22 @@ fn store(out: &mut Exposition, stats: &Stats) {
 fn disk(out: &mut Exposition, space: &DiskSpace) {
     out.gauge("pentad_disk_free_bytes", "Free bytes on the disk of the node.", space.free_bytes());
     out.gauge("pentad_disk_size_bytes", "Size of the disk of the node.", space.total_bytes());
-    out.gauge("pentad_disk_kept_bytes", "Puts are refused while less than this is free.", space.kept_bytes());
+    out.gauge(
+        "pentad_disk_kept_bytes",
+        "Reserved disk space. The node refuses puts while less space is free.",
+        space.kept_bytes(),
+    );
 }
 
 /// Metrics of the process, under the names that all exporters use.
 fn process(out: &mut Exposition) {
     let process = Process::now();
     out.counter("process_cpu_seconds_total", "Processor time of the process.", process.processor_seconds);
-    out.optional_gauge("process_resident_memory_bytes", "Memory of the process.", process.resident_bytes);
+    out.optional_gauge(
+        "process_resident_memory_bytes",
+        "Resident memory of the process.",
+        process.resident_bytes,
+    );
     out.optional_gauge("process_open_fds", "Open file descriptors.", process.open_files);
     out.optional_gauge("process_max_fds", "Maximum number of open file descriptors.", process.open_files_max);
 }

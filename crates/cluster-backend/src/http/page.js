@@ -1,12 +1,12 @@
 
-// Brings what has changed into the page, but for while it is hidden or somebody selects text in it.
+// Refreshes the page, except while it is hidden or the user has selected text in it.
 const lost = document.getElementById("lost");
 async function update() {
   if (document.hidden || !getSelection().isCollapsed) return;
   try {
     const answer = await fetch("/", { signal: AbortSignal.timeout(5000) });
     if (!answer.ok) throw new Error(answer.status);
-    // The style is here already, and the one of a document that is parsed is not allowed.
+    // The page has its style already, and the security policy forbids the style of a parsed document.
     const text = (await answer.text()).replace(/<style[^]*?<\/style>/, "");
     const page = new DOMParser().parseFromString(text, "text/html");
     const scrolled = document.querySelector("ol")?.scrollTop;

@@ -78,7 +78,7 @@ fn members(page: &mut Markup, data: &PageData) {
             Role::Follower => "follower",
             Role::Candidate => "candidate",
             Role::Learner => "learner",
-            Role::Unspecified => "not known",
+            Role::Unspecified => "unknown",
         };
         let differs = data.differing.contains(&member.id);
         page.raw(if status.is_some() && !differs && health.problem.is_empty() {
@@ -87,7 +87,7 @@ fn members(page: &mut Markup, data: &PageData) {
             "<tr class=\"ill\">"
         });
         page.raw("<th scope=\"row\">").text(&member.id.to_string());
-        page.raw(if member.id == data.me.node_id { " <small>this one</small>" } else { "" });
+        page.raw(if member.id == data.me.node_id { " <small>this node</small>" } else { "" });
         page.raw("<td>").text(&member.address);
         match status {
             None => {
@@ -96,9 +96,9 @@ fn members(page: &mut Markup, data: &PageData) {
             }
             Some(status) => {
                 let behind = data.last_log.saturating_sub(status.applied_index.unwrap_or(0));
-                let free = status.disk_free_bytes.map_or_else(|| "not known".to_owned(), bytes);
+                let free = status.disk_free_bytes.map_or_else(|| "unknown".to_owned(), bytes);
                 let condition = match health.problem.as_str() {
-                    _ if differs => "holds other data than the others",
+                    _ if differs => "differs from the other replicas",
                     "" => "answers",
                     problem => problem,
                 };
@@ -117,8 +117,10 @@ fn calls(page: &mut Markup, data: &PageData) {
     if data.calls.is_empty() {
         page.raw("<p>None.</p>\n");
     } else {
-        page.raw("<div class=\"wide\"><table>\n<thead><tr><th scope=\"col\">Call<th scope=\"col\" class=\"n\">A second");
-        page.raw("<th scope=\"col\" class=\"n\">Half within<th scope=\"col\" class=\"n\">99 % within</tr></thead>\n<tbody>\n");
+        page.raw("<div class=\"wide\"><table>\n<thead><tr><th scope=\"col\">Call<th scope=\"col\" class=\"n\">Per second");
+        page.raw(
+            "<th scope=\"col\" class=\"n\">p50<th scope=\"col\" class=\"n\">p99</tr></thead>\n<tbody>\n",
+        );
         for call in &data.calls {
             page.raw("<tr><th scope=\"row\">")
                 .text(call.call)
@@ -135,16 +137,16 @@ fn calls(page: &mut Markup, data: &PageData) {
 fn node(page: &mut Markup, data: &PageData) {
     let Some(stats) = &data.stats else { return };
     page.raw("<section>\n<h2>This node</h2>\n<dl>\n");
-    let memory = data.process.resident_bytes.map_or_else(|| "not known".to_owned(), bytes);
+    let memory = data.process.resident_bytes.map_or_else(|| "unknown".to_owned(), bytes);
     for (name, value) in [
         ("Keys", count(stats.keys)),
-        ("Commits a second", rate(data.applied_per_second)),
+        ("Commits per second", rate(data.applied_per_second)),
         ("Store on disk", bytes(stats.disk_bytes)),
-        ("Free after compaction", bytes(stats.dead_bytes)),
+        ("Reclaimable by compaction", bytes(stats.dead_bytes)),
         ("Free on disk", bytes(data.disk_free_bytes)),
         ("Puts are refused below", bytes(data.disk_kept_bytes)),
         ("Memory", memory),
-        ("Memory of the indexes", bytes(stats.index_bytes)),
+        ("Index memory", bytes(stats.index_bytes)),
     ] {
         page.raw("<div><dt>").text(name).raw("<dd>").text(&value).raw("</div>\n");
     }

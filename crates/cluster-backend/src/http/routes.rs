@@ -35,7 +35,7 @@ pub(super) async fn answer(shared: &Arc<Shared>, method: &Method, path: &str) ->
         "/metrics" => respond(StatusCode::OK, METRICS, metrics::text(shared)),
         "/livez" => verdict(lives(shared), "the node is running"),
         "/readyz" => verdict(ready(shared).await, "the node is ready"),
-        _ => text(StatusCode::NOT_FOUND, "there are /, /metrics, /livez and /readyz"),
+        _ => text(StatusCode::NOT_FOUND, "not found; the pages are /, /metrics, /livez and /readyz"),
     }
 }
 

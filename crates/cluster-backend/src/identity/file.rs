@@ -215,7 +215,7 @@ impl LocalNode {
         }
     }
 
-    /// The statements of other nodes about this one.
+    /// The membership status, as other nodes report it.
     pub(crate) fn membership_status(&self) -> &MembershipStatus {
         &self.membership_status
     }

@@ -15,7 +15,7 @@ pub(crate) fn removed(node: &wire::NodeIdentity) -> String {
     format!("node {} at {} {REMOVED}", node.node_id, node.address)
 }
 
-/// The reports of other nodes about this node.
+/// The membership status, as other nodes report it.
 #[derive(Debug, Default)]
 pub(super) struct MembershipStatus {
     is_removed: watch::Sender<bool>,
@@ -41,10 +41,7 @@ impl MembershipStatus {
     pub(crate) fn note_removed(&self, id: u32) {
         let is_first = self.is_removed.send_if_modified(|is_removed| !std::mem::replace(is_removed, true));
         if is_first {
-            tracing::warn!(
-                node = id,
-                "this node was removed from its cluster, and answers no calls any more"
-            );
+            tracing::warn!(node = id, "this node was removed from its cluster, and no longer answers calls");
         }
     }
 

@@ -4,7 +4,7 @@
 //! - A view is held until its client releases it or the stream ends. The pings of the server end the stream of a dead
 //!   client.
 //! - A call takes its slots when it arrives, so a later release frees them even if the call is still running.
-//! - A stream and the node have limits on their views. A read that finds no room continues from the history.
+//! - A stream and the node have limits on their views. A read beyond these limits continues from the history.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -138,7 +138,7 @@ impl HeldViews {
         Ok(page)
     }
 
-    /// Holds `view` in `slot`. Returns whether there was room.
+    /// Holds `view` in `slot`. Returns whether the limits allowed it.
     fn keep(&self, slot: Option<&Slot>, view: &ReplicaView, cursor: Option<Cursor>) -> bool {
         let Some(mut slot) = slot.map(locked) else { return false };
         match &mut *slot {

@@ -1,4 +1,4 @@
-//! The keyspace of a node, for its own program, for the guests of a protocol, and for the views of clients.
+//! The keyspace of a node, for its own program, for the clients of the gateway, and for the views of clients.
 //!
 //! | file | contents |
 //! | --- | --- |

@@ -233,7 +233,7 @@ fn rows(view: &ReplicaView, wanted: &ViewScan) -> Result<Items<Found>> {
 
 fn by_age(view: &ReplicaView, ages: &ViewAges, listings: &Arc<Semaphore>) -> Result<Items<Found>> {
     let view = view.admitted_range(&KeyRange::ALL)?;
-    let text = "this node has as many listings by age as it takes";
+    let text = "this node is at its limit of listings by age";
     let permit =
         Arc::clone(listings).try_acquire_owned().map_err(|_| Failure::new(FailureKind::Overloaded, text))?;
     let [skip, limit] = [ages.skip, ages.limit].map(|count| usize::try_from(count).unwrap_or(usize::MAX));

@@ -1,4 +1,4 @@
-//! Tests of the rights of a token, in the keyspace of a guest and in the views of a client.
+//! Tests of the rights of a token, in the keyspace of a gateway client and in the views of a client.
 
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
@@ -110,7 +110,7 @@ async fn f24_a_writer_sees_metadata_only_while_it_prepares_writes_and_reads_coun
     limited.get(key).await.unwrap();
     let refused =
         std::iter::repeat_with(|| pentad_keyspace::wait(limited.get(key))).take(100).find_map(Result::err);
-    assert!(refused.unwrap().to_string().contains("calls a second"));
+    assert!(refused.unwrap().to_string().contains("calls per second"));
 }
 
 #[tokio::test]

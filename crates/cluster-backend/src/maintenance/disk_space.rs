@@ -57,7 +57,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         ticks.tick().await;
         let Ok(group) = manager.shared.group() else { continue };
         if let Err(error) = group.space().measure() {
-            tracing::debug!(%error, "how full the disk is stays unknown");
+            tracing::debug!(%error, "cannot measure the free space on the disk");
         }
         let state = group.state();
         if state.stopped.is_some() {
@@ -81,7 +81,7 @@ fn is_due(last: Option<Instant>, every: Duration) -> bool {
 }
 
 impl SpaceManager {
-    /// Records whether a majority of the voters has room for puts. This node counts as having room, because
+    /// Records whether a majority of the voters has space for puts. This node counts as having space, because
     /// it checks its own disk separately.
     fn check_voters(&mut self, group: &Group, state: &State) {
         let me = self.shared.me.now().node_id;
@@ -91,23 +91,23 @@ impl SpaceManager {
         group.space().set_majority_low(is_low);
         if is_low && !self.was_majority_low {
             let text =
-                "the disks of other voters are nearly full: puts are refused until a majority has room";
+                "the disks of other voters are nearly full: puts are refused until a majority has free space";
             self.shared.telemetry.events.warn(text);
         }
         self.was_majority_low = is_low;
     }
 
-    /// Reports once that the disk is almost full, and once that it has room again.
+    /// Reports once that the disk is almost full, and once that it has space again.
     fn report(&mut self, group: &Group) {
         let (space, was_low) = (group.space(), self.was_low);
         self.was_low = space.is_low();
         let (events, free_mib) = (&self.shared.telemetry.events, space.free_bytes() >> 20);
         match (was_low, self.was_low) {
             (false, true) => events.warn(format!(
-                "the disk is nearly full: puts are refused, reads and deletes go on; {free_mib} MiB are free"
+                "the disk is nearly full: puts are refused, reads and deletes continue; {free_mib} MiB are free"
             )),
             (true, false) => events.info(format!(
-                "there is room on the disk again, and puts are taken; {free_mib} MiB are free"
+                "the disk has free space again, and puts are accepted; {free_mib} MiB are free"
             )),
             _ => {}
         }
@@ -116,7 +116,7 @@ impl SpaceManager {
     async fn reclaim(&mut self, group: &Group) {
         let space = group.space();
         let frees_space = self.snapshot_and_purge(group).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "no room was made");
+            tracing::debug!(%error, "cannot free disk space");
             false
         });
         // Files disappear a little later than their last use.
@@ -124,7 +124,7 @@ impl SpaceManager {
         while space.measure().is_ok() && space.is_low() && frees_space && env::now() < deadline {
             env::sleep(CHECK_EVERY).await;
         }
-        // Writes that wait for room continue now, with the result.
+        // Writes that wait for space continue now, with the result.
         space.set_reclaiming(!space.is_low());
     }
 
@@ -178,7 +178,7 @@ impl SpaceManager {
         taken
     }
 
-    /// Reserves room for the next start, unless the disk is too full.
+    /// Reserves space for the next start, unless the disk is too full.
     fn refresh_ballast(&mut self, group: &Group) {
         if group.space().is_low() || !is_due(self.ballast_at, BALLAST_EVERY) {
             return;
@@ -190,11 +190,11 @@ impl SpaceManager {
         self.ballast_at = Some(env::now());
         let node_bytes = group.view().store().stats().disk_bytes;
         if let Err(error) = self.shared.directory.reserve_ballast_blocks(node_bytes) {
-            tracing::debug!(%error, "no room is held for the next start");
+            tracing::debug!(%error, "cannot reserve disk space for the next start");
         }
     }
 
-    /// Transfers the leadership if this node has no room and a majority has.
+    /// Transfers the leadership if this node has no space and a majority has.
     async fn transfer_if_full(&mut self, group: &Group, state: &State) {
         let me = self.shared.me.now().node_id;
         let others = state.members.iter().filter(|member| member.is_voter && member.info.id != me);
@@ -211,9 +211,11 @@ impl SpaceManager {
         self.transferred_at = Some(env::now());
         match self.shared.hand_over_leadership(group, have_space.first().copied()).await {
             Ok(leader) => {
-                tracing::info!(node = leader.id, "another node leads now, which has room on its disk")
+                tracing::info!(node = leader.id, "the leadership has moved to a node with free disk space")
             }
-            Err(error) => tracing::warn!(%error, "no node with room on its disk took the lead over"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot transfer the leadership to a node with free disk space")
+            }
         }
     }
 }

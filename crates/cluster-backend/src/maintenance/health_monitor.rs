@@ -132,9 +132,7 @@ impl Monitor {
         let space = group.space();
         let scarce = (space.is_scarce() && !space.is_low()).then(|| {
             let (free, kept) = (space.free_bytes() >> 20, space.kept_bytes() >> 20);
-            format!(
-                "the disk fills up: {free} MiB are free, and puts are refused when there are less than {kept}"
-            )
+            format!("the disk is filling up: {free} MiB are free, and puts are refused below {kept} MiB")
         });
         let is_cut_off =
             state.is_leader() && !group.is_alone() && state.confirmed.is_some_and(|ago| ago > silent_max);
@@ -207,7 +205,7 @@ fn differences(before: Option<&Observation>, now: &Observation) -> Reports {
     match (before.is_slow, now.is_slow) {
         (false, true) => report(
             Severity::Warning,
-            "the disk is slow: it took more than a second to have entries of the log, and every write waits for that",
+            "the disk is slow: a sync of the Raft log took more than a second, and every write waits for a sync",
         ),
         (true, false) => report(Severity::Info, "the disk is fast enough again"),
         _ => {}
@@ -235,7 +233,8 @@ fn leader(before: &Observation, now: &Observation, reports: &mut Reports) {
             reports.push((Severity::Info, format!("{} leads, in term {}", named(now, leader), now.term)));
         }
         None if before.leader.is_some() => {
-            reports.push((Severity::Info, "no leader is known any more; the voters elect one".to_owned()));
+            reports
+                .push((Severity::Info, "the leader is lost; the voters are electing a new one".to_owned()));
         }
         None => {}
     }
@@ -270,7 +269,7 @@ fn members(before: &Observation, now: &Observation, is_first: bool, reports: &mu
         }
     }
     let gone = before.members.keys().filter(|id| !now.members.contains_key(id) && !now.members.is_empty());
-    reports.extend(gone.map(|id| (Severity::Info, format!("{} is no member any more", named(before, *id)))));
+    reports.extend(gone.map(|id| (Severity::Info, format!("{} is no longer a member", named(before, *id)))));
 }
 
 fn replication(name: &str, was: &MemberObservation, current: &MemberObservation, reports: &mut Reports) {

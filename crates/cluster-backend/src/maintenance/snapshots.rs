@@ -44,7 +44,8 @@ impl Shared {
             Ok(Ok(Some(state))) => Ok(state.snapshot),
             Ok(Err(error)) => Err(error),
             Ok(Ok(None)) | Err(_) => {
-                let text = "no snapshot was taken yet; it may wait for a compaction, or the log of the node says why";
+                let text = "no snapshot was taken yet; it may wait for a compaction, or see the log of the node \
+                     for the cause";
                 Err(Error::new(ErrorKind::TimedOut, text))
             }
         }

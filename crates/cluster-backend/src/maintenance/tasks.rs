@@ -64,7 +64,7 @@ async fn clock(shared: Arc<Shared>) {
         if store.next_deadline().is_some_and(|deadline| deadline.0 <= group.time_now()) {
             let change = Change { kind: command::Kind::Clock(wire::Nothing {}), request: None, turn: None };
             if let Err(error) = propose(&group, change).await {
-                tracing::debug!(%error, "time did not go on");
+                tracing::debug!(%error, "cannot advance the time of the cluster");
             }
         }
     }
@@ -86,7 +86,7 @@ async fn uploads(shared: Arc<Shared>) {
             && group.is_leader()
             && let Err(error) = discard_idle_uploads(&group).await
         {
-            tracing::warn!(%error, "cannot discard an abandoned upload; it is tried again");
+            tracing::warn!(%error, "cannot discard an abandoned upload; retrying");
         }
     }
 }
@@ -98,7 +98,7 @@ async fn discard_idle_uploads(group: &Group) -> Result<()> {
         let write =
             wire::Write { operations: vec![operation::Kind::Stage(stage).into()], ..Default::default() };
         propose(group, Change { kind: command::Kind::Write(write), request: None, turn: None }).await?;
-        tracing::info!("an upload had no step for five minutes, and was discarded");
+        tracing::info!("discarded an upload that was idle for five minutes");
     }
     Ok(())
 }
@@ -117,7 +117,7 @@ async fn rounds(shared: Arc<Shared>) {
         {
             shared.fail(Error::new(
                 ErrorKind::Stopped,
-                format!("the node takes no part in its cluster any more: {why}"),
+                format!("the node no longer takes part in its cluster: {why}"),
             ));
             continue;
         }
@@ -128,7 +128,8 @@ async fn rounds(shared: Arc<Shared>) {
         {
             shared.fail(error);
         }
-        // An uncommitted removal may still be reverted. Members from before this node joined tell nothing.
+        // An uncommitted removal may still be reverted. A membership from before this node joined proves
+        // nothing.
         if me.stage == Stage::Member
             && !state.is_changing
             && !state.members.is_empty()
@@ -158,9 +159,9 @@ fn settle_members(shared: &Arc<Shared>, group: &Group) {
         let group = group.clone();
         env::spawn(async move {
             match group.finish_change().await {
-                Ok(()) => tracing::info!("a change of the members that was left half done is finished"),
+                Ok(()) => tracing::info!("finished an interrupted membership change"),
                 Err(error) => {
-                    tracing::warn!(%error, "a change of the members is half done; it is tried again")
+                    tracing::warn!(%error, "cannot finish an interrupted membership change; retrying")
                 }
             }
             drop(changing);
@@ -180,10 +181,10 @@ fn settle_members(shared: &Arc<Shared>, group: &Group) {
     let group = group.clone();
     env::spawn(async move {
         match group.promote(node).await {
-            // The lookout reports the promotion on every node.
+            // The health monitor reports the promotion on every node.
             Ok(()) => {}
             Err(error) => {
-                tracing::warn!(node, %error, "a learner could not become a voter; it is tried again")
+                tracing::warn!(node, %error, "cannot promote a learner; retrying")
             }
         }
         drop(changing);

@@ -33,8 +33,8 @@ impl Shared {
         matches!(answer, Ok(Ok(node)) if is_member(&node, member))
     }
 
-    /// Starts to tell the others that this member is no longer at the address they know, `known`, but at its
-    /// present one. `seeds` are possible addresses of members that have moved too.
+    /// Starts to notify the others that this member is no longer at the address they know, `known`, but at
+    /// its present one. `seeds` are possible addresses of members that have moved too.
     ///
     /// # Errors
     ///
@@ -42,7 +42,7 @@ impl Shared {
     pub(crate) async fn move_from(self: &Arc<Self>, known: &MemberInfo, seeds: &[String]) -> Result<()> {
         if self.answers_as(known, &known.address).await {
             let text = format!(
-                "node {} runs at {}: this directory is a copy of its. Start with an empty directory",
+                "node {} runs at {}: this directory is a copy of its directory. Start with an empty directory",
                 known.id, known.address
             );
             return Err(Error::new(ErrorKind::Mismatch, text));
@@ -50,7 +50,7 @@ impl Shared {
         tracing::info!(
             from = known.address,
             to = self.me.now().address,
-            "the node has moved, and tells the others"
+            "the node has moved, and notifies the other members"
         );
         // If this node is the leader, it updates its own address in the membership from this note.
         self.group()?.addresses().note(known.id, &known.address, &self.me.now().address);
@@ -147,7 +147,7 @@ impl Shared {
             match group.set_member(moved).await {
                 Ok(()) => tracing::info!(node, address, "the cluster knows the new address of a member"),
                 Err(error) => {
-                    tracing::warn!(node, %error, "a new address is not decided yet; it is tried again")
+                    tracing::warn!(node, %error, "cannot commit the new address of a member; retrying")
                 }
             }
             drop(changing);

@@ -38,10 +38,10 @@ impl Shared {
         }
         let leader = state.leader_hint();
         let text = match &leader {
-            Some(leader) => format!("node {} at {} leads, not this one", leader.id, leader.address),
-            None => {
-                "no leader is known at the moment; without a majority of the voters there is none".to_owned()
+            Some(leader) => {
+                format!("this node is not the leader; the leader is node {} at {}", leader.id, leader.address)
             }
+            None => "no leader is known at the moment; an election needs a majority of the voters".to_owned(),
         };
         Err(Error::new(ErrorKind::NotLeader, text).with_leader(leader))
     }
@@ -227,7 +227,7 @@ impl Shared {
         }
         if id == me {
             let leader = self.hand_over_leadership(&group, None).await?;
-            let text = format!("node {} leads now; it is asked to remove node {id}", leader.id);
+            let text = format!("node {} is the new leader; the removal of node {id} goes to it", leader.id);
             return Err(Error::new(ErrorKind::NotLeader, text).with_leader(Some(leader)));
         }
         group.remove(id).await
@@ -277,7 +277,9 @@ impl Shared {
         let state = group.state();
         let hint = state.leader_hint().filter(|leader| leader.id != me);
         hint.ok_or_else(|| {
-            let text = format!("no other node took the lead over in time, asked were {asked:?}; look at `members`, and try again");
+            let text = format!(
+                "no other node became the leader in time (asked: {asked:?}); check `members`, and try again"
+            );
             Error::new(ErrorKind::Unavailable, text)
         })
     }
@@ -290,7 +292,7 @@ impl Shared {
         let times = |id: u32| asked.iter().filter(|asked| **asked == id).count();
         let best = responsive.max_by_key(|member| (Reverse(times(member.info.id)), member.matched));
         let nobody = || {
-            Error::new(ErrorKind::Refused, "there is no other voter that answers, so nobody else can lead")
+            Error::new(ErrorKind::Refused, "no other voter answers, so no other node can become the leader")
         };
         Ok(best.ok_or_else(nobody)?.info.id)
     }
@@ -306,7 +308,7 @@ fn known(state: &State, node: &wire::NodeIdentity) -> Result<Option<u32>> {
     if node.address.is_empty() || node.store_id.len() != 16 || node.incarnation.len() != 16 {
         return Err(Error::new(
             ErrorKind::InvalidInput,
-            "a node that joins must say its address, and which store it is",
+            "a joining node must send its address and the id of its store",
         ));
     }
     for MemberState { info, .. } in &state.members {
@@ -317,19 +319,22 @@ fn known(state: &State, node: &wire::NodeIdentity) -> Result<Option<u32>> {
             return Ok(Some(info.id));
         }
         let (why, then) = if info.store_id == node.store_id {
-            ("its directory is a copy of that of", "Start with an empty directory")
+            ("its directory is a copy of the directory of", "Start with an empty directory")
         } else if is_address {
             // A node that lost its disk has already been started with an empty directory.
-            ("another directory belongs to that address, as", "If that is lost, remove the node")
+            (
+                "that address belongs to another directory, registered as",
+                "If that directory is lost, remove the node",
+            )
         } else if is_id {
-            ("another directory has its id, as", "Start with an empty directory")
+            ("its id belongs to another directory, registered as", "Start with an empty directory")
         } else {
             continue;
         };
         let MemberInfo { id, address, .. } = info;
         let then = match is_address {
             true => {
-                format!("{then}: `cluster remove {id}` asked of another member. Then start this one again")
+                format!("{then}: run `cluster remove {id}` against another member. Then start this one again")
             }
             false => then.to_owned(),
         };
@@ -351,7 +356,7 @@ async fn next_id(group: &Group, state: &State, limit: Duration) -> Result<u32> {
     let present = state.members.iter().map(|member| u64::from(member.info.id)).max().unwrap_or(0);
     let former = if planted(Bug::IdReused) { 0 } else { group.view().highest_id() };
     let next = present.max(former) + 1;
-    u32::try_from(next).map_err(|_| Error::new(ErrorKind::LimitExceeded, "all ids of nodes were given"))
+    u32::try_from(next).map_err(|_| Error::new(ErrorKind::LimitExceeded, "all node ids are used up"))
 }
 
 fn member(state: &State, id: u32) -> Result<&MemberState> {
@@ -373,7 +378,7 @@ pub(crate) fn may_be_promoted(state: &State, id: u32, me: u32, silent_max: Durat
     let learner = member(state, id)?;
     if !has_caught_up(state, id) {
         return refused(format!(
-            "node {id} has not caught up with the log; look whether it runs, and try again"
+            "node {id} has not caught up with the log; check that it is running, and try again"
         ));
     }
     if !learner.is_responsive(silent_max) {

@@ -37,7 +37,7 @@ impl Shared {
     pub(crate) async fn listen_for_members(&self) -> Result<()> {
         let mut claim = self.me.membership_status().claim.subscribe();
         tracing::info!(
-            "the directory is empty: for a moment this node listens whether a cluster knows its address"
+            "the directory is empty: this node checks briefly whether a cluster knows its address"
         );
         let claim = match env::timeout(LISTENS, claim.wait_for(Option::is_some)).await {
             Ok(Ok(claim)) => claim.clone(),
@@ -66,12 +66,13 @@ fn claimed(me: &Identity, claim: &Claim) -> Error {
     let Claim { from, node_id } = claim;
     let what = match me.stage {
         Stage::Waiting => "its directory is empty",
-        _ => "it has begun a cluster of its own, alone",
+        _ => "it has founded a cluster of its own",
     };
     let text = format!(
-        "the node at {from} knows {0} as node {node_id} of its cluster, and this node is not that one: {what}. Is the disk of node {node_id} \
-         not mounted? If it is lost, take the node out with `pentad --endpoints {from} cluster remove {node_id}`, and start an empty \
-         directory here with --join {from}. A new cluster at this address begins with --new-cluster",
+        "the node at {from} knows {0} as node {node_id} of its cluster, and this node is not that one: \
+         {what}. Is the disk of node {node_id} not mounted? If it is lost, remove the node with `pentad \
+         --endpoints {from} cluster remove {node_id}`, and start an empty directory here with --join {from}. \
+         To found a new cluster at this address, pass --new-cluster",
         me.address
     );
     Error::new(ErrorKind::Mismatch, text)

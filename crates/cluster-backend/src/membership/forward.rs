@@ -78,7 +78,7 @@ fn forwarding_error(address: &str, status: Status) -> Error {
     if is_from_node || failure.outcome_unknown {
         return failure.into();
     }
-    let text = format!("the node at {address}, which led until now, does not answer: {}", failure.message);
+    let text = format!("the last leader, at {address}, does not answer: {}", failure.message);
     Error::new(ErrorKind::NotLeader, text)
 }
 
@@ -95,7 +95,7 @@ impl Shared {
     );
 
     async fn join_here(self: &Arc<Self>, request: wire::JoinRequest) -> Result<wire::JoinResponse> {
-        let unnamed = || Error::new(ErrorKind::InvalidInput, "the node that wants to join is not named");
+        let unnamed = || Error::new(ErrorKind::InvalidInput, "the request does not name the joining node");
         self.admit_node(request.node.ok_or_else(unnamed)?, request.level, request.becomes_voter).await
     }
 

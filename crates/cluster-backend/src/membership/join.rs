@@ -43,7 +43,7 @@ impl Shared {
         let group = self.start_group().await?;
         if !group.is_used().await? {
             group.initialize(vec![me.as_member(true)]).await?;
-            tracing::info!(node = me.node_id, "a new cluster of one node begins");
+            tracing::info!(node = me.node_id, "founded a new cluster of one node");
         }
         self.become_member().await
     }
@@ -79,7 +79,7 @@ impl Shared {
                 }
             }
             if let Some(why) = why.filter(|_| !has_warned) {
-                tracing::warn!(%why, ?addresses, "cannot join yet; the cluster is asked again");
+                tracing::warn!(%why, ?addresses, "cannot join the cluster yet; retrying");
                 has_warned = true;
             }
             env::sleep(ASK_AGAIN).await;
@@ -99,10 +99,7 @@ impl Shared {
     pub(crate) async fn enter(self: &Arc<Self>, cluster_id: &[u8], node_id: u32) -> Result<()> {
         let _entering = self.entering.lock().await;
         if node_id == 0 || cluster_id.len() != 16 {
-            return Err(Error::new(
-                ErrorKind::InvalidInput,
-                "a cluster and the id of a node in it must be named",
-            ));
+            return Err(Error::new(ErrorKind::InvalidInput, "the request needs a cluster id and a node id"));
         }
         let mut is_new = false;
         let me = self.me.change(|me| {
@@ -120,7 +117,7 @@ impl Shared {
             self.start_group().await?;
         }
         if is_new {
-            tracing::info!(node = me.node_id, "the node is let into the cluster");
+            tracing::info!(node = me.node_id, "the node has joined the cluster");
         }
         Ok(())
     }
@@ -135,20 +132,20 @@ impl Shared {
         let me = self.me.now();
         if !me.founders.contains(&me.address) {
             let text = format!(
-                "this node began a cluster of {}, and listens on none of these addresses but on {}: listen where it was, or begin \
-                 anew with empty directories",
+                "this node was founding a cluster of {}, but now listens on {}: listen on its earlier \
+                 address, or start over with empty directories",
                 me.founders.join(", "),
                 me.address
             );
             return Err(Error::new(ErrorKind::Mismatch, text));
         }
-        tracing::info!(founders = ?me.founders, "the node goes on with the cluster that it was about to begin");
+        tracing::info!(founders = ?me.founders, "the node resumes the founding of its cluster");
         let mut has_warned = false;
         loop {
             match self.bootstrap(&me.founders).await {
                 Err(error) if !is_final(&error) => {
                     if !has_warned {
-                        tracing::warn!(why = %error, "cannot begin the cluster yet; the others are asked again");
+                        tracing::warn!(why = %error, "cannot found the cluster yet; retrying");
                         has_warned = true;
                     }
                 }
@@ -167,7 +164,8 @@ impl Shared {
         let _entering = self.entering.lock().await;
         let me = self.me.now();
         let Some(own) = addresses.iter().position(|address| *address == me.address) else {
-            let text = format!("the addresses must name the node that is asked, {}", me.address);
+            let text =
+                format!("the addresses must include the node that receives the request, {}", me.address);
             return Err(Error::new(ErrorKind::InvalidInput, text));
         };
         let mut sorted: Vec<&String> = addresses.iter().collect();
@@ -201,7 +199,8 @@ impl Shared {
             Stage::Founding if me.founders == addresses => Ok(()),
             Stage::Founding if !me.founders.is_empty() => {
                 let text = format!(
-                    "this node is about to begin a cluster of {}, in this order; say the same, or begin anew with empty directories",
+                    "this node is founding a cluster of {}, in this order; pass the same list, or start \
+                     over with empty directories",
                     me.founders.join(", ")
                 );
                 Err(Error::new(ErrorKind::Mismatch, text))
@@ -233,7 +232,8 @@ impl Shared {
             return Err(address_mismatch(address, &node.address));
         }
         if !node.cluster_id.is_empty() {
-            let text = format!("the node at {address} belongs to a cluster already; name one that waits");
+            let text =
+                format!("the node at {address} already belongs to a cluster; name a node that waits for one");
             return Err(Error::new(ErrorKind::Mismatch, text));
         }
         Ok(())
@@ -265,7 +265,7 @@ impl Shared {
         if let Some(failure) = answer.failure {
             return Err(failure.into());
         }
-        let node = answer.node.ok_or_else(|| unavailable("it does not say who it is"))?;
+        let node = answer.node.ok_or_else(|| unavailable("it sent no identity"))?;
         if node.address != address {
             return Err(address_mismatch(address, &node.address));
         }
@@ -292,12 +292,12 @@ impl Shared {
         };
         let answer = answer.map_err(|_| unavailable("no answer in time"))?;
         let answer = answer.map_err(|status| unavailable(status.message()))?.into_inner();
-        Ok((answer.node.ok_or_else(|| unavailable("it does not say who it is"))?, answer.level))
+        Ok((answer.node.ok_or_else(|| unavailable("it sent no identity"))?, answer.level))
     }
 }
 
 pub(super) fn address_mismatch(address: &str, own: &str) -> Error {
-    let text = format!("the node at {address} says that others reach it at {own}; name that address");
+    let text = format!("the node at {address} advertises the address {own}; use that address");
     Error::new(ErrorKind::Mismatch, text)
 }
 

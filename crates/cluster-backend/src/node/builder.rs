@@ -136,8 +136,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Declares that the node has moved to another address with its directory. It keeps its id, and tells the
-    /// other members its new address. If they have moved too, name one of them with [`NodeBuilder::join`].
+    /// Declares that the node has moved to another address with its directory. It keeps its id, and sends its
+    /// new address to the other members. If they have moved too, name one of them with [`NodeBuilder::join`].
     /// Without this option a member at a new address is treated as a copy, and refused.
     pub fn moved(mut self) -> Self {
         self.has_moved = true;
@@ -195,8 +195,8 @@ impl NodeBuilder {
     }
 
     /// The maximum number of connections from clients and other nodes. The node closes further ones
-    /// immediately. Other nodes have 64 additional connections, so that a crowd of clients cannot separate
-    /// the nodes. Default: 512. Each connection needs a file descriptor, and so do the files of the node.
+    /// immediately. Other nodes have 64 additional connections, so that many clients cannot separate the
+    /// nodes. Default: 512. Each connection needs a file descriptor, and so do the files of the node.
     pub fn connections_max(mut self, connections: usize) -> Self {
         self.limits.services.connections = connections.max(1);
         self

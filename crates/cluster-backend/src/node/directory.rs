@@ -47,7 +47,8 @@ impl DataDirectory {
         let is_foreign = |name: &OsString| !is_incidental(name) && !NAMES.iter().any(|known| name == known);
         if let Some(name) = held.list()?.into_iter().find(is_foreign) {
             let text = format!(
-                "{} holds {}, which is none of a node's; name an empty directory, or the one of a node",
+                "{} holds {}, which is not a file of a node; name an empty directory, or the directory of a \
+                 node",
                 path.display(),
                 name.display()
             );

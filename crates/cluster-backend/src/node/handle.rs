@@ -200,7 +200,7 @@ impl Node {
         self.full_status().into()
     }
 
-    /// As [`Node::status`], with the room on the disk and the replicas that differ.
+    /// As [`Node::status`], with the free disk space and the replicas that differ.
     pub fn full_status(&self) -> wire::latest::StatusResponse {
         self.shared().status().into()
     }
@@ -361,7 +361,7 @@ fn closed() -> Error {
 
 impl Shared {
     /// Transfers the leadership and leaves the group. The node keeps serving until then: the next leader
-    /// needs its vote, has to announce itself here, and may not have a connection to this node yet.
+    /// needs its vote, has to contact this node, and may not have a connection to this node yet.
     pub(crate) async fn stop(self: &Arc<Self>, limit: Duration) {
         let Ok(group) = self.group() else {
             self.begin_closing();
@@ -373,9 +373,9 @@ impl Shared {
             match env::timeout(limit, self.transfer(None)).await {
                 Ok(Ok(leader)) => tracing::info!(node = leader.id, "another node leads now"),
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, "the node stops while it leads; the others elect a leader")
+                    tracing::warn!(%error, "cannot transfer the leadership before the shutdown; the others will elect a leader")
                 }
-                Err(_) => tracing::warn!("the lead did not pass on in time; the others elect a leader"),
+                Err(_) => tracing::warn!("the leadership transfer timed out; the others will elect a leader"),
             }
         }
         self.begin_closing();

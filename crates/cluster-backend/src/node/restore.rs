@@ -68,9 +68,9 @@ fn make<T, E: From<Error>>(dir: &DiskPath, fill: impl FnOnce(&Path) -> Result<T,
     let filled = fill(&group.join(STORE))?;
     let directory = GroupDirectory::open(group.clone(), None)?;
     directory.set_current(&group.join(STORE))?;
-    let stopped = StoppedGroup::around_restored(&directory)?;
+    let stopped = StoppedGroup::for_restored_store(&directory)?;
     let node_id = u32::try_from((stopped.highest_id() + 1).max(ID_MIN));
-    let node_id = node_id.map_err(|_| Error::new(ErrorKind::LimitExceeded, "all ids of nodes were given"))?;
+    let node_id = node_id.map_err(|_| Error::new(ErrorKind::LimitExceeded, "all node ids are used up"))?;
     // The node gets its address when it starts.
     let identity = Identity {
         stage: Stage::Member,
@@ -90,13 +90,13 @@ fn free_sibling(to: &DiskPath) -> Result<DiskPath> {
         Err(Error::new(ErrorKind::InvalidInput, text))
     };
     if fs::symlink_metadata(to).is_ok() {
-        return refused("something is there already; name a new directory");
+        return refused("the path already exists; name a new directory");
     }
     if to.file_name().is_none() {
-        return refused("the path ends in no name");
+        return refused("the path does not end in a name");
     }
     if !to.parent().is_dir() {
-        return refused("the directory that it is to be in does not exist");
+        return refused("its parent directory does not exist");
     }
     Ok(to.parent().join(format!("{UNFINISHED}{:016x}", random::number()?)))
 }

@@ -87,7 +87,7 @@ impl NodeBuilder {
             // The caller's thread may be gone.
             drop(done.send(self.run(&starting, listener, http, has_own_port).await));
         });
-        let broken_off = |_| Err(Error::new(ErrorKind::Stopped, "the start of the node was broken off"));
+        let broken_off = |_| Err(Error::new(ErrorKind::Stopped, "the start of the node was interrupted"));
         if let Err(error) = answer.recv().unwrap_or_else(broken_off) {
             // The next attempt needs the port. Tokio forbids this wait on a worker of the caller's runtime.
             shared.begin_closing();
@@ -145,7 +145,7 @@ impl NodeBuilder {
                 if !self.join.is_empty() {
                     tracing::info!(
                         node = shared.me.now().node_id,
-                        "the node belongs to a cluster already, and joins no other"
+                        "the node already belongs to a cluster, and joins no other"
                     );
                 }
                 shared.start_group().await?;
@@ -181,8 +181,9 @@ impl NodeBuilder {
                     return shared.move_from(member, &self.join).await;
                 }
                 let text = format!(
-                    "this is node {} of a cluster that knows it at {}, not at {}: is the directory a copy? Listen on that address, say \
-                     --moved if the node has moved here, or remove the node from the cluster and add an empty directory",
+                    "this is node {} of a cluster that knows it at {}, not at {}: is the directory a copy? \
+                     Listen on that address, pass --moved if the node has moved here, or remove the node \
+                     from the cluster and add an empty directory",
                     me.node_id, member.address, me.address
                 );
                 return Err(Error::new(ErrorKind::Mismatch, text));
@@ -190,10 +191,10 @@ impl NodeBuilder {
             return Ok(());
         }
         if group.wait_for(START_MAX, crate::raft::State::is_leader).await.is_none() {
-            let why = group.state().stopped.unwrap_or_else(|| "it does not say why".into());
+            let why = group.state().stopped.unwrap_or_else(|| "no reason was given".into());
             return Err(Error::new(
                 ErrorKind::Unavailable,
-                format!("the node does not lead its cluster of one: {why}"),
+                format!("the node is the only member, but did not become the leader: {why}"),
             ));
         }
         if known.is_some_and(|member| *member != me.as_member(true)) {
@@ -219,11 +220,12 @@ impl NodeBuilder {
         if let Some(address) = &self.advertise {
             return Ok(address.clone());
         }
-        let bound = listener.local_addr().map_err(|error| Error::io("look at the socket", &error))?;
+        let bound =
+            listener.local_addr().map_err(|error| Error::io("read the address of the socket", &error))?;
         if bound.ip().is_unspecified() {
             let text = format!(
-                "others cannot reach the node at {bound}, which stands for all addresses of this machine: say with --advertise by which HOST:PORT \
-                 they do"
+                "others cannot reach the node at {bound}, which stands for all addresses of this machine: \
+                 pass the HOST:PORT for other nodes with --advertise"
             );
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }

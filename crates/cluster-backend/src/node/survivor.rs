@@ -59,7 +59,7 @@ impl Survivor {
         }
         let group = StoppedGroup::open(&*GroupDirectory::open(directory.group(), None)?)?;
         if group.last().is_none() {
-            return Err(no_member("the node had nothing of its cluster yet"));
+            return Err(no_member("the node has received no data from its cluster"));
         }
         Ok(Self { group, me, _directory: directory })
     }
@@ -122,7 +122,7 @@ pub(super) fn check_recovered(me: &LocalNode, dir: &Path) -> Result<()> {
         return Ok(());
     }
     let text = format!(
-        "the recovery of this node was broken off; run `pentad --store {} cluster recover --yes` again",
+        "the recovery of this node was interrupted; run `pentad --store {} cluster recover --yes` again",
         dir.display()
     );
     Err(Error::new(ErrorKind::Refused, text))

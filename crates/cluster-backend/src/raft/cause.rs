@@ -77,8 +77,8 @@ mod tests {
         start_error(&Fatal::StorageError(StorageError::read_logs(cause)))
     }
 
-    /// Regression: a node that had run out of file descriptors was told that it must not vote again and has
-    /// to be removed, although it had lost nothing.
+    /// Regression: a node that had run out of file descriptors got the advice that it must not vote again and
+    /// has to be removed, although it had lost nothing.
     #[test]
     fn f20_f25_only_what_is_lost_is_damage_when_a_node_starts() {
         let plain = |kind: io::ErrorKind| Cause::from_error(&io::Error::from(kind));

@@ -204,7 +204,7 @@ impl LogStore {
         io::Error::new(io::ErrorKind::InvalidData, text)
     }
 
-    /// Waits until the pending writes leave room for more.
+    /// Waits until the pending writes are below their limit.
     async fn wait_for_capacity(&self) -> io::Result<()> {
         if self.unwritten.load(Ordering::Relaxed) <= UNWRITTEN_BYTES_MAX {
             return Ok(());
@@ -223,7 +223,7 @@ fn options(path: &DiskPath, segment_bytes: u64) -> RecordLogOptions {
 
 /// Converts the result of a callback.
 fn callback_result(outcome: Result<pentad_engine::Result<()>, oneshot::error::RecvError>) -> io::Result<()> {
-    Ok(outcome.map_err(|_| io::Error::other("the Raft log was given up"))??)
+    Ok(outcome.map_err(|_| io::Error::other("the Raft log was closed"))??)
 }
 
 impl RaftLogStorage<Types> for LogStore {

@@ -1,8 +1,8 @@
 //! Protects elections from a node that has lost acknowledged entries, for example to an older image of its disk.
 //!
-//! Raft elects only candidates with all committed entries, because each voter compares the candidate's log with
-//! its own. A node that was set back would compare with too short a log. Its disk cannot reveal that, but its
-//! leader can.
+//! Raft elects only candidates with all committed entries, because each voter compares the candidate's log
+//! with its own. A node that was restored from an older image would compare with too short a log. Its disk
+//! cannot reveal that, but its leader can.
 //!
 //! Invariants:
 //! - The node supports no candidate, itself included, whose log ends before an entry that a leader has named as

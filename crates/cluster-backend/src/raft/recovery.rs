@@ -53,7 +53,8 @@ impl StoppedGroup {
     fn of(log: LogStore, store: StoppedStore) -> Result<Self> {
         let StoppedStore { applied, membership, highest_id } = store;
         if log.purged() > applied.map(|applied| applied.index) {
-            let text = "the log of the node begins behind what its store has applied: the entries between the two are lost";
+            let text = "the log of the node starts after the last entry that its store has applied: the entries \
+                 between the two are lost";
             return Err(Error::new(ErrorKind::Damaged, text));
         }
         let last = match applied {

@@ -8,7 +8,7 @@
 //! - Wall clocks are used only if no voter knows the time from a leader, for example after a restart of all
 //!   nodes. The lowest one counts, because an entry that stays too long does less harm than one that expires
 //!   too early.
-//! - The time is never before that of the store.
+//! - The time is never before the time of the store.
 
 use std::collections::BTreeMap;
 use std::fmt;

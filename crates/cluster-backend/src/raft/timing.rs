@@ -77,7 +77,7 @@ impl Timing {
             ..Config::default()
         };
         let refused =
-            |error| Error::new(ErrorKind::InvalidInput, format!("these times do not fit together: {error}"));
+            |error| Error::new(ErrorKind::InvalidInput, format!("these timeouts are inconsistent: {error}"));
         Ok(Arc::new(config.validate().map_err(refused)?))
     }
 }

@@ -17,7 +17,7 @@ const AROUND_BYTES: usize = 4;
 ///
 /// # Errors
 ///
-/// `KEY_NOT_FOUND` if there is no such namespace; `DAMAGED` if the store cannot tell.
+/// `KEY_NOT_FOUND` if there is no such namespace; `DAMAGED` if the store cannot read its namespaces.
 pub(crate) fn keyspace(store: &Store, name: &str) -> Result<Store, Failure> {
     if name.is_empty() {
         return Ok(store.own_keyspace());

@@ -1,7 +1,7 @@
 //! Streams entries by age.
 //!
 //! Invariants: all entries come from one view, which is held until the stream ends. A message has at most 1
-//! MiB of rows, unless it is a single row, and is built only when the receiver has room for it.
+//! MiB of rows, unless it is a single row, and is built only when the receiver is ready for it.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -30,6 +30,6 @@ pub(crate) fn check_answer(what: &str, bytes: usize) -> Result<(), Failure> {
         return Ok(());
     }
     let text =
-        format!("{what} of {bytes} bytes does not fit into a message: {ANSWER_BYTES_MAX} are the limit");
+        format!("{what} of {bytes} bytes does not fit into a message: the limit is {ANSWER_BYTES_MAX}");
     Err(Failure::invalid(text))
 }

@@ -1,7 +1,7 @@
 //! Turns a watch of the engine into a stream of messages.
 //!
 //! Invariants:
-//! - An event is taken from the engine only when the receiver has room for it. A receiver that does not read
+//! - An event is taken from the engine only when the receiver is ready for it. A receiver that does not read
 //!   therefore occupies only the memory for the handles of one commit.
 //! - A large commit is split into consecutive messages. A long change has a message to itself.
 //! - If the log no longer has the receiver's position, the stream reports that and continues.
@@ -46,7 +46,8 @@ impl Watching {
     pub(crate) fn new(store: &Store, request: WatchRequest) -> Result<Self, Failure> {
         let is_plain = request.until_now && !request.previous && request.filter.is_none();
         if request.whole_log && !is_plain {
-            let text = "the whole log is told until now, for all keys, and without what was there before";
+            let text = "a watch of the whole log must end at the newest commit, cover all keys, and omit previous \
+                 values";
             return Err(Failure::invalid(text));
         }
         let filter = match request.filter {

@@ -95,7 +95,8 @@ impl Guard {
         };
         let Some(token) = Token::parse(token) else {
             records.refused(Reason::InvalidToken, "its token is malformed");
-            let text = "the token that came is none: it reads pentad_, an id, _ and a secret, as `pentad token create` prints it";
+            let text = "the token is malformed: it must have the form pentad_ID_SECRET, as `pentad token create` \
+                 prints it";
             return Err(refuse(Code::Unauthenticated, Failure::invalid(text)));
         };
         let bearer = Bearer::new(&token, Arc::new(records));
@@ -138,10 +139,7 @@ impl TokenStore for Records {
         let Some(tokens) = store.find_namespace(TOKENS).map_err(Error::from)? else { return Ok(None) };
         let Some(record) = tokens.get(id).map_err(Error::from)? else { return Ok(None) };
         let record = TokenRecord::decode(&record[..]).map_err(|_| {
-            Error::new(
-                ErrorKind::Damaged,
-                format!("what is stored of the token {id} cannot be read; revoke it"),
-            )
+            Error::new(ErrorKind::Damaged, format!("the record of the token {id} cannot be read; revoke it"))
         })?;
         Ok(Some(record))
     }

@@ -51,7 +51,7 @@ pub(super) async fn send(
             _ = closing.wait_for(|closing| *closing) => Err(Error::new(ErrorKind::Stopped, "the node is shutting down")),
         };
         if let Err(error) = sent {
-            tracing::warn!(%error, "a backup was broken off");
+            tracing::warn!(%error, "a backup was interrupted");
             // The caller may be gone.
             drop(timeout(CALLER_MAX, pieces.send(Err(status_of(error)))).await);
         }
@@ -63,7 +63,10 @@ async fn next(requests: &mut Streaming<wire::BackupRequest>) -> Result<Option<wi
     match timeout(CALLER_MAX, requests.message()).await {
         Ok(Ok(request)) => Ok(request),
         Ok(Err(status)) => Err(error_of(&status)),
-        Err(_) => Err(Error::new(ErrorKind::TimedOut, "the caller asks for nothing more, and does not end")),
+        Err(_) => Err(Error::new(
+            ErrorKind::TimedOut,
+            "the caller sends no further request, and does not close the stream",
+        )),
     }
 }
 
@@ -112,8 +115,8 @@ impl Sending {
         let sent = timeout(CALLER_MAX, self.pieces.send(Ok(wire::BackupResponse { piece: Some(piece) })));
         match sent.await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(Error::new(ErrorKind::Stopped, "the caller has gone")),
-            Err(_) => Err(Error::new(ErrorKind::TimedOut, "the caller does not take what it asked for")),
+            Ok(Err(_)) => Err(Error::new(ErrorKind::Stopped, "the caller has disconnected")),
+            Err(_) => Err(Error::new(ErrorKind::TimedOut, "the caller does not read the requested data")),
         }
     }
 }

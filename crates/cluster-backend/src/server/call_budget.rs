@@ -10,21 +10,21 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Maximum bytes of unanswered calls on one stream: the length of the longest message.
 const STREAM_BYTES_MAX: u32 = 64 << 20;
 
-/// The room of a node. Clones share it.
+/// The budget of a node. Clones share it.
 #[derive(Clone, Debug)]
 pub(super) struct CallBudget {
     node: Arc<Semaphore>,
     bytes_max: u32,
 }
 
-/// The room of a stream, which is part of the room of the node.
+/// The budget of a stream, which is part of the budget of the node.
 #[derive(Clone, Debug)]
 pub(super) struct StreamBudget {
     stream: Arc<Semaphore>,
     budget: CallBudget,
 }
 
-/// Reserved room, released when this guard is dropped.
+/// A reserved part of the budget, released when this guard is dropped.
 #[derive(Debug)]
 pub(super) struct Reservation {
     _stream: Option<OwnedSemaphorePermit>,
@@ -32,25 +32,25 @@ pub(super) struct Reservation {
 }
 
 impl CallBudget {
-    /// Room for `bytes_max` bytes of calls, and at least for one message of maximum length.
+    /// A budget for `bytes_max` bytes of calls, and at least for one message of maximum length.
     pub(super) fn new(bytes_max: u32) -> Self {
         let bytes_max = bytes_max.max(STREAM_BYTES_MAX);
         Self { node: semaphore(bytes_max), bytes_max }
     }
 
-    /// The room of a new stream.
+    /// The budget of a new stream.
     pub(super) fn of_stream(&self) -> StreamBudget {
         StreamBudget { stream: semaphore(STREAM_BYTES_MAX), budget: self.clone() }
     }
 
-    /// Waits for room for a single call.
+    /// Waits for the budget of a single call.
     pub(super) async fn take(&self, bytes: usize) -> Reservation {
         Reservation { _stream: None, _node: permits(&self.node, bytes, self.bytes_max).await }
     }
 }
 
 impl StreamBudget {
-    /// Reserves room for a message, if it is available immediately.
+    /// Reserves the budget of a message, if it is available immediately.
     pub(super) fn try_take(&self, bytes: usize) -> Option<Reservation> {
         let stream =
             Arc::clone(&self.stream).try_acquire_many_owned(bounded(bytes, STREAM_BYTES_MAX)).ok()?;
@@ -60,7 +60,7 @@ impl StreamBudget {
         Some(Reservation { _stream: Some(stream), _node: node })
     }
 
-    /// Waits for room for a message.
+    /// Waits for the budget of a message.
     pub(super) async fn take(self, bytes: usize) -> Reservation {
         let stream = permits(&self.stream, bytes, STREAM_BYTES_MAX).await;
         let held = self.budget.take(bytes).await;
@@ -78,7 +78,7 @@ fn bounded(bytes: usize, max: u32) -> u32 {
 
 async fn permits(semaphore: &Arc<Semaphore>, bytes: usize, max: u32) -> OwnedSemaphorePermit {
     let acquired = Arc::clone(semaphore).acquire_many_owned(bounded(bytes, max)).await;
-    acquired.expect("room is never closed")
+    acquired.expect("the semaphore is never closed")
 }
 
 #[cfg(test)]

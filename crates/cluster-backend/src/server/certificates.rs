@@ -23,7 +23,7 @@ const REMIND: Duration = Duration::from_secs(86_400);
 pub(super) fn keep(shared: Arc<Shared>, credentials: Arc<Credentials>) {
     for path in credentials.open_to_all() {
         let path = path.display();
-        tracing::warn!(%path, "every user of this machine can read this secret; take the right away with `chmod o-r`");
+        tracing::warn!(%path, "every user of this machine can read this secret; restrict it with `chmod o-r`");
     }
     check(&shared, &credentials);
     env::spawn(async move {
@@ -37,7 +37,7 @@ pub(super) fn keep(shared: Arc<Shared>, credentials: Arc<Credentials>) {
                     tracing::info!("the certificates have changed; new connections use the new ones");
                 }
                 Some(News::Refused(why)) => {
-                    tracing::warn!(%why, "the certificates have changed and cannot be used; the old ones go on");
+                    tracing::warn!(%why, "the certificates have changed and cannot be used; the old ones stay in use");
                 }
                 None => {}
             }

@@ -1,8 +1,8 @@
 //! The stream `Exchange`: carries many calls and replies at a time, with the replies in any order.
 //!
 //! Invariants:
-//! - A stream has at most [`CALLS_MAX`] calls in progress, and their bytes fit into the [room](crate::server::call_budget).
-//!   HTTP/2 flow control holds back the sender of further calls.
+//! - A stream has at most [`CALLS_MAX`] calls in progress, and their bytes fit into the
+//!   [budget](super::call_budget). HTTP/2 flow control holds back the sender of further calls.
 //! - Replies that are ready at the same time share a message of up to 1 MiB. No message is built before the
 //!   transport asks for it, so a client that does not read occupies the memory of one message at most.
 //! - A call that has reached its deadline is dropped, even if nobody reads the replies.
@@ -49,9 +49,10 @@ struct Work<A: CallHandler> {
     handler: A,
     incoming: Incoming,
     budget: StreamBudget,
-    /// The last message, while it waits for room.
+    /// The last message, while it waits for budget.
     entering: Option<Entering>,
-    /// The remaining calls of the present message in reverse order, and the room that all of its calls share.
+    /// The remaining calls of the present message in reverse order, and the reservation that all of its calls
+    /// share.
     waiting: Vec<Call>,
     held: Option<Arc<Reservation>>,
     running: FuturesUnordered<Pin<Box<dyn Future<Output = Reply> + Send>>>,
@@ -130,7 +131,7 @@ impl<A: CallHandler> Work<A> {
         }));
     }
 
-    /// Admits the waiting message if there is room now.
+    /// Admits the waiting message if the budget allows it now.
     fn enter(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if let Some(entering) = &mut self.entering {
             let held = ready!(entering.budget.as_mut().poll(context));
@@ -213,7 +214,8 @@ impl<A: CallHandler> Work<A> {
         (self.waiting, self.held, self.entering, self.kept) = (Vec::new(), None, None, None);
         self.running = FuturesUnordered::new();
         let text = format!(
-            "nothing could go on for {} seconds: answers were not read, or there was no room for calls",
+            "the stream made no progress for {} seconds: its answers were not read, or the node was at its \
+             limit of calls",
             unread_max.as_secs()
         );
         self.end(Some(Failure::new(FailureKind::Overloaded, text).into()));
@@ -249,7 +251,7 @@ fn fit_into_message(answer: Reply, is_write: bool) -> Reply {
         return answer;
     }
     let text =
-        format!("an answer of {bytes} bytes does not fit into a message: {REPLY_BYTES_MAX} are the limit");
+        format!("an answer of {bytes} bytes does not fit into a message: the limit is {REPLY_BYTES_MAX}");
     let failure = Failure { outcome_unknown: is_write, ..Failure::invalid(text) };
     reply_to(answer.number, reply::Kind::Failure(failure))
 }

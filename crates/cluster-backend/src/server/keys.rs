@@ -257,7 +257,7 @@ fn acquire_permit(
     limit: usize,
 ) -> Result<OwnedSemaphorePermit, Status> {
     Arc::clone(permits).try_acquire_owned().map_err(|_| {
-        let text = format!("this node has {limit} {what}, and takes no more");
+        let text = format!("this node is at its limit of {limit} {what}");
         Failure::new(FailureKind::Overloaded, text).into()
     })
 }
@@ -265,7 +265,7 @@ fn acquire_permit(
 /// A watch with the rights of its client.
 type Watching = ResponseStream<BoxStream<'static, Result<WatchResponse, Failure>>>;
 
-/// A stream, and its place among the limited number of streams.
+/// A stream, and its permit among the limited number of streams.
 pub(crate) struct ResponseStream<S> {
     stream: Pin<Box<S>>,
     _permit: OwnedSemaphorePermit,
@@ -293,10 +293,7 @@ fn operation(
 }
 
 fn wrong_reply_kind() -> Status {
-    Failure::malformed(
-        "the node answered with another kind of reply than it was asked for; this is a defect of the node",
-    )
-    .into()
+    Failure::malformed("the node answered with the wrong kind of reply; this is a defect of the node").into()
 }
 
 /// The client's timeout from the header `grpc-timeout`; 0 if there is none.

@@ -83,7 +83,7 @@ pub(crate) fn serve(shared: &Arc<Shared>, listener: TcpListener) -> Result<()> {
         let closed = async move { drop(closing.wait_for(|closing| *closing).await) };
         let served = server.serve_with_incoming_shutdown(connections, closed).await;
         if let Err(error) = served {
-            shared.fail(Error::new(ErrorKind::Io, format!("the node cannot serve any more: {error}")));
+            shared.fail(Error::new(ErrorKind::Io, format!("the node can no longer serve: {error}")));
         }
     });
     Ok(())
@@ -115,7 +115,7 @@ fn for_nodes(refusals: &Arc<Refusals>) -> impl Interceptor + Clone + use<> {
     move |request: Request<()>| {
         let Some(info) = request.extensions().get::<ConnectionInfo>() else { return Ok(request) };
         if info.side() == Side::Client {
-            let text = "only nodes call this service; they show a certificate of their own CA";
+            let text = "only nodes call this service; they present a certificate of their own CA";
             refusals.record(Reason::NotPermitted, Some(info.peer()), text);
             return Err(Status::permission_denied(text));
         }

@@ -1,5 +1,5 @@
-//! Scripts for members that answer but stay behind: set back to an older disk, refusing snapshots, or slow to
-//! apply. As in `scripted_tests`, each has to fail with its defect planted, and to pass without it.
+//! Scripts for members that answer but stay behind: restored from an older disk image, refusing snapshots, or
+//! slow to apply. As in `scripted_tests`, each has to fail with its defect planted, and to pass without it.
 
 use std::rc::Rc;
 
@@ -84,8 +84,8 @@ fn f28_a_follower_from_an_older_image_is_noticed_and_catches_up() {
     }
 }
 
-/// Only the leader and one follower had some writes. That follower was set back, and the leader was cut off. The
-/// two followers then elected one of themselves, and the writes were gone.
+/// Only the leader and one follower had some writes. That follower was restored from an older image, and the
+/// leader was cut off. The two followers then elected one of themselves, and the writes were gone.
 #[test]
 fn f20_f28_a_node_that_lost_entries_helps_to_elect_no_leader_without_them() {
     // The node with the longer log is the candidate.
@@ -117,7 +117,7 @@ fn f20_f28_a_node_that_lost_entries_helps_to_elect_no_leader_without_them() {
     }
 }
 
-/// Node 2 needs a snapshot, and has no room for it.
+/// Node 2 needs a snapshot, and has no space for it.
 async fn refuse_snapshots(leader: &Rc<Process>) {
     cut_only(&[(1, 2)]);
     write(leader, 5).await;

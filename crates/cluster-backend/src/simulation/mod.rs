@@ -7,7 +7,7 @@
 //! | `executor` | runs all tasks in a random order, and advances the time |
 //! | `process` | one run of a node, from its start to its end |
 //! | `clock`, `storage`, `network` | the hardware |
-//! | `tasks`, `timers`, `raft_runtime` | the seams for the node and for openraft |
+//! | `tasks`, `timers`, `raft_runtime` | the environment for the node and for openraft |
 //! | `cluster` | the machines, and a supervisor that restarts their nodes |
 //! | `plan` | the sizes, limits and kinds of faults of a seed |
 //! | `faults` | injects the faults |

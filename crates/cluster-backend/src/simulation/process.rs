@@ -70,7 +70,7 @@ impl Process {
 
     /// The error with which a real process would exit.
     pub(super) fn failure(&self) -> Option<Error> {
-        // A real node cannot be told to stop before it has started.
+        // A real node cannot be stopped before it has started.
         let is_stopping = self.node().is_some_and(|node| node.is_closing());
         self.start_error.borrow().clone().filter(|_| !is_stopping).or_else(|| self.node()?.failure())
     }

@@ -83,7 +83,7 @@ pub(crate) fn shares_every_value() -> bool {
     process().is_some_and(|process| process.storage.shares_every_value.get())
 }
 
-/// Stands in for the thread of the log: the next calls are written together, later, and once there is room.
+/// Stands in for the thread of the log: the next calls are written together, later, and once there is space.
 pub(crate) fn delay_writes(log: &RecordLog) {
     let Some(process) = process().filter(|process| !process.storage.is_log_held.replace(true)) else {
         return;

@@ -86,7 +86,7 @@ async fn ask(shared: &Shared, certainty: Certainty) -> Result<u64> {
     let mut client = peers::client(shared.channel(&leader.address)?);
     let answer = env::timeout(ANSWER_MAX, client.read_index(request)).await;
     let unavailable = |why: String| {
-        let text = format!("node {} at {}, which leads, does not answer: {why}", leader.id, leader.address);
+        let text = format!("the leader, node {} at {}, does not answer: {why}", leader.id, leader.address);
         Error::new(ErrorKind::Unavailable, text)
     };
     let answer = answer.map_err(|_| unavailable("in time".into()))?;

@@ -147,8 +147,8 @@ impl Shared {
                 return error;
             }
             let text = format!(
-                "this node is a member of a cluster, but what it has acknowledged is not all there: {error}. It must not vote again: \
-                 remove it from the cluster, and add an empty directory"
+                "this node is a member of a cluster, but some of its acknowledged data is missing: {error}. \
+                 It must not vote again: remove it from the cluster, and add an empty directory"
             );
             Error::new(ErrorKind::Damaged, text)
         })?;
@@ -156,7 +156,7 @@ impl Shared {
         Ok(group)
     }
 
-    /// Waits for a leader. After `limit`, returns what is known.
+    /// Waits for a leader, at most for `limit`.
     pub(crate) async fn leader(&self, limit: Duration) -> Result<Option<wire::LeaderHint>> {
         let group = self.group()?;
         let state = group.wait_for(limit, |state| state.leader.is_some()).await;
@@ -202,8 +202,8 @@ impl Differences {
         if first {
             tracing::error!(
                 node,
-                "the replica of this node holds other entries than the others {what}. Take it out with `pentad cluster remove {node}`, and add an \
-                 empty directory"
+                "the replica of this node differs from the others {what}. Remove the node with `pentad \
+                 cluster remove {node}`, and add an empty directory"
             );
         }
     }

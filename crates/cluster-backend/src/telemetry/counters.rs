@@ -34,11 +34,11 @@ pub(crate) struct Telemetry {
     pub(crate) snapshots: AtomicU64,
 }
 
-/// How many there are.
+/// The number of open things of one kind, such as connections.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Open(Arc<AtomicU64>);
 
-/// One of them. It is counted until it is dropped.
+/// Counts as one open thing until it is dropped.
 #[derive(Debug)]
 pub(crate) struct OpenGuard(Open);
 
@@ -49,7 +49,7 @@ impl Open {
         OpenGuard(self.clone())
     }
 
-    /// Their number now.
+    /// The present count.
     pub(crate) fn count(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }

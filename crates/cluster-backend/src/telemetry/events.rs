@@ -14,7 +14,7 @@ const TEXT_BYTES_MAX: usize = 1_000;
 pub(crate) enum Severity {
     /// For information.
     Info,
-    /// An operator should look.
+    /// An operator should check the node.
     Warning,
 }
 
@@ -38,7 +38,7 @@ impl Events {
         self.add(Severity::Info, text.into());
     }
 
-    /// Logs and keeps an event that an operator should look at.
+    /// Logs and keeps an event that an operator should check.
     pub(crate) fn warn(&self, text: impl Into<String>) {
         self.add(Severity::Warning, text.into());
     }

@@ -39,7 +39,7 @@ impl Warnings {
 mod tests {
     use super::*;
 
-    /// Regression: the leader logged two lines a second about a follower that was away.
+    /// Regression: the leader logged two lines per second about a follower that was away.
     #[test]
     fn f21_a_problem_is_logged_when_it_begins_and_when_it_changes() {
         let warnings = Warnings::default();

@@ -1,6 +1,6 @@
-//! The start of an encrypted connection: tells nodes from clients, and requests the right certificates.
+//! The start of an encrypted connection: separates nodes from clients, and requests the right certificates.
 //!
-//! Invariant: a peer counts as a node only if it presents a certificate of the nodes' CA. Nodes announce
+//! Invariant: a peer counts as a node only if it presents a certificate of the nodes' CA. Nodes identify
 //! themselves by their ALPN protocol, so clients are never asked for a certificate.
 
 use std::sync::Arc;
@@ -58,7 +58,7 @@ impl Handshakes {
         Self { credentials, refusal: REFUSAL, warnings: Warnings::default(), refusals }
     }
 
-    /// The same, with this answer to clients without TLS.
+    /// The same, with this response to clients without TLS.
     pub(crate) fn refusing_with(self, refusal: &'static [u8]) -> Self {
         Self { refusal, ..self }
     }
@@ -113,12 +113,12 @@ impl Handshakes {
             *side = Side::Node;
         }
         let config = self.credentials.incoming(*side == Side::Node);
-        let config = config.ok_or_else(|| io::Error::other("there is no certificate to show"))?;
+        let config = config.ok_or_else(|| io::Error::other("the node has no certificate to present"))?;
         hello.into_stream(config).await.map(Some)
     }
 }
 
-/// Tells a client without TLS why it is refused.
+/// Sends the reason for the refusal to a client without TLS.
 async fn refuse_plain(mut stream: TcpStream, refusal: &[u8]) -> io::Result<()> {
     stream.write_all(refusal).await?;
     stream.shutdown().await?;

@@ -62,7 +62,7 @@ pub(crate) fn incoming(
     encrypted.filter_map(async |connection| connection.transpose()).boxed()
 }
 
-/// The place of a connection, until it is closed.
+/// The permit and the count of a connection, until it is closed.
 type Slot = (OwnedSemaphorePermit, OpenGuard);
 
 /// The purpose of a connection. All its requests have this among their extensions.
@@ -113,7 +113,7 @@ impl ConnectionInfo {
         let Some(reserved) = &self.reserved else { return Ok(()) };
         reserved.has_client_request.store(true, Ordering::Relaxed);
         Err(Status::unavailable(
-            "as many clients are connected as this node takes; ask another one, or later",
+            "this node is at its limit of client connections; ask another node, or try again later",
         ))
     }
 }

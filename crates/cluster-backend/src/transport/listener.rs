@@ -1,4 +1,4 @@
-//! Accepts the connections of every protocol, as far as the node has room for them.
+//! Accepts the connections of every protocol, up to the limits of the node.
 //!
 //! Invariants:
 //! - Connections never take the last file descriptors of the process, because a node ends when it cannot open
@@ -55,12 +55,12 @@ impl Purpose {
 /// A listening socket with limits.
 pub(crate) struct Listener {
     incoming: TcpIncoming,
-    /// The free places for each purpose, in the order in which they are taken.
+    /// The free permits for each purpose, in the order in which they are taken.
     permits: Vec<(Purpose, Arc<Semaphore>)>,
     refusals: Arc<Refusals>,
 }
 
-/// A connection that has a place.
+/// A connection that has a permit.
 pub(crate) struct Accepted {
     pub(crate) stream: TcpStream,
     pub(crate) peer: SocketAddr,
@@ -78,7 +78,7 @@ impl Listener {
         Self { incoming, permits, refusals }
     }
 
-    /// The next connection that has a place. Closes all others immediately.
+    /// The next connection that gets a permit. Closes all others immediately.
     pub(crate) async fn accept(&mut self) -> Accepted {
         loop {
             match self.incoming.next().await.expect("a listener has no last connection") {
@@ -92,7 +92,7 @@ impl Listener {
                         Some(Errno::MFILE | Errno::NFILE) => {
                             self.refusals.record(Reason::Descriptors, None, &format!("{error}; {REMEDY}"));
                         }
-                        _ => tracing::warn!(%error, "cannot accept a connection; it is tried again"),
+                        _ => tracing::warn!(%error, "cannot accept a connection; retrying"),
                     }
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -117,7 +117,7 @@ impl Listener {
                 Reason::Descriptors,
                 format!("the node keeps the last of its {limit} file descriptors for its files; {REMEDY}"),
             ),
-            false => (Reason::ConnectionLimit, format!("{local} has as many connections as it takes")),
+            false => (Reason::ConnectionLimit, format!("{local} is at its limit of connections")),
         };
         self.refusals.record(reason, Some(peer), &why);
         None
@@ -146,18 +146,20 @@ fn descriptors_max() -> u64 {
 pub(crate) fn addresses_of(listen: &str, is_encrypted: bool) -> Result<Vec<SocketAddr>> {
     let refused =
         |why: String| Error::new(ErrorKind::InvalidInput, format!("cannot listen on {listen}: {why}"));
-    let resolved = listen.to_socket_addrs().map_err(|error| refused(format!("{error}; say host:port")))?;
+    let resolved =
+        listen.to_socket_addrs().map_err(|error| refused(format!("{error}; use the form host:port")))?;
     let addresses: Vec<SocketAddr> = resolved.collect();
     match addresses.iter().find(|address| !is_encrypted && !address.ip().is_loopback()) {
         None => Ok(addresses),
         Some(beyond) => Err(refused(format!(
-            "others reach {}, and without certificates (--certs) a node listens on 127.0.0.1 or [::1] only",
+            "other machines can reach {}, and without certificates (--certs) a node listens on 127.0.0.1 or \
+             [::1] only",
             beyond.ip()
         ))),
     }
 }
 
-/// Listens on an address of which other machines reach nothing without encryption.
+/// Binds a listener. Without encryption, the address must be a loopback address.
 pub(crate) fn listen_on(address: &str, is_encrypted: bool) -> Result<std::net::TcpListener> {
     bind(&addresses_of(address, is_encrypted)?)
 }

@@ -24,11 +24,11 @@ async fn f24_a_watch_beyond_the_limit_is_refused_until_one_ends() {
     let _second = keys.watch(WatchRequest::default()).await.unwrap();
     let refused = Failure::from(keys.watch(WatchRequest::default()).await.unwrap_err());
     assert_eq!(refused.kind(), FailureKind::Overloaded);
-    assert!(refused.message.contains("this node has 2 watches"), "{}", refused.message);
+    assert!(refused.message.contains("this node is at its limit of 2 watches"), "{}", refused.message);
     let healthy = Client::connect([node.address().unwrap().to_string()]).await.unwrap();
     healthy.put("k", "w").await.unwrap();
     drop(first);
-    until("there is room for another one", Duration::from_secs(20), async || {
+    until("another watch is accepted", Duration::from_secs(20), async || {
         keys.watch(WatchRequest::default()).await.is_ok()
     })
     .await;
@@ -52,7 +52,7 @@ async fn f24_a_connection_with_all_its_streams_waits_and_others_do_not() {
     }
     assert!(!waiting.is_finished(), "its connection has as many streams as it may have");
     drop(first);
-    let answered = tokio::time::timeout(Duration::from_secs(20), waiting).await.expect("there is room again");
+    let answered = tokio::time::timeout(Duration::from_secs(20), waiting).await.expect("a stream is free again");
     assert_eq!(answered.unwrap().unwrap().into_inner().value, Some(text("v")));
     node.shutdown().await;
 }

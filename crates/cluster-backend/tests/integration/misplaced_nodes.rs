@@ -80,7 +80,7 @@ async fn f23_watches_on_a_leader_that_is_removed_go_on_elsewhere() {
     .await;
     set(trio.node(1), "a", "1").await;
     for watch in &mut watches {
-        let event = tokio::time::timeout(SOON, watch.next()).await.expect("the commit is told");
+        let event = tokio::time::timeout(SOON, watch.next()).await.expect("the commit is reported");
         assert!(matches!(event, Some(Ok(WatchEvent::Commit(_)))), "{event:?}");
     }
 }

@@ -109,7 +109,7 @@ async fn f21_a_leader_that_reaches_nobody_commits_nothing_and_the_others_go_on()
     }
 }
 
-/// Regression: a leader tried to connect to a dead follower thousands of times a second, which took half a
+/// Regression: a leader tried to connect to a dead follower thousands of times per second, which took half a
 /// processor. openraft's pause comes with its first request, and the node did not wait for that before it
 /// connected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -132,7 +132,7 @@ async fn join_amid(fault: Option<Fault>) -> u64 {
     })
     .await;
     assert_eq!(second.status().snapshots_installed, 1, "it came by a snapshot");
-    assert!(front.fault.lock().unwrap().is_none(), "there was the trouble that there was to be");
+    assert!(front.fault.lock().unwrap().is_none(), "the fault was injected");
     second.shutdown().await;
     first.shutdown().await;
     front.carried.load(Ordering::Relaxed)

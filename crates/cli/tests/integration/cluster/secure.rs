@@ -148,7 +148,7 @@ fn certificates_are_replaced_while_nodes_run_and_bad_ones_are_not_taken() {
 
     let file = certs.path("node/server.crt");
     let good = fs::read_to_string(&file).unwrap();
-    let told = "cannot be used; the old ones go on";
+    let told = "cannot be used; the old ones stay in use";
     replace(&file, "this is no certificate\n");
     until("it is told", || cluster.nodes.iter().all(|node| node.log().contains(told)));
     let client = certs.client();

@@ -62,7 +62,7 @@ fn reading_and_writing_are_two_scopes() {
     ];
     let both = token(&[Scope::Read, Scope::Write], None, "");
     for fill in revealing {
-        assert!(allows(&writer, &write(fill)).is_err(), "the answer tells what is there");
+        assert!(allows(&writer, &write(fill)).is_err(), "the answer reveals the value");
         allows(&both, &write(fill)).unwrap();
     }
 }

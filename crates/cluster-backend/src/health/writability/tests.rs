@@ -39,7 +39,7 @@ fn f21_writes_need_a_leader_and_a_majority_of_the_voters() {
     assert!(reason(None, [true; 4]).contains("no leader"));
     assert!(
         reason(Some(2), [true, false, true, true])
-            .starts_with("node 2 at 10.0.0.2:7420, which led until now")
+            .starts_with("the last leader, node 2 at 10.0.0.2:7420, does not")
     );
 }
 

@@ -52,9 +52,9 @@ fn f24_texts_of_others_are_no_markup() {
 #[test]
 fn the_page_marks_a_replica_that_differs() {
     let page = render(&data(), "");
-    assert!(!page.contains("other data"));
+    assert!(!page.contains("differs from the other"));
     let page = render(&PageData { differing: vec![2], ..data() }, "");
-    assert_eq!(page.matches("<td>holds other data than the others").count(), 1, "{page}");
+    assert_eq!(page.matches("<td>differs from the other replicas").count(), 1, "{page}");
 }
 
 #[test]

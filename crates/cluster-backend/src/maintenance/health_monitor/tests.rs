@@ -21,7 +21,7 @@ fn texts(before: Option<&Observation>, now: &Observation) -> Vec<String> {
     differences(before, now).into_iter().map(|(_, text)| text).collect()
 }
 
-/// Regression: the leader logged two lines a second about a follower that was away.
+/// Regression: the leader logged two lines per second about a follower that was away.
 #[test]
 fn f21_a_lost_member_is_reported_once_and_so_is_its_return() {
     let well = observation(Some(1), 3, [None, Some(true), Some(true)]);
@@ -37,7 +37,7 @@ fn f21_elections_are_reported_with_their_winner() {
     let none = observation(None, 4, [None; 3]);
     let leads = observation(Some(1), 4, [None; 3]);
     assert_eq!(texts(None, &well), ["node 2 at 10.0.0.2:7420 leads, in term 3"]);
-    assert_eq!(texts(Some(&well), &none), ["no leader is known any more; the voters elect one"]);
+    assert_eq!(texts(Some(&well), &none), ["the leader is lost; the voters are electing a new one"]);
     assert_eq!(texts(Some(&none), &leads), ["this node leads, in term 4"]);
     let late = Observation { is_leaderless: true, ..none.clone() };
     assert_eq!(differences(Some(&none), &late)[0].0, Severity::Warning);
@@ -50,7 +50,7 @@ fn added_and_removed_members_are_reported() {
     let mut two = three.clone();
     two.members.remove(&3);
     assert_eq!(texts(Some(&two), &three), ["node 3 at 10.0.0.3:7420 is a member now"]);
-    assert_eq!(texts(Some(&three), &two), ["node 3 at 10.0.0.3:7420 is no member any more"]);
+    assert_eq!(texts(Some(&three), &two), ["node 3 at 10.0.0.3:7420 is no longer a member"]);
     let mut learns = three.clone();
     learns.members.get_mut(&3).unwrap().is_voter = false;
     assert_eq!(texts(Some(&learns), &three), ["node 3 at 10.0.0.3:7420 has caught up and is a voter now"]);
@@ -59,9 +59,9 @@ fn added_and_removed_members_are_reported() {
 #[test]
 fn f09_a_slow_disk_and_a_filling_disk_are_reported_once() {
     let well = observation(Some(1), 3, [None; 3]);
-    let ill = Observation { is_slow: true, scarce: Some("the disk fills up".into()), ..well.clone() };
+    let ill = Observation { is_slow: true, scarce: Some("the disk is filling up".into()), ..well.clone() };
     assert_eq!(texts(Some(&well), &ill).len(), 2);
-    let still = Observation { scarce: Some("the disk fills up more".into()), ..ill.clone() };
+    let still = Observation { scarce: Some("the disk is filling up more".into()), ..ill.clone() };
     assert_eq!(texts(Some(&ill), &still), [""; 0]);
     assert_eq!(texts(Some(&ill), &well), ["the disk is fast enough again"]);
 }
@@ -87,7 +87,7 @@ fn f28_a_member_that_stays_behind_is_reported_once() {
     let lagging = with(|current| current.is_lagging = true);
     assert_eq!(texts(Some(&well), &lagging), ["node 3 at 10.0.0.3:7420 lags more than 10 s behind"]);
     assert_eq!(texts(Some(&lagging), &well), ["node 3 at 10.0.0.3:7420 no longer lags"]);
-    let refusing = with(|current| current.refusal = Some("no room".into()));
+    let refusing = with(|current| current.refusal = Some("no space".into()));
     let set_back = with(|current| (current.log_losses, current.is_set_back) = (1, true));
     let stalled = Observation { stall: Some("writes wait".into()), ..well.clone() };
     for ill in [&lagging, &refusing, &set_back, &stalled] {

@@ -87,7 +87,7 @@ impl Group {
         if self.is_leader() { self.time.lead() } else { self.view.store().now().0 }
     }
 
-    /// The room on the disk of this node.
+    /// The disk space of this node.
     pub(crate) fn space(&self) -> &DiskSpace {
         self.directory.space()
     }
@@ -150,7 +150,9 @@ impl Group {
             _ => None,
         };
         let text = match &leader {
-            Some(leader) => format!("node {} at {} leads, not this one", leader.id, leader.address),
+            Some(leader) => {
+                format!("this node is not the leader; the leader is node {} at {}", leader.id, leader.address)
+            }
             None => "no leader is known at the moment".to_owned(),
         };
         Error::new(ErrorKind::NotLeader, text).with_leader(leader)
@@ -158,5 +160,5 @@ impl Group {
 }
 
 pub(in crate::raft) fn stopped(error: &dyn std::fmt::Display) -> Error {
-    Error::new(ErrorKind::Stopped, format!("the node takes no part in its cluster any more: {error}"))
+    Error::new(ErrorKind::Stopped, format!("the node no longer takes part in its cluster: {error}"))
 }

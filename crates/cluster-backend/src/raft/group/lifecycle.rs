@@ -92,7 +92,7 @@ impl Group {
             if snapshotter.newest_index() < log.purged() && !planted(Bug::SnapshotOlderThanPurge) {
                 match snapshotter.take().await {
                     Err(error) if error.kind() == ErrorKind::DiskFull => {
-                        tracing::warn!(%error, "cannot take the snapshot yet that others may need; it is tried again");
+                        tracing::warn!(%error, "cannot yet take the snapshot that other nodes may need; retrying");
                     }
                     taken => drop(taken?),
                 }
@@ -156,7 +156,7 @@ impl Group {
                 Ok(()) => Ok(()),
                 Err(RaftError::Fatal(error)) => Err(stopped(&error)),
                 Err(RaftError::APIError(error)) => {
-                    Err(Error::new(ErrorKind::Refused, format!("cannot begin the cluster: {error}")))
+                    Err(Error::new(ErrorKind::Refused, format!("cannot found the cluster: {error}")))
                 }
             }
         })
@@ -177,7 +177,7 @@ impl Group {
         Box::pin(async move {
             self.view.begin_ending();
             if let Err(error) = self.raft.shutdown().await {
-                tracing::warn!(%error, "the Raft group did not stop as it should");
+                tracing::warn!(%error, "the Raft group did not stop cleanly");
             }
             if env::timeout(CLOSE_MAX, self.view.closed()).await.is_err() {
                 tracing::warn!("the store was not closed in time");

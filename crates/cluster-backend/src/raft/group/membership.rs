@@ -87,8 +87,8 @@ impl Group {
                     made.unwrap_or_else(|_| Err(stopped(&"it is shutting down").with_unknown_outcome()))
                 }
                 Err(_) => {
-                    let text = "the change of the members is not decided in time: a majority of the voters does not answer. It takes place \
-                            when they do, unless another leader comes first";
+                    let text = "the membership change was not committed in time: a majority of the voters does not \
+                         answer. The change takes effect when they do, unless the leader changes first";
                     Err(Error::new(ErrorKind::TimedOut, text).with_unknown_outcome())
                 }
             }

@@ -43,7 +43,8 @@ impl Group {
             {
                 // The lease is measured by a clock that stops during suspension. The node may trust only
                 // confirmations that came after that.
-                let text = "the machine of the leader has slept, so its lease is not sure; ask for a linearizable read";
+                let text = "the machine of the leader was suspended, so its lease may have expired; ask for a \
+                     linearizable read";
                 return Err(Error::new(ErrorKind::LeaseNotHeld, text));
             }
             let option = match certainty {
@@ -56,7 +57,7 @@ impl Group {
                 // If one voter remains, it elects itself without waiting for the end of the lease.
                 Ok(_) if certainty == Certainty::Lease && self.is_leaving() => {
                     let text =
-                        "the leader is being removed, so its lease is not sure; ask for a linearizable read";
+                        "the leader is being removed, so its lease is not safe; ask for a linearizable read";
                     Err(Error::new(ErrorKind::LeaseNotHeld, text))
                 }
                 Ok(linearizer) => Ok(linearizer.read_log_id().index()),
@@ -67,7 +68,8 @@ impl Group {
                 Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(match certainty {
                     Certainty::Lease => Error::new(
                         ErrorKind::LeaseNotHeld,
-                        "the leader has not heard from a majority for so long that its lease is not sure; ask for a linearizable read",
+                        "the leader has not heard from a majority for so long that its lease may have \
+                         expired; ask for a linearizable read",
                     ),
                     Certainty::Confirmed => Error::new(
                         ErrorKind::Unavailable,
@@ -78,7 +80,7 @@ impl Group {
         })
     }
 
-    /// Tells the other nodes at once that an entry is committed, because a reader waits for it there.
+    /// Notifies the other nodes at once that an entry is committed, because a reader waits for it there.
     pub(crate) fn notify_commit(&self, index: u64) {
         self.log.commit_notices.expedite(index);
     }

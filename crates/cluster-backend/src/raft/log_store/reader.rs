@@ -109,7 +109,7 @@ impl LogStore {
             found => {
                 let text = match found {
                     Some((first, _)) => format!("is purged; the log begins with {first}"),
-                    None => "is not there any more".to_owned(),
+                    None => "no longer exists".to_owned(),
                 };
                 let text = format!("entry {} of the Raft log {text}", range.start);
                 Some(Err(io::Error::new(io::ErrorKind::NotFound, text)))

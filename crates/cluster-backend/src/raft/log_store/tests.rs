@@ -90,7 +90,7 @@ async fn f20_a_purge_that_was_cut_off_is_finished_by_the_next_open() {
     let disk = SimDisk::new(1);
     let mut store = open(&disk);
     append(&mut store, entries(1, 0..9)).await.unwrap();
-    // Fail the second write: the first is the id, the second the floor.
+    // Fail the second write: the first is the id, the second the purge.
     disk.inject(Fault::error(Op::Write, 2, io::ErrorKind::Other));
     store.purge(id(1, 5)).await.unwrap();
     assert!(append(&mut store, entries(1, 9..10)).await.is_err());

@@ -32,7 +32,7 @@ struct Events {
     awaited: Option<u64>,
 }
 
-/// The part of the log that a request tells its receiver about.
+/// The part of the log that a request covers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Coverage {
     pub(in crate::raft) last: u64,
@@ -76,7 +76,7 @@ impl CommitNotices {
     }
 }
 
-/// Waits until the request after the one that `coverage` this is worth sending.
+/// Waits until the request after the one with this `coverage` is worth sending.
 async fn until_due(events: &mut watch::Receiver<Events>, coverage: Coverage) {
     let is_urgent =
         |events: &Events| events.appended > Some(coverage.last) || events.awaited > coverage.committed;

@@ -66,8 +66,8 @@ impl Group {
     }
 
     fn fits(&self, header: Option<&wire::PeerHeader>) -> Result<(), String> {
-        let header = header.ok_or("the message does not say who sends it")?;
-        let from = header.from.as_ref().ok_or("the message does not say who sends it")?;
+        let header = header.ok_or("the message names no sender")?;
+        let from = header.from.as_ref().ok_or("the message names no sender")?;
         let me = self.me.now();
         if from.cluster_id != me.cluster_id {
             return Err(format!("node {} at {} belongs to another cluster", from.node_id, from.address));
@@ -83,7 +83,7 @@ impl Group {
         }
         if from.node_id == me.node_id {
             return Err(format!(
-                "the node at {} says that it is this node: is its directory a copy?",
+                "the node at {} claims to be this node: is its directory a copy?",
                 from.address
             ));
         }
@@ -107,7 +107,7 @@ impl Group {
         if self.addresses.now(from.node_id, &member.address) != from.address {
             self.addresses.claim(from.node_id, &from.address);
             return Err(format!(
-                "node {} is at {}, and another one at {} says that it is the same: is its directory a copy?",
+                "node {} is at {}, and another one at {} claims to be the same node: is its directory a copy?",
                 from.node_id, member.address, from.address
             ));
         }
@@ -166,8 +166,9 @@ impl Group {
         Box::pin(answers.chain(last))
     }
 
-    /// Ends the group if the leader's log contradicts the applied entries. This happens when a node was set back
-    /// and voted before anybody could notice. openraft would take the two logs for equal.
+    /// Ends the group if the leader's log contradicts the applied entries. This happens when a node was
+    /// restored from an older image and voted before anybody could notice. openraft would take the two logs
+    /// for equal.
     fn check_history(&self, request: &AppendEntriesRequest<Types>) -> Result<()> {
         let Some(applied) = self.view.progress().applied else { return Ok(()) };
         let entries = request.entries.iter().map(|entry| entry.log_id);
@@ -202,7 +203,7 @@ impl Group {
         })
     }
 
-    /// Tells whether this node would grant a vote.
+    /// Returns whether this node would grant a vote.
     pub(crate) fn pre_vote(&self, message: wire::VoteRequest) -> BoxFuture<'_, Result<wire::VoteResponse>> {
         Box::pin(async move {
             let request = self.vote_request(message)?;
@@ -231,7 +232,7 @@ impl Group {
         self.check(message.header.as_ref())?;
         // A leader that transfers its leadership holds no lease any more.
         if env::now() < self.silent_until && !message.leadership_transfer {
-            let text = "the node was started just now, and may have promised a leader not to vote yet";
+            let text = "the node has just started, and may have promised a leader not to vote yet";
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
         let last_log_id = LogId::optional(message.last_log_id)?;
@@ -240,7 +241,7 @@ impl Group {
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
         Ok(VoteRequest {
-            vote: Vote::required(message.vote, "a request for a vote has none")?,
+            vote: Vote::required(message.vote, "a vote request has no vote")?,
             last_log_id,
             leadership_transfer: message.leadership_transfer || planted(Bug::LeaseWithoutVoteRefusal),
         })
@@ -262,7 +263,7 @@ impl Group {
     /// The number of bytes present of each file of a snapshot.
     pub(crate) async fn snapshot_state(&self, message: wire::SnapshotStateRequest) -> Result<Vec<u64>> {
         self.check(message.header.as_ref())?;
-        let meta = message.meta.ok_or(Malformed("a snapshot is not described"))?;
+        let meta = message.meta.ok_or(Malformed("a snapshot has no metadata"))?;
         let directory = Arc::clone(&self.directory);
         blocking(move || Ok(Incoming::open(directory, meta, message.files)?.state())).await
     }
@@ -274,11 +275,11 @@ impl Group {
     ) -> BoxFuture<'_, Result<wire::RaftVote>> {
         Box::pin(async move {
             let Some(Part::Start(start)) = next(&mut chunks).await? else {
-                return Err(Malformed("a snapshot does not begin as it should").into());
+                return Err(Malformed("a snapshot lacks its first message").into());
             };
             self.check(start.header.as_ref())?;
             let vote = Vote::required(start.vote, "a snapshot has no vote")?;
-            let meta = start.meta.ok_or(Malformed("a snapshot is not described"))?;
+            let meta = start.meta.ok_or(Malformed("a snapshot has no metadata"))?;
             let directory = Arc::clone(&self.directory);
             let mut incoming = blocking(move || Incoming::open(directory, meta, start.files)).await?;
             loop {
@@ -293,7 +294,7 @@ impl Group {
                     }
                     Some(Part::Start(_)) => return Err(Malformed("a snapshot begins twice").into()),
                     None => {
-                        return Err(Error::new(ErrorKind::Unavailable, "the snapshot did not arrive whole"));
+                        return Err(Error::new(ErrorKind::Unavailable, "the snapshot is incomplete"));
                     }
                 }
             }

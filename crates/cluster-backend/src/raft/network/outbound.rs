@@ -117,7 +117,7 @@ impl PeerLink {
             }
         }
         if status.code() == Code::Unavailable {
-            // The node may return as a newer version, or with room on its disk.
+            // The node may return as a newer version, or with free disk space.
             self.network.followers.forget_refusal(self.target.0);
         }
         match status.code() {
@@ -217,7 +217,7 @@ impl RaftNetworkV2<Types> for PeerLink {
     {
         Box::pin(async move {
             // openraft pauses after failures before it provides the first request. Wait for that request
-            // before connecting: otherwise a dead node would be dialled thousands of times a second.
+            // before connecting: otherwise a dead node would be dialled thousands of times per second.
             let answer_max = option.soft_ttl() * ANSWER_TIMES;
             let mut input = input;
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
@@ -325,7 +325,7 @@ impl RaftNetworkV2<Types> for PeerLink {
             Err(Unsent::Failed(status)) => {
                 if self.network.warnings.should_log(&about, "it did not arrive") {
                     let (node, error) = (self.target.0, status.message());
-                    tracing::warn!(node, error, "a snapshot did not arrive; it is sent again until it does");
+                    tracing::warn!(node, error, "a snapshot did not arrive; retrying");
                 }
                 return Err(self.failed(&status).into());
             }
@@ -380,7 +380,7 @@ fn append_message(
 
 fn append_answer(message: wire::AppendResponse) -> Answer {
     use wire::append_response::Result as Outcome;
-    let nothing = Malformed("an answer to an append says nothing");
+    let nothing = Malformed("an answer to an append has no result");
     Ok(match message.result.ok_or_else(|| malformed(&nothing))? {
         Outcome::Matched(matched) => Ok(LogId::optional(matched.through).map_err(|error| malformed(&error))?),
         Outcome::Conflict(at) if planted(Bug::ConflictCountsAsMatch) => Ok(LogId::from_wire(at).ok()),

@@ -14,7 +14,7 @@ use futures_util::{Stream, StreamExt as _, stream};
 
 use crate::planted::{Bug, planted};
 
-/// A sound stream has a few empty requests in a row, which announce commits.
+/// A sound stream has a few empty requests in a row, which report commits.
 const EMPTY_IN_A_ROW_MAX: usize = 32;
 
 /// The requests of one stream that have no answer yet. Clones share them.

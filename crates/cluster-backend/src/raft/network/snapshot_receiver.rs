@@ -37,10 +37,10 @@ impl Incoming {
     ) -> Result<Self> {
         let name = meta.snapshot_id.clone();
         if !is_name(&name) {
-            return Err(refused("the snapshot has no name of ours"));
+            return Err(refused("the name of the snapshot is invalid"));
         }
         if files.is_empty() || files.len() > FILES_MAX {
-            return Err(refused("a snapshot is made of one file at least, and of fewer than these"));
+            return Err(refused("the snapshot has no files, or too many"));
         }
         for file in &files {
             let parts: Vec<&str> = file.name.split('/').collect();
@@ -76,14 +76,14 @@ impl Incoming {
     /// [`ErrorKind::InvalidInput`] if the chunk is not the next one, or was damaged in transfer.
     pub(in crate::raft) fn write(&mut self, chunk: &wire::SnapshotData) -> Result<()> {
         if crc32fast::hash(&chunk.bytes) != chunk.checksum {
-            return Err(refused("a chunk of the snapshot does not have its checksum"));
+            return Err(refused("a chunk of the snapshot fails its checksum"));
         }
         let number = usize::try_from(chunk.file).unwrap_or(usize::MAX);
         let file =
             self.files.get(number).ok_or_else(|| refused("a chunk belongs to no file of the snapshot"))?;
         let end = chunk.offset.checked_add(chunk.bytes.len() as u64);
         if end.is_none_or(|end| end > file.bytes) {
-            return Err(refused("a chunk lies behind the end of its file"));
+            return Err(refused("a chunk extends beyond the end of its file"));
         }
         let path = self.path(file);
         let failed = |error: std::io::Error| Error::io(format!("write {}", path.display()), &error);
@@ -143,11 +143,11 @@ impl Incoming {
                 total += read as u64;
             }
             if total != file.bytes {
-                return Err(refused("a file of the snapshot did not arrive whole"));
+                return Err(refused("a file of the snapshot is incomplete"));
             }
         }
         if hasher.finalize() != checksum {
-            return Err(refused("the snapshot is not what was sent"));
+            return Err(refused("the snapshot fails its checksum"));
         }
         Ok(())
     }

@@ -65,7 +65,7 @@ pub(in crate::raft) async fn send(
     tracing::info!(
         bytes,
         there = present.iter().sum::<u64>(),
-        "a snapshot is sent, but for what is there of it"
+        "sending the parts of a snapshot that the receiver lacks"
     );
     let start = wire::SnapshotStart {
         header: Some(header),
@@ -78,7 +78,7 @@ pub(in crate::raft) async fn send(
         Reading { snapshot: Arc::clone(snapshot), files, present, chunks, hasher: crc32fast::Hasher::new() };
     env::spawn(async move {
         if let Err(error) = reading.run(start).await {
-            tracing::warn!(%error, "cannot read a snapshot that is to be sent");
+            tracing::warn!(%error, "cannot read a snapshot for sending");
         }
     });
     let receipt = client.snapshot(ReceiverStream::new(receiver)).await?.into_inner();

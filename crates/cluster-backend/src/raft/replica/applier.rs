@@ -1,7 +1,7 @@
 //! The thread that applies entries and installs snapshots from other nodes.
 //!
 //! Invariants: jobs run one at a time, in the order in which openraft submits them. On a full disk a job
-//! waits for room, and all later ones wait behind it. After a failed job no other one runs: the node stops,
+//! waits for space, and all later ones wait behind it. After a failed job no other one runs: the node stops,
 //! and its log has the reason.
 
 use std::io;
@@ -188,7 +188,7 @@ fn as_snapshot(files: Arc<SnapshotFiles>) -> Snapshot {
 }
 
 fn stopped() -> io::Error {
-    io::Error::other("the state machine has stopped; the log of the node says why")
+    io::Error::other("the state machine has stopped; see the log of the node")
 }
 
 struct Worker {
@@ -233,7 +233,7 @@ impl Worker {
         self.close();
     }
 
-    /// Performs a job. Returns the rest of it if that has to wait for room on the disk.
+    /// Performs a job. Returns the rest of it if that has to wait for disk space.
     fn perform(&mut self, job: Job) -> Option<Job> {
         let (result, done) = match job {
             Job::Apply(mut entries, done) => {
@@ -284,7 +284,8 @@ impl Worker {
         // This cancels a snapshot in progress, so that the store can be closed.
         self.view.fail();
         if let Err(error) = self.machine.store().close() {
-            tracing::warn!(%error, "the store of the state machine was not closed cleanly; its log makes up for it");
+            tracing::warn!(%error, "the store of the state machine was not closed cleanly; the Raft log will replay the \
+                 missing entries");
         }
         self.view.close();
     }
@@ -295,10 +296,10 @@ impl Worker {
         let full = full.filter(|_| !self.view.is_ending() && !done.is_closed());
         match full {
             Some(error) if !self.was_full => {
-                tracing::error!(%error, "the disk is full: this node stays behind until there is room");
+                tracing::error!(%error, "the disk is full: this node lags behind until space is free");
             }
             None if self.was_full && attempt.is_ok() => {
-                tracing::info!("there is room on the disk again; this node goes on");
+                tracing::info!("the disk has free space again; this node continues");
             }
             _ => {}
         }
@@ -346,7 +347,7 @@ impl Worker {
         tracing::info!(index = files.meta.last_log_id.map(|id| id.index), store = %path.display(), "a snapshot was installed");
         match SnapshotFiles::adopt(&self.group, files) {
             Ok(files) => self.snapshotter.keep(files),
-            Err(error) => tracing::warn!(%error, "the snapshot is not kept for others"),
+            Err(error) => tracing::warn!(%error, "cannot keep the snapshot for other nodes"),
         }
     }
 }
@@ -354,7 +355,7 @@ impl Worker {
 /// Removes a store after a snapshot has replaced it. Readers of the old store can finish.
 fn discard(group: &GroupDirectory, old: &Machine) {
     if let Err(error) = old.store().close() {
-        tracing::warn!(%error, "the store before the snapshot was not closed cleanly; it is removed all the same");
+        tracing::warn!(%error, "the store before the snapshot was not closed cleanly; it is removed anyway");
     }
     group.discard_store(old.store());
 }

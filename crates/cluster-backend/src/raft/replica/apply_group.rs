@@ -6,7 +6,7 @@
 //!   entry is applied alone.
 //! - A full disk refuses all of them or none. A store accepts deletes when it already refuses puts, and an
 //!   entry must not be applied before its predecessor. Puts and deletes are therefore not mixed, and all
-//!   entries of a run fit into one group of the store.
+//!   entries of an apply group fit into one group of the store.
 
 use std::io;
 
@@ -22,10 +22,10 @@ use crate::command::{StagedValues, batch_of};
 use crate::error::{Error, ErrorKind};
 use crate::raft::types::{Command, CommandResult, Entry, LogId};
 
-/// Maximum bytes of commands in a run, if it has more than one.
+/// Maximum bytes of commands in an apply group, if it has more than one.
 const COMMAND_BYTES_MAX: usize = 4 << 20;
-/// Maximum bytes of a run as the store counts them. A group of the store has at most 8 MiB; the difference
-/// leaves room for the entries that leave the table of requests.
+/// Maximum bytes of an apply group as the store counts them. A group of the store has at most 8 MiB; the
+/// difference leaves space for the entries that leave the table of requests.
 const GROUP_BYTES_MAX: usize = 6 << 20;
 /// Upper bounds for the overhead that the store counts for a commit and for each of its entries.
 const COMMIT_BYTES: usize = 2_048;
@@ -35,7 +35,7 @@ const OPERATIONS_MAX: usize = 10_000;
 /// An upper bound for the result of such a write, which has only numbers.
 const RESULT_BYTES_MAX: u64 = 128;
 
-/// The size and kind of the present run.
+/// The size and kind of the present apply group.
 #[derive(Default)]
 struct ApplyGroup {
     command_bytes: usize,
@@ -44,7 +44,7 @@ struct ApplyGroup {
 }
 
 impl ApplyGroup {
-    /// Adds the command if it fits into the run. The first one always does.
+    /// Adds the command if it fits into the apply group. The first one always does.
     fn try_add(&mut self, command: &wire::Command) -> bool {
         let Some(Kind::Write(write)) = &command.kind else { return false };
         let is_delete =
@@ -65,7 +65,7 @@ impl ApplyGroup {
     }
 }
 
-/// An entry of the run whose outcome is not known yet.
+/// An entry of the apply group whose outcome is not known yet.
 struct Planned {
     log_id: LogId,
     request: Option<RequestKey>,
@@ -140,7 +140,7 @@ impl Machine {
         let Some(Kind::Write(write)) = &command.kind else { return None };
         let request = request_of(command).ok()?;
         let is_new = |(key, _): &(RequestKey, u64)| {
-            // An eviction for want of bytes would depend on the lengths of the earlier results.
+            // An eviction because of the byte limit would depend on the lengths of the earlier results.
             self.requests.lookup(key) == RequestStatus::New && self.requests.has_bytes_for(RESULT_BYTES_MAX)
         };
         if !is_plain(write) || !request.as_ref().is_none_or(is_new) {
@@ -158,7 +158,7 @@ impl Machine {
         }
         if self.is_extended {
             tail.offsets = tail.offsets.record(&mut batch, tail.last, write);
-            // A delete may take no sequence, but a run of deletes records no offsets.
+            // A delete may take no sequence, but a group of deletes records no offsets.
             tail.last += u64::from(write.always || !write.operations.is_empty());
         }
         add_entry(&mut batch, entry, command, request.as_ref(), None);

@@ -71,7 +71,7 @@ impl GroupDirectory {
         Ok(Arc::new(Self { path, options, next_store: AtomicU64::new(last + 1), space, ballast }))
     }
 
-    /// The room on the disk of this directory.
+    /// The disk space of this directory.
     pub(crate) fn space(&self) -> &DiskSpace {
         &self.space
     }

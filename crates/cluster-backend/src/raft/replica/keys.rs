@@ -54,12 +54,12 @@ pub(super) fn request_of(name: &[u8]) -> Option<RequestKey> {
     Some((*client, u64::from_be_bytes(number.try_into().ok()?)))
 }
 
-/// The name of the entry for a floor.
+/// The name of the entry for a watermark.
 pub(super) fn watermark_entry(client: &[u8; CLIENT_BYTES]) -> Vec<u8> {
     [WATERMARKS, client].concat()
 }
 
-/// The client of a floor entry; `None` if the name has another form.
+/// The client of a watermark entry; `None` if the name has another form.
 pub(super) fn watermark_of(name: &[u8]) -> Option<[u8; CLIENT_BYTES]> {
     name.strip_prefix(WATERMARKS)?.try_into().ok()
 }
@@ -98,7 +98,7 @@ impl RequestRecord {
     }
 }
 
-/// The value of a floor entry.
+/// The value of a watermark entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WatermarkRecord {
     pub(super) index: u64,

@@ -6,7 +6,7 @@
 //!   commit; a replay finds them and creates no others.
 //! - The result of an entry and the resulting store depend only on the log up to that entry, never on a clock
 //!   or the disk. An error of the disk is therefore never a result. A full disk has written nothing, so the
-//!   same entry is applied again when there is room. Every other disk error ends the node.
+//!   same entry is applied again when there is space. Every other disk error ends the node.
 
 use std::io;
 
@@ -96,7 +96,8 @@ impl Machine {
     pub(super) fn apply(&mut self, entry: &Entry) -> io::Result<CommandResult> {
         let next = self.applied.map_or(0, |applied| applied.index + 1);
         if entry.log_id.index != next {
-            let text = format!("entry {} came, and entry {next} is to be applied next", entry.log_id.index);
+            let text =
+                format!("received entry {}, but entry {next} must be applied next", entry.log_id.index);
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         let result = match &entry.payload {
@@ -142,12 +143,13 @@ impl Machine {
                     return Ok(first);
                 }
                 RequestStatus::Settled => {
-                    let text =
-                        "the request was answered before, and its client said that it would not repeat it";
+                    let text = "the request was answered before, and its client has declared that it will not \
+                         repeat it";
                     return self.forgotten(entry, command, text);
                 }
                 RequestStatus::Forgotten => {
-                    let text = "so many requests came since that it cannot be told whether this one was applied before";
+                    let text = "the node has evicted this request from its table, and cannot determine whether it \
+                         was applied before";
                     return self.forgotten(entry, command, text);
                 }
             },
@@ -181,7 +183,7 @@ impl Machine {
                         return Err(fatal(error));
                     }
                     // The prune is committed. The next prune, or the next start, drops these batches too.
-                    tracing::warn!(%error, "old batches are not given up yet");
+                    tracing::warn!(%error, "cannot prune old batches yet");
                 }
                 Ok(result)
             }
@@ -261,8 +263,7 @@ impl Machine {
     /// The result that a request got when it was applied.
     fn first_result(&self, key: &RequestKey) -> io::Result<command_result::Result> {
         let lost = || {
-            let text =
-                format!("{}: the result of a request is not what was written", self.store.path().display());
+            let text = format!("{}: the stored result of a request is damaged", self.store.path().display());
             io::Error::new(io::ErrorKind::InvalidData, text)
         };
         let value = self.store.get_system(keys::request_entry(key)).map_err(|error| fatal(error.into()))?;
@@ -279,7 +280,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Drops the batches below the floor.
+    /// Drops the batches below the retention watermark.
     fn prune(&self) -> Result<()> {
         if self.store.oldest_batch().is_some_and(|oldest| oldest.0 < self.retention_watermark) {
             self.store.prune(Sequence(self.retention_watermark))?;
@@ -317,7 +318,7 @@ pub(super) fn meta_of(store: &Store) -> Result<SnapshotMeta> {
         None => None,
         Some(bytes) => {
             let id = wire::LogId::decode(&*bytes)
-                .map_err(|_| damaged(store, "what was applied last cannot be told"))?;
+                .map_err(|_| damaged(store, "the last applied entry cannot be read"))?;
             Some(LogId::from_wire(id).map_err(|error| damaged(store, error.0))?)
         }
     };
@@ -404,7 +405,7 @@ pub(in crate::raft) fn used_level(store: &Store) -> Result<u64> {
 
 fn number(store: &Store, key: &[u8]) -> Result<u64> {
     let Some(bytes) = store.get_system(key)? else { return Ok(0) };
-    keys::number_of(&bytes).ok_or_else(|| damaged(store, "a number of the state machine is not one"))
+    keys::number_of(&bytes).ok_or_else(|| damaged(store, "a stored number of the state machine is invalid"))
 }
 
 pub(super) fn fatal(error: Error) -> io::Error {

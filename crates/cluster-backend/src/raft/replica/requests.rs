@@ -4,8 +4,8 @@
 //! - The table depends only on the log, so it is equal on all nodes with the same entries. It also depends
 //!   only on the stored entries, so it is equal after a restart.
 //! - Its rows and bytes are limited. The oldest requests in the log are evicted first. An eviction leaves a
-//!   *floor*: no request of that client up to the highest evicted number is applied any more, because it may
-//!   have been applied before. The number of floors is limited too.
+//!   *watermark*: no request of that client up to the highest evicted number is applied any more, because it
+//!   may have been applied before. The number of watermarks is limited too.
 //! - The store has the results. Memory has only the clients, numbers, positions and lengths.
 
 pub(crate) mod eviction;
@@ -23,7 +23,7 @@ use super::keys::{CLIENT_BYTES, RequestKey, RequestRecord, WatermarkRecord, requ
 pub(super) struct Limits {
     pub(super) rows: usize,
     pub(super) bytes: u64,
-    /// Maximum number of clients with a floor, with or without rows.
+    /// Maximum number of clients with a watermark, with or without rows.
     pub(super) watermarks: usize,
 }
 
@@ -49,7 +49,7 @@ type ClientId = [u8; CLIENT_BYTES];
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Client {
     rows: BTreeMap<u64, Row>,
-    /// The highest `settled_below` of the rows, including evicted ones that left a higher floor.
+    /// The highest `settled_below` of the rows, including evicted ones that left a higher watermark.
     settled_below: u64,
     watermark: Option<WatermarkRecord>,
 }
@@ -73,13 +73,13 @@ pub(super) struct Requests {
     clients: BTreeMap<ClientId, Client>,
     /// The request of each row, by the index of its entry.
     by_index: BTreeMap<u64, RequestKey>,
-    /// The client of each floor, by the index of the entry whose eviction set the floor.
+    /// The client of each watermark, by the index of the entry whose eviction set the watermark.
     watermarks: BTreeMap<u64, ClientId>,
     bytes: u64,
 }
 
 impl Requests {
-    /// Loads the table from the system entries for requests and floors. Ignores entries with other names.
+    /// Loads the table from the system entries for requests and watermarks. Ignores entries with other names.
     pub(super) fn load(
         rows: impl IntoIterator<Item = (Bytes, Bytes)>,
         watermarks: impl IntoIterator<Item = (Bytes, Bytes)>,
@@ -149,7 +149,7 @@ impl Requests {
             }
         }
         if eviction.is_watermark_settled() {
-            // The new row implies the floor.
+            // The new row implies the watermark.
             self.drop_watermark(&key.0);
         }
         self.insert(key, row);

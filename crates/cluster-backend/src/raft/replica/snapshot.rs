@@ -150,7 +150,7 @@ impl SnapshotFiles {
         let sized = files.into_iter().map(|name| {
             let path = root.join(&name);
             let found = path.length();
-            let bytes = found.map_err(|error| Error::io(format!("look at {}", path.display()), &error))?;
+            let bytes = found.map_err(|error| Error::io(format!("inspect {}", path.display()), &error))?;
             // The Raft log may still write to a linked segment, or cut its unwritten end.
             let bytes = linked_length(&name).map_or(bytes, |length| length.min(bytes));
             Ok(wire::SnapshotFile { name, bytes })
@@ -238,7 +238,7 @@ impl Prepared {
         let mut prepared = Self { machine: None, path, is_taken: false };
         let machine = Machine::load(group.open_store(&prepared.path, false)?)?;
         if machine.applied() != meta.last_log_id || *machine.membership() != meta.last_membership {
-            let text = "the snapshot is of another entry, or has other members, than its sender says";
+            let text = "the last entry or the members of the snapshot differ from its metadata";
             return Err(Error::new(ErrorKind::Damaged, text));
         }
         prepared.machine = Some(machine);

@@ -21,7 +21,7 @@ use crate::error::{Error, ErrorKind, Result};
 const UPLOADS_MAX: u64 = 10_000;
 /// One commit removes all pieces of an upload.
 const PIECES_MAX: u64 = 1 << 19;
-/// The longest batch, and room for its framing and its conditions.
+/// The longest batch, plus its framing and its conditions.
 const WRITE_BYTES_MAX: u64 = BATCH_BYTES_MAX + (256 << 20);
 /// Each draft holds a file and 2 MiB of memory.
 const DRAFTS_MAX: usize = 16;
@@ -255,7 +255,7 @@ fn check(measure: &str, actual: u64, limit: u64) -> Result<()> {
 }
 
 fn missing() -> Error {
-    let text = "the cluster does not have the upload: it was committed or discarded, or it had no step for five \
-                minutes; nothing was written";
+    let text = "the cluster does not have the upload: it was committed or discarded, or it was idle for five \
+         minutes; nothing was written";
     Error::new(ErrorKind::InvalidInput, text)
 }

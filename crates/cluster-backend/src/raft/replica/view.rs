@@ -44,7 +44,7 @@ pub(crate) struct View {
     membership: Mutex<(StoredMembership, u64)>,
     /// Bytes of the commands applied since the last snapshot.
     unsaved_bytes: AtomicU64,
-    /// Whether the group is stopping, so that nothing waits for room on the disk any more.
+    /// Whether the group is stopping, so that nothing waits for disk space any more.
     is_ending: AtomicBool,
 }
 
@@ -78,7 +78,7 @@ impl View {
         self.progress.subscribe()
     }
 
-    /// Stops the applying thread from waiting for room on the disk.
+    /// Stops the applying thread from waiting for disk space.
     pub(crate) fn begin_ending(&self) {
         self.is_ending.store(true, Ordering::Relaxed);
     }
@@ -133,7 +133,7 @@ impl View {
             Ok(progress) if done(&progress) => Ok(()),
             _ => Err(Error::new(
                 ErrorKind::Stopped,
-                "the node has stopped applying what the cluster decides; see its log",
+                "the node has stopped applying committed entries; see its log",
             )),
         }
     }

@@ -68,13 +68,13 @@ async fn f24_a_message_waits_until_the_budget_allows_it() {
     let mut work = work(budget);
     let mut context = Context::from_waker(Waker::noop());
     work.take(message(MESSAGE));
-    assert!(work.poll_next(&mut context).is_pending() && work.running.is_empty(), "there is no room");
+    assert!(work.poll_next(&mut context).is_pending() && work.running.is_empty(), "the budget is used up");
     drop(held);
     assert!(work.poll_next(&mut context).is_pending() && work.running.len() == 1);
     assert!(work.budget.try_take(MESSAGE).is_none(), "the call holds what it takes");
 }
 
-/// Regression: a client that sent calls and never read the replies held its room for ever, and blocked
+/// Regression: a client that sent calls and never read the replies held its budget for ever, and blocked
 /// everybody else.
 #[tokio::test]
 async fn f24_calls_with_unread_answers_release_their_budget() {

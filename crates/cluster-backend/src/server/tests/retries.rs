@@ -151,6 +151,6 @@ async fn f19_f23_a_change_of_the_members_whose_connection_breaks_is_asked_for_on
     super::server::until("it is asked for", async || server.removals.load(Ordering::Relaxed) > 0).await;
     server.kill();
     let failure = removing.await.unwrap().unwrap_err();
-    assert!(failure.outcome_unknown && failure.to_string().contains("look at the members"), "{failure}");
+    assert!(failure.outcome_unknown && failure.to_string().contains("check the members"), "{failure}");
     assert_eq!(server.removals.load(Ordering::Relaxed), 1);
 }

@@ -13,7 +13,7 @@ use super::server::Server;
 
 async fn next(watch: &mut Watch) -> WatchEvent {
     let event = tokio::time::timeout(Duration::from_secs(20), watch.next()).await;
-    event.expect("something is told").expect("the watch goes on").expect("nothing is wrong")
+    event.expect("an event arrives").expect("the watch goes on").expect("nothing is wrong")
 }
 
 async fn next_commit(watch: &mut Watch) -> (u64, usize) {
@@ -21,7 +21,7 @@ async fn next_commit(watch: &mut Watch) -> (u64, usize) {
         match next(watch).await {
             WatchEvent::Commit(commit) => return (commit.sequence, commit.changes.len()),
             WatchEvent::Watching(_) => {}
-            other => panic!("told {other:?}"),
+            other => panic!("got {other:?}"),
         }
     }
 }

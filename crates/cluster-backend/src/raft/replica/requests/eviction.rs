@@ -1,7 +1,7 @@
 //! The rows that leave the table of requests, and the store, together with the next applied request.
 //!
-//! Invariant: an evicted row leaves a floor above its number in the same commit. A settled row needs no
-//! floor, because the new row of its client implies it.
+//! Invariant: an evicted row leaves a watermark above its number in the same commit. A settled row needs no
+//! watermark, because the new row of its client implies it.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +17,9 @@ const ENTRIES_FEW: usize = 64;
 pub(in crate::raft::replica) struct Eviction {
     rows: Vec<RequestKey>,
     raised: BTreeMap<ClientId, WatermarkRecord>,
-    /// Clients whose floors are dropped for want of room.
+    /// Clients whose watermarks are dropped because the table was full.
     dropped: Vec<ClientId>,
-    /// The client of the new request, if the request settles the client's floor.
+    /// The client of the new request, if the request settles the client's watermark.
     settled: Option<ClientId>,
 }
 
@@ -59,7 +59,7 @@ impl Eviction {
         }
     }
 
-    /// Drops the oldest floors until the rest fit. The raised ones are newer than all others.
+    /// Drops the oldest watermarks until the rest fit. The raised ones are newer than all others.
     fn drop_oldest_watermarks(&mut self, table: &Requests) {
         let is_new = |client: &&ClientId| table.watermark(client).is_none();
         let mut count = table.watermarks.len() + self.raised.keys().filter(is_new).count();
@@ -103,7 +103,7 @@ impl Eviction {
         self.settled.is_some()
     }
 
-    /// All clients that lose a row or a floor.
+    /// All clients that lose a row or a watermark.
     pub(super) fn clients(&self) -> impl Iterator<Item = &ClientId> {
         self.rows.iter().map(|(client, _)| client).chain(&self.dropped)
     }

@@ -1,4 +1,4 @@
-//! Tests of a disk that is full while entries are applied, and has room again later.
+//! Tests of a disk that is full while entries are applied, and has space again later.
 
 use pentad_engine::Options;
 use pentad_engine::seams::sim::{SimClock, SimDisk, SimRandom};
