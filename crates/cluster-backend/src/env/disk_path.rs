@@ -9,7 +9,7 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use pentad_engine::seams::{Access, Disk, Environment, File, Lock, LockMode, PathKind};
+use pentad_engine::env::{Access, Disk, Environment, File, Lock, LockMode, PathKind};
 
 use crate::error::{Error, Result};
 use crate::planted::{Bug, planted};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub(crate) use openraft::impls::TokioRuntime as RaftRuntime;
-use pentad_engine::seams::Environment;
+use pentad_engine::env::Environment;
 pub(crate) use tokio::task::{JoinHandle, spawn_blocking};
 pub(crate) use tokio::time::Interval;
 use tokio::time::{Instant, MissedTickBehavior};

@@ -17,7 +17,7 @@ pub(crate) fn removed(node: &wire::NodeIdentity) -> String {
 
 /// The membership status, as other nodes report it.
 #[derive(Debug, Default)]
-pub(super) struct MembershipStatus {
+pub(crate) struct MembershipStatus {
     is_removed: watch::Sender<bool>,
     /// A member of another cluster that takes this node for a member of its own.
     pub(crate) claim: watch::Sender<Option<Claim>>,

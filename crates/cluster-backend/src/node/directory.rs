@@ -12,7 +12,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use pentad_engine::seams::{Lock, is_incidental};
+use pentad_engine::env::{Lock, is_incidental};
 
 use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};

@@ -41,7 +41,7 @@ impl Clock {
 #[derive(Debug)]
 pub(super) struct EngineClock;
 
-impl pentad_engine::seams::Clock for EngineClock {
+impl pentad_engine::env::Clock for EngineClock {
     fn wall_ns(&self) -> u64 {
         here().clock.read().wall_ns
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_engine::Retention;
-use pentad_engine::seams::sim::SimDisk;
+use pentad_engine::env::sim::SimDisk;
 
 use super::clock::Clock;
 use super::executor::{MS, below, chance, count, fail, here, pick};

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 
 use futures_util::future::LocalBoxFuture;
-use pentad_engine::seams::sim::Rng;
+use pentad_engine::env::sim::Rng;
 
 use super::process::Process;
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use pentad_client::wire;
-use pentad_engine::seams::sim::{self, Op};
+use pentad_engine::env::sim::{self, Op};
 
 use super::cluster::{MACHINES_MAX, cluster, on_node};
 use super::executor::{MS, below, chance, count, pick, time_ns};

@@ -3,7 +3,7 @@
 //! Each seed uses only some kinds of faults, so that these come often enough to meet each other. The limits
 //! are small, so that a short run reaches them.
 
-use pentad_engine::seams::sim::Rng;
+use pentad_engine::env::sim::Rng;
 
 use super::executor::MS;
 use super::faults::Fault;

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use futures_util::FutureExt;
 use pentad_engine::RecordLog;
-use pentad_engine::seams::sim::SimDisk;
+use pentad_engine::env::sim::SimDisk;
 
 use super::executor::{self, MS, below, here, process};
 use super::timers::pass;

@@ -11,7 +11,7 @@ use crate::random;
 
 /// The node in its role as a client of its cluster.
 #[derive(Debug)]
-pub(super) struct RequestIds {
+pub(crate) struct RequestIds {
     client: Bytes,
     numbers: Mutex<Numbers>,
 }

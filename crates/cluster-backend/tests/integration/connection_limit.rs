@@ -19,7 +19,7 @@ async fn f24_nodes_that_are_full_of_clients_before_they_find_each_other_elect_a_
     trio.agree().await;
     (0..3).for_each(|number| trio.kill(number));
     // The clients connect as soon as the nodes listen, with a few more connections than allowed.
-    let crowds = [1, 2].map(|number| {
+    let client_groups = [1, 2].map(|number| {
         let address = trio.address(number);
         tokio::spawn(async move {
             let mut idle_clients = Vec::new();
@@ -44,7 +44,7 @@ async fn f24_nodes_that_are_full_of_clients_before_they_find_each_other_elect_a_
     .await;
     set(trio.node(1), "after", "2").await;
     assert_eq!(get(trio.node(2), "before").await.as_deref(), Some("1"));
-    for idle_clients in crowds {
+    for idle_clients in client_groups {
         assert!(idle_clients.await.unwrap().len() >= CONNECTIONS, "they were there all the time");
     }
 }

@@ -52,7 +52,8 @@ async fn f24_a_connection_with_all_its_streams_waits_and_others_do_not() {
     }
     assert!(!waiting.is_finished(), "its connection has as many streams as it may have");
     drop(first);
-    let answered = tokio::time::timeout(Duration::from_secs(20), waiting).await.expect("a stream is free again");
+    let answered =
+        tokio::time::timeout(Duration::from_secs(20), waiting).await.expect("a stream is free again");
     assert_eq!(answered.unwrap().unwrap().into_inner().value, Some(text("v")));
     node.shutdown().await;
 }

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use pentad_engine::seams::Environment;
-use pentad_engine::seams::sim::{SimClock, SimDisk, SimRandom};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{SimClock, SimDisk, SimRandom};
 use pentad_engine::{ErrorKind, RecordLogOptions};
 
 use super::LogStore;

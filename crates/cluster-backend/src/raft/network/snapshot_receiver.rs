@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use pentad_client::wire;
-use pentad_engine::seams::File;
+use pentad_engine::env::File;
 
 use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};

@@ -46,7 +46,7 @@ impl From<Status> for Unsent {
 }
 
 /// Sends `snapshot`. Returns the vote of the receiver after it has installed the snapshot.
-pub(in crate::raft) async fn send(
+pub(super) async fn send(
     mut client: PeerClient<Channel>,
     header: wire::PeerHeader,
     vote: &Vote,

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use pentad_engine::seams::{Environment, StoppedClock};
+use pentad_engine::env::{Environment, StoppedClock};
 use pentad_engine::{Durability, Options, Retention, Store};
 
 use crate::disk::{Ballast, DiskSpace};

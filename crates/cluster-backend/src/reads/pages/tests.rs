@@ -118,10 +118,10 @@ fn a_token_is_good_on_every_replica() {
 #[test]
 fn f17_pages_of_one_view_pass_over_what_came_later_and_what_had_expired_before() {
     let directory = tempfile::tempdir().unwrap();
-    let clock = pentad_engine::seams::sim::SimClock::new(1_000_000_000);
-    let environment = pentad_engine::seams::Environment {
+    let clock = pentad_engine::env::sim::SimClock::new(1_000_000_000);
+    let environment = pentad_engine::env::Environment {
         clock: Arc::new(clock.clone()),
-        ..pentad_engine::seams::Environment::real()
+        ..pentad_engine::env::Environment::real()
     };
     let store = Options::new().environment(environment).open(directory.path().join("store")).unwrap();
     for key in ["a", "c", "e"] {

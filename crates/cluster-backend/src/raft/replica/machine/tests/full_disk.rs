@@ -1,8 +1,8 @@
 //! Tests of a disk that is full while entries are applied, and has space again later.
 
 use pentad_engine::Options;
-use pentad_engine::seams::sim::{SimClock, SimDisk, SimRandom};
-use pentad_engine::seams::{Environment, StoppedClock};
+use pentad_engine::env::sim::{SimClock, SimDisk, SimRandom};
+use pentad_engine::env::{Environment, StoppedClock};
 
 use super::*;
 use crate::raft::cause::kind_of;
