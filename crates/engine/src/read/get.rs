@@ -15,6 +15,7 @@ use crate::env::will_read_entry;
 use crate::error::Result;
 use crate::format::address::Address;
 use crate::format::keyspace::{Keyspace, key_hash};
+use crate::format::space::Space;
 use crate::index::{
     Entry, LogReader, Newest, PendingLookup, RangeTombstoneSet, VersionKind, View, Visibility,
 };
@@ -242,10 +243,14 @@ impl<'a> PointReader<'a> {
     ) -> Option<T> {
         let Self { state, keyspace, .. } = self;
         let ranges = state.index.range_tombstones();
-        state.index.see_newest(keyspace.keys(), &keyspace.full(key), keyspace.mixed(hash), |_, entry| {
+        if keyspace.is_own() {
+            let read = |_, entry: &Entry<'_>| read(entry, self.key_exists(entry, &ranges));
+            return state.index.see_newest(Space::Keys, key, hash, read);
+        }
+        state.index.see_newest(Space::Named, &keyspace.full(key), keyspace.mixed(hash), |_, entry| {
             // Checked after the entry: if the namespace exists now, it existed then.
-            let has_keyspace = || keyspace.is_own() || state.namespaces.is_visible(keyspace, self.commits());
-            read(entry, self.key_exists(entry, &ranges).filter(|_| has_keyspace()))
+            let has_namespace = || state.namespaces.is_visible(keyspace, self.commits());
+            read(entry, self.key_exists(entry, &ranges).filter(|_| has_namespace()))
         })
     }
 
