@@ -44,7 +44,7 @@ impl Shared {
             Ok(Ok(Some(state))) => Ok(state.snapshot),
             Ok(Err(error)) => Err(error),
             Ok(Ok(None)) | Err(_) => {
-                let text = "no snapshot was taken yet; it may wait for a compaction, or see the log of the node \
+                let text = "no snapshot was taken yet; it may wait for a compaction. See the log of the node \
                      for the cause";
                 Err(Error::new(ErrorKind::TimedOut, text))
             }

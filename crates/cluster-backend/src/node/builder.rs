@@ -75,7 +75,8 @@ impl NodeBuilder {
     }
 
     /// Serves HTTP at `address` (`host:port`): `/metrics` for Prometheus, `/livez`, `/readyz`, and a status
-    /// page at `/`. Port 0 takes a free port; see [`Node::http_address`]. Off by default.
+    /// page at `/`. Port 0 takes a free port; see [`Node::http_address`](crate::Node::http_address).
+    /// Off by default.
     ///
     /// These pages change nothing and contain no keys or values. But everyone who can reach the address sees
     /// the members and their load.
@@ -243,14 +244,15 @@ impl NodeBuilder {
         self
     }
 
-    /// See [`Options::compression`]. Nodes may differ in it, but all must know the option, because snapshots
+    /// See [`Options::compression`](pentad_engine::Options::compression).
+    /// Nodes may differ in it, but all must know the option, because snapshots
     /// carry compressed values. The Raft log is not compressed.
     pub fn compression(mut self, compression: Compression) -> Self {
         self.compression = compression;
         self
     }
 
-    /// See [`Options::index_memory_bytes`].
+    /// See [`Options::index_memory_bytes`](pentad_engine::Options::index_memory_bytes).
     pub fn index_memory_bytes(mut self, bytes: u64) -> Self {
         self.index_memory_bytes = Some(bytes);
         self
