@@ -22,7 +22,6 @@ use crate::log::feature_flags::{Feature, FeatureFlags};
 use crate::log::segment::Segment;
 use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::numbers::{LogOffset, SegmentId};
-use crate::write::batch::{Payload, PayloadSource};
 
 /// The part of a shared segment that may be garbage is one in this many bytes.
 const GARBAGE_DIVISOR: u64 = 8;
@@ -163,19 +162,8 @@ impl SharedRecord {
         &self.bytes
     }
 
-    /// A value to put. `part` should be a slice of [`SharedRecord::bytes`] that begins at a multiple of 8
-    /// bytes.
-    ///
-    /// The store copies any other value. It also copies if it cannot link the segment, if it compresses, or
-    /// if it aligns values to 64 bytes. Readers see no difference.
-    pub fn part(&self, part: &Bytes) -> Payload<'static> {
-        let Some(start) = self.start_of(part) else { return part.into() };
-        let value = SharedValue { segment: Arc::clone(&self.segment), start, bytes: part.clone() };
-        Payload(PayloadSource::Shared(Box::new(value)))
-    }
-
     /// The offset of `part` in the segment, if an entry can refer to it there.
-    fn start_of(&self, part: &[u8]) -> Option<u32> {
+    pub(crate) fn start_of(&self, part: &[u8]) -> Option<u32> {
         let skipped = part.as_ptr().addr().checked_sub(self.bytes.as_ptr().addr())?;
         let is_inside = !part.is_empty() && skipped.checked_add(part.len())? <= self.bytes.len();
         let start =

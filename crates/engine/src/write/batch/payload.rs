@@ -1,8 +1,10 @@
 //! The bytes of a value to be written, in the forms that callers have.
 
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
 
-use crate::record_log::share::SharedValue;
+use crate::record_log::share::{SharedValue, SharedRecord};
 use crate::value::Value;
 use crate::write::stream::StagedStream;
 
@@ -137,4 +139,18 @@ impl From<StagedStream> for Payload<'_> {
     fn from(stream: StagedStream) -> Self {
         Self(PayloadSource::Stream(stream))
     }
+}
+
+impl SharedRecord {
+    /// A value to put. `part` should be a slice of [`SharedRecord::bytes`] that begins at a multiple of 8
+    /// bytes.
+    ///
+    /// The store copies any other value. It also copies if it cannot link the segment, if it compresses, or
+    /// if it aligns values to 64 bytes. Readers see no difference.
+    pub fn part(&self, part: &Bytes) -> Payload<'static> {
+        let Some(start) = self.start_of(part) else { return part.into() };
+        let value = SharedValue { segment: Arc::clone(&self.segment), start, bytes: part.clone() };
+        Payload(PayloadSource::Shared(Box::new(value)))
+    }
+
 }
