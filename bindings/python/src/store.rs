@@ -300,7 +300,7 @@ impl Store {
 
     /// The names of all namespaces.
     fn namespaces(&self, py: Python<'_>) -> PyResult<Vec<String>> {
-        Ok(py.detach(|| wait(self.handle.keyspace()?.namespaces()))?.names)
+        Ok(py.detach(|| wait(self.handle.keyspace()?.namespaces(Consistency::Linearizable)))?.names)
     }
 
     /// Drops a namespace with all its keys, and returns whether it existed.

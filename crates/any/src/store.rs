@@ -249,7 +249,7 @@ impl Store {
 
     /// The names of all namespaces, in order. Fails if damage may hide some of them.
     pub fn namespaces(&self) -> Result<Vec<String>> {
-        let namespaces = wait(self.keyspace().namespaces())?;
+        let namespaces = wait(self.keyspace().namespaces(Linearizable))?;
         namespaces.fault.map_or(Ok(namespaces.names), |fault| Err(Error::new(ErrorKind::Damaged, fault)))
     }
 

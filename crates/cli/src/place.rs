@@ -45,6 +45,14 @@ impl Place {
         self.store.as_ref().map(Store::path)
     }
 
+    /// The consistency of the verb's reads.
+    pub(crate) fn consistency(&self) -> Consistency {
+        match self.at {
+            At::Now(consistency) => consistency,
+            At::Commit(_) => Consistency::Linearizable,
+        }
+    }
+
     /// The namespace `name`, in the same view if one is held. `create` allows a new namespace.
     pub(crate) fn part(&self, name: &str, create: bool) -> Result<Self> {
         let absent = || self.not_found("namespace", name.as_bytes());
@@ -54,7 +62,9 @@ impl Place {
             ("", false) => return Err(absent()),
             _ => {}
         }
-        let keyspace = wait(self.namespace(name, create))?.ok_or_else(absent)?;
+        let found =
+            if create { self.namespace(name, true) } else { self.find_namespace(name, self.consistency()) };
+        let keyspace = wait(found)?.ok_or_else(absent)?;
         let store = self.store.as_ref().map(|store| store.find_namespace(name)).transpose()?.flatten();
         let mut part = Self::new(keyspace, self.shown.clone(), store, self.at);
         if let Some(view) = self.view.get() {
@@ -84,11 +94,7 @@ impl Place {
 
     /// The current size of the keyspace, at the consistency level that the user chose.
     pub(crate) fn extent(&self) -> Result<Status> {
-        let consistency = match self.at {
-            At::Now(consistency) => consistency,
-            At::Commit(_) => Consistency::Linearizable,
-        };
-        Ok(wait(self.status(consistency))?)
+        Ok(wait(self.status(self.consistency()))?)
     }
 
     /// The failure for a missing key or namespace.

@@ -237,8 +237,17 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// namespace if `create` is set, which takes no sequence, and returns `None` for it otherwise.
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>>;
 
+    /// The namespace `name`, if a read with this consistency finds it.
+    async fn find_namespace(
+        &self,
+        name: &str,
+        _consistency: Consistency,
+    ) -> Result<Option<Arc<dyn Keyspace>>> {
+        self.namespace(name, false).await
+    }
+
     /// The namespaces of the store.
-    async fn namespaces(&self) -> Result<Namespaces>;
+    async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces>;
 
     /// The members and the leader.
     async fn members(&self) -> Result<Members> {

@@ -170,7 +170,7 @@ impl Keyspace for Directory {
         Ok(found.map(|store| Arc::new(Self::with_limits(store, self.limits)) as _))
     }
 
-    async fn namespaces(&self) -> Result<Namespaces> {
+    async fn namespaces(&self, _: Consistency) -> Result<Namespaces> {
         Ok(Namespaces { names: self.store.namespaces(), fault: self.store.stats().namespaces_fault })
     }
 

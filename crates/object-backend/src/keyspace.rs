@@ -212,8 +212,8 @@ impl Keyspace for Bucket {
         Ok(found.map(|space| Arc::new(Self { name: name.to_owned(), space, ..self.clone() }) as _))
     }
 
-    async fn namespaces(&self) -> Result<Namespaces> {
-        let view = self.root(Consistency::Linearizable).await?;
+    async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces> {
+        let view = self.root(consistency).await?;
         Ok(Namespaces { names: self.store.around(view.namespaces()).await?, fault: None })
     }
 

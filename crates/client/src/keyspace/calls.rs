@@ -61,23 +61,31 @@ pub async fn status(caller: impl Caller, name: &str, consistency: Consistency) -
     })
 }
 
-/// Whether the namespace `name` exists, after it was created if `create` is set.
-pub async fn has_namespace(caller: impl Caller, name: &str, create: bool) -> Result<bool> {
+/// Whether the namespace `name` exists.
+pub async fn has_namespace(caller: impl Caller, name: &str, consistency: Consistency) -> Result<bool> {
     if name.is_empty() {
         return Ok(true);
     }
     // Every token that covers a part of the namespace may read no key of it.
-    match Keys::new(&caller).in_namespace(name).get_many(Vec::new()).await {
+    match Keys::new(caller).reading(consistency.into()).in_namespace(name).get_many(Vec::new()).await {
         Ok(_) => Ok(true),
-        Err(failure) if failure.kind() != FailureKind::KeyNotFound => Err(failure.into()),
-        Err(_) if create => Ok(Keys::new(&caller).make_namespace(name).await.map(|()| true)?),
-        Err(_) => Ok(false),
+        Err(failure) if failure.kind() == FailureKind::KeyNotFound => Ok(false),
+        Err(failure) => Err(failure.into()),
     }
 }
 
+/// Creates the namespace `name`, unless it exists.
+pub async fn ensure_namespace(caller: impl Caller, name: &str) -> Result<()> {
+    if !has_namespace(&caller, name, Consistency::Linearizable).await? {
+        Keys::new(&caller).make_namespace(name).await?;
+    }
+    Ok(())
+}
+
 /// [`Keyspace::namespaces`](pentad_keyspace::Keyspace::namespaces).
-pub async fn namespaces(caller: impl Caller) -> Result<Namespaces> {
-    let wire::NamespacesResponse { names, fault, .. } = Keys::new(caller).namespaces().await?;
+pub async fn namespaces(caller: impl Caller, consistency: Consistency) -> Result<Namespaces> {
+    let wire::NamespacesResponse { names, fault, .. } =
+        Keys::new(caller).reading(consistency.into()).namespaces().await?;
     Ok(Namespaces { names, fault })
 }
 

@@ -209,12 +209,24 @@ impl Keyspace for Remote {
     }
 
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
-        let exists = calls::has_namespace(self.client()?, name, create).await?;
+        if !create {
+            return self.find_namespace(name, Consistency::Linearizable).await;
+        }
+        calls::ensure_namespace(self.client()?, name).await?;
+        Ok(Some(Arc::new(Self { name: name.to_owned(), ..self.clone() })))
+    }
+
+    async fn find_namespace(
+        &self,
+        name: &str,
+        consistency: Consistency,
+    ) -> Result<Option<Arc<dyn Keyspace>>> {
+        let exists = calls::has_namespace(self.client()?, name, consistency).await?;
         Ok(exists.then(|| Arc::new(Self { name: name.to_owned(), ..self.clone() }) as _))
     }
 
-    async fn namespaces(&self) -> Result<Namespaces> {
-        calls::namespaces(self.client()?).await
+    async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces> {
+        calls::namespaces(self.client()?, consistency).await
     }
 
     async fn members(&self) -> Result<Members> {

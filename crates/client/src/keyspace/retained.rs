@@ -163,7 +163,7 @@ impl View for Retained {
     }
 
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
-        let exists = has_namespace(&self.client, name, false).await?;
+        let exists = has_namespace(&self.client, name, self.consistency).await?;
         Ok(exists.then(|| Arc::new(Self { name: name.to_owned(), ..self.clone() }) as _))
     }
 }

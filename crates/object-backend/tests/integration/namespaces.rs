@@ -46,7 +46,7 @@ fn one_batch_writes_to_namespaces_that_stay_apart_after_a_restart() {
 
     let writer = stores.open(&place).keyspace();
     for own in [&writer, &stores.open_reader(&place).keyspace()] {
-        assert_eq!(wait(own.namespaces()).unwrap().names, ["a", "b"]);
+        assert_eq!(wait(own.namespaces(Consistency::Linearizable)).unwrap().names, ["a", "b"]);
         let (a, b) = (namespace(&**own, "a"), namespace(&**own, "b"));
         let pairs = vec![("k".into(), "a".into()), (longest.clone(), "last".into())];
         assert_eq!(rows(&*a, false), pairs);
@@ -108,5 +108,5 @@ fn only_the_first_namespace_raises_the_format() {
     assert_eq!(marker(), "Pentad store on object storage, format 1\n");
     namespace(&*own, "n");
     assert_eq!(marker(), "Pentad store on object storage, format 2\n");
-    assert_eq!(wait(reader.namespaces()).unwrap().names, ["n"]);
+    assert_eq!(wait(reader.namespaces(Consistency::Linearizable)).unwrap().names, ["n"]);
 }

@@ -125,7 +125,7 @@ const INCOMPLETE: &str = "the target is incomplete; repeat the command with --fo
 /// The namespaces of `place`, or none unless `is_whole`. The tokens of one cluster must not open another one.
 fn names_of(place: &Place, is_whole: bool) -> Result<Vec<String>> {
     let Namespaces { mut names, fault } =
-        if is_whole { wait(place.namespaces())? } else { Namespaces::default() };
+        if is_whole { wait(place.namespaces(place.consistency()))? } else { Namespaces::default() };
     names.retain(|name| name != TOKENS);
     fault.map_or(Ok(names), |fault| Err(Failure::Damage(fault)))
 }

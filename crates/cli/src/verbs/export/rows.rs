@@ -71,7 +71,7 @@ pub(super) fn write_rows(
 impl Export<'_> {
     fn write_all(&mut self, place: &Place, all_namespaces: bool) -> Result<()> {
         let Namespaces { names, fault } =
-            if all_namespaces { wait(place.namespaces())? } else { Namespaces::default() };
+            if all_namespaces { wait(place.namespaces(place.consistency()))? } else { Namespaces::default() };
         if let Some(fault) = fault {
             self.exported.leave_out(Failure::Damage(fault), self.policy, self.progress)?;
         }

@@ -66,7 +66,11 @@ fn export(
             let sequence = place.held()?.sequence();
             let exported = write(place)?;
             let omits_others = global.namespace().is_none() && !arguments.all_namespaces;
-            let others = if omits_others { wait(place.namespaces())? } else { Namespaces::default() };
+            let others = if omits_others {
+                wait(place.namespaces(place.consistency()))?
+            } else {
+                Namespaces::default()
+            };
             Ok((exported, sequence, others))
         })?;
     // If the rows go to standard output, nothing else may be written there.

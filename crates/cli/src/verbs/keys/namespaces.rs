@@ -19,7 +19,7 @@ pub(crate) fn run(global: &Global, arguments: &NamespacesArgs) -> Result<()> {
 
 fn list(global: &Global) -> Result<()> {
     let Namespaces { names, fault } =
-        session::open(global, Access::Read, |place| Ok(wait(place.namespaces())?))?;
+        session::open(global, Access::Read, |place| Ok(wait(place.namespaces(place.consistency()))?))?;
     if let Some(fault) = fault {
         warn(&fault);
     }

@@ -37,7 +37,7 @@ pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
 /// The statistics that every backend has.
 fn of_keyspace(place: &Place) -> Result<(Vec<String>, Value)> {
     let Status { sequence, oldest_commit, oldest_view, entries } = place.extent()?;
-    let fault = match wait(place.namespaces()) {
+    let fault = match wait(place.namespaces(place.consistency())) {
         // A token for one namespace cannot list the others.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
         namespaces => namespaces?.fault,

@@ -307,9 +307,11 @@ fn f25_a_cluster_is_backed_up_while_it_writes_and_comes_back_when_all_is_lost() 
     );
 }
 
+/// An export once listed the namespaces with a linearizable read, and so failed without a majority.
 #[test]
 fn f21_a_minority_is_read_when_that_is_asked_for() {
     let mut processes = Processes::three();
+    done(processes.pentad(&["put", "inner", "w", "--namespace", "n"]));
     done(processes.pentad(&["put", "k", "v"]));
     until("all have it", || {
         processes
@@ -322,5 +324,10 @@ fn f21_a_minority_is_read_when_that_is_asked_for() {
     let alone = &processes.nodes[2].address;
     assert_eq!(done(pentad_at(alone, &["get", "k", "--consistency", "eventual"])), "v");
     assert_eq!(done(pentad_at(alone, &["scan", "--consistency", "eventual"])), "k\tv\n");
+    let eventual =
+        |arguments: &[&str]| done(pentad_at(alone, &[arguments, &["--consistency", "eventual"]].concat()));
+    assert_eq!(eventual(&["get", "inner", "--namespace", "n"]), "w");
+    assert_eq!(eventual(&["export", "-"]).lines().count(), 1);
+    assert!(eventual(&["export", "-", "--all-namespaces"]).contains("inner"));
     assert_eq!(pentad_at(alone, &["get", "k"]).status.code(), Some(3));
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::record_log::share::{SharedValue, SharedRecord};
+use crate::record_log::share::{SharedRecord, SharedValue};
 use crate::value::Value;
 use crate::write::stream::StagedStream;
 
@@ -152,5 +152,4 @@ impl SharedRecord {
         let value = SharedValue { segment: Arc::clone(&self.segment), start, bytes: part.clone() };
         Payload(PayloadSource::Shared(Box::new(value)))
     }
-
 }
