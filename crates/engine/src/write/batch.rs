@@ -19,7 +19,6 @@ use crate::options::Durability;
 
 pub(crate) use self::operation::{Content, Contents, Held, Operation, Span, StoreKeyspace, SystemValue};
 pub use self::payload::Payload;
-pub(crate) use self::payload::PayloadSource;
 pub(crate) use self::reads::{RangeCondition, Reads, is_between};
 
 /// When an entry expires.
