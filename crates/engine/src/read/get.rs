@@ -190,10 +190,15 @@ impl<'a> PointReader<'a> {
         let reader = Self { state, keyspace, view };
         let mut read = Some(read);
         let mut once = |found: Found<'_>| read.take().map(|read| read(found));
-        let answer = reader.with_newest(key, hash, |entry, exists| match exists? {
-            true => reader.verified(entry).map(&mut once),
-            false => Some(None),
-        });
+        let answer = reader.with_newest(
+            key,
+            hash,
+            #[inline(always)]
+            |entry, exists| match exists? {
+                true => reader.verified(entry).map(&mut once),
+                false => Some(None),
+            },
+        );
         match answer {
             None => reader.absent(),
             Some(Some(answer)) => Ok(answer),
