@@ -5,8 +5,8 @@ use std::alloc::System;
 
 use cap::Cap;
 
-/// An input has at most a few KiB, so whoever asks for more has believed a length; the process then aborts with the input
-/// at hand.
+/// An input has at most a few KiB. A larger allocation means that a decoder trusted a length, so the process
+/// aborts and the fuzzer saves the input.
 #[global_allocator]
 static HEAP: Cap<System> = Cap::new(System, 256 << 20);
 

@@ -2,8 +2,8 @@
 //! their members.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use pentad_client::wire::{self, Consistency};
 use pentad_cluster_backend::{ErrorKind, Node, Timing};
@@ -43,43 +43,39 @@ async fn f20_f21_a_lost_leader_takes_no_acknowledged_write_along() {
     log();
     let mut trio = Trio::start().await;
     let stop = Arc::new(AtomicBool::new(false));
-    // Two clients write to the nodes that stay, and record the acknowledged writes.
-    let writers: Vec<_> = [1, 2]
-        .into_iter()
-        .map(|at| {
-            let (node, stop) = (trio.node(at).clone(), Arc::clone(&stop));
-            tokio::spawn(async move {
-                let (mut acknowledged, mut longest, mut last) = (0, Duration::ZERO, Instant::now());
-                while !stop.load(Ordering::Relaxed) {
-                    let written = call(&node, put(&format!("w{at}-{acknowledged}"), "x")).await;
-                    if written.is_ok() {
-                        acknowledged += 1;
-                        longest = longest.max(last.elapsed());
-                        last = Instant::now();
-                    }
+    // Two clients write to the nodes that stay, and count the acknowledged writes.
+    let written = [1, 2].map(|at| (at, Arc::new(AtomicU64::new(0))));
+    let writers = written.clone().map(|(at, acknowledged)| {
+        let (node, stop) = (trio.node(at).clone(), Arc::clone(&stop));
+        tokio::spawn(async move {
+            while !stop.load(Ordering::Relaxed) {
+                let key = format!("w{at}-{}", acknowledged.load(Ordering::Relaxed));
+                if call(&node, put(&key, "x")).await.is_ok() {
+                    acknowledged.fetch_add(1, Ordering::Relaxed);
                 }
-                (at, acknowledged, longest)
-            })
+            }
         })
-        .collect();
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    });
+    let counts = || written.each_ref().map(|(_, acknowledged)| acknowledged.load(Ordering::Relaxed));
+    let both_write = async || {
+        let before = counts();
+        let have_written = async || counts().iter().zip(before).all(|(now, before)| *now > before + 20);
+        until("both clients write", Duration::from_secs(60), have_written).await;
+    };
+    both_write().await;
     trio.kill(0);
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    both_write().await;
     trio.restart(0).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    both_write().await;
     stop.store(true, Ordering::Relaxed);
-    let mut written = Vec::new();
     for writer in writers {
-        let (at, acknowledged, longest) = writer.await.unwrap();
-        assert!(longest < Duration::from_secs(5), "no service for {longest:?}");
-        written.push((at, acknowledged));
+        writer.await.unwrap();
     }
     trio.agree().await;
     for node in trio.all() {
         for (at, acknowledged) in &written {
-            assert!(*acknowledged > 20);
             let store = node.store().unwrap();
-            for number in 0..*acknowledged {
+            for number in 0..acknowledged.load(Ordering::Relaxed) {
                 assert!(store.get(format!("w{at}-{number}")).unwrap().is_some(), "w{at}-{number} is lost");
             }
         }

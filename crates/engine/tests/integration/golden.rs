@@ -68,7 +68,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Describes the key revision of an entry, if known.
-fn lineage(info: &EntryInfo) -> String {
+fn revision(info: &EntryInfo) -> String {
     let known = info.versions.zip(info.created);
     known.map(|(versions, created)| format!(", version {versions} since {created}")).unwrap_or_default()
 }
@@ -100,7 +100,7 @@ fn content(store: &Store, probes: &[&str]) -> String {
         let (key, value) = row.unwrap();
         let info = store.entry_info(&key).unwrap().unwrap();
         let deadline = info.deadline.map(|end| format!(", ends {}", end.0)).unwrap_or_default();
-        let facts = format!("commit {}{}{deadline}", info.sequence, lineage(&info));
+        let facts = format!("commit {}{}{deadline}", info.sequence, revision(&info));
         writeln!(out, "{} = {} ({facts})", text(&key), text(&value)).unwrap();
     }
     for probe in probes {
@@ -124,7 +124,7 @@ fn content(store: &Store, probes: &[&str]) -> String {
         for row in handle.range::<&str>(..) {
             let (key, value) = row.unwrap();
             let info = handle.entry_info(&key).unwrap().unwrap();
-            let facts = format!("commit {}{}", info.sequence, lineage(&info));
+            let facts = format!("commit {}{}", info.sequence, revision(&info));
             writeln!(out, "  {} = {} ({facts})", text(&key), text(&value)).unwrap();
         }
         let bare = handle.get_hashed(key_hash(b"bare")).unwrap();
@@ -214,11 +214,11 @@ fn the_first_commit_raises_the_version_and_counts_from_there() {
         assert_eq!(version_of(&image), version, "{name}");
         let (store, disk) = open(&image);
         let old = store.range::<&str>(..).next().unwrap().unwrap().0;
-        let lineage = |store: &Store, key: &[u8]| {
+        let revision = |store: &Store, key: &[u8]| {
             let info = store.entry_info(key).unwrap().unwrap();
             (info.created.map(|created| created.0), info.versions)
         };
-        let before = lineage(&store, &old);
+        let before = revision(&store, &old);
         assert_eq!(before.1.is_some(), version == TODAY, "{name}: {before:?}");
         store.close().unwrap();
         assert_eq!(version_of(&disk.image()), version, "{name}: opening changes nothing");
@@ -228,8 +228,8 @@ fn the_first_commit_raises_the_version_and_counts_from_there() {
         store.put(&old, "over it").unwrap();
         let next = (before.0, before.1.map(|versions| versions + 1));
         let check = |store: &Store| {
-            assert_eq!(lineage(store, b"new"), (Some(first), Some(2)), "{name}");
-            assert_eq!(lineage(store, &old), next, "{name}: what was there before is counted on, if it was");
+            assert_eq!(revision(store, b"new"), (Some(first), Some(2)), "{name}");
+            assert_eq!(revision(store, &old), next, "{name}: what was there before is counted on, if it was");
         };
         check(&store);
         store.compact().unwrap();
@@ -240,6 +240,6 @@ fn the_first_commit_raises_the_version_and_counts_from_there() {
         check(&store);
         store.delete(&old).unwrap();
         let again = store.put(&old, "anew").unwrap().sequence.unwrap().0;
-        assert_eq!(lineage(&store, &old), (Some(again), Some(1)), "{name}");
+        assert_eq!(revision(&store, &old), (Some(again), Some(1)), "{name}");
     }
 }

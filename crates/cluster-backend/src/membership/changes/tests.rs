@@ -81,7 +81,7 @@ async fn until(what: &str, mut done: impl FnMut() -> bool) {
 /// Regression: a joint configuration that a leader had left behind stayed for ever, and blocked all
 /// membership changes.
 #[tokio::test]
-async fn f23_a_change_that_was_left_half_done_is_finished_by_whoever_leads() {
+async fn f23_a_change_that_was_left_half_done_is_finished_by_the_next_leader() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::builder(dir.path().join("node")).start().unwrap();
     let group = node.shared().group().unwrap();

@@ -40,7 +40,7 @@ impl Machine {
 /// Regression: a key with 30 s to live expired at once when the leadership moved to a node whose clock was
 /// ahead. A key with 5 s to live stayed for 65 s when the leadership moved back.
 #[test]
-fn f18_time_goes_on_by_durations_whoever_leads() {
+fn f18_time_advances_by_durations_under_any_leader() {
     let mut machines = [Machine::new(0), Machine::new(60), Machine::new(-3_600), Machine::new(3_600)];
     let (mut passed, mut store) = (0, 0);
     let begun = machines[0].lead(0, 0);

@@ -15,7 +15,7 @@ pub(crate) struct Entry {
     /// The commit that wrote the entry, and the operation within it.
     pub(crate) stamp: (u64, usize),
     /// The commit that created the key, and its number of versions since.
-    pub(crate) lineage: (u64, u32),
+    pub(crate) revision: (u64, u32),
 }
 
 impl Entry {
@@ -117,11 +117,11 @@ impl Applied {
     fn put(&mut self, key: &[u8], value: Bytes, deadline: Option<u64>, now: u64, stamp: (u64, usize)) {
         self.changed = true;
         self.pairs.push((key.to_vec(), value.clone()));
-        let lineage = match self.state.get(key, now) {
-            Some(before) => (before.lineage.0, before.lineage.1 + 1),
+        let revision = match self.state.get(key, now) {
+            Some(before) => (before.revision.0, before.revision.1 + 1),
             None => (stamp.0, 1),
         };
-        self.state.keyed.insert(key.to_vec(), Entry { value, deadline, stamp, lineage });
+        self.state.keyed.insert(key.to_vec(), Entry { value, deadline, stamp, revision });
     }
 
     fn change(&mut self, change: &Change, now: u64, stamp: (u64, usize)) -> Result<(), ErrorKind> {
@@ -138,10 +138,10 @@ impl Applied {
             Change::PutHashed { hash, value } => {
                 self.changed = true;
                 // The key revision of a hash-only entry cannot be read.
-                let lineage = (0, 0);
+                let revision = (0, 0);
                 self.state
                     .hashed
-                    .insert(*hash, Entry { value: value.clone(), deadline: None, stamp, lineage });
+                    .insert(*hash, Entry { value: value.clone(), deadline: None, stamp, revision });
             }
             Change::Delete { key } => self.delete(key, now),
             Change::DeleteWithHashed { key } => {

@@ -459,7 +459,7 @@ impl World {
                 .unwrap_or_else(|error| panic!("{context}: verify: {error}"));
             assert!(
                 report.damage.is_empty(),
-                "{context}: verify took a tear for damage: {:?}",
+                "{context}: verify took a torn write for damage: {:?}",
                 report.damage
             );
             let reader = self

@@ -139,8 +139,9 @@ pub(super) fn cost_follows_the_rows_answered<F: StoreEngineFactory>(factory: &F)
         put(&store, &batch)?;
     }
     for forward in [true, false] {
-        let all = best_time(&store, KEYS, forward)?;
-        let one = best_time(&store, 1, forward)?;
+        let all = best_time(&store, KEYS, forward, 9, Duration::ZERO)?;
+        // On a busy machine, many short scans in a row can be slow.
+        let one = best_time(&store, 1, forward, 500, all / 10)?;
         let (one, all) = (one.as_nanos(), all.as_nanos());
         ensure(
             one * 10 < all,
@@ -154,14 +155,23 @@ pub(super) fn cost_follows_the_rows_answered<F: StoreEngineFactory>(factory: &F)
     Ok(())
 }
 
-/// The best of several attempts, because other processes may use the machine.
-fn best_time<S: StoreEngine>(store: &S, limit: usize, forward: bool) -> Result<Duration, Unmet> {
+/// The best of several attempts, because other processes may use the machine. Stops at one below `enough`.
+fn best_time<S: StoreEngine>(
+    store: &S,
+    limit: usize,
+    forward: bool,
+    attempts: u32,
+    enough: Duration,
+) -> Result<Duration, Unmet> {
     let mut best = Duration::MAX;
-    for _ in 0..9 {
+    for _ in 0..attempts {
         let start = Instant::now();
         let rows = works("range_scan", store.range_scan(b"key", b"key z", limit, forward))?;
         best = best.min(start.elapsed());
         equal("the number of rows", rows.len(), limit)?;
+        if best < enough {
+            break;
+        }
     }
     Ok(best)
 }

@@ -141,7 +141,7 @@ fn salvage(seed: u64) {
         if round == 0 {
             assert!(
                 report.skipped.is_empty() && report.is_complete(),
-                "{context}: a tear is no damage: {report:?}"
+                "{context}: a torn write is no damage: {report:?}"
             );
         }
         let store = open_new(&world, &disk);

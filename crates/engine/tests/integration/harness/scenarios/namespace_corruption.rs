@@ -157,7 +157,7 @@ impl Named {
                 partly = true;
             }
         }
-        assert_eq!(store.stats().namespaces_fault.is_some(), partly, "{context}: what is told");
+        assert_eq!(store.stats().namespaces_fault.is_some(), partly, "{context}: the reported fault");
         self.shows(&store.own_keyspace(), "", &self.state[""], context);
         if partly { OpenOutcome::Partly } else { OpenOutcome::Unharmed }
     }
