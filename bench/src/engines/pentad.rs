@@ -52,7 +52,7 @@ impl Engine for Pentad {
             options = options.retention(Retention::Commits(0));
         }
         if let Some(bytes) = place.data.buffer_bytes() {
-            // The slot table takes more memory than the caches of the others, so the rest of the index gets little.
+            // The hash index takes more memory than the caches of the others, so the rest of the index gets little.
             options = options.segment_bytes(bytes).index_memory_bytes(bytes);
         }
         let store = options.open(&place.directory).during(NAME, "opening")?;

@@ -79,7 +79,7 @@ bugs! {
     MergeDropsPinned,
     /// Does not update the address of a compacted entry in the ordered index.
     RelocationLost,
-    /// Removes a tombstone from the slot table while a live snapshot still sees the deleted entry.
+    /// Removes a tombstone from the hash index while a live snapshot still sees the deleted entry.
     TombstoneForgottenEarly,
     /// Drops versions that only the history needs.
     HistoryNotHeld,

@@ -112,8 +112,9 @@ impl Store {
     /// When the file cannot be created.
     pub fn stream(&self) -> Result<StreamWriter> {
         self.writable()?.state.lifecycle.check_writable()?;
-        let shared = self.committer().shared.as_ref().ok_or_else(|| self.state().lifecycle.closed_error())?;
-        StreamWriter::create(shared)
+        let context =
+            self.committer().context.as_ref().ok_or_else(|| self.state().lifecycle.closed_error())?;
+        StreamWriter::create(context)
     }
 
     /// Stores `value` under `key` until `expiry`, in a commit of its own. `expiry` is a time to live or a

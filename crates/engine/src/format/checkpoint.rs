@@ -44,7 +44,7 @@ pub(crate) struct Head {
     pub(crate) end: (SegmentId, u64),
     /// Every frame up to this one was durable when the file got its name.
     pub(crate) durable_watermark: FrameNumber,
-    /// The state of the slot table, and the number of its entries.
+    /// The state of the hash index, and the number of its entries.
     pub(crate) slots: (u64, u64),
     /// The number of live keys, including those with a deadline.
     pub(crate) live: u64,
@@ -87,7 +87,7 @@ pub(crate) struct CoveredSegment {
 /// The contents of a section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SectionKind {
-    /// The pages of the slot table. Each chunk is a group of pages.
+    /// The pages of the hash index. Each chunk is a group of pages.
     Slots,
     /// A run of keys. Newer runs come first.
     KeyRun,
@@ -97,7 +97,7 @@ pub(crate) enum SectionKind {
     Deadlines,
     /// The keys whose hashes collide: hash, address, sequence, and number within the commit.
     Collisions,
-    /// Tombstones in the slot table that are no longer needed: hash and address.
+    /// Tombstones in the hash index that are no longer needed: hash and address.
     Tombstones,
     /// Offsets of frame starts in units of 8 bytes, segment by segment.
     FrameStarts,
@@ -110,7 +110,7 @@ pub(crate) enum SectionKind {
     /// Like the deadlines, for namespaces. The first pair is the number of live keys in all namespaces, and
     /// 0.
     NamedDeadlines,
-    /// The range tombstones that still hide entries in the runs or the slot table: sequence and number.
+    /// The range tombstones that still hide entries in the runs or the hash index: sequence and number.
     HidingRanges,
     /// The checksums of the whole pages of the covered segments, segment by segment.
     PageSums,

@@ -424,7 +424,7 @@ impl<'a> EntryHead<'a> {
         buffer.extend_from_slice(key);
     }
 
-    /// The length of the head, from its first [`FIXED_BYTES`] bytes.
+    /// The length of the head, from its first [`FIXED`] bytes.
     pub(crate) fn head_length_of(fixed: &[u8]) -> Result<u64, EntryFault> {
         Ok(Fixed::decode(fixed)?.head_length())
     }

@@ -1,6 +1,6 @@
-//! Applies commits: adds their versions to the ordered index, the slot table and the count of live keys.
+//! Applies commits: adds their versions to the ordered index, the hash index and the count of live keys.
 //!
-//! Invariants: a version enters the ordered index before the slot table. A replaced version enters the
+//! Invariants: a version enters the ordered index before the hash index. A replaced version enters the
 //! garbage queue. No change is visible before the caller publishes it.
 
 use super::entries::Entries;
@@ -92,7 +92,7 @@ impl<E: Entries> Index<E> {
     #[inline]
     fn place(&self, change: &Change<'_>) -> Option<Version> {
         let Change { space, key, hash, version, before, .. } = *change;
-        // If the slot table still holds the resolved address, that slot belongs to this key, and the hash has
+        // If the hash index still holds the resolved address, that slot belongs to this key, and the hash has
         // no collision bucket.
         let known = before.filter(|before| self.slots.replace(hash, before.address, version.address));
         let before = match known {
@@ -132,7 +132,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Moves all keys with the hash of `change` from the slot table into a new collision bucket, and adds the
+    /// Moves all keys with the hash of `change` from the hash index into a new collision bucket, and adds the
     /// key of `change`.
     pub(super) fn move_to_bucket(&self, change: &Change<'_>) {
         let Change { space, key, hash, version, rank, .. } = *change;

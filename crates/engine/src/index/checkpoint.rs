@@ -20,10 +20,10 @@ use crate::format::range::RangeId;
 use crate::format::space::Space;
 use crate::numbers::Sequence;
 
-/// A smaller slot table needs no preload thread: lookups load it within milliseconds.
+/// A smaller hash index needs no preload thread: lookups load it within milliseconds.
 const PRELOADED_BYTES_MIN: u64 = 4 << 20;
 
-/// The state of an index at one moment, without the pages of its slot table. The table preserves those pages
+/// The state of an index at one moment, without the pages of its hash index. The table preserves those pages
 /// until [`Index::thaw`].
 #[derive(Debug)]
 pub(crate) struct FrozenIndex {
@@ -47,7 +47,7 @@ pub(crate) struct FrozenIndex {
     pub(crate) waiting_bytes: HashMap<usize, u64>,
 }
 
-/// The pages of a slot table in a checkpoint.
+/// The pages of a hash index in a checkpoint.
 pub(crate) trait SlotGroups: Debug + Send + Sync {
     /// The verified bytes of a group of pages. Empty if there is no such group.
     fn group(&self, number: u64) -> &[u8];
@@ -65,7 +65,7 @@ impl Groups for GroupsAdapter {
 /// The parts of an index, as loaded from a checkpoint.
 #[derive(Debug)]
 pub(crate) struct IndexParts {
-    /// The state of the slot table, and how many entries it has.
+    /// The state of the hash index, and how many entries it has.
     pub(crate) slots: (u64, u64),
     pub(crate) groups: Arc<dyn SlotGroups>,
     /// The runs of each space, newest first.
@@ -91,24 +91,24 @@ impl FrozenIndex {
         spaces.into_iter().flatten().map(|run| run.layout().records).sum()
     }
 
-    /// The state of the slot table, and how many entries it has.
+    /// The state of the hash index, and how many entries it has.
     pub(crate) fn slots(&self) -> (u64, u64) {
         (self.slots.state, self.slots.len)
     }
 
-    /// How many groups of pages the slot table has.
+    /// How many groups of pages the hash index has.
     pub(crate) fn groups(&self) -> u64 {
         self.slots.groups().unwrap_or(0)
     }
 }
 
-/// The number of groups of pages of a slot table in this state, or `None` if the state is invalid.
+/// The number of groups of pages of a hash index in this state, or `None` if the state is invalid.
 pub(crate) fn groups_of(slots: (u64, u64)) -> Option<u64> {
     TableHeader { state: slots.0, len: slots.1 }.groups()
 }
 
 impl<E: Entries> Index<E> {
-    /// Captures the index for a checkpoint, and freezes the slot table until [`Index::thaw`]. No commit,
+    /// Captures the index for a checkpoint, and freezes the hash index until [`Index::thaw`]. No commit,
     /// relocation or other freeze may be in progress. The cost is proportional to the length of the garbage
     /// queue.
     pub(crate) fn freeze(&self) -> FrozenIndex {
@@ -133,7 +133,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Appends the next group of pages of the frozen slot table to `out`. Take each group once, in order.
+    /// Appends the next group of pages of the frozen hash index to `out`. Take each group once, in order.
     pub(crate) fn take_group(&self, group: u64, out: &mut Vec<u8>) {
         let _writer = self.writer();
         self.slots.take_group(group, out);
@@ -145,18 +145,18 @@ impl<E: Entries> Index<E> {
         self.slots.thaw();
     }
 
-    /// Reads the whole slot table from its checkpoint, if this many changes would need most of it anyway.
+    /// Reads the whole hash index from its checkpoint, if this many changes would need most of it anyway.
     pub(crate) fn expect_changes(&self, count: usize) {
         self.slots.expect_changes(count);
     }
 
-    /// Whether the slot table of the checkpoint is worth a preload thread, and takes at most four fifths of
+    /// Whether the hash index of the checkpoint is worth a preload thread, and takes at most four fifths of
     /// `memory_bytes`.
     pub(crate) fn has_slots_to_preload(&self, memory_bytes: u64) -> bool {
         (PRELOADED_BYTES_MIN..=memory_bytes / 5 * 4).contains(&self.slots.source_bytes())
     }
 
-    /// Reads the rest of the slot table once lookups have needed a part of it. They unpark the calling
+    /// Reads the rest of the hash index once lookups have needed a part of it. They unpark the calling
     /// thread. Returns early when `park` or `continues` returns `false`.
     pub(crate) fn preload_slots(&self, park: &dyn Fn() -> bool, continues: &dyn Fn() -> bool) {
         self.slots.preload(park, continues);

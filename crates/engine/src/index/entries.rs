@@ -46,7 +46,7 @@ impl Entry<'_> {
         self.kind.is_live_at(time)
     }
 
-    /// The hash under which the slot table stores it.
+    /// The hash under which the hash index stores it.
     pub(crate) fn hash(&self) -> u64 {
         self.space.hash(self.key)
     }

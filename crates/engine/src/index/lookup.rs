@@ -35,7 +35,7 @@ impl<E: Entries> Index<E> {
         view: View,
     ) -> Option<(Space, Arc<[u8]>, Version)> {
         let hash = keyspace.mixed(key_hash);
-        let hidden = self.range_tombstones();
+        let range_deletes = self.range_tombstones();
         let in_bucket = |bucket: &Bucket| {
             let mut live = Vec::new();
             for ((space, key), address) in
@@ -43,7 +43,7 @@ impl<E: Entries> Index<E> {
             {
                 let is_above =
                     self.version_at(address).is_none_or(|newest| !view.includes(newest.commit_position));
-                if let Some(version) = self.visible((*space, key), address, view, &hidden) {
+                if let Some(version) = self.visible((*space, key), address, view, &range_deletes) {
                     live.push((*space, Arc::clone(key), version));
                     if !is_above {
                         break;
@@ -53,8 +53,9 @@ impl<E: Entries> Index<E> {
             live
         };
         let unreadable = std::cell::Cell::new(None);
-        let in_slots =
-            || self.all_in_slots((keyspace, hash), view, &hidden, |address| unreadable.set(Some(address)));
+        let in_slots = || {
+            self.all_in_slots((keyspace, hash), view, &range_deletes, |address| unreadable.set(Some(address)))
+        };
         let mut found = self.among(hash, in_bucket, in_slots);
         // An unreadable entry may be the newest. An error is better than a wrong entry.
         if let Some(version) = unreadable.get().and_then(|address| self.version_at(address)) {
@@ -74,16 +75,16 @@ impl<E: Entries> Index<E> {
         view: View,
     ) -> Vec<(Space, Arc<[u8]>)> {
         let hash = keyspace.mixed(key_hash);
-        let hidden = self.range_tombstones();
+        let range_deletes = self.range_tombstones();
         let in_bucket = |bucket: &Bucket| {
             let live = |((space, key), address): (&(Space, Arc<[u8]>), Address)| {
-                let version = self.visible((*space, key), address, view, &hidden)?;
+                let version = self.visible((*space, key), address, view, &range_deletes)?;
                 (space.keyspace(key) == keyspace).then(|| (*space, Arc::clone(key), version))
             };
             bucket.by_rank().filter_map(live).collect()
         };
         let found =
-            self.among(hash, in_bucket, || self.all_in_slots((keyspace, hash), view, &hidden, |_| ()));
+            self.among(hash, in_bucket, || self.all_in_slots((keyspace, hash), view, &range_deletes, |_| ()));
         found.into_iter().map(|(space, key, _)| (space, key)).collect()
     }
 
@@ -168,11 +169,11 @@ impl<E: Entries> Index<E> {
     ) -> Option<(Space, Arc<[u8]>, Version)> {
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
         let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
-        let hidden = self.range_tombstones();
+        let range_deletes = self.range_tombstones();
         let mut best: Option<(Rank, Space, Arc<[u8]>, Version)> = None;
         for space in [keyspace.keys(), keyspace.hashes()] {
             self.each(space, Some(&view), bounds, Direction::Forward, &mut |key, addresses| {
-                if let Some(version) = self.row((space, key), addresses, view, &hidden) {
+                if let Some(version) = self.row((space, key), addresses, view, &range_deletes) {
                     let rank = self.rank(&version);
                     if best.as_ref().is_none_or(|(best, ..)| *best < rank) {
                         best = Some((rank, space, Arc::from(key), version));
@@ -186,11 +187,12 @@ impl<E: Entries> Index<E> {
 
     /// Whether a key was not written after `view`, which must be in use.
     pub(crate) fn is_unchanged(&self, space: Space, key: &[u8], hash: u64, view: View) -> bool {
-        let hidden = self.range_tombstones();
+        let range_deletes = self.range_tombstones();
         let is_missed = |newest: &Version| newest.is_tombstone() && planted(Bug::DeleteMissed);
         let newest = self.newest(space, key, hash).filter(|newest| !is_missed(newest));
         newest.is_none_or(|newest| {
-            view.includes(newest.commit_position) && !hidden.since(space, key, newest.commit_position, view)
+            view.includes(newest.commit_position)
+                && !range_deletes.since(space, key, newest.commit_position, view)
         })
     }
 
@@ -231,9 +233,9 @@ impl<E: Entries> Index<E> {
 
     /// The live version of a key at `view`.
     pub(crate) fn find(&self, space: Space, key: &[u8], hash: u64, view: View) -> Option<Version> {
-        let hidden = self.range_tombstones();
+        let range_deletes = self.range_tombstones();
         let newest = self.newest(space, key, hash)?;
-        match newest.visibility((space, key), view, &hidden) {
+        match newest.visibility((space, key), view, &range_deletes) {
             Visibility::Live => Some(newest),
             Visibility::Dead => None,
             // The oldest snapshot may have passed an unregistered view. Its version may then be gone while an
@@ -248,13 +250,13 @@ impl<E: Entries> Index<E> {
         view.is_at_or_above(&self.oldest_snapshot())
     }
 
-    /// Searches the collision bucket of a hash if it has one, and otherwise the slot table.
+    /// Searches the collision bucket of a hash if it has one, and otherwise the hash index.
     fn among<R>(&self, hash: u64, in_bucket: impl Fn(&Bucket) -> R, in_slots: impl Fn() -> R) -> R {
         if let Some(found) = self.buckets.read(hash, &in_bucket) {
             return found;
         }
         let found = in_slots();
-        // The keys may have moved into a new bucket before the search of the slot table.
+        // The keys may have moved into a new bucket before the search of the hash index.
         self.buckets.read(hash, &in_bucket).unwrap_or(found)
     }
 
@@ -315,23 +317,23 @@ impl<E: Entries> Index<E> {
 
     /// The version of a key that a view sees when the newest version is too new for the view.
     fn find_older(&self, space: Space, key: &[u8], view: View) -> Option<Version> {
-        let hidden = self.range_tombstones();
+        let range_deletes = self.range_tombstones();
         let addresses = self.ordered(space).versions(key, &self.keys_of(space));
-        self.row((space, key), &addresses, view, &hidden)
+        self.row((space, key), &addresses, view, &range_deletes)
     }
 
     /// The version that a view sees among these versions of a key, newest first. The caller must take
-    /// `hidden` before it looks them up.
+    /// `range_deletes` before it looks them up.
     pub(super) fn row(
         &self,
         (space, key): (Space, &[u8]),
         addresses: &[Address],
         view: View,
-        hidden: &RangeTombstoneSet,
+        range_deletes: &RangeTombstoneSet,
     ) -> Option<Version> {
         self.with_versions(space, key, addresses, |versions: &mut dyn Iterator<Item = Version>| {
             for version in versions {
-                match version.visibility((space, key), view, hidden) {
+                match version.visibility((space, key), view, range_deletes) {
                     Visibility::Live => return Some(version),
                     Visibility::Dead => return None,
                     Visibility::TooNew => {}
@@ -378,9 +380,12 @@ impl<E: Entries> Index<E> {
         (space, key): (Space, &[u8]),
         address: Address,
         view: View,
-        hidden: &RangeTombstoneSet,
+        range_deletes: &RangeTombstoneSet,
     ) -> Option<Version> {
-        match self.version_at(address).map(|newest| (newest, newest.visibility((space, key), view, hidden))) {
+        match self
+            .version_at(address)
+            .map(|newest| (newest, newest.visibility((space, key), view, range_deletes)))
+        {
             Some((newest, Visibility::Live)) => Some(newest),
             Some((_, Visibility::Dead)) => None,
             Some((_, Visibility::TooNew)) | None => self.find_older(space, key, view),
@@ -392,7 +397,7 @@ impl<E: Entries> Index<E> {
         &self,
         (keyspace, hash): (Keyspace, u64),
         view: View,
-        hidden: &RangeTombstoneSet,
+        range_deletes: &RangeTombstoneSet,
         unreadable: impl Fn(Address),
     ) -> Vec<(Space, Arc<[u8]>, Version)> {
         let mut dangling = DanglingAddresses::default();
@@ -414,7 +419,8 @@ impl<E: Entries> Index<E> {
             });
             if !is_stale {
                 let visible = |((space, key), address): ((Space, Arc<[u8]>), Address)| {
-                    self.visible((space, &key), address, view, hidden).map(|version| (space, key, version))
+                    self.visible((space, &key), address, view, range_deletes)
+                        .map(|version| (space, key, version))
                 };
                 return held.into_iter().filter_map(visible).collect();
             }

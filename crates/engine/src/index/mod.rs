@@ -5,7 +5,7 @@
 //!
 //! | folder | contents |
 //! | --- | --- |
-//! | [`hash`] | the slot table: finds the newest version of a key in one or two cache misses, without a lock |
+//! | [`hash`] | the hash index: finds the newest version of a key in one or two cache misses, without a lock |
 //! | [`ordered`] | the ordered index: every version that a view can still see, in key order |
 //! | [`expiry`] | the count of live keys, their deadlines, and the log of recent expiries |
 //! | [`gc`] | the garbage queue and the list of range tombstones |
@@ -16,10 +16,10 @@
 //! *segment slot*.
 //!
 //! **Views.** A reader reads at a [`View`]: the published end of the log and a store time. The store applies
-//! every entry before it publishes it. So if the slot table has an entry that the view includes, that entry
+//! every entry before it publishes it. So if the hash index has an entry that the view includes, that entry
 //! is the answer. If it has a later entry, the reader searches the ordered index for older ones. The writer
 //! can therefore update the two indexes in turn, the ordered index first. A reader in between finds the older
-//! entry in the slot table, which is correct for its view.
+//! entry in the hash index, which is correct for its view.
 //!
 //! **The oldest snapshot** is the oldest view in use. The index drops the versions that no view at or after
 //! it can see. A view is in use from before its sequence is read until its last read ends. A reader need not
@@ -35,8 +35,9 @@
 
 mod apply;
 mod checkpoint;
-mod collect;
+mod collect_garbage;
 mod entries;
+mod expire;
 mod expiry;
 mod gc;
 mod hash;
@@ -45,14 +46,13 @@ mod lookup;
 mod lookup_fast_path;
 mod memory;
 mod ordered;
-mod reap;
 mod rebuild;
 mod relocate;
 mod resolve;
 mod scan;
 mod scan_fast_path;
 mod state;
-mod sweep;
+mod sweep_deleted;
 mod system;
 #[cfg(all(test, not(loom)))]
 mod tests;

@@ -24,7 +24,7 @@ use crate::format::bytes::{put_varint, take_varint};
 use crate::format::space::Space;
 use crate::numbers::{Sequence, Timestamp};
 
-/// This many keys enter the slot table together, so that their cache misses overlap.
+/// This many keys enter the hash index together, so that their cache misses overlap.
 const TOGETHER: usize = 32;
 const STAYS: &str = "no segment is removed while a store opens";
 
@@ -170,7 +170,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Drains the newest versions of some keys into the slot table and the count of live keys.
+    /// Drains the newest versions of some keys into the hash index and the count of live keys.
     fn enter_newest(&self, space: Space, newest: &mut Vec<Newest>) {
         newest.iter().for_each(|newest| self.slots.fetch(newest.hash));
         let (mut deltas, mut last) = (Deltas::default(), Sequence(0));

@@ -32,10 +32,10 @@ impl<E: Entries> Index<E> {
     ) {
         // Take the range tombstones before the runs: a sweep removes the hidden versions first, and then the
         // tombstone.
-        let hidden = self.range_tombstones().seen_by(space, view);
+        let range_deletes = self.range_tombstones().seen_by(space, view);
         let (entries, reader) = (&self.entries, self.entries.reader());
         let (is_decided, last, reached) = (false, None, None);
-        let mut live = LiveVisitor { entries, reader, view, hidden, visit, is_decided, last, reached };
+        let mut live = LiveVisitor { entries, reader, view, range_deletes, visit, is_decided, last, reached };
         self.ordered(space).walk(Some(&view), (lower, upper), direction, &self.keys_of(space), &mut live);
         self.wake_merger_if_requested(space);
     }
@@ -103,9 +103,9 @@ impl<E: Entries> Index<E> {
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
         view: View,
     ) -> bool {
-        let (entries, hidden) = (&self.entries, self.range_tombstones());
+        let (entries, range_deletes) = (&self.entries, self.range_tombstones());
         let (is_decided, is_unchanged, key) = (false, true, None);
-        let mut visitor = UnchangedCheck { entries, hidden, view, is_decided, is_unchanged, key };
+        let mut visitor = UnchangedCheck { entries, range_deletes, view, is_decided, is_unchanged, key };
         self.ordered(space).walk(Some(&view), bounds, Direction::Forward, &self.keys_of(space), &mut visitor);
         visitor.is_unchanged
     }
@@ -116,7 +116,7 @@ struct LiveVisitor<'a, E, L, V> {
     entries: &'a E,
     reader: L,
     view: View,
-    hidden: RangeTombstoneSet,
+    range_deletes: RangeTombstoneSet,
     visit: V,
     /// Whether the visible version of the current key was found.
     is_decided: bool,
@@ -134,10 +134,10 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
             self.copy_reached();
             self.reader.renew();
         }
-        let Self { entries, view, hidden, visit, is_decided, last, reached, .. } = self;
+        let Self { entries, view, range_deletes, visit, is_decided, last, reached, .. } = self;
         let mut seen = Visited::Continue;
         let flow = entries.show(address, |entry| {
-            let visibility = entry.visibility(*view, hidden);
+            let visibility = entry.visibility(*view, range_deletes);
             if visibility == Visibility::TooNew {
                 return ControlFlow::Continue(());
             }
@@ -189,7 +189,7 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
         let Some(entry) = self.reader.plain(address) else {
             return self.version_slow_path(address, record_kind);
         };
-        let visibility = entry.visibility(self.view, &self.hidden);
+        let visibility = entry.visibility(self.view, &self.range_deletes);
         if visibility == Visibility::TooNew {
             return Visited::Continue;
         }
@@ -293,7 +293,7 @@ impl<E: Entries, L: LogReader, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + 
 
 struct UnchangedCheck<'a, E> {
     entries: &'a E,
-    hidden: RangeTombstoneSet,
+    range_deletes: RangeTombstoneSet,
     view: View,
     /// Whether the newest version of the current key was seen.
     is_decided: bool,
@@ -307,7 +307,7 @@ impl<E: Entries> Visitor for UnchangedCheck<'_, E> {
         if self.is_decided && !is_new_key {
             return Visited::Older;
         }
-        let Self { entries, hidden, view, is_decided, is_unchanged, key } = self;
+        let Self { entries, range_deletes, view, is_decided, is_unchanged, key } = self;
         *is_decided = false;
         let seen = entries.show(address, |entry| {
             if entry.is_damaged {
@@ -317,7 +317,7 @@ impl<E: Entries> Visitor for UnchangedCheck<'_, E> {
             *is_decided = true;
             copy_key(key, entry.key);
             *is_unchanged = view.includes(entry.commit_position)
-                && !hidden.since(entry.space, entry.key, entry.commit_position, *view);
+                && !range_deletes.since(entry.space, entry.key, entry.commit_position, *view);
             match (*is_unchanged, entry.is_live_at(view.time)) {
                 (false, _) => Visited::Stop,
                 (true, true) => Visited::Continue,

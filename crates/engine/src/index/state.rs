@@ -1,6 +1,6 @@
 //! The [`Index`] type: its parts, its locks, and the background merges of its ordered indexes.
 //!
-//! Invariants: a mutation holds `writer`, and updates the ordered index before the slot table. The oldest
+//! Invariants: a mutation holds `writer`, and updates the ordered index before the hash index. The oldest
 //! snapshot never moves back. The parent module gives the order of the locks.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -247,17 +247,17 @@ impl<E: Entries> Index<E> {
             entries: &self.entries,
             oldest_snapshot,
             current,
-            hidden: RangeTombstoneSet::default(),
+            range_deletes: RangeTombstoneSet::default(),
             stop: None,
         }
     }
 
     /// The filter for merges in one space, including its range tombstones. Only swept ranges count, because
-    /// the sweep of the slot table finds its keys in the runs.
+    /// the sweep of the hash index finds its keys in the runs.
     pub(super) fn merge_filter_of(&self, space: Space) -> VisibilityFilter<'_, E> {
         let merge_filter = self.merge_filter();
-        let hidden = self.range_tombstones().swept().seen_by(space, merge_filter.oldest_snapshot);
-        VisibilityFilter { hidden, ..merge_filter }
+        let range_deletes = self.range_tombstones().swept().seen_by(space, merge_filter.oldest_snapshot);
+        VisibilityFilter { range_deletes, ..merge_filter }
     }
 
     pub(super) fn ordered(&self, space: Space) -> &OrderedIndex {

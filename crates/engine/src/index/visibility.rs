@@ -43,10 +43,10 @@ impl View {
 }
 
 impl Entry<'_> {
-    /// The meaning of this entry for a view. The caller must take `hidden` before it looks up the entry.
+    /// The meaning of this entry for a view. The caller must take `range_deletes` before it looks up the entry.
     #[inline(always)]
-    pub(crate) fn visibility(&self, view: View, hidden: &RangeTombstoneSet) -> Visibility {
-        self.visibility_at(view, hidden, || view.time)
+    pub(crate) fn visibility(&self, view: View, range_deletes: &RangeTombstoneSet) -> Visibility {
+        self.visibility_at(view, range_deletes, || view.time)
     }
 
     /// The same with the time from `now`.
@@ -54,34 +54,34 @@ impl Entry<'_> {
     pub(crate) fn visibility_at(
         &self,
         view: View,
-        hidden: &RangeTombstoneSet,
+        range_deletes: &RangeTombstoneSet,
         now: impl FnOnce() -> Timestamp,
     ) -> Visibility {
         // The key of a damaged entry is unknown, so no range tombstone covers it.
         let is_range_deleted = || {
-            !hidden.is_empty()
+            !range_deletes.is_empty()
                 && !self.is_damaged
-                && hidden.hides(self.space, self.key, self.commit_position, view)
+                && range_deletes.hides(self.space, self.key, self.commit_position, view)
         };
         view.visibility(self.commit_position, self.kind, now, is_range_deleted)
     }
 }
 
 impl Version {
-    /// The meaning of this version of `key` for a view. The caller must take `hidden` before it looks up the
+    /// The meaning of this version of `key` for a view. The caller must take `range_deletes` before it looks up the
     /// version.
     #[inline(always)]
     pub(crate) fn visibility(
         &self,
         (space, key): (Space, &[u8]),
         view: View,
-        hidden: &RangeTombstoneSet,
+        range_deletes: &RangeTombstoneSet,
     ) -> Visibility {
         view.visibility(
             self.commit_position,
             self.kind,
             || view.time,
-            || hidden.hides_version(space, key, self, view),
+            || range_deletes.hides_version(space, key, self, view),
         )
     }
 }

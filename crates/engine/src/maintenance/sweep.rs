@@ -37,11 +37,11 @@ impl Maintenance {
         for tombstone in list.iter_mut().filter(|tombstone| swept.contains(&tombstone.id)) {
             tombstone.covered = CoveredEntries::InGarbageQueue(newest);
         }
-        let Some(shared) = &self.committer.shared else { return };
+        let Some(context) = &self.committer.context else { return };
         // Keys in the range may have been overwritten meanwhile, and the replaced versions are in the garbage
         // queue.
         let oldest_snapshot = self.collect_dead();
-        let next = SegmentId(shared.next_segment.load(Ordering::Relaxed));
+        let next = SegmentId(context.next_segment.load(Ordering::Relaxed));
         for tombstone in list.iter_mut() {
             if let CoveredEntries::InGarbageQueue(until) = tombstone.covered
                 && until <= oldest_snapshot.sequence

@@ -101,7 +101,7 @@ impl Threads {
         }
         if state.index.has_slots_to_preload(memory_limit()) {
             state.background_errors.record(
-                "preloading the slot table",
+                "preloading the hash index",
                 threads.spawn(maintenance, "pentad-slots", preload_slots_loop),
             );
         }
@@ -230,10 +230,10 @@ fn compaction_loop(maintenance: &Maintenance, stop: &StopSignal) {
         // Closing the store waits for this lock, so no other process has opened the directory yet.
         if let Ok(_still_open) = state.compaction_lock.try_lock()
             && state.lifecycle.check_writable().is_ok()
-            && let Some(shared) = &maintenance.committer.shared
+            && let Some(context) = &maintenance.committer.context
         {
             // Other processes may be filling the disk, and a reserve cannot be taken once it is full.
-            shared.reserve.replenish();
+            context.reserve.replenish();
         }
         // The dropped entries count as garbage from then on.
         maintenance.sweep_namespaces();
@@ -269,7 +269,7 @@ fn preload_loop(maintenance: &Maintenance, stop: &StopSignal) {
     maintenance.preload(&|| !stop.park_for(PARK), &|time| !stop.wait_for(time));
 }
 
-/// Preloads the slot table. On a separate thread, because gets need both it and the segments.
+/// Preloads the hash index. On a separate thread, because gets need both it and the segments.
 fn preload_slots_loop(maintenance: &Maintenance, stop: &StopSignal) {
     maintenance.state.index.preload_slots(&|| !stop.park_for(PARK), &|| !stop.is_set());
 }

@@ -140,7 +140,7 @@ fn load(
     let torn_bytes = recovered.active.as_ref().map_or(0, |active| active.torn_bytes);
     let mut log_state = recovered.state;
     let history = recovered.catalog.history;
-    let (shared, writer, tail) = if read_only {
+    let (context, writer, tail) = if read_only {
         let tail = match &recovered.active {
             Some(active) => {
                 replay_undecided(active, &identity, &mut log_state, &mut policy, &mut builder)?;
@@ -153,7 +153,7 @@ fn load(
         };
         (None, None, tail)
     } else {
-        let shared = LogContext {
+        let context = LogContext {
             environment: environment.clone(),
             dir: dir.clone(),
             identity,
@@ -162,14 +162,14 @@ fn load(
             next_segment: Arc::new(AtomicU64::new(0)),
             reserve: Arc::clone(&reserve),
         };
-        let writer = resume(shared.clone(), recovered, &mut builder)?;
+        let writer = resume(context.clone(), recovered, &mut builder)?;
         log_state = writer.state;
         let tail = writer.tail();
         // The open may have survived a failed sync. It is better to report that now than at the first commit.
         if let Some(error) = poisoned.get() {
             return Err(error.clone());
         }
-        (Some(shared), Some(writer), tail)
+        (Some(context), Some(writer), tail)
     };
     if policy.skips() {
         // Moved entries can be newer than everything that is left of the log, and every view must include
@@ -245,7 +245,7 @@ fn load(
         state: Arc::new(state),
         queue: Queue::new(options.queue_bytes_max),
         writer: Mutex::new(writer),
-        shared,
+        context,
         range_tombstones,
         settings,
     };

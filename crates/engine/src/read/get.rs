@@ -1,11 +1,13 @@
 //! Point reads, in any keyspace, now or in a snapshot.
 //!
-//! The fast path reads only the newest entry of a key, and writes no shared memory. It answers if the view
+//! The fast path reads only the newest entry of a key, and takes no lock. It answers if the view
 //! sees that entry and the value lies in one piece. The general path (`lookup.rs`) answers everything else:
 //! older versions, expired keys, long values, lookups by hash, and damage.
 //!
 //! Invariant: a read without a snapshot returns a state that was published at some moment during the call.
 //! The fast path holds the segment table while it lends a value, so a compaction cannot unmap the bytes.
+
+use std::ops::ControlFlow::{Break, Continue};
 
 use super::entry::EntryInfo;
 use super::lookup::{Hit, Target};
@@ -87,12 +89,12 @@ impl<'a> PointReader<'a> {
     #[inline(always)]
     pub(crate) fn contains(self, key: &[u8]) -> Result<bool> {
         let (index, hash) = (&self.state.index, key_hash(key));
-        let (ranges, log) = (index.range_tombstones(), index.one_shot_reader());
+        let (range_deletes, log) = (index.range_tombstones(), index.one_shot_reader());
         let newest =
             if self.keyspace.is_own() { index.newest_plain(key, hash, &log) } else { Newest::Unsure };
         let exists = match newest {
             Newest::Absent => Some(false),
-            Newest::Plain(_, entry) => self.key_exists(&entry, &ranges),
+            Newest::Plain(_, entry) => self.key_exists(&entry, &range_deletes),
             Newest::Unsure => self.with_newest(key, hash, |_, exists| exists).unwrap_or(Some(false)),
         };
         let exists = exists.unwrap_or_else(|| self.look_up(Target::Key(key)).is_some());
@@ -162,11 +164,11 @@ impl<'a> PointReader<'a> {
         self.state.lifecycle.check_open()?;
         let (index, hash) = (&self.state.index, key_hash(key));
         if self.keyspace.is_own() {
-            let (ranges, log) = (index.range_tombstones(), index.one_shot_reader());
+            let (range_deletes, log) = (index.range_tombstones(), index.one_shot_reader());
             match index.newest_plain_with(key, hash, &log, |address| self.ask_disk_for(address)) {
                 Newest::Absent => return self.absent(),
                 Newest::Plain(_, entry) => {
-                    if let Some(found) = self.live_value(&entry, &ranges) {
+                    if let Some(found) = self.live_value(&entry, &range_deletes) {
                         return Ok(Some(read(found)));
                     }
                 }
@@ -190,19 +192,23 @@ impl<'a> PointReader<'a> {
         let reader = Self { state, keyspace, view };
         let mut read = Some(read);
         let mut once = |found: Found<'_>| read.take().map(|read| read(found));
+        // `Break` has the answer.
         let answer = reader.with_newest(
             key,
             hash,
             #[inline(always)]
-            |entry, exists| match exists? {
-                true => reader.verified(entry).map(&mut once),
-                false => Some(None),
+            |entry, exists| match exists {
+                Some(true) if let Some(found) = reader.verified(entry) => Break(once(found)),
+                Some(false) => Break(None),
+                Some(true) | None => Continue(()),
             },
         );
         match answer {
             None => reader.absent(),
-            Some(Some(answer)) => Ok(answer),
-            Some(None) => Ok(reader.value(Target::Key(key))?.and_then(|value| once(Found::Owned(value)))),
+            Some(Break(answer)) => Ok(answer),
+            Some(Continue(())) => {
+                Ok(reader.value(Target::Key(key))?.and_then(|value| once(Found::Owned(value))))
+            }
         }
     }
 
@@ -215,7 +221,7 @@ impl<'a> PointReader<'a> {
             return keys.iter().try_for_each(|key| one_by_one(key.as_ref()).map(&mut each));
         }
         let index = &self.state.index;
-        let (ranges, mut log) = (index.range_tombstones(), index.reader());
+        let (range_deletes, mut log) = (index.range_tombstones(), index.reader());
         let mut lookups = [PendingLookup::default(); TOGETHER];
         for keys in keys.chunks(TOGETHER) {
             if !log.is_current() {
@@ -227,7 +233,7 @@ impl<'a> PointReader<'a> {
             lookups.iter_mut().take(keys.len()).for_each(|lookup| index.prefetch_entry(lookup, &mut log));
             for (key, lookup) in keys.iter().map(AsRef::as_ref).zip(&lookups) {
                 match index.finish(lookup, key, &log) {
-                    Newest::Plain(_, entry) if let Some(found) = self.live_value(&entry, &ranges) => {
+                    Newest::Plain(_, entry) if let Some(found) = self.live_value(&entry, &range_deletes) => {
                         each(Some(found))
                     }
                     Newest::Absent => each(None),
@@ -247,29 +253,29 @@ impl<'a> PointReader<'a> {
         mut read: impl FnMut(&Entry<'_>, Option<bool>) -> T,
     ) -> Option<T> {
         let Self { state, keyspace, .. } = self;
-        let ranges = state.index.range_tombstones();
+        let range_deletes = state.index.range_tombstones();
         if keyspace.is_own() {
-            let read = |_, entry: &Entry<'_>| read(entry, self.key_exists(entry, &ranges));
+            let read = |_, entry: &Entry<'_>| read(entry, self.key_exists(entry, &range_deletes));
             return state.index.see_newest(Space::Keys, key, hash, read);
         }
         state.index.see_newest(Space::Named, &keyspace.full(key), keyspace.mixed(hash), |_, entry| {
             // Checked after the entry: if the namespace exists now, it existed then.
-            let has_namespace = || state.namespaces.is_visible(keyspace, self.commits());
-            read(entry, self.key_exists(entry, &ranges).filter(|_| has_namespace()))
+            let has_namespace = || state.namespaces.is_visible(keyspace, self.timeless_view());
+            read(entry, self.key_exists(entry, &range_deletes).filter(|_| has_namespace()))
         })
     }
 
     /// Whether a key exists, by its newest entry; `None` if the general path must decide. The caller must take
-    /// `ranges` before it looks up the entry.
+    /// `range_deletes` before it looks up the entry.
     #[inline(always)]
-    fn key_exists(self, entry: &Entry<'_>, ranges: &RangeTombstoneSet) -> Option<bool> {
+    fn key_exists(self, entry: &Entry<'_>, range_deletes: &RangeTombstoneSet) -> Option<bool> {
         if entry.is_damaged {
             return None;
         }
         // The published state is read only after the entry was found. If it includes the entry, the entry was
         // published and the newest of its key at some moment of the call.
         let now = || self.view.map_or_else(|| self.state.time.now(), |view| view.time);
-        match entry.visibility_at(self.commits(), ranges, now) {
+        match entry.visibility_at(self.timeless_view(), range_deletes, now) {
             Visibility::Live => Some(true),
             Visibility::Dead if entry.kind == VersionKind::Tombstone => Some(false),
             // A put may have replaced the entry before it expired, or in the commit that deleted its range.
@@ -278,8 +284,8 @@ impl<'a> PointReader<'a> {
     }
 
     #[inline(always)]
-    fn live_value<'e>(self, entry: &Entry<'e>, ranges: &RangeTombstoneSet) -> Option<Found<'e>> {
-        if self.key_exists(entry, ranges)? { self.verified(entry) } else { None }
+    fn live_value<'e>(self, entry: &Entry<'e>, range_deletes: &RangeTombstoneSet) -> Option<Found<'e>> {
+        if self.key_exists(entry, range_deletes)? { self.verified(entry) } else { None }
     }
 
     /// Reports a key without an entry, unless a close has released the index meanwhile.
@@ -288,9 +294,9 @@ impl<'a> PointReader<'a> {
         self.state.lifecycle.check_open().map(|()| None)
     }
 
-    /// The commits that the read sees. The time of the result has no meaning.
+    /// The view of the read. Its time has no meaning.
     #[inline(always)]
-    fn commits(self) -> View {
+    fn timeless_view(self) -> View {
         if let Some(view) = self.view {
             return *view;
         }

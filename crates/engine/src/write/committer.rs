@@ -22,7 +22,7 @@ pub(crate) struct Committer {
     /// The end of the log, which the group leader uses. `None` after the close, and in a read-only store.
     pub(crate) writer: Mutex<Option<LogWriter>>,
     /// Creates segments. `None` in a read-only store.
-    pub(crate) shared: Option<LogContext>,
+    pub(crate) context: Option<LogContext>,
     /// The range tombstones in the log.
     pub(crate) range_tombstones: LiveRangeTombstones,
     /// The settings in the log. Held while a change of them is committed.

@@ -13,7 +13,7 @@ use super::evaluate::{Evaluation, Plan};
 use super::item::Item;
 use super::job::{Job, JobResult};
 use super::planted;
-use super::publish::{Entries, Written};
+use super::publish::{GroupEntries, Written};
 use super::queue::Leader;
 use super::revision::{GroupEntry, revisions};
 use super::step::Step;
@@ -173,7 +173,7 @@ impl Committer {
     ) -> Result<Vec<LogOffset>, WriteFailure> {
         let bytes: u64 = steps.iter().map(Step::bytes_max).sum();
         let mut written = Vec::new();
-        let mut entries = Entries::default();
+        let mut entries = GroupEntries::default();
         if bytes > 0 {
             self.enable_feature(Feature::NamedEntries, steps, |plan| {
                 plan.items.iter().any(|item| item.key.is_system())
@@ -181,9 +181,9 @@ impl Committer {
             self.enable_feature(Feature::RangeTombstones, steps, |plan| !plan.ranges.is_empty())?;
             self.enable_feature(Feature::CompressedValues, steps, |plan| plan.is_compressed)?;
             let records_revisions = self.enable_key_revisions(steps)?;
-            let offers = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
+            let linkable = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
             let linking =
-                self.reserve_and_link(writer, offers.flat_map(|plan| &plan.items), bytes, purpose)?;
+                self.reserve_and_link(writer, linkable.flat_map(|plan| &plan.items), bytes, purpose)?;
             self.resolve(steps, &mut entries);
             if records_revisions {
                 let group = steps.iter().filter_map(Step::plan).flat_map(GroupEntry::of);
@@ -203,19 +203,23 @@ impl Committer {
                         let records_revisions = records_revisions && kind == FrameKind::Commit;
                         let header = FrameHeader { records_revisions, ..header };
                         let (offset, frame) = (frames.position(), header.number);
-                        let mut placed = |standing| entries.standing.push(standing);
+                        let mut placed = |position| entries.positions.push(position);
                         let items = planted::items_in_one_frame(plan);
                         let (these, others) = revisions.split_at(plan.items.len());
                         revisions = others;
-                        let along = items.iter().zip(these);
+                        let with_revisions = items.iter().zip(these);
                         if let Some(linking) = linking.as_ref().filter(|_| plan.has_shared) {
                             frames.frame(
                                 header,
-                                along.map(|(item, of)| linking.entry(item, *of)),
+                                with_revisions.map(|(item, of)| linking.entry(item, *of)),
                                 &mut placed,
                             );
                         } else {
-                            frames.frame(header, along.map(|(item, of)| item.entry_with(*of)), &mut placed);
+                            frames.frame(
+                                header,
+                                with_revisions.map(|(item, of)| item.entry_with(*of)),
+                                &mut placed,
+                            );
                         }
                         planted::frame_the_rest(
                             writer,
@@ -356,11 +360,11 @@ impl Committer {
     }
 
     /// Finds the newest version of every key in the group.
-    fn resolve(&self, steps: &[Step<'_>], entries: &mut Entries) {
+    fn resolve(&self, steps: &[Step<'_>], entries: &mut GroupEntries) {
         let count = steps.iter().map(|step| step.items().len()).sum();
         let mut names = Vec::with_capacity(count);
         steps.iter().for_each(|step| names.extend(step.items().iter().map(Item::name)));
-        entries.standing.reserve_exact(count);
+        entries.positions.reserve_exact(count);
         entries.before = self.state.index.resolve(&names);
         let ranges = || steps.iter().filter_map(Step::plan).flat_map(|plan| &plan.ranges);
         let tombstones = self.state.index.range_tombstones();

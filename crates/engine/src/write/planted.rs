@@ -5,7 +5,7 @@
 use super::committer::Committer;
 use super::evaluate::Plan;
 use super::item::Item;
-use super::publish::{Entries, Written};
+use super::publish::{GroupEntries, Written};
 use super::step::Step;
 use crate::format::frame::FrameKind;
 use crate::index::View;
@@ -26,7 +26,7 @@ pub(super) fn publish_then_write(
     committer: &Committer,
     writer: &mut LogWriter,
     frames: FrameWriter<'_>,
-    (steps, written, entries): (&[Step<'_>], &[Written], &Entries),
+    (steps, written, entries): (&[Step<'_>], &[Written], &GroupEntries),
     time: Timestamp,
     needs_sync: bool,
 ) -> Result<Vec<LogOffset>, WriteFailure> {

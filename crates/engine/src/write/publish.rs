@@ -30,13 +30,13 @@ pub(super) struct Written {
 
 /// Data about the entries of a group, in the order of the log.
 #[derive(Debug, Default)]
-pub(super) struct Entries {
+pub(super) struct GroupEntries {
     /// The version before each entry, as found before the group was written.
     pub(super) before: Vec<Option<PreviousVersion>>,
     /// The key revision of each entry, if it must be written.
     pub(super) revisions: Vec<Option<KeyRevision>>,
     /// The new position of each entry.
-    pub(super) standing: Vec<EntryPosition>,
+    pub(super) positions: Vec<EntryPosition>,
 }
 
 impl Committer {
@@ -46,24 +46,24 @@ impl Committer {
         writer: &mut LogWriter,
         steps: &[Step<'_>],
         written: &[Written],
-        entries: &Entries,
+        entries: &GroupEntries,
         began: Timestamp,
     ) {
         let state = &*self.state;
         let segment = Arc::clone(&writer.active.segment);
         segment.set_end(writer.active.tail);
-        let mut changes = Vec::with_capacity(entries.standing.len());
-        let mut facts = entries.standing.iter().zip(&entries.before);
+        let mut changes = Vec::with_capacity(entries.positions.len());
+        let mut placed = entries.positions.iter().zip(&entries.before);
         let (mut live, mut commits) = (0, 0);
         for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
-            for ((item, (standing, before)), ordinal) in step.items().iter().zip(facts.by_ref()).zip(0..) {
+            for ((item, (position, before)), ordinal) in step.items().iter().zip(placed.by_ref()).zip(0..) {
                 if let ItemValue::External { segment: stream, .. } = item.value {
                     segment.refer(stream);
                 }
-                let bytes = standing.end - standing.start + u64::from(standing.linked_bytes);
+                let bytes = position.end - position.start + u64::from(position.linked_bytes);
                 live += bytes;
-                let commit_position = CommitPosition::Offset(segment.log_offset(standing.start));
-                let address = segment.address(standing.start);
+                let commit_position = CommitPosition::Offset(segment.log_offset(position.start));
+                let address = segment.address(position.start);
                 let version = Version { address, bytes, kind: item.kind(), commit_position };
                 let IndexKey { space, key, hash } = item.name();
                 let sequence = written.sequence.unwrap_or_default();

@@ -73,16 +73,16 @@ impl Drop for Unlisted {
 }
 
 impl StreamWriter {
-    pub(crate) fn create(shared: &LogContext) -> Result<Self> {
-        let id = shared.take_segment_id();
-        let path = shared.dir.join(names::segment(id, SegmentKind::Stream));
-        let disk = &shared.environment.disk;
-        let nonce = new_nonce(&shared.environment, &path)?;
+    pub(crate) fn create(context: &LogContext) -> Result<Self> {
+        let id = context.take_segment_id();
+        let path = context.dir.join(names::segment(id, SegmentKind::Stream));
+        let disk = &context.environment.disk;
+        let nonce = new_nonce(&context.environment, &path)?;
         let header = SegmentHeader {
             kind: SegmentKind::Stream,
             id,
             nonce,
-            store_id: shared.identity.store_id,
+            store_id: context.identity.store_id,
             base: LogOffset(0),
             first_frame: FrameNumber(0),
         };
@@ -95,8 +95,8 @@ impl StreamWriter {
             id,
             nonce,
             disk: Arc::clone(disk),
-            dir: shared.dir.clone(),
-            catalog: Arc::clone(&shared.catalog),
+            dir: context.dir.clone(),
+            catalog: Arc::clone(&context.catalog),
             chunk: Vec::with_capacity(CHUNK_SIZE),
             written: 0,
             steps: AlignedWriter::new(segment_header::LENGTH),

@@ -1,4 +1,4 @@
-//! Compares the upper bits of eight words at once. Lookups in the slot table spend most of their instructions
+//! Compares the upper bits of eight words at once. Lookups in the hash index spend most of their instructions
 //! here.
 //!
 //! Invariant: both implementations give the same result. The target processor determines which one is

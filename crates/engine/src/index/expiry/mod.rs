@@ -3,7 +3,7 @@
 //! Keys expire without a commit: a read compares the deadline of an entry with store time. These structures
 //! keep the count of live keys exact, and tell the index which keys to drop. [`live_keys`] has the count and
 //! the deadlines, in a [`multiset`]. [`log`] keeps recent expiries for watches. The operations on the index
-//! are in [`reap`](super::reap).
+//! are in [`expire`](crate::index::expire).
 
 mod live_keys;
 mod log;

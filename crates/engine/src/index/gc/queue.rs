@@ -30,7 +30,7 @@ const HASH: usize = 3;
 pub(crate) enum GarbageItem {
     /// A replaced version. Only the ordered index refers to it.
     Older(Extent),
-    /// A tombstone that entered the slot table under this hash.
+    /// A tombstone that entered the hash index under this hash.
     Tombstone { hash: u64, extent: Extent },
     /// The expired newest versions with this hash and this deadline.
     Expired(Deadline),
@@ -157,8 +157,8 @@ impl GarbageQueue {
     }
 
     /// Summarizes the queue for a checkpoint, in linear time. Returns the queued bytes of each segment, by
-    /// segment slot. Also returns the hashes and addresses of the tombstones that are still in the slot
-    /// table.
+    /// segment slot. Also returns the hashes and addresses of the tombstones that are still in the hash
+    /// index.
     pub(crate) fn summary(&self) -> (HashMap<usize, u64>, Vec<(u64, Address)>) {
         let mut bytes = HashMap::new();
         let older = self.older.iter().map(|words| extent(words));

@@ -25,7 +25,7 @@ pub(crate) struct RangeTombstone {
     pub(crate) before: View,
     /// The total size of the live versions that it deleted.
     pub(crate) bytes: u64,
-    /// Whether the versions that it hides have left the slot table. The runs may still hold them.
+    /// Whether the versions that it hides have left the hash index. The runs may still hold them.
     pub(crate) is_swept: bool,
 }
 
@@ -102,7 +102,7 @@ impl RangeTombstoneSet {
         Self((!seen.is_empty()).then(|| Arc::new(seen)))
     }
 
-    /// The tombstones that were swept from the slot table.
+    /// The tombstones that were swept from the hash index.
     pub(crate) fn swept(&self) -> Self {
         let swept: Vec<RangeTombstone> = self.list().iter().filter(|one| one.is_swept).cloned().collect();
         Self((!swept.is_empty()).then(|| Arc::new(swept)))

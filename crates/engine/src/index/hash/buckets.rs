@@ -1,11 +1,11 @@
 //! Collision buckets: the keys of a hash that very many keys share.
 //!
-//! An attacker can craft keys that collide on all 64 bits of their hash. The slot table would compare them
+//! An attacker can craft keys that collide on all 64 bits of their hash. The hash index would compare them
 //! one by one. So when a hash has more than [`COLLISIONS_MAX`](super::table::COLLISIONS_MAX) keys, all of them move into a
 //! bucket of two B-trees. A lookup stays logarithmic, and so does the search for the key that was written
 //! last.
 //!
-//! Invariant: once a hash has a bucket, the bucket has all its keys. Before that, the slot table has them. A
+//! Invariant: once a hash has a bucket, the bucket has all its keys. Before that, the hash index has them. A
 //! bucket exists until the store is closed.
 
 use std::collections::BTreeMap;

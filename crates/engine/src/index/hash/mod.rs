@@ -1,4 +1,4 @@
-//! The slot table: a hash table from the 64-bit hash of a key to the address of its newest entry. It takes
+//! The hash index: a hash table from the 64-bit hash of a key to the address of its newest entry. It takes
 //! about twelve bytes for each key.
 //!
 //! The table never sees keys. A slot holds an address and a few bits of the hash, the *fingerprint*. The

@@ -1,4 +1,4 @@
-//! The slot table and its operations.
+//! The hash index and its operations.
 //!
 //! Invariants: one thread at a time calls `set`, `replace` and `remove`. A split stores in the order that the
 //! parent module gives: new page, state, old page, state.

@@ -1,7 +1,7 @@
 //! The ordered index: every version that a view can still see, in key order.
 //!
 //! It is a small LSM tree of pointers into the log. Keys and values stay in the log. Scans use this index,
-//! and so do reads of older versions; other point lookups use the slot table.
+//! and so do reads of older versions; other point lookups use the hash index.
 //!
 //! # Records
 //!
@@ -29,7 +29,7 @@
 //!
 //! # Writes and merges
 //!
-//! Each space has a [`list`] of runs, newest first. A commit group adds one small run. Adjacent runs of
+//! Each [space](crate::format::space::Space), or kind of key, has a [`list`] of runs, newest first. A commit group adds one small run. Adjacent runs of
 //! similar size are merged, four at a time. The writer merges the small runs, and a background thread merges
 //! the others. That thread merges more if scans are slowed by many runs, and down to one run in an idle
 //! store.
@@ -40,7 +40,7 @@
 //!
 //! # Current runs and history runs
 //!
-//! Snapshots and the history keep replaced, deleted and expired versions. A merge that includes the oldest
+//! Snapshots and reads at older commits need replaced, deleted and expired versions. A merge that includes the oldest
 //! *current run* moves such versions into a *history run*. That run has a *cutoff view*: no view at or after
 //! the cutoff needs it. Scans of the newest commit and checkpoints therefore skip the history runs. A history
 //! run is dropped as a whole when the oldest snapshot passes its cutoff.
@@ -52,8 +52,8 @@
 //!
 //! A *scan* takes a snapshot of the list, without a lock, and seeks both bounds in each run. A [`cursor`]
 //! merges the records between them and yields addresses. The [`walk`] prefetches the entries, and passes them
-//! to a visitor that picks the newest version that its view includes. A scan remembers long ranges of dead
-//! keys as [`gaps`], so that the next scan jumps over them.
+//! to a visitor that picks the newest version that its view includes. A scan remembers long ranges of deleted
+//! or expired keys as [`gaps`], so that the next scan jumps over them.
 //!
 //! # Where things are
 //!

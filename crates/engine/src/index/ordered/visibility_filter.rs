@@ -23,7 +23,7 @@ pub(crate) struct VisibilityFilter<'a, E> {
     /// A view of the newest commit, at or after the oldest snapshot. It is the cutoff view.
     pub(crate) current: View,
     /// The range tombstones that every view in use includes. Empty if the merge ignores range deletes.
-    pub(crate) hidden: RangeTombstoneSet,
+    pub(crate) range_deletes: RangeTombstoneSet,
     /// Ends the merge when it is set. Relaxed, because it protects no other memory.
     pub(crate) stop: Option<&'a AtomicBool>,
 }
@@ -82,13 +82,18 @@ impl<E: Entries> MergeFilter for VisibilityFilter<'_, E> {
     }
 
     fn deleted_ranges(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        self.hidden.iter().map(|one| (one.span.lower.as_slice(), one.span.upper.as_deref()))
+        self.range_deletes.iter().map(|one| (one.span.lower.as_slice(), one.span.upper.as_deref()))
     }
 
     fn is_deleted(&self, address: Address) -> bool {
         let deleted = self.entries.show(address, |entry| {
             !entry.is_damaged
-                && self.hidden.hides(entry.space, entry.key, entry.commit_position, self.oldest_snapshot)
+                && self.range_deletes.hides(
+                    entry.space,
+                    entry.key,
+                    entry.commit_position,
+                    self.oldest_snapshot,
+                )
         });
         // Compaction may just have moved an entry that cannot be found.
         deleted.unwrap_or(false)

@@ -171,7 +171,7 @@ fn an_idle_store_frees_the_memory_of_invisible_versions() {
         store.index.thaw();
         store.index.collect(store.newest(100), &mut |_| ());
         maintain(&store, 100);
-        // The slot table never shrinks.
+        // The hash index never shrinks.
         let left = store.index.memory_bytes() - store.index.slots.memory_bytes();
         assert!(left < full / 50, "{left} of {full} bytes are still held");
     }

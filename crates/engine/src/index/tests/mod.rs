@@ -1,6 +1,6 @@
 //! Tests of the index over an in-memory log: against a naive model, with threads, and by scenario.
 //!
-//! They use only [`Index`](super::Index), so they hold for any slot table and any ordered index.
+//! They use only [`Index`](super::Index), so they hold for any hash index and any ordered index.
 
 mod against_model;
 mod colliding_keys;

@@ -171,7 +171,7 @@ impl CheckpointFile {
             helpers.each(&Vec::from_iter(extents(self.head.length)), |extent| self.map.load(extent.clone()));
         }
         let place = |section| self.offsets(section).enumerate().map(move |(chunk, at)| (section, chunk, at));
-        // The first section, the slot table, is read again next. So it comes last, and stays in the cache.
+        // The first section, the hash index, is read again next. So it comes last, and stays in the cache.
         let chunks: Vec<_> = (0..self.table.sections.len()).rev().flat_map(place).collect();
         let parts = chunks.chunk_by(|(.., at), (.., next)| at / EXTENT_BYTES == next / EXTENT_BYTES);
         let holds = |&(section, chunk, at): &(usize, usize, u64)| self.chunk_at(section, chunk, at).is_some();

@@ -85,7 +85,7 @@ impl MovedEntry {
 #[derive(Debug)]
 pub(super) struct Output<'a> {
     committer: &'a Committer,
-    pub(super) shared: &'a LogContext,
+    pub(super) context: &'a LogContext,
     epoch: u32,
     base: LogOffset,
     /// Whether the output may use the disk reserve. It must fit as a whole, or the reserve would be spent in
@@ -129,7 +129,7 @@ impl<'a> Output<'a> {
     /// An output for about `bytes` of entries.
     pub(super) fn new(committer: &'a Committer, base: LogOffset, bytes: u64) -> Result<Self> {
         let state = &committer.state;
-        let shared = committer.shared.as_ref().ok_or_else(|| state.lifecycle.closed_error())?;
+        let context = committer.context.as_ref().ok_or_else(|| state.lifecycle.closed_error())?;
         let packs = state.log.feature_flags.is_enabled(Feature::PackedEntries)
             || (bytes > 0
                 && (planted(NewerBug::PackingNotAnnounced)
@@ -138,12 +138,12 @@ impl<'a> Output<'a> {
             && enable_feature(committer, Feature::CompressedValues)?;
         Ok(Self {
             committer,
-            shared,
+            context,
             epoch: state.log.catalog.current().epoch,
             base,
             packs,
             compression: if compresses { state.options.compression } else { Compression::None },
-            may_use_reserve: bytes <= shared.reserve.maintenance_budget_bytes(),
+            may_use_reserve: bytes <= context.reserve.maintenance_budget_bytes(),
             segments: Vec::new(),
             moved: SpillVec::new(&state.scratch),
             reported_entries: 0,
@@ -297,7 +297,7 @@ impl<'a> Output<'a> {
     }
 
     fn begin(&self, bytes: u64) -> Result<OpenSegment> {
-        let id = self.shared.take_segment_id();
+        let id = self.context.take_segment_id();
         let (kind, base, first_frame) = (SegmentKind::Compacted, self.base, FrameNumber(1));
         let make = |budget: SpaceBudget| {
             let plan = SegmentPlan { kind, id, base, first_frame, lengths: budget.lengths(bytes) };
@@ -309,7 +309,7 @@ impl<'a> Output<'a> {
             )
             .map_err(WriteFailure::Refused)
         };
-        let reserve = &self.shared.reserve;
+        let reserve = &self.context.reserve;
         let made =
             if self.may_use_reserve { reserve.run_with_reserve(make) } else { make(reserve.ordinary()) };
         let new = made.map_err(WriteFailure::into_error)?;

@@ -238,7 +238,7 @@ impl Maintenance {
     /// that needs the least space; if none is worthwhile, takes the first log segment. Returns `None` if that
     /// segment does not fit either, or would free no space.
     pub(super) fn choose_single(&self, damaged: &BTreeSet<SegmentId>) -> Option<Arc<Segment>> {
-        let free_bytes = self.committer.shared.as_ref()?.reserve.maintenance_budget_bytes();
+        let free_bytes = self.committer.context.as_ref()?.reserve.maintenance_budget_bytes();
         let (logs, compacted): (Vec<_>, Vec<_>) =
             self.inputs(damaged).into_iter().partition(|segment| segment.kind == SegmentKind::Log);
         let is_worthwhile = |segment: &Arc<Segment>| {

@@ -109,8 +109,8 @@ impl Maintenance {
         let result = work();
         state.counters.compaction_ended();
         // Refill the reserve in any case: a success has freed space, and a failure has removed its output.
-        if let Some(shared) = &self.committer.shared {
-            shared.reserve.replenish();
+        if let Some(context) = &self.committer.context {
+            context.reserve.replenish();
         }
         if result.is_ok() {
             compaction_state.record_unfreed(self.garbage(), limit);

@@ -62,7 +62,7 @@ impl Maintenance {
             catalog.retention_watermark = catalog.retention_watermark.max(retention_watermark);
             catalog.history = catalog.history.max(history);
         };
-        if let Err(failure) = output.shared.reserve.run_with_reserve(|_| state.log.catalog.update(swapped)) {
+        if let Err(failure) = output.context.reserve.run_with_reserve(|_| state.log.catalog.update(swapped)) {
             if matches!(failure, WriteFailure::Refused(_)) {
                 output.discard();
             }

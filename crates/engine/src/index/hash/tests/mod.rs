@@ -1,4 +1,4 @@
-//! Tests of the slot table: against a map, for corner cases, with threads, and under loom for all
+//! Tests of the hash index: against a map, for corner cases, with threads, and under loom for all
 //! interleavings of small tables.
 
 #[cfg(not(loom))]

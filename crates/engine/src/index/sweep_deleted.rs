@@ -4,7 +4,7 @@
 //! - A namespace is swept only when every view includes the commit that dropped it, so no caller uses its
 //!   keys. The sweep removes the newest version of each key, and the garbage queue frees the others.
 //! - A range tombstone enters the list before its commit is published. When every view includes that commit,
-//!   the hidden versions leave the slot table, and then the runs. Finally the tombstone leaves the list.
+//!   the hidden versions leave the hash index, and then the runs. Finally the tombstone leaves the list.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -151,7 +151,7 @@ impl<E: Entries> Index<E> {
         over
     }
 
-    /// Removes the versions that a range tombstone hides from the slot table.
+    /// Removes the versions that a range tombstone hides from the hash index.
     fn sweep_range(&self, tombstone: &RangeTombstone, dropped: &mut dyn FnMut(&Extent)) {
         let span = &tombstone.span;
         let (lower, upper) = span.bounds();
