@@ -85,7 +85,7 @@ fn f03_repair_copies_what_is_good_and_names_the_rest() {
     exit 2
     --- output
     --- messages
-    pentad: cannot make a store at new: something is there already; name a new directory
+    pentad: cannot make a store at new: the path already exists; name a new directory
     ");
 }
 

@@ -124,7 +124,7 @@ fn check_name(name: &str) -> Result<()> {
         return Ok(());
     }
     let text = format!(
-        "the name of a namespace has 1 to {NAME_BYTES_MAX} bytes, and {} has {}",
+        "the name of a namespace must have 1 to {NAME_BYTES_MAX} bytes, but {} has {}",
         escape_key(name.as_bytes()),
         name.len()
     );

@@ -276,7 +276,7 @@ impl Transaction {
         if outcome.applied {
             return Ok(outcome);
         }
-        let text = "another commit has changed what the transaction read; nothing was written, run it again";
+        let text = "another commit changed data that the transaction read; nothing was written, run it again";
         Err(Error::new(ErrorKind::Conflict, text))
     }
 }

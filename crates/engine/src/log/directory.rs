@@ -183,7 +183,7 @@ pub(crate) fn free_parent(
         Err(Error::new(ErrorKind::InvalidInput, format!("cannot {action} {}: {why}", to.display())))
     };
     if disk.kind(to).map_err(|e| Error::io("inspect", to, &e))?.is_some() {
-        return refused("something is there already; name a new directory");
+        return refused("the path already exists; name a new directory");
     }
     if to.file_name().is_none() {
         return refused("the path does not end in a name");

@@ -39,7 +39,7 @@ impl PinnedView {
     pub(crate) fn at(state: &Arc<StoreState>, keyspace: Keyspace, sequence: Sequence) -> Result<Self> {
         let newest = state.published.sequence();
         if sequence > newest {
-            let text = format!("commit {sequence} is not there yet; the newest is {newest}");
+            let text = format!("commit {sequence} does not exist yet; the newest one is {newest}");
             return Err(Error::new(ErrorKind::NotRetained, text));
         }
         let commit = if sequence < state.pins.history_begin() { None } else { state.view_at(sequence)? };

@@ -54,7 +54,8 @@ impl Watch {
         state.lifecycle.check_open()?;
         let next_commit = state.published.sequence().next();
         if watch.next > next_commit {
-            let text = format!("commit {} is not there yet; the next one will be {next_commit}", watch.next);
+            let text =
+                format!("commit {} does not exist yet; the next one will be {next_commit}", watch.next);
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
         if watch.next < state.batches.oldest_or_next() {

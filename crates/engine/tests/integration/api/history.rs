@@ -66,7 +66,7 @@ fn f12_every_retained_sequence_reads_as_it_was_over_compaction_and_reopening() {
     store.compact().unwrap();
     check(&store, 60);
     assert_eq!(refusal(&store, 59), "the store as of commit 59 is not kept: retained from 60");
-    assert_eq!(refusal(&store, 102), "commit 102 is not there yet; the newest is 101");
+    assert_eq!(refusal(&store, 102), "commit 102 does not exist yet; the newest one is 101");
     store.close().unwrap();
     let store = options.open("/store").unwrap();
     check(&store, 60);

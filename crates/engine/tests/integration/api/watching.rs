@@ -144,7 +144,7 @@ fn f12_a_watch_that_falls_behind_retention_learns_where_to_resume() {
     let refused = |from| store.watch(WatchFilter::All, Sequence(from)).map(drop).unwrap_err();
     assert_eq!(refused(7).to_string(), "commit 7 was pruned, the oldest is 8; resume at 8");
     assert_eq!(refused(12).kind(), ErrorKind::InvalidInput);
-    assert_eq!(refused(12).to_string(), "commit 12 is not there yet; the next one will be 11");
+    assert_eq!(refused(12).to_string(), "commit 12 does not exist yet; the next one will be 11");
 }
 
 #[test]
