@@ -61,7 +61,7 @@ fn f25_a_restoration_over_what_is_there_is_refused_and_changes_nothing() {
     sandbox.done(&["put", "a", "2"]);
     let refused = restore(&sandbox, "store", &[]);
     assert_eq!(refused.code, 2, "{}", refused.errors);
-    assert!(refused.errors.contains("something is there already"), "{}", refused.errors);
+    assert!(refused.errors.contains("the path already exists"), "{}", refused.errors);
     assert_eq!(sandbox.done(&["get", "a"]).bytes, b"2");
     for (arguments, words) in [
         (&["restore", "nowhere"][..], "there are no backups at nowhere"),
