@@ -151,7 +151,7 @@ impl Options {
         self
     }
 
-    /// The most bytes of replaced, deleted and expired entries that are kept so that [`Store::at`] can read
+    /// The most bytes of replaced, deleted and expired entries that are kept so that [`Store::at`](crate::Store::at) can read
     /// older sequences. 0 keeps none; `u64::MAX` keeps all that the batch log reaches back to. Each kept
     /// version takes about 40 bytes of memory besides its entry on disk. The store records the limit as it
     /// records the retention. Default: the recorded limit, or else 64 MiB, or a quarter of the live data if
@@ -192,7 +192,7 @@ impl Options {
 
     /// Compresses the values that commits write and compactions move. Default [`Compression::None`].
     ///
-    /// Each read expands a compressed value into memory of its own, [`Store::entry_info`] too. Any open can
+    /// Each read expands a compressed value into memory of its own, [`Store::entry_info`](crate::Store::entry_info) too. Any open can
     /// read such values; versions of Pentad without this option refuse the store.
     pub fn compression(mut self, compression: Compression) -> Self {
         self.compression = compression;
