@@ -8,6 +8,7 @@ use super::hash::{PendingProbe, Probe};
 use super::state::Index;
 use crate::format::address::Address;
 use crate::format::keyspace::key_hash;
+use crate::format::space::Space;
 
 /// The result of the fast path.
 #[derive(Debug)]
@@ -68,6 +69,24 @@ impl<E: Entries> Index<E> {
             reader.reach(address);
         }
         self.plain_at(first, key, hash, reader)
+    }
+
+    /// Like [`Self::see_newest`], but tries the first candidate of the hash index before it searches.
+    #[inline(always)]
+    pub(crate) fn see_newest_fast<R>(
+        &self,
+        space: Space,
+        key: &[u8],
+        hash: u64,
+        mut see: impl FnMut(&Entry<'_>) -> R,
+    ) -> Option<R> {
+        if let Probe::At(address) = self.slots.first(hash)
+            && let Some(seen @ Some(_)) =
+                self.entries.show(address, |entry| entry.is(space, key).then(|| see(entry)))
+        {
+            return seen;
+        }
+        self.see_newest(space, key, hash, |_, entry| see(entry))
     }
 
     /// The first of three steps of [`Self::newest_plain`]: prefetches the slot. A batch runs each step for

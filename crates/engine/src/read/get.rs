@@ -17,7 +17,6 @@ use crate::env::will_read_entry;
 use crate::error::Result;
 use crate::format::address::Address;
 use crate::format::keyspace::{Keyspace, key_hash};
-use crate::format::space::Space;
 use crate::index::{
     Entry, LogReader, Newest, PendingLookup, RangeTombstoneSet, VersionKind, View, Visibility,
 };
@@ -193,16 +192,11 @@ impl<'a> PointReader<'a> {
         let mut read = Some(read);
         let mut once = |found: Found<'_>| read.take().map(|read| read(found));
         // `Break` has the answer.
-        let answer = reader.with_newest(
-            key,
-            hash,
-            #[inline(always)]
-            |entry, exists| match exists {
-                Some(true) if let Some(found) = reader.verified(entry) => Break(once(found)),
-                Some(false) => Break(None),
-                Some(true) | None => Continue(()),
-            },
-        );
+        let answer = reader.with_newest(key, hash, |entry, exists| match exists {
+            Some(true) if let Some(found) = reader.verified(entry) => Break(once(found)),
+            Some(false) => Break(None),
+            Some(true) | None => Continue(()),
+        });
         match answer {
             None => reader.absent(),
             Some(Break(answer)) => Ok(answer),
@@ -254,14 +248,11 @@ impl<'a> PointReader<'a> {
     ) -> Option<T> {
         let Self { state, keyspace, .. } = self;
         let range_deletes = state.index.range_tombstones();
-        if keyspace.is_own() {
-            let read = |_, entry: &Entry<'_>| read(entry, self.key_exists(entry, &range_deletes));
-            return state.index.see_newest(Space::Keys, key, hash, read);
-        }
-        state.index.see_newest(Space::Named, &keyspace.full(key), keyspace.mixed(hash), |_, entry| {
+        state.index.see_newest_fast(keyspace.keys(), &keyspace.full(key), keyspace.mixed(hash), |entry| {
             // Checked after the entry: if the namespace exists now, it existed then.
-            let has_namespace = || state.namespaces.is_visible(keyspace, self.timeless_view());
-            read(entry, self.key_exists(entry, &range_deletes).filter(|_| has_namespace()))
+            let has_keyspace =
+                || keyspace.is_own() || state.namespaces.is_visible(keyspace, self.timeless_view());
+            read(entry, self.key_exists(entry, &range_deletes).filter(|_| has_keyspace()))
         })
     }
 

@@ -276,7 +276,6 @@ fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'
 }
 
 /// The head of an entry of any kind.
-#[inline(always)]
 pub(crate) fn any_head(
     segment: &Segment,
     address: Address,
