@@ -4,7 +4,8 @@
 //! under one lock. The same is true for an older view within the history. `pins/tests.rs` checks this with
 //! Loom.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
 use crate::env::sync::{Mutex, MutexGuard};
@@ -25,6 +26,9 @@ pub(crate) struct Pins {
 struct PinState {
     /// How often each view is pinned, and since when.
     views: BTreeMap<Pinned, (usize, Timestamp)>,
+    /// The same views in the order of their times. That order differs, because views of older commits can be
+    /// pinned late.
+    by_time: BTreeSet<(Timestamp, Sequence, LogOffset)>,
     /// The total number of pins.
     count: u64,
     /// The first commit of the history, or of the next one. It never moves back.
@@ -58,6 +62,7 @@ impl PinState {
 
     fn pin(&mut self, view: View, now: Timestamp) {
         self.views.entry((view.sequence, view.tail, view.time)).or_insert((0, now)).0 += 1;
+        self.by_time.insert((view.time, view.sequence, view.tail));
         self.count += 1;
     }
 }
@@ -65,9 +70,8 @@ impl PinState {
 impl Pins {
     /// Begins without pins, and without a history before the commit `begin`.
     pub(crate) fn new(begin: Sequence) -> Self {
-        Self {
-            held: Mutex::new(PinState { views: BTreeMap::new(), count: 0, begin, before: None, base: None }),
-        }
+        let (views, by_time) = Default::default();
+        Self { held: Mutex::new(PinState { views, by_time, count: 0, begin, before: None, base: None }) }
     }
 
     fn held(&self) -> MutexGuard<'_, PinState> {
@@ -155,14 +159,13 @@ impl Pins {
 
     /// Releases a pinned view.
     pub(crate) fn unpin(&self, view: View) {
-        let mut held = self.held();
-        let key = (view.sequence, view.tail, view.time);
-        let held = &mut *held;
-        if let Some((count, _)) = held.views.get_mut(&key) {
-            *count -= 1;
+        let held = &mut *self.held();
+        if let Entry::Occupied(mut pinned) = held.views.entry((view.sequence, view.tail, view.time)) {
+            pinned.get_mut().0 -= 1;
             held.count -= 1;
-            if *count == 0 {
-                held.views.remove(&key);
+            if pinned.get().0 == 0 {
+                pinned.remove();
+                held.by_time.remove(&(view.time, view.sequence, view.tail));
             }
         }
     }
@@ -173,10 +176,8 @@ impl Pins {
         let held = self.held();
         let now = now();
         let view = |(sequence, tail, time): &Pinned| View { sequence: *sequence, tail: *tail, time: *time };
-        // Sequences and tails have the same order, but times do not, because views of older commits can be
-        // pinned late.
         let oldest = held.views.keys().next().map(view);
-        let time = held.views.keys().map(|(.., time)| *time).min().map(|time| View { time, ..now });
+        let time = held.by_time.first().map(|&(time, ..)| View { time, ..now });
         // The base keeps replaced versions until the history begins, but no expired ones.
         let before = held.before.or(held.base.map(|base| base.view(now.time)));
         let before = before.filter(|_| !planted(Bug::HistoryNotHeld));
@@ -206,3 +207,27 @@ impl Pins {
 
 #[cfg(all(test, loom))]
 mod tests;
+
+#[cfg(all(test, not(loom)))]
+mod order_tests {
+    use super::{LogOffset, Pins, Sequence, Timestamp, View};
+
+    #[test]
+    fn the_oldest_time_may_belong_to_another_view_than_the_oldest_commit() {
+        let view = |commit, time| View {
+            sequence: Sequence(commit),
+            tail: LogOffset(commit),
+            time: Timestamp(time),
+        };
+        let pins = Pins::new(Sequence(1));
+        [view(1, 50), view(2, 20), view(2, 20), view(3, 30)]
+            .into_iter()
+            .for_each(|view| pins.pin_again(view));
+        for (released, oldest) in
+            [(view(2, 20), view(1, 20)), (view(2, 20), view(1, 30)), (view(3, 30), view(1, 50))]
+        {
+            pins.unpin(released);
+            assert_eq!(pins.oldest_snapshot(|| view(9, 90)), oldest);
+        }
+    }
+}
