@@ -5,14 +5,17 @@
 //! - The list is newest first. A record is newer than all records of its key in later runs.
 //! - History runs come last. A reader skips those that its view does not need. A history run is dropped when
 //!   no view before its cutoff is left.
-//! - Readers never wait. A run in the current list has all relocations in its entry pointers.
+//! - Readers never wait for a merge. They flush the write buffer first, so they find every appended record.
+//! - The buffer is empty while a thread changes the list under `writer`. So a flush, which does not take that
+//!   lock, loses no change.
+//! - A run in the current list has all relocations in its entry pointers.
 //! - A merge loses no relocation. A relocation in one of its inputs is logged, and replayed in the output
 //!   before the output is published. If the log is full, relocations wait for the merge.
 //! - A run whose damaged entry stopped a merge is never merged again. The runs on each side of it are merged
 //!   separately.
 //!
 //! **Locks**, in order: `merger` for a whole background merge; then `writer` for a push with its small
-//! merges, for a relocation, and for the start and the end of a background merge.
+//! merges, for a relocation, and for the start and the end of a background merge; then `buffer`.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -21,6 +24,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 
+use super::buffer::WriteBuffer;
 use super::merge::{Abort, MergeFilter, Merged, Scope, merge, schedule};
 use super::run::{Keys, RecordKind, Run, build};
 use crate::env::lock::{Mutex, MutexGuard};
@@ -64,6 +68,9 @@ pub(crate) struct RunList {
     list: ArcSwap<List>,
     writer: Mutex<Writer>,
     merger: Mutex<()>,
+    buffer: Mutex<WriteBuffer>,
+    /// The length of `buffer`, readable without its lock. A flush resets it after it has stored the list.
+    buffered: AtomicUsize,
     /// The number of records that left the current runs in merges of [`Effort::MoveHistory`].
     removed: AtomicUsize,
 }
@@ -110,7 +117,48 @@ impl RunList {
 
     /// A snapshot of all runs, newest first.
     pub(crate) fn all(&self) -> Arc<List> {
+        self.flush();
         self.list.load_full()
+    }
+
+    /// Like [`Self::push`], but keeps a few records in the write buffer. A run for each small commit would
+    /// cost a third of the commit.
+    pub(crate) fn append<K: AsRef<[u8]>>(
+        &self,
+        records: &[(K, Address, RecordKind)],
+        keys: &impl Keys,
+        filter: &impl MergeFilter,
+    ) {
+        let mut writer = self.writer.lock().expect(POISONED);
+        if self.buffered.load(Ordering::Acquire) == 0 {
+            // A flush may have added a run, and it merges nothing.
+            self.merge_small_runs(&mut writer, None, keys, filter);
+        }
+        let mut buffer = self.buffer.lock().expect(POISONED);
+        if buffer.try_extend(records) {
+            self.buffered.store(buffer.len(), Ordering::Release);
+        } else {
+            drop((buffer, writer));
+            self.push(records, keys, filter);
+        }
+    }
+
+    /// Moves the records of the write buffer into a new run.
+    #[inline]
+    fn flush(&self) {
+        if self.buffered.load(Ordering::Acquire) > 0 {
+            self.flush_under_lock();
+        }
+    }
+
+    #[cold]
+    fn flush_under_lock(&self) {
+        let mut buffer = self.buffer.lock().expect(POISONED);
+        if buffer.len() > 0 {
+            let list = prepended(Some(buffer.take_run()), &self.list.load());
+            self.list.store(Arc::new(list));
+            self.buffered.store(0, Ordering::Release);
+        }
     }
 
     /// Adds the records of one or more commits as a new run, and merges small runs. The records must be
@@ -124,12 +172,25 @@ impl RunList {
         if records.is_empty() {
             return;
         }
-        let run = Arc::new(build(records, keys.scratch()));
-        let mut writer = self.writer();
+        let run = build(records, keys.scratch());
+        self.merge_small_runs(&mut self.writer(), Some(run), keys, filter);
+    }
+
+    /// Adds a run, if there is one, and merges the small runs that are due. The buffer must be empty.
+    fn merge_small_runs(
+        &self,
+        writer: &mut Writer,
+        new: Option<Run>,
+        keys: &impl Keys,
+        filter: &impl MergeFilter,
+    ) {
         let old = self.list.load();
-        let mut list = Vec::with_capacity(old.len() + 1);
-        list.push(run);
-        list.extend(old.iter().cloned());
+        let is_due =
+            || writer.can_drop_history(&old, filter) || writer.range_to_merge_at_once(&old).is_some();
+        if new.is_none() && !is_due() {
+            return;
+        }
+        let mut list = prepended(new, &old);
         writer.drop_history(&mut list, filter);
         while let Some(range) = writer.range_to_merge_at_once(&list) {
             let scope = scope(&list, &range);
@@ -244,6 +305,7 @@ impl RunList {
 
     /// A snapshot of the list.
     pub(super) fn list(&self) -> Guard<Arc<List>> {
+        self.flush();
         self.list.load()
     }
 
@@ -266,14 +328,14 @@ impl RunList {
 
     /// The size of the current runs.
     pub(crate) fn current(&self) -> CurrentSize {
-        let list = self.list.load();
+        let list = self.list();
         let runs = || list.iter().filter(|run| !run.is_history()).map(|run| run.len());
         CurrentSize { records: runs().sum(), runs: runs().count(), largest: runs().max().unwrap_or(0) }
     }
 
     /// Records, runs, and bytes of memory.
     pub(crate) fn size(&self) -> Size {
-        let list = self.list.load();
+        let list = self.list();
         Size {
             records: list.iter().map(|run| run.len()).sum(),
             runs: list.len(),
@@ -281,8 +343,11 @@ impl RunList {
         }
     }
 
+    /// Takes the lock and flushes the buffer. It stays empty, because an append needs the lock.
     fn writer(&self) -> MutexGuard<'_, Writer> {
-        self.writer.lock().expect(POISONED)
+        let writer = self.writer.lock().expect(POISONED);
+        self.flush();
+        writer
     }
 
     fn merger(&self) -> MutexGuard<'_, ()> {
@@ -320,13 +385,17 @@ impl Writer {
         self.is_merging(run) || contains(&self.damaged, run)
     }
 
+    /// Whether the oldest run is a history run that no view needs.
+    fn can_drop_history(&self, list: &List, filter: &impl MergeFilter) -> bool {
+        list.last().is_some_and(|oldest| {
+            oldest.cutoff_view.is_some_and(|from| !filter.is_read_below(from)) && !self.is_merging(oldest)
+        })
+    }
+
     /// Drops the history runs that no view needs. Returns whether there were any.
     fn drop_history(&self, list: &mut List, filter: &impl MergeFilter) -> bool {
         let before = list.len();
-        while let Some(oldest) = list.last()
-            && oldest.cutoff_view.is_some_and(|from| !filter.is_read_below(from))
-            && !self.is_merging(oldest)
-        {
+        while self.can_drop_history(list, filter) {
             list.pop();
         }
         list.len() < before
@@ -389,6 +458,11 @@ impl Writer {
             first..first + runs.len()
         })
     }
+}
+
+/// A copy of the list, with a new run in front if there is one.
+fn prepended(new: Option<Run>, list: &List) -> List {
+    new.map(Arc::new).into_iter().chain(list.iter().cloned()).collect()
 }
 
 /// The number of current runs. They come first in the list.

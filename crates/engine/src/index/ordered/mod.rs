@@ -29,8 +29,10 @@
 //!
 //! # Writes and merges
 //!
-//! Each [space](crate::format::space::Space), or kind of key, has a [`list`] of runs, newest first. A commit group adds one small run. Adjacent runs of
-//! similar size are merged, four at a time. The writer merges the small runs, and a background thread merges
+//! Each [space](crate::format::space::Space), or kind of key, has a [`list`] of runs, newest first. A large
+//! commit group adds a run. Small groups fill a write [`buffer`], which becomes a run when it is full or a
+//! reader needs it. Adjacent runs of similar size are merged, four at a time. The writer merges the small
+//! runs, and a background thread merges
 //! the others. That thread merges more if scans are slowed by many runs, and down to one run in an idle
 //! store.
 //!
@@ -50,7 +52,7 @@
 //! A *seek* finds the position of a key in one run. It searches the fences for the block, and then the
 //! partial keys of that block. It reads the log only for the records that tie with the key.
 //!
-//! A *scan* takes a snapshot of the list, without a lock, and seeks both bounds in each run. A [`cursor`]
+//! A *scan* flushes the buffer, takes a snapshot of the list, and seeks both bounds in each run. A [`cursor`]
 //! merges the records between them and yields addresses. The [`walk`] prefetches the entries, and passes them
 //! to a visitor that picks the newest version that its view includes. A scan remembers long ranges of deleted
 //! or expired keys as [`gaps`], so that the next scan jumps over them.
@@ -60,6 +62,7 @@
 //! From the bottom: [`run`] is one run, [`sort`](mod@sort) sorts by keys, and [`merge`] merges runs. The files
 //! of this folder build on them, and [`OrderedIndex`] is the entry point.
 
+mod buffer;
 mod cursor;
 mod estimate;
 mod gaps;

@@ -1,7 +1,7 @@
 //! The ordered index of one space: its list of runs, its gaps, and the policy that starts background merges.
 //!
-//! Invariant: every call after a push finds the pushed records, on any thread. A reader takes no lock and
-//! sees the list of runs as of its start. If it meets an entry that compaction has since moved, it continues
+//! Invariant: every call after a push finds the pushed records, on any thread. A reader waits for no merge,
+//! and sees the list of runs as of its start. If it meets an entry that compaction has since moved, it continues
 //! in the current list.
 //!
 //! A scan of the newest commit walks over the live records and a bounded share of dead ones, because a merge
@@ -128,7 +128,7 @@ impl OrderedIndex {
         keys: &SpaceKeys<'_, E>,
         merge_filter: &VisibilityFilter<'_, E>,
     ) {
-        self.runs.push(records, keys, merge_filter);
+        self.runs.append(records, keys, merge_filter);
         self.gaps.cut(records.iter().map(|(key, ..)| *key));
     }
 

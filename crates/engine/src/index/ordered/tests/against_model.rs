@@ -8,7 +8,7 @@ use crate::index::ordered::list::Effort;
 fn history(shape: Shape, seed: u64, is_cold: bool) {
     let mut dice = Dice(seed);
     let mut pair = Pair::default();
-    pair.log.is_cold = is_cold;
+    (pair.log.is_cold, pair.is_buffered) = (is_cold, is_cold == (seed / 1000).is_multiple_of(2));
     let is_heavy = shape == Shape::Longest;
     let variety = [5, 60, 700, 20_000][dice.roll(4)];
     let push_max = if is_heavy { 12 } else { [1, 4, 90, 700][dice.roll(4)] };

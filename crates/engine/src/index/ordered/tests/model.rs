@@ -17,6 +17,8 @@ pub(super) struct Pair {
     pub(super) log: Log,
     pub(super) keys: BTreeMap<Vec<u8>, Versions>,
     pub(super) may_go: MayGo,
+    /// Whether pushes go through the write buffer.
+    pub(super) is_buffered: bool,
 }
 
 /// Versions that merges may leave out.
@@ -48,7 +50,11 @@ impl Pair {
                 versions.iter().map(move |(address, record_kind)| (key, *address, *record_kind))
             })
             .collect();
-        self.runs.push(&records, &self.log, &self.may_go);
+        if self.is_buffered {
+            self.runs.append(&records, &self.log, &self.may_go);
+        } else {
+            self.runs.push(&records, &self.log, &self.may_go);
+        }
     }
 
     /// Pushes some keys of a shape.

@@ -39,6 +39,23 @@ fn nothing_is_found_in_an_empty_list_and_an_empty_push_changes_nothing() {
 }
 
 #[test]
+fn small_commits_share_a_run_and_a_reader_after_each_commit_leaves_few_runs() {
+    let mut pair = Pair { is_buffered: true, ..Pair::default() };
+    let put =
+        |pair: &mut Pair, number: usize| pair.push(&[((number % 7).to_string().into(), RecordKind::Value)]);
+    (0..TINY_FAN_IN - 1).for_each(|number| put(&mut pair, number));
+    assert_eq!(pair.runs.size().runs, 1);
+    for number in 0..500 {
+        put(&mut pair, number);
+        pair.check();
+        assert!(pair.runs.size().runs <= 3 * TINY_FAN_IN, "{:?}", pair.runs.size());
+    }
+    // These fill the buffer twice.
+    (0..600).for_each(|number| put(&mut pair, number));
+    pair.check();
+}
+
+#[test]
 fn versions_of_one_key_fill_many_blocks_and_stay_together() {
     let long = [vec![b'm'; 300], b"long".to_vec()].concat();
     for hot in [b"m".to_vec(), b"mmmmmmmm".to_vec(), b"mmmmmmmmmmmmmmmmmm".to_vec(), long] {
