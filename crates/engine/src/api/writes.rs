@@ -93,7 +93,7 @@ impl Store {
         self.committer().run(Job::Sync).map(drop)
     }
 
-    /// Commits a batch without blocking. The work begins at the first poll, on the store's commit thread.
+    /// Commits a batch without blocking. The work begins at the first poll; see [`CommitFuture`].
     pub fn submit(&self, mut batch: Batch) -> CommitFuture {
         batch.keyspace = self.keyspace;
         let state = self.state();

@@ -132,11 +132,19 @@ pub(crate) struct LogWriter {
 impl LogWriter {
     /// Ensures space for `bytes` in the active segment. Continues in a new segment if there is too little.
     pub(crate) fn reserve(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
-        let free = !self.active.reserved || purpose > WritePurpose::Ordinary;
-        if free && (self.active.tail + bytes <= self.active.capacity || self.grow(bytes, purpose)?) {
+        if self.has_space(bytes, purpose) || (self.may_fill(purpose) && self.grow(bytes, purpose)?) {
             return Ok(());
         }
         self.roll(bytes, purpose)
+    }
+
+    /// Whether [`Self::reserve`] would have nothing to do.
+    pub(crate) fn has_space(&self, bytes: u64, purpose: WritePurpose) -> bool {
+        self.may_fill(purpose) && self.active.tail + bytes <= self.active.capacity
+    }
+
+    fn may_fill(&self, purpose: WritePurpose) -> bool {
+        !self.active.reserved || purpose > WritePurpose::Ordinary
     }
 
     /// Extends the file of the active segment. Returns `false` if it has its greatest length or the disk is

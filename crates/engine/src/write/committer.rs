@@ -33,8 +33,10 @@ impl Committer {
     /// Runs a job and waits for its result.
     pub(crate) fn run(&self, job: Job) -> Result<Outcome> {
         self.state.lifecycle.check_writable()?;
-        let bytes = job.bytes();
-        self.queue.run(job, bytes, self).unwrap_or_else(|_| Err(self.state.lifecycle.closed_error()))
+        self.queue.try_run(job, self).unwrap_or_else(|job| {
+            let bytes = job.bytes();
+            self.queue.run(job, bytes, self).unwrap_or_else(|_| Err(self.state.lifecycle.closed_error()))
+        })
     }
 
     /// Runs jobs in order and waits for all results.

@@ -1,7 +1,9 @@
 //! Commits without blocking, as a plain future.
 //!
-//! Invariant: a dropped future never delays other callers. Its job, once queued, is still executed.
+//! Invariants: a dropped future never delays other callers. Its job, once queued, is still executed. A task
+//! that commits in a loop lets the other tasks of its thread run.
 
+use std::cell::Cell;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,13 +14,22 @@ use super::committer::Committer;
 use super::job::{Job, JobResult};
 use super::queue::{Closed, Offered, Ticket, WaiterId};
 use crate::env::sync;
-use crate::error::{Error, Result};
+use crate::error::Result;
+
+/// A future yields once after its thread has committed this many bytes of jobs in first polls. That is about a
+/// hundred short puts.
+const YIELD_BYTES: u64 = 48 << 10;
+
+thread_local! {
+    static BYTES_SINCE_YIELD: Cell<u64> = const { Cell::new(0) };
+}
 
 /// The future of a commit. It needs no runtime.
 ///
-/// Nothing happens before the first poll. Then the store's commit thread does the work, and polling never
-/// waits for the disk. In a store without threads of its own
-/// ([`Environment::background`](crate::env::Environment)), the poll does the work. After a dropped future
+/// Nothing happens before the first poll, and polling never waits for the disk. If the store is not busy with
+/// another commit, the first poll writes a short commit that needs no sync and no new disk space. The store's
+/// commit thread does all other commits. In a store without threads of its own
+/// ([`Environment::background`](crate::env::Environment)), the poll does all the work. After a dropped future
 /// the outcome is unknown, but the commit takes place completely or not at all.
 #[must_use = "a commit starts when its future is polled"]
 pub struct CommitFuture {
@@ -26,17 +37,19 @@ pub struct CommitFuture {
 }
 
 enum State {
-    /// Refused before it was queued.
-    Failed(Error),
+    /// The next poll returns this result.
+    Ready(JobResult),
+    /// Not polled yet.
+    New(Arc<Committer>, Job),
     /// Not queued yet. It has an id if it waits for space in the queue.
-    New(Arc<Committer>, Job, Option<WaiterId>),
+    Offering(Arc<Committer>, Job, Option<WaiterId>),
     Queued(Arc<Committer>, sync::Arc<Ticket<Job, JobResult>>),
     Done,
 }
 
 impl CommitFuture {
     pub(crate) fn new(committer: Arc<Committer>, job: Result<Job>) -> Self {
-        Self { state: job.map_or_else(State::Failed, |job| State::New(committer, job, None)) }
+        Self { state: job.map_or_else(|error| State::Ready(Err(error)), |job| State::New(committer, job)) }
     }
 }
 
@@ -49,13 +62,26 @@ impl Future for CommitFuture {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         loop {
             match std::mem::replace(&mut self.state, State::Done) {
-                State::Failed(error) => return Poll::Ready(Err(error)),
-                State::New(committer, job, waiter) => {
+                State::Ready(result) => return Poll::Ready(result),
+                State::New(committer, job) if committer.state.environment.background => {
+                    let bytes = job.bytes();
+                    match committer.queue.try_run(job, &*committer) {
+                        Ok(result) if is_yield_due(bytes) => {
+                            self.state = State::Ready(result);
+                            context.waker().wake_by_ref();
+                            return Poll::Pending;
+                        }
+                        Ok(result) => return Poll::Ready(result),
+                        Err(job) => self.state = State::Offering(committer, job, None),
+                    }
+                }
+                State::New(committer, job) => self.state = State::Offering(committer, job, None),
+                State::Offering(committer, job, waiter) => {
                     let bytes = job.bytes();
                     match committer.queue.offer(job, bytes, waiter, context, &*committer) {
                         Ok(Offered::Queued(ticket)) => self.state = State::Queued(committer, ticket),
                         Ok(Offered::Full(job, waiter)) => {
-                            self.state = State::New(committer, job, Some(waiter));
+                            self.state = State::Offering(committer, job, Some(waiter));
                             return Poll::Pending;
                         }
                         Err(Closed) => return Poll::Ready(Err(committer.state.lifecycle.closed_error())),
@@ -74,9 +100,16 @@ impl Future for CommitFuture {
     }
 }
 
+/// Counts a job that this thread has committed in a first poll. Returns whether other tasks should run now.
+fn is_yield_due(bytes: u64) -> bool {
+    let total = BYTES_SINCE_YIELD.get() + bytes;
+    BYTES_SINCE_YIELD.set(if total < YIELD_BYTES { total } else { 0 });
+    total >= YIELD_BYTES
+}
+
 impl Drop for CommitFuture {
     fn drop(&mut self) {
-        if let State::New(committer, _, waiter) = &mut self.state
+        if let State::Offering(committer, _, waiter) = &mut self.state
             && let Some(waiter) = waiter.take()
         {
             committer.queue.cancel_wait(waiter);
@@ -87,8 +120,9 @@ impl Drop for CommitFuture {
 impl fmt::Debug for CommitFuture {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match &self.state {
-            State::Failed(_) => "CommitFuture(refused)",
-            State::New(..) => "CommitFuture(new)",
+            State::Ready(Err(_)) => "CommitFuture(refused)",
+            State::Ready(Ok(_)) => "CommitFuture(committed)",
+            State::New(..) | State::Offering(..) => "CommitFuture(new)",
             State::Queued(..) => "CommitFuture(queued)",
             State::Done => "CommitFuture(done)",
         })

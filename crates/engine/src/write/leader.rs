@@ -27,6 +27,19 @@ use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::options::Durability;
 
+/// A quick commit has at most this many bytes, in the queue and in the log. It takes about a millisecond.
+const QUICK_BYTES_MAX: u64 = 256 << 10;
+
+/// Whether a commit needs a feature flag.
+type Uses = fn(&Plan<'_>) -> bool;
+
+/// The feature flags without which a commit cannot be written.
+const FEATURES: [(Feature, Uses); 3] = [
+    (Feature::NamedEntries, |plan| plan.items.iter().any(|item| item.key.is_system())),
+    (Feature::RangeTombstones, |plan| !plan.ranges.is_empty()),
+    (Feature::CompressedValues, |plan| plan.is_compressed),
+];
+
 impl Leader<Job, JobResult> for Committer {
     fn lead(&self, jobs: &[Job]) -> Vec<JobResult> {
         if let [only] = jobs {
@@ -57,6 +70,22 @@ impl Leader<Job, JobResult> for Committer {
         results
     }
 
+    fn try_lead(&self, job: &Job) -> Option<JobResult> {
+        self.commit_group_if(&[job], |writer, steps| self.needs_only_a_write(writer, steps, job.purpose()))?
+            .pop()
+    }
+
+    fn is_quick(&self, job: &Job) -> bool {
+        let Job::Commit(batch) = job else { return false };
+        let summary = &batch.contents.summary;
+        // A namespace counts its keys with a scan.
+        let scans = summary.has_ranges
+            || batch.reads.is_some()
+            || (batch.keys_max.is_some() && !batch.keyspace.is_own());
+        let adds_files = summary.has_stream || summary.has_shared;
+        !self.waits_for_disk(job) && !scans && !adds_files && job.bytes() <= QUICK_BYTES_MAX
+    }
+
     fn group_finished(&self) {
         self.state.wakeups.notify();
     }
@@ -77,7 +106,16 @@ impl Leader<Job, JobResult> for Committer {
 
 impl Committer {
     /// Evaluates and writes jobs as one group. Returns their results in order.
-    fn commit_group<'g>(&'g self, jobs: &[&'g Job]) -> Vec<JobResult> {
+    fn commit_group(&self, jobs: &[&Job]) -> Vec<JobResult> {
+        self.commit_group_if(jobs, |_, _| true).expect("the group is accepted")
+    }
+
+    /// Like the previous method, but changes nothing and returns `None` unless it `accepts` the evaluated jobs.
+    fn commit_group_if<'g>(
+        &'g self,
+        jobs: &[&'g Job],
+        accepts: impl FnOnce(&LogWriter, &[Step<'_>]) -> bool,
+    ) -> Option<Vec<JobResult>> {
         let state = &*self.state;
         let mut guard = self.writer();
         let ready = state
@@ -86,7 +124,7 @@ impl Committer {
             .and_then(|()| guard.as_mut().ok_or_else(|| state.lifecycle.closed_error()));
         let writer = match ready {
             Ok(writer) => writer,
-            Err(error) => return jobs.iter().map(|_| Err(error.clone())).collect(),
+            Err(error) => return Some(jobs.iter().map(|_| Err(error.clone())).collect()),
         };
         let time = state.time.now();
         let batches = jobs.iter().filter_map(|&job| match job {
@@ -124,6 +162,9 @@ impl Committer {
                 }
             })
             .collect();
+        if !accepts(writer, &steps) {
+            return None;
+        }
         let streams = evaluation.into_streams();
         // The job with the weakest claim on the disk reserve decides for the whole group.
         let purpose = jobs.iter().map(|job| job.purpose()).min().unwrap_or(WritePurpose::Maintenance);
@@ -138,17 +179,26 @@ impl Committer {
                     }
                     step.result(tail)
                 };
-                steps.into_iter().map(&mut result_of).collect()
+                Some(steps.into_iter().map(&mut result_of).collect())
             }
             Err(failure) => {
                 drop(guard);
                 let error = self.note_failure(failure);
                 if error.kind() != ErrorKind::DiskFull || jobs.iter().all(|job| job.purpose() == purpose) {
-                    return jobs.iter().map(|_| Err(error.clone())).collect();
+                    return Some(jobs.iter().map(|_| Err(error.clone())).collect());
                 }
-                self.retry_with_reserve(jobs, purpose, &error)
+                Some(self.retry_with_reserve(jobs, purpose, &error))
             }
         }
+    }
+
+    /// Whether the steps of a quick job need only one short write: no new disk space and no new feature flag.
+    fn needs_only_a_write(&self, writer: &LogWriter, steps: &[Step<'_>], purpose: WritePurpose) -> bool {
+        let bytes: u64 = steps.iter().map(Step::bytes_max).sum();
+        bytes <= QUICK_BYTES_MAX
+            && writer.has_space(bytes, purpose)
+            && self.state.log.feature_flags.is_enabled(Feature::KeyRevisions)
+            && self.missing_features(steps).next().is_none()
     }
 
     /// If the disk was full for a group, runs only those of its jobs that may use more of the reserve.
@@ -175,11 +225,15 @@ impl Committer {
         let mut written = Vec::new();
         let mut entries = GroupEntries::default();
         if bytes > 0 {
-            self.enable_feature(Feature::NamedEntries, steps, |plan| {
-                plan.items.iter().any(|item| item.key.is_system())
-            })?;
-            self.enable_feature(Feature::RangeTombstones, steps, |plan| !plan.ranges.is_empty())?;
-            self.enable_feature(Feature::CompressedValues, steps, |plan| plan.is_compressed)?;
+            let state = &*self.state;
+            for feature in self.missing_features(steps) {
+                state.log.feature_flags.enable(
+                    feature,
+                    &*state.environment.disk,
+                    &state.dir,
+                    &state.log.catalog,
+                )?;
+            }
             let records_revisions = self.enable_key_revisions(steps)?;
             let linkable = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
             let linking =
@@ -258,18 +312,13 @@ impl Committer {
         Ok(written.into_iter().map(|written| written.tail).collect())
     }
 
-    /// Enables a feature flag in the identity before the first commit that `uses` it is written.
-    fn enable_feature(
-        &self,
-        feature: Feature,
-        steps: &[Step<'_>],
-        uses: impl Fn(&Plan<'_>) -> bool,
-    ) -> Result<(), WriteFailure> {
-        let state = &*self.state;
-        if state.log.feature_flags.is_enabled(feature) || !steps.iter().filter_map(Step::plan).any(uses) {
-            return Ok(());
-        }
-        state.log.feature_flags.enable(feature, &*state.environment.disk, &state.dir, &state.log.catalog)
+    /// The feature flags that must be enabled in the identity before these steps are written.
+    fn missing_features(&self, steps: &[Step<'_>]) -> impl Iterator<Item = Feature> {
+        let is_missing = |(feature, uses): &(Feature, Uses)| {
+            !self.state.log.feature_flags.is_enabled(*feature)
+                && steps.iter().filter_map(Step::plan).any(uses)
+        };
+        FEATURES.into_iter().filter(is_missing).map(|(feature, _)| feature)
     }
 
     /// Whether a commit may delete a range that is large enough for a range tombstone. Costs a few searches

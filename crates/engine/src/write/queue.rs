@@ -15,12 +15,14 @@
 //! close it.
 
 mod condvar;
+mod linger;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll, Waker};
 
 use self::condvar::CountedCondvar;
+use self::linger::Linger;
 use crate::env::sync::{Arc, Mutex, MutexGuard, spin, yield_now};
 use crate::state::lifecycle::panic_message;
 use crate::state::wakeups::wake_all;
@@ -36,12 +38,25 @@ const IDLE_YIELDS_MAX: usize = 2;
 /// A caller that needs no sync checks the queue this often before it sleeps, with a pause of a few
 /// microseconds. A short commit takes less time than a wakeup.
 const SPIN_ROUNDS_MAX: usize = if cfg!(loom) { 2 } else { 12 };
+/// After a sync for a future, the commit thread checks the queue this often before it sleeps. That is longer
+/// than the wakeup of the future's task.
+const LINGER_ROUNDS_MAX: usize = if cfg!(loom) { 1 } else { 64 };
 const SPINS_PER_ROUND: usize = if cfg!(loom) { 0 } else { 96 };
 
 /// Executes groups of jobs `J` and returns a result `R` for each job.
 pub(crate) trait Leader<J, R> {
     /// Executes a group. Returns one result per job, in their order.
     fn lead(&self, jobs: &[J]) -> Vec<R>;
+
+    /// Executes one job, if that is quick and waits for no disk. Otherwise changes nothing and returns `None`.
+    fn try_lead(&self, _job: &J) -> Option<R> {
+        None
+    }
+
+    /// Whether [`Leader::try_lead`] is likely to execute this job.
+    fn is_quick(&self, _job: &J) -> bool {
+        false
+    }
 
     /// Called when the callers have their results and the next group may begin.
     fn group_finished(&self) {}
@@ -123,6 +138,11 @@ pub(crate) enum Offered<J, R> {
     Full(J, WaiterId),
 }
 
+/// Spins for a few microseconds.
+fn pause() {
+    std::iter::repeat_n((), SPINS_PER_ROUND).for_each(|()| spin());
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
@@ -148,6 +168,27 @@ impl<J, R> Queue<J, R> {
             changed: CountedCondvar::new(),
             bytes_max,
         }
+    }
+
+    /// Runs a quick job on the calling thread if the queue is idle, and returns any other job. Never waits, so
+    /// a future may call it.
+    pub(crate) fn try_run(&self, job: J, leader: &dyn Leader<J, R>) -> Result<R, J> {
+        if !leader.is_quick(&job) {
+            return Err(job);
+        }
+        let mut state = lock(&self.state);
+        if state.closed || !state.may_lead() || !state.waiting.is_empty() {
+            return Err(job);
+        }
+        state.leading = true;
+        drop(state);
+        let result = catch_unwind(AssertUnwindSafe(|| leader.try_lead(&job)))
+            .unwrap_or_else(|panic| Some(leader.panicked(panic_message(&*panic))));
+        self.step_down(lock(&self.state), Vec::new());
+        let Some(result) = result else { return Err(job) };
+        leader.group_finished();
+        drop(catch_unwind(AssertUnwindSafe(|| drop(job))));
+        Ok(result)
     }
 
     /// Runs `job`: leads its group, or waits for the leader.
@@ -211,7 +252,7 @@ impl<J, R> Queue<J, R> {
             if spin_rounds > 0 && (has_leader || had_leader) && state.waiting.len() <= 1 {
                 spin_rounds -= 1;
                 drop(state);
-                std::iter::repeat_n((), SPINS_PER_ROUND).for_each(|()| spin());
+                pause();
                 state = lock(&self.state);
             } else {
                 spin_rounds = 0;
@@ -287,15 +328,31 @@ impl<J, R> Queue<J, R> {
         let _guard = ServeGuard { queue: self };
         let mut state = lock(&self.state);
         state.has_commit_thread = true;
+        let mut linger = Linger::default();
         loop {
             if !state.waiting.is_empty() && state.may_lead() {
+                let syncs_for_future =
+                    state.waiting.iter().any(|ticket| ticket.waits_for_disk && !ticket.blocking);
                 state = self.lead_group(state, leader);
+                if syncs_for_future && state.waiting.is_empty() {
+                    drop(state);
+                    linger.after_group(|| self.spin_for_job());
+                    state = lock(&self.state);
+                }
             } else if state.stopping {
                 return;
             } else {
                 state = self.thread.wait(state);
             }
         }
+    }
+
+    /// Spins until a job waits, for a limited time. Returns whether one came.
+    fn spin_for_job(&self) -> bool {
+        (0..LINGER_ROUNDS_MAX).any(|_| {
+            pause();
+            !lock(&self.state).waiting.is_empty()
+        })
     }
 
     /// Registers a commit thread, so that no future leads before the thread has started.

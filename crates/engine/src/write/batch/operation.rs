@@ -186,6 +186,8 @@ pub(crate) struct Summary {
     pub(crate) is_reserved: bool,
     /// Whether a value is a stream.
     pub(crate) has_stream: bool,
+    /// Whether an operation or a condition covers a range of keys or a whole namespace.
+    pub(crate) has_ranges: bool,
     /// Whether a value is part of a shared record.
     pub(crate) has_shared: bool,
     /// Whether an operation or condition reads the current state.
@@ -296,6 +298,7 @@ impl Contents {
     }
 
     pub(super) fn delete_range(&mut self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) {
+        self.summary.has_ranges = true;
         let (lower, upper) = (lower.map(|key| self.bound(key)), upper.map(|key| self.bound(key)));
         self.note_delete();
         self.operations.push(Operation::DeleteRange { lower, upper });
@@ -319,6 +322,7 @@ impl Contents {
     }
 
     pub(super) fn require_range(&mut self, bounds: Bounds, keys: u64, since: Sequence) {
+        self.summary.has_ranges = true;
         self.summary.condition_bytes += bytes_of(&bounds);
         self.summary.reads_state = true;
         self.range_conditions.push(RangeCondition { place: self.place, bounds, keys, since });
@@ -338,6 +342,7 @@ impl Contents {
     }
 
     pub(super) fn drop_namespace(&mut self, name: &str) {
+        self.summary.has_ranges = true;
         let name = self.key(name.as_bytes());
         self.note_delete();
         self.operations.push(Operation::DropNamespace { name });

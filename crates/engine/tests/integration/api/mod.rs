@@ -5,6 +5,7 @@ mod cancellation;
 mod compression;
 mod concurrency;
 mod former_paths;
+mod futures;
 mod history;
 mod in_memory;
 mod key_revisions;

@@ -11,6 +11,9 @@ use crate::write::queue::{Closed, Leader, Offered, Queue};
 
 type Jobs = Queue<u64, Option<u64>>;
 
+/// A job that seems quick, but must go through the queue.
+const DECLINED: u64 = 55;
+
 /// Doubles each job and counts them. Fails if there are two leaders at once. Panics at job 13.
 #[derive(Default)]
 struct Doubler {
@@ -39,6 +42,14 @@ impl Leader<u64, Option<u64>> for Doubler {
             std::panic::resume_unwind(Box::new("job 13"));
         }
         jobs.iter().map(|job| Some(job * 2)).collect()
+    }
+
+    fn try_lead(&self, job: &u64) -> Option<Option<u64>> {
+        (*job != DECLINED).then(|| self.lead(&[*job])[0])
+    }
+
+    fn is_quick(&self, job: &u64) -> bool {
+        !self.waits_for_disk(job)
     }
 
     fn waits_for_disk(&self, job: &u64) -> bool {
@@ -283,6 +294,25 @@ fn loom_a_close_waits_for_admitted_jobs_and_admits_no_more() {
         future.join().unwrap();
         assert_eq!(leader.done.load(Ordering::Relaxed), done, "nothing was led after the close");
     });
+}
+
+/// The quick job succeeds, is declined, or panics. A caller that came meanwhile must be woken in each case.
+#[test]
+fn loom_a_quick_job_hands_the_leadership_on_and_a_close_waits_for_it() {
+    for job in [1, DECLINED, 13] {
+        loom::model(move || {
+            let (queue, leader) = shared(100);
+            let quick = spawn(&queue, &leader, move |queue, leader| match queue.try_run(job, leader) {
+                Ok(result) => assert_eq!(result, (job == 1).then_some(2)),
+                Err(back) => assert_eq!(back, job),
+            });
+            assert_eq!(queue.run(102, 1, &*leader), Ok(Some(204)));
+            queue.close(&*leader);
+            let done = leader.done.load(Ordering::Relaxed);
+            quick.join().unwrap();
+            assert_eq!(leader.done.load(Ordering::Relaxed), done, "nothing was led after the close");
+        });
+    }
 }
 
 #[test]
