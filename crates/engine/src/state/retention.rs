@@ -23,8 +23,20 @@ pub(crate) const WATCHED_BYTES: u64 = 16 << 20;
 const LAG_DIVISOR: u64 = 64;
 /// How many commits to visit one by one before a binary search begins. A short move needs no search.
 const LINEAR_STEPS: usize = 16;
+/// Commits check the default limits once in this many bytes of the log, which is far less than the limits.
+const CHECK_BYTES: u64 = 32 << 10;
 
 impl StoreState {
+    /// Whether commits that moved the end of the log from `before` to `tail` must apply the retention. A check
+    /// of the default limits reads all segments. Compaction checks them too.
+    pub(crate) fn is_retention_due(&self, before: LogOffset, tail: LogOffset) -> bool {
+        before.0 / CHECK_BYTES != tail.0 / CHECK_BYTES
+            || self.history_bytes.is_some()
+            || self.log.feature_flags.is_enabled(Feature::LinkedSegments)
+            || !matches!(*self.retention.lock().unwrap_or_else(PoisonError::into_inner), Retention::Automatic)
+            || self.pins.history().is_none()
+    }
+
     /// Moves the retention watermark as the retention says, and then the beginning of the history. If a
     /// frame on the way is unreadable, both stay before it, and the statistics report that.
     pub(crate) fn apply_retention(&self, tail: LogOffset) {

@@ -40,8 +40,8 @@ pub(crate) struct Evaluation<'g> {
     /// The time of the last commit of the group. Later commits take place no earlier.
     time: Timestamp,
     overlay: Overlay<'g>,
-    /// Whether a commit of the group reads the current state, so that the overlay is needed.
-    reads_state: bool,
+    /// Whether an operation of the group may read the changes of an earlier one.
+    needs_overlay: bool,
     /// Whether a commit limits the number of keys, so that added keys are counted.
     counts_keys: bool,
     /// How many keys the group has added to each keyspace so far, minus the deleted ones.
@@ -160,22 +160,28 @@ impl<'g> Evaluation<'g> {
         state: &'g StoreState,
         time: Timestamp,
         last_sequence: Sequence,
-        batches: impl Iterator<Item = &'g Batch> + Clone,
+        mut batches: impl Iterator<Item = &'g Batch> + Clone,
     ) -> Self {
         let counts_keys = batches.clone().any(|batch| batch.keys_max.is_some());
+        let operations: usize = batches.clone().map(|batch| batch.contents.operations.len()).sum();
+        let is_alone = batches.clone().count() == 1;
+        // A single operation has no successor that could read its changes.
+        let has_successors = !is_alone || operations > 1;
+        let (sequence, tail) = state.published.both();
         Self {
             state,
-            view: View { time, ..state.view() },
+            view: View { sequence, tail, time },
             time,
             overlay: Overlay::default(),
-            reads_state: counts_keys || batches.clone().any(|batch| batch.contents.summary.reads_state),
+            needs_overlay: counts_keys
+                || (has_successors && batches.any(|batch| batch.contents.summary.reads_state)),
             counts_keys,
             added: HashMap::new(),
             last_sequence,
             streams: Vec::new(),
             keyspace: Keyspace::OWN,
             dropped: Vec::new(),
-            is_alone: batches.count() == 1,
+            is_alone,
             ranges: Vec::new(),
         }
     }
@@ -234,7 +240,7 @@ impl<'g> Evaluation<'g> {
         let before = self.added_to(batch.keyspace);
         let mut plan = Plan { applied: true, time: self.view.time, ..Plan::default() };
         match contents.plain_puts() {
-            Some(rows) if !self.reads_state && !batch.previous && self.keyspace.is_own() => {
+            Some(rows) if !self.needs_overlay && !batch.previous && self.keyspace.is_own() => {
                 plan.take_plain(rows, self.state.log.identity.alignment.bytes());
             }
             _ => self.plan_operations(batch, &mut plan)?,
@@ -265,7 +271,9 @@ impl<'g> Evaluation<'g> {
     fn plan_operations(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         let contents = &batch.contents;
         plan.items.reserve_exact(contents.operations.len());
-        self.overlay.reserve(self.keyspace, contents.summary.deletes);
+        if self.needs_overlay {
+            self.overlay.reserve(self.keyspace, contents.summary.deletes);
+        }
         for (at, operation) in contents.operations.iter().enumerate() {
             if contents.summary.deletes > 1 && at.is_multiple_of(current_state::PREFETCH_OPERATIONS) {
                 self.prefetch_deleted(contents, &contents.operations[at..]);
@@ -417,7 +425,7 @@ impl<'g> Evaluation<'g> {
 
     #[inline]
     fn add(&mut self, plan: &mut Plan<'g>, item: Item<'g>) {
-        if self.reads_state {
+        if self.needs_overlay {
             self.note(&item);
         }
         plan.take(item, self.state.log.identity.alignment.bytes());

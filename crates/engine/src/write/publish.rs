@@ -107,17 +107,22 @@ impl Committer {
         if now > began {
             state.time.raise(now);
         }
+        let tail_before = state.published.tail();
         if let Some(last) = written.last() {
             // Users see a tail that only commits and system entries advance, not sync markers and retention
             // watermarks.
             state.published.publish(writer.state.last_sequence, last.tail);
         }
+        let mut is_pruned = false;
         for step in steps {
             if let Step::Prune { retention_watermark, .. } = step {
                 state.batches.prune(*retention_watermark);
+                is_pruned = true;
             }
         }
-        state.apply_retention(writer.tail());
+        if is_pruned || state.is_retention_due(tail_before, writer.tail()) {
+            state.apply_retention(writer.tail());
+        }
         state.counters.group(commits, writer.syncs);
         state.note_expiries_at(now);
         let oldest_snapshot = planted::oldest_snapshot_past_readers(state, steps)
