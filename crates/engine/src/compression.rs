@@ -43,7 +43,7 @@ pub(crate) fn expand(stored: &[u8], alignment: u64) -> Option<Value> {
     let mut memory = vec![0; length + alignment];
     let start = memory.as_ptr().addr().wrapping_neg() % alignment;
     let written = lz4_flex::decompress_into(block, &mut memory[start..start + length]).ok()?;
-    (written == length).then(|| Value::new(StoreMap::of_heap(memory), start as u64, length as u64))
+    (written == length).then(|| Value::new(&StoreMap::of_heap(memory), start as u64, length as u64))
 }
 
 #[cfg(test)]

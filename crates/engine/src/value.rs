@@ -11,20 +11,17 @@ use crate::env::StoreMap;
 ///
 /// It stays valid, with the same bytes, after its key is overwritten or deleted, after a compaction and after
 /// the store is closed. The disk space of its segment is freed when the last value in that segment is
-/// dropped. Converts to [`Bytes`] without a copy. A value that was stored compressed has memory of its own.
+/// dropped. Converts to [`Bytes`] at no cost. A value that was stored compressed has memory of its own.
 #[derive(Clone)]
 pub struct Value {
-    map: StoreMap,
-    start: u64,
-    length: u64,
+    bytes: Bytes,
 }
 
 impl Value {
     /// The bytes `[start, start + length)` of `map`, which must be published.
     #[inline]
-    pub(crate) fn new(map: StoreMap, start: u64, length: u64) -> Self {
-        assert!(map.slice(start, length).is_some(), "a value lies within its map");
-        Self { map, start, length }
+    pub(crate) fn new(map: &StoreMap, start: u64, length: u64) -> Self {
+        Self { bytes: map.share(start, length) }
     }
 
     /// The value as a slice of `T`, without a copy. Returns `None` if the length is not a multiple of the
@@ -45,7 +42,7 @@ impl Value {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn slice_of<T: bytemuck::AnyBitPattern>(&self) -> Option<&[T]> {
-        bytemuck::try_cast_slice(self).ok()
+        if self.is_empty() { Some(&[]) } else { bytemuck::try_cast_slice(self).ok() }
     }
 }
 
@@ -54,11 +51,12 @@ impl Deref for Value {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        self.map.slice(self.start, self.length).expect("checked when the value was made")
+        &self.bytes
     }
 }
 
 impl AsRef<[u8]> for Value {
+    #[inline]
     fn as_ref(&self) -> &[u8] {
         self
     }
@@ -71,8 +69,9 @@ impl fmt::Debug for Value {
 }
 
 impl From<Value> for Bytes {
+    #[inline]
     fn from(value: Value) -> Self {
-        Self::from_owner(value)
+        value.bytes
     }
 }
 

@@ -12,6 +12,9 @@ use pentad_keyspace::Keyspace;
 use crate::keyspace::Directory;
 use crate::options::{Limits, LocalOptions};
 
+/// Copying values up to this length into a batch is faster than sharing them.
+pub(crate) const COPIED_BYTES_MAX: usize = 512;
+
 /// A store on this machine, behind all five interfaces.
 ///
 /// Clones share the store and can be used from any thread. [`LocalBackend::close`] closes it; so does

@@ -6,20 +6,20 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_engine::{Expect, Expiry};
-use pentad_keyspace::Interfaces;
+use pentad_engine::{Batch, Expect, Expiry};
 use pentad_traits::{
     BatchOp, ClientApi, ClientApiResult, NodeMeta, NodeRole, NodeStatus, ReadConsistencyPolicy, ScanResult,
     async_trait,
 };
 
-use crate::backend::LocalBackend;
+use crate::backend::{COPIED_BYTES_MAX, LocalBackend};
 use crate::errors::client_error;
 
 /// The node id of the only member.
 const NODE_ID: u32 = 1;
 
 impl LocalBackend {
+    #[inline]
     fn latest(&self, key: &[u8]) -> ClientApiResult<Option<Bytes>> {
         Ok(self.store.get(key).map_err(client_error)?.map(Bytes::from))
     }
@@ -70,7 +70,19 @@ impl ClientApi for LocalBackend {
     }
 
     async fn batch(&self, ops: Vec<BatchOp>) -> ClientApiResult<()> {
-        Interfaces(self.keyspace()).batch(ops).await
+        let copied = |op: &BatchOp| match op {
+            BatchOp::Insert { key, value } => key.len() + value.len().min(COPIED_BYTES_MAX),
+            BatchOp::Delete { key } => key.len(),
+        };
+        let mut batch = Batch::with_capacity(ops.len(), ops.iter().map(copied).sum());
+        for op in ops {
+            match op {
+                BatchOp::Insert { key, value } => batch.put(key, value),
+                BatchOp::Delete { key } => batch.delete(key),
+            };
+        }
+        self.store.submit(batch).await.map_err(client_error)?;
+        Ok(())
     }
 
     async fn compare_and_swap(

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::io::{self, ErrorKind};
 
-use pentad_engine::{Error, Snapshot, Value, escape_key, key_hash};
+use pentad_engine::{Error, Value, escape_key, key_hash};
 use pentad_traits::{AsyncDataStoreReader, EntryMetadata, async_trait};
 
 use crate::backend::LocalBackend;
@@ -17,16 +17,6 @@ impl LocalBackend {
     fn reading<'a>(&'a self, what: impl fmt::Display + 'a) -> impl FnOnce(Error) -> io::Error + 'a {
         move |error| io_error(format_args!("cannot read {what} in {}", self.store.path().display()), error)
     }
-
-    /// Calls `read` for each of `items` in one consistent view.
-    fn in_one_view<T>(
-        &self,
-        items: impl Iterator<Item = T>,
-        read: impl Fn(&Snapshot, T) -> Result<Option<Value>, Error>,
-    ) -> Result<Vec<Option<Value>>, Error> {
-        let snapshot = self.store.snapshot()?;
-        items.map(|item| read(&snapshot, item)).collect()
-    }
 }
 
 #[async_trait]
@@ -36,8 +26,7 @@ impl AsyncDataStoreReader for LocalBackend {
     type EntryHandleType = Value;
 
     async fn exists(&self, key: &[u8]) -> io::Result<bool> {
-        let info = self.store.entry_info_with_hashed(key).map_err(self.reading(escape_key(key)))?;
-        Ok(info.is_some())
+        self.store.contains_with_hashed(key).map_err(self.reading(key_text(key)))
     }
 
     async fn exists_with_key_hash(&self, prehashed_key: u64) -> io::Result<bool> {
@@ -45,7 +34,7 @@ impl AsyncDataStoreReader for LocalBackend {
     }
 
     async fn read(&self, key: &[u8]) -> io::Result<Option<Value>> {
-        self.store.get_with_hashed(key).map_err(self.reading(escape_key(key)))
+        self.store.get_with_hashed(key).map_err(self.reading(key_text(key)))
     }
 
     async fn read_with_key_hash(&self, prehashed_key: u64) -> io::Result<Option<Value>> {
@@ -57,16 +46,7 @@ impl AsyncDataStoreReader for LocalBackend {
     }
 
     async fn batch_read(&self, keys: &[&[u8]]) -> io::Result<Vec<Option<Value>>> {
-        let read = || {
-            let snapshot = self.store.snapshot()?;
-            // Nearly every key has an entry of its own, and the batched lookup of these is much faster.
-            let mut values = snapshot.get_many(keys)?;
-            for (key, value) in keys.iter().zip(&mut values).filter(|(_, value)| value.is_none()) {
-                *value = snapshot.get_with_hashed(key)?;
-            }
-            Ok(values)
-        };
-        read().map_err(self.reading(format_args!("{} keys", keys.len())))
+        self.store.get_many_with_hashed(keys).map_err(self.reading(format_args!("{} keys", keys.len())))
     }
 
     async fn batch_read_hashed_keys(
@@ -76,7 +56,8 @@ impl AsyncDataStoreReader for LocalBackend {
     ) -> io::Result<Vec<Option<Value>>> {
         let Some(keys) = non_hashed_keys else {
             return self
-                .in_one_view(prehashed_keys.iter(), |snapshot, hash| snapshot.get_hashed(*hash))
+                .store
+                .get_many_hashed(prehashed_keys)
                 .map_err(self.reading(format_args!("{} key hashes", prehashed_keys.len())));
         };
         if prehashed_keys.len() != keys.len() {
@@ -88,16 +69,17 @@ impl AsyncDataStoreReader for LocalBackend {
             );
             return Err(io::Error::new(ErrorKind::InvalidInput, text));
         }
-        let read = |snapshot: &Snapshot, (hash, key): (&u64, &&[u8])| {
+        let read = self.store.get_many_with_hashed(keys);
+        let mut values = read.map_err(self.reading(format_args!("{} keys", keys.len())))?;
+        for ((hash, key), value) in prehashed_keys.iter().zip(keys).zip(&mut values) {
             // A value under a hash that is not the hash of the key does not belong to the key.
-            if key_hash(key) == *hash { snapshot.get_with_hashed(key) } else { Ok(None) }
-        };
-        self.in_one_view(prehashed_keys.iter().zip(keys), read)
-            .map_err(self.reading(format_args!("{} keys", keys.len())))
+            value.take_if(|_| key_hash(key) != *hash);
+        }
+        Ok(values)
     }
 
     async fn read_metadata(&self, key: &[u8]) -> io::Result<Option<EntryMetadata>> {
-        let info = self.store.entry_info_with_hashed(key).map_err(self.reading(escape_key(key)))?;
+        let info = self.store.entry_info_with_hashed(key).map_err(self.reading(key_text(key)))?;
         Ok(info.map(|info| EntryMetadata {
             key_hash: info.key_hash,
             prev_offset: info.log_offset.0,
@@ -118,7 +100,12 @@ impl AsyncDataStoreReader for LocalBackend {
     }
 }
 
-/// Formats a key hash for a message.
-pub(crate) fn hash_text(hash: u64) -> String {
-    format!("key hash {hash:#018x}")
+/// Shows a key in a message. Does no work unless the message is written.
+fn key_text(key: &[u8]) -> impl fmt::Display {
+    fmt::from_fn(|f| f.write_str(&escape_key(key)))
+}
+
+/// Shows a key hash in a message. Does no work unless the message is written.
+pub(crate) fn hash_text(hash: u64) -> impl fmt::Display {
+    fmt::from_fn(move |f| write!(f, "key hash {hash:#018x}"))
 }

@@ -43,7 +43,7 @@ impl LocalBackend {
 impl KvBackend for LocalBackend {
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, KvError> {
         self.check_kv_key(key)?;
-        Ok(self.store.get(key).map_err(kv_error)?.map(|value| value.to_vec()))
+        self.store.with_value(key, <[u8]>::to_vec).map_err(kv_error)
     }
 
     async fn set(&self, key: &str, value: &[u8]) -> Result<(), KvError> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use pentad_engine::{Batch, Error, Sequence, Value};
 use pentad_traits::{StoreEngine, scan_bounds};
 
-use crate::backend::LocalBackend;
+use crate::backend::{COPIED_BYTES_MAX, LocalBackend};
 use crate::errors::text;
 
 impl LocalBackend {
@@ -22,6 +22,7 @@ impl LocalBackend {
     }
 }
 
+#[inline]
 fn row(row: Result<(Bytes, Value), Error>) -> Result<(Bytes, Bytes), String> {
     row.map(|(key, value)| (key, value.into())).map_err(text)
 }
@@ -29,15 +30,19 @@ fn row(row: Result<(Bytes, Value), Error>) -> Result<(Bytes, Bytes), String> {
 impl StoreEngine for LocalBackend {
     fn put_batch(&self, kvs: &[(Bytes, Bytes)]) -> Result<u64, String> {
         let mut batch = Batch::new();
-        for (key, value) in kvs {
-            // A clone of `Bytes` shares the caller's buffer, and only until the commit below has finished.
-            batch.put(key, value.clone());
+        if kvs.iter().all(|(_, value)| value.len() <= COPIED_BYTES_MAX) {
+            batch.put_all(kvs);
+        } else {
+            for (key, value) in kvs {
+                // A clone of `Bytes` shares the caller's buffer, and only until the commit below has finished.
+                batch.put(key, value.clone());
+            }
         }
         self.commit_numbered(batch)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        Ok(self.store.get(key).map_err(text)?.map(|value| value.to_vec()))
+        self.store.with_value(key, <[u8]>::to_vec).map_err(text)
     }
 
     fn range_scan(
@@ -78,8 +83,9 @@ impl StoreEngine for LocalBackend {
     }
 
     fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<(Vec<u8>, Option<Vec<u8>>)>, String> {
-        let values = self.store.get_many(keys).map_err(text)?;
-        let pairs = keys.iter().zip(values);
-        Ok(pairs.map(|(key, value)| (key.to_vec(), value.map(|value| value.to_vec()))).collect())
+        let mut pairs = Vec::with_capacity(keys.len());
+        let copy = |value: Option<&[u8]>| pairs.push((keys[pairs.len()].to_vec(), value.map(<[u8]>::to_vec)));
+        self.store.with_values(keys, copy).map_err(text)?;
+        Ok(pairs)
     }
 }

@@ -33,7 +33,7 @@ impl Store {
     /// is never returned.
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        self.point_reader().get(key.as_ref())
+        self.point_reader().get(Target::Key(key.as_ref()))
     }
 
     /// Calls `read` with the value of `key`, in place, and returns its result; `None` if the key is absent or
@@ -64,7 +64,7 @@ impl Store {
     ///
     /// As [`Store::get`], for the first value that fails.
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Value>>> {
-        PointReader::at(&self.pinned()).get_many(keys)
+        PointReader::get_many(&self.pinned(), keys, |key| Target::Key(key.as_ref()))
     }
 
     /// Calls `read` with the value of each key, in place and in their order, all from one consistent view;
@@ -76,7 +76,7 @@ impl Store {
     /// As [`Store::get`], for the first value that fails. `read` has then been called for the values before
     /// it.
     pub fn with_values<K: AsRef<[u8]>>(&self, keys: &[K], read: impl FnMut(Option<&[u8]>)) -> Result<()> {
-        PointReader::at(&self.pinned()).with_values(keys, read)
+        PointReader::with_values(&self.pinned(), keys, read)
     }
 
     /// Whether `key` exists.
@@ -85,7 +85,7 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        self.point_reader().contains(key.as_ref())
+        self.point_reader().contains(Target::Key(key.as_ref()))
     }
 
     /// A reader of the value of `key` that verifies piece by piece, for values of any length.
@@ -113,8 +113,18 @@ impl Store {
     /// # Errors
     ///
     /// As [`Store::get`].
+    #[inline]
     pub fn get_hashed(&self, hash: u64) -> Result<Option<Value>> {
-        self.point_reader().value(Target::Hash(hash))
+        self.point_reader().get(Target::Hash(hash))
+    }
+
+    /// [`Store::get_hashed`] for each of `hashes`, in their order, all from one consistent view.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::get`], for the first value that fails.
+    pub fn get_many_hashed(&self, hashes: &[u64]) -> Result<Vec<Option<Value>>> {
+        PointReader::get_many(&self.pinned(), hashes, |hash| Target::Hash(*hash))
     }
 
     /// Whether there is an entry whose key has this hash.
@@ -123,7 +133,7 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn contains_hash(&self, hash: u64) -> Result<bool> {
-        Ok(self.point_reader().general_path(Target::Hash(hash), |_| Ok(()))?.is_some())
+        self.point_reader().contains(Target::Hash(hash))
     }
 
     /// The value of `key`; if the key has no entry, the value stored under its hash alone.
@@ -133,7 +143,25 @@ impl Store {
     /// As [`Store::get`].
     #[inline]
     pub fn get_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        self.point_reader().get_with_hashed(key.as_ref())
+        self.point_reader().get(Target::KeyOrHash(key.as_ref()))
+    }
+
+    /// [`Store::get_with_hashed`] for each of `keys`, in their order, all from one consistent view.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::get`], for the first value that fails.
+    pub fn get_many_with_hashed<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Value>>> {
+        PointReader::get_many(&self.pinned(), keys, |key| Target::KeyOrHash(key.as_ref()))
+    }
+
+    /// Whether [`Store::get_with_hashed`] finds an entry.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    pub fn contains_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        self.point_reader().contains(Target::KeyOrHash(key.as_ref()))
     }
 
     /// The metadata of the entry that [`Store::get_with_hashed`] reads.

@@ -15,7 +15,7 @@ use super::hash::Bucket;
 use super::lookup_fast_path::Newest;
 use super::ordered::Direction;
 use super::state::Index;
-use super::version::{Version, View};
+use super::version::{CommitPosition, Version, View};
 use super::visibility::Visibility;
 use crate::format::address::Address;
 use crate::format::keyspace::Keyspace;
@@ -61,7 +61,14 @@ impl<E: Entries> Index<E> {
         if let Some(version) = unreadable.get().and_then(|address| self.version_at(address)) {
             return Some((keyspace.hashes(), Arc::from(keyspace.hash_key(key_hash)), version));
         }
-        if found.len() > 1 {
+        let offset = |(_, _, version): &(Space, Arc<[u8]>, Version)| match version.commit_position {
+            CommitPosition::Offset(offset) => Some(offset),
+            CommitPosition::Sequence(_) => None,
+        };
+        if found.iter().all(|one| offset(one).is_some()) {
+            // The log has the order of the writes. A rank would cost a walk through the frame.
+            found.sort_by_key(offset);
+        } else if found.len() > 1 {
             found.sort_by_cached_key(|(_, _, version)| self.rank(version));
         }
         found.pop()

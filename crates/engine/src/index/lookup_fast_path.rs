@@ -15,7 +15,7 @@ use crate::format::space::Space;
 pub(crate) enum Newest<'l> {
     /// The newest entry, a plain value.
     Plain(Address, Entry<'l>),
-    /// The key has no entry.
+    /// The key has no entry, and there is no hash-only entry under its hash.
     Absent,
     /// The caller must use [`Index::see_newest`].
     Unsure,
@@ -71,6 +71,30 @@ impl<E: Entries> Index<E> {
         self.plain_at(first, key, hash, reader)
     }
 
+    /// Like [`Self::newest_plain_with`], for the only key with this hash. The result is unsure if a hash-only entry
+    /// or another key has the hash too.
+    #[inline(always)]
+    pub(crate) fn only_plain_with<'l>(
+        &self,
+        hash: u64,
+        reader: &'l impl LogReader,
+        on_address: impl FnOnce(Address),
+    ) -> Newest<'l> {
+        let first = self.slots.first(hash);
+        if let Probe::At(address) = first {
+            on_address(address);
+            reader.reach(address);
+        }
+        self.only_plain_at(first, hash, reader)
+    }
+
+    /// Calls `see` with the entry of any kind that alone has this hash. Returns `None` if there is no such entry,
+    /// or if that is uncertain.
+    pub(crate) fn see_only<R>(&self, hash: u64, see: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
+        let Probe::At(address) = self.only_candidate(hash) else { return None };
+        self.entries.show(address, |entry| (!entry.is_damaged && entry.hash() == hash).then(|| see(entry)))?
+    }
+
     /// Like [`Self::see_newest`], but tries the first candidate of the hash index before it searches.
     #[inline(always)]
     pub(crate) fn see_newest_fast<R>(
@@ -114,6 +138,50 @@ impl<E: Entries> Index<E> {
         reader: &'l impl LogReader,
     ) -> Newest<'l> {
         self.plain_at(pending.first, key, pending.hash, reader)
+    }
+
+    /// The third step of [`Self::only_plain_with`].
+    #[inline(always)]
+    pub(crate) fn finish_by_hash<'l>(
+        &self,
+        pending: &PendingLookup<'_>,
+        reader: &'l impl LogReader,
+    ) -> Newest<'l> {
+        self.only_plain_at(pending.first, pending.hash, reader)
+    }
+
+    #[inline(always)]
+    fn only_plain_at<'l>(&self, first: Probe, hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
+        match if let Probe::At(_) = first { self.only_candidate(hash) } else { first } {
+            Probe::At(address) => match reader.plain(address) {
+                Some(entry) if key_hash(entry.key) == hash => Newest::Plain(address, entry),
+                _ => Newest::Unsure,
+            },
+            Probe::Absent if !self.buckets.has_any() => Newest::Absent,
+            Probe::Absent | Probe::Unsure => Newest::Unsure,
+        }
+    }
+
+    /// The only entry that may have this hash.
+    #[inline(always)]
+    fn only_candidate(&self, hash: u64) -> Probe {
+        let (mut count, mut last) = (0, None);
+        self.slots.candidates(hash, |address| (count, last) = (count + 1, Some(address)));
+        let only = if count > 1 { self.only_among_several(hash) } else { last };
+        // The other keys of the hash may have moved into a collision bucket.
+        only.filter(|_| !self.buckets.has_any()).map_or(Probe::Unsure, Probe::At)
+    }
+
+    /// Reads the candidates of a hash, and returns the only one that is not known to have another hash.
+    #[inline(never)]
+    fn only_among_several(&self, hash: u64) -> Option<Address> {
+        let (mut count, mut last) = (0, None);
+        self.slots.candidates(hash, |address| {
+            if self.entries.show(address, |entry| !entry.is_damaged && entry.hash() != hash) != Some(true) {
+                (count, last) = (count + 1, Some(address));
+            }
+        });
+        last.filter(|_| count == 1)
     }
 
     #[inline(always)]

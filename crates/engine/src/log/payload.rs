@@ -164,7 +164,7 @@ impl PayloadRef {
         } else {
             self.verify_whole()?;
         }
-        Ok(Value::new(self.map, self.start, self.length))
+        Ok(Value::new(&self.map, self.start, self.length))
     }
 
     /// The verified bytes from `position` to the end of its piece. Empty at the end of the value.

@@ -2,7 +2,7 @@
 //!
 //! The fast path reads only the newest entry of a key, and takes no lock. It answers if the view
 //! sees that entry and the value lies in one piece. The general path (`lookup.rs`) answers everything else:
-//! older versions, expired keys, long values, lookups by hash, and damage.
+//! older versions, expired keys, long values, several entries with one hash, and damage.
 //!
 //! Invariant: a read without a snapshot returns a state that was published at some moment during the call.
 //! The fast path holds the segment table while it lends a value, so a compaction cannot unmap the bytes.
@@ -16,11 +16,12 @@ use super::value_reader::ValueReader;
 use crate::env::will_read_entry;
 use crate::error::Result;
 use crate::format::address::Address;
-use crate::format::keyspace::{Keyspace, key_hash};
+use crate::format::keyspace::Keyspace;
 use crate::index::{
     Entry, LogReader, Newest, PendingLookup, RangeTombstoneSet, VersionKind, View, Visibility,
 };
 use crate::log::payload::MappedValue;
+use crate::numbers::Sequence;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
 
@@ -55,7 +56,7 @@ impl Found<'_> {
     #[inline]
     fn into_value(self) -> Value {
         match self {
-            Self::Borrowed(place, _) => Value::new(place.map.clone(), place.start, place.length),
+            Self::Borrowed(place, _) => Value::new(place.map, place.start, place.length),
             Self::Owned(value) => value,
         }
     }
@@ -75,56 +76,54 @@ impl<'a> PointReader<'a> {
     }
 
     #[inline(always)]
-    pub(crate) fn get(self, key: &[u8]) -> Result<Option<Value>> {
-        self.read_one(key, |found| found.into_value())
+    pub(crate) fn get(self, target: Target<'_>) -> Result<Option<Value>> {
+        self.read_one(target, |found| found.into_value())
     }
 
     /// Lends the value of `key` to `read`.
     #[inline(always)]
     pub(crate) fn with_value<R>(self, key: &[u8], read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
-        self.read_one(key, |found| read(found.bytes()))
+        self.read_one(Target::Key(key), |found| read(found.bytes()))
     }
 
     #[inline(always)]
-    pub(crate) fn contains(self, key: &[u8]) -> Result<bool> {
-        let (index, hash) = (&self.state.index, key_hash(key));
+    pub(crate) fn contains(self, target: Target<'_>) -> Result<bool> {
+        let (index, hash, before) = (&self.state.index, target.hash(), self.sequence_for(target));
         let (range_deletes, log) = (index.range_tombstones(), index.one_shot_reader());
-        let newest =
-            if self.keyspace.is_own() { index.newest_plain(key, hash, &log) } else { Newest::Unsure };
-        let exists = match newest {
+        let exists = match self.newest_plain(target, hash, &log, |_| ()) {
             Newest::Absent => Some(false),
             Newest::Plain(_, entry) => self.key_exists(&entry, &range_deletes),
-            Newest::Unsure => self.with_newest(key, hash, |_, exists| exists).unwrap_or(Some(false)),
+            Newest::Unsure => self.with_newest(target, hash, |_, exists| exists).unwrap_or(Some(false)),
         };
-        let exists = exists.unwrap_or_else(|| self.look_up(Target::Key(key)).is_some());
+        let exists = exists.filter(|_| before == self.sequence_for(target));
+        let exists = exists.unwrap_or_else(|| self.look_up(target).is_some());
         // Checked last, because a close may have released the index meanwhile.
         self.state.lifecycle.check_open().map(|()| exists)
     }
 
-    /// The values of `keys`, in their order.
-    pub(crate) fn get_many<K: AsRef<[u8]>>(self, keys: &[K]) -> Result<Vec<Option<Value>>> {
-        let mut values = Vec::with_capacity(keys.len());
-        self.read_many(keys, |found| values.push(found.map(Found::into_value)))?;
+    /// The values of the targets of `items`, in their order.
+    pub(crate) fn get_many<T>(
+        pinned: &'a PinnedView,
+        items: &[T],
+        target_of: impl Fn(&T) -> Target<'_>,
+    ) -> Result<Vec<Option<Value>>> {
+        let mut values = Vec::with_capacity(items.len());
+        Self::read_many(pinned, items, target_of, |found| values.push(found.map(Found::into_value)))?;
         Ok(values)
     }
 
     /// Lends the value of each key to `read`, in order.
     pub(crate) fn with_values<K: AsRef<[u8]>>(
-        self,
+        pinned: &'a PinnedView,
         keys: &[K],
         mut read: impl FnMut(Option<&[u8]>),
     ) -> Result<()> {
-        self.read_many(keys, |found| read(found.as_ref().map(Found::bytes)))
-    }
-
-    /// The value of `key`, or else the value under its hash alone.
-    #[inline(always)]
-    pub(crate) fn get_with_hashed(self, key: &[u8]) -> Result<Option<Value>> {
-        // Nearly every key has an entry of its own, and the lookup by key alone is faster.
-        match self.get(key)? {
-            Some(value) => Ok(Some(value)),
-            None => self.value(Target::KeyOrHash(key)),
-        }
+        Self::read_many(
+            pinned,
+            keys,
+            |key| Target::Key(key.as_ref()),
+            |found| read(found.as_ref().map(Found::bytes)),
+        )
     }
 
     /// A value, by the general path.
@@ -159,22 +158,47 @@ impl<'a> PointReader<'a> {
     /// The fast path. Its inlined beginning answers for a plain entry: a value of the store's own keyspace
     /// without a deadline.
     #[inline(always)]
-    fn read_one<R>(self, key: &[u8], read: impl FnOnce(Found<'_>) -> R) -> Result<Option<R>> {
+    fn read_one<R>(self, target: Target<'_>, read: impl FnOnce(Found<'_>) -> R) -> Result<Option<R>> {
         self.state.lifecycle.check_open()?;
-        let (index, hash) = (&self.state.index, key_hash(key));
-        if self.keyspace.is_own() {
+        let (index, hash, before) = (&self.state.index, target.hash(), self.sequence_for(target));
+        {
             let (range_deletes, log) = (index.range_tombstones(), index.one_shot_reader());
-            match index.newest_plain_with(key, hash, &log, |address| self.ask_disk_for(address)) {
+            match self.newest_plain(target, hash, &log, |address| self.ask_disk_for(address)) {
                 Newest::Absent => return self.absent(),
                 Newest::Plain(_, entry) => {
-                    if let Some(found) = self.live_value(&entry, &range_deletes) {
+                    if let Some(found) = self.live_value(&entry, &range_deletes)
+                        && before == self.sequence_for(target)
+                    {
                         return Ok(Some(read(found)));
                     }
                 }
                 Newest::Unsure => {}
             }
         }
-        Self::read_any(self.state, self.keyspace, self.view, key, hash, read)
+        Self::read_any(self.state, self.keyspace, self.view, target, hash, read)
+    }
+
+    #[inline(always)]
+    fn newest_plain<'l>(
+        self,
+        target: Target<'_>,
+        hash: u64,
+        log: &'l impl LogReader,
+        on_address: impl FnOnce(Address),
+    ) -> Newest<'l> {
+        let index = &self.state.index;
+        match target {
+            _ if !self.keyspace.is_own() => Newest::Unsure,
+            Target::Key(key) | Target::KeyOrHash(key) => index.newest_plain_with(key, hash, log, on_address),
+            Target::Hash(_) => index.only_plain_with(hash, log, on_address),
+        }
+    }
+
+    /// The published sequence, for a read by hash without a pinned view. Such a read looks at several slots one
+    /// after the other, so the fast path answers only if no commit was published meanwhile.
+    #[inline(always)]
+    fn sequence_for(self, target: Target<'_>) -> Option<Sequence> {
+        (matches!(target, Target::Hash(_)) && self.view.is_none()).then(|| self.state.published.sequence())
     }
 
     /// Continues the fast path for a newest entry of any kind, and then takes the general path. It gets the fields
@@ -184,76 +208,107 @@ impl<'a> PointReader<'a> {
         state: &'a StoreState,
         keyspace: Keyspace,
         view: Option<&'a View>,
-        key: &[u8],
+        target: Target<'_>,
         hash: u64,
         read: impl FnOnce(Found<'_>) -> R,
     ) -> Result<Option<R>> {
         let reader = Self { state, keyspace, view };
+        let before = reader.sequence_for(target);
         let mut read = Some(read);
         let mut once = |found: Found<'_>| read.take().map(|read| read(found));
         // `Break` has the answer.
-        let answer = reader.with_newest(key, hash, |entry, exists| match exists {
-            Some(true) if let Some(found) = reader.verified(entry) => Break(once(found)),
+        let answer = reader.with_newest(target, hash, |entry, exists| match exists {
+            _ if before != reader.sequence_for(target) => Continue(()),
+            Some(true) if let Some(found) = entry.and_then(|entry| reader.verified(entry)) => {
+                Break(once(found))
+            }
             Some(false) => Break(None),
             Some(true) | None => Continue(()),
         });
         match answer {
             None => reader.absent(),
             Some(Break(answer)) => Ok(answer),
-            Some(Continue(())) => {
-                Ok(reader.value(Target::Key(key))?.and_then(|value| once(Found::Owned(value))))
-            }
+            Some(Continue(())) => Ok(reader.value(target)?.and_then(|value| once(Found::Owned(value)))),
         }
     }
 
-    /// Looks up a few keys at a time in three passes (slots, entries, values), so that their cache misses
+    /// Looks up a few targets at a time in three passes (slots, entries, values), so that their cache misses
     /// overlap.
-    fn read_many<K: AsRef<[u8]>>(self, keys: &[K], mut each: impl FnMut(Option<Found<'_>>)) -> Result<()> {
-        self.state.lifecycle.check_open()?;
-        let one_by_one = |key: &[u8]| self.get(key).map(|value| value.map(Found::Owned));
-        if !self.keyspace.is_own() {
-            return keys.iter().try_for_each(|key| one_by_one(key.as_ref()).map(&mut each));
+    fn read_many<T>(
+        pinned: &'a PinnedView,
+        items: &[T],
+        target_of: impl Fn(&T) -> Target<'_>,
+        mut each: impl FnMut(Option<Found<'_>>),
+    ) -> Result<()> {
+        let reader = Self::at(pinned);
+        reader.state.lifecycle.check_open()?;
+        let one_by_one = |target: Target<'_>| reader.get(target).map(|value| value.map(Found::Owned));
+        if !reader.keyspace.is_own() {
+            return items.iter().try_for_each(|item| one_by_one(target_of(item)).map(&mut each));
         }
-        let index = &self.state.index;
+        let index = &reader.state.index;
         let (range_deletes, mut log) = (index.range_tombstones(), index.reader());
         let mut lookups = [PendingLookup::default(); TOGETHER];
-        for keys in keys.chunks(TOGETHER) {
+        for items in items.chunks(TOGETHER) {
             if !log.is_current() {
                 log.renew();
             }
-            for (lookup, key) in lookups.iter_mut().zip(keys) {
-                *lookup = index.begin(key_hash(key.as_ref()));
+            for (lookup, item) in lookups.iter_mut().zip(items) {
+                *lookup = index.begin(target_of(item).hash());
             }
-            lookups.iter_mut().take(keys.len()).for_each(|lookup| index.prefetch_entry(lookup, &mut log));
-            for (key, lookup) in keys.iter().map(AsRef::as_ref).zip(&lookups) {
-                match index.finish(lookup, key, &log) {
-                    Newest::Plain(_, entry) if let Some(found) = self.live_value(&entry, &range_deletes) => {
+            lookups.iter_mut().take(items.len()).for_each(|lookup| index.prefetch_entry(lookup, &mut log));
+            for (target, lookup) in items.iter().map(&target_of).zip(&lookups) {
+                let newest = match target {
+                    Target::Key(key) | Target::KeyOrHash(key) => index.finish(lookup, key, &log),
+                    Target::Hash(_) => index.finish_by_hash(lookup, &log),
+                };
+                match newest {
+                    Newest::Plain(_, entry)
+                        if let Some(found) = reader.live_value(&entry, &range_deletes) =>
+                    {
                         each(Some(found))
                     }
                     Newest::Absent => each(None),
-                    Newest::Plain(..) | Newest::Unsure => each(one_by_one(key)?),
+                    Newest::Plain(..) | Newest::Unsure => each(one_by_one(target)?),
                 }
             }
         }
         Ok(())
     }
 
-    /// Calls `read` with the newest entry of `key` and its [`Self::key_exists`]; `None` if the key has no entry.
+    /// Calls `read` with the newest entry of a target, and with whether the target exists. Each is `None` if the
+    /// general path must decide. Returns `None` if the target has no entry.
     #[inline(always)]
     fn with_newest<T>(
         self,
-        key: &[u8],
+        target: Target<'_>,
         hash: u64,
-        mut read: impl FnMut(&Entry<'_>, Option<bool>) -> T,
+        mut read: impl FnMut(Option<&Entry<'_>>, Option<bool>) -> T,
     ) -> Option<T> {
         let Self { state, keyspace, .. } = self;
-        let range_deletes = state.index.range_tombstones();
-        state.index.see_newest_fast(keyspace.keys(), &keyspace.full(key), keyspace.mixed(hash), |entry| {
+        let (hash, range_deletes) = (keyspace.mixed(hash), state.index.range_tombstones());
+        let mut see = |entry: &Entry<'_>| {
             // Checked after the entry: if the namespace exists now, it existed then.
             let has_keyspace =
                 || keyspace.is_own() || state.namespaces.is_visible(keyspace, self.timeless_view());
-            read(entry, self.key_exists(entry, &range_deletes).filter(|_| has_keyspace()))
-        })
+            let exists = self.key_exists(entry, &range_deletes).filter(|exists| match target {
+                Target::Key(_) => true,
+                // A hash-only entry may stand in for a deleted key.
+                Target::KeyOrHash(_) => *exists,
+                Target::Hash(_) => {
+                    [keyspace.keys(), keyspace.hashes()].contains(&entry.space)
+                        && entry.space.keyspace(entry.key) == keyspace
+                }
+            });
+            read(Some(entry), exists.filter(|_| has_keyspace()))
+        };
+        let seen = match target {
+            Target::Key(key) | Target::KeyOrHash(key) => {
+                state.index.see_newest_fast(keyspace.keys(), &keyspace.full(key), hash, &mut see)
+            }
+            Target::Hash(_) => state.index.see_only(hash, &mut see),
+        };
+        if matches!(target, Target::Key(_)) { seen } else { seen.or_else(|| Some(read(None, None))) }
     }
 
     /// Whether a key exists, by its newest entry; `None` if the general path must decide. The caller must take

@@ -31,6 +31,16 @@ pub(crate) enum Target<'a> {
     Hash(u64),
 }
 
+impl Target<'_> {
+    #[inline(always)]
+    pub(super) fn hash(self) -> u64 {
+        match self {
+            Self::Key(key) | Self::KeyOrHash(key) => key_hash(key),
+            Self::Hash(hash) => hash,
+        }
+    }
+}
+
 /// An entry that the index found, with its key or hash.
 #[derive(Debug)]
 pub(crate) struct Hit {

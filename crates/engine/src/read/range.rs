@@ -156,7 +156,7 @@ impl Range {
                 Ok((key, place, _)) => {
                     self.advance_past(key, direction);
                     let key = shared_key(&mut self.keys, self.pinned.keyspace.strip(key));
-                    return Some(Ok((key, Value::new(place.map.clone(), place.start, place.length))));
+                    return Some(Ok((key, Value::new(place.map, place.start, place.length))));
                 }
                 Err(stop) => self.exhausted = stop == Stop::End,
             }
@@ -258,7 +258,7 @@ impl Range {
         let in_place = state.index.show(row.version.address, |entry| {
             let place = entry.value.filter(|_| *entry.key == *row.key)?;
             place.verified(state.options.verify_reads)?;
-            Some(Value::new(place.map.clone(), place.start, place.length))
+            Some(Value::new(place.map, place.start, place.length))
         });
         match in_place.flatten() {
             Some(value) => Ok((self.own_key(row.key), value)),

@@ -127,7 +127,7 @@ impl Snapshot {
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when the value fails its checksum,
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed) after the store was closed.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        PointReader::at(&self.pinned).get(key.as_ref())
+        PointReader::at(&self.pinned).get(Target::Key(key.as_ref()))
     }
 
     /// The values of `keys`, in their order.
@@ -136,7 +136,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`], for the first value that fails.
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Value>>> {
-        PointReader::at(&self.pinned).get_many(keys)
+        PointReader::get_many(&self.pinned, keys, |key| Target::Key(key.as_ref()))
     }
 
     /// The value of the newest entry with this XXH3-64 key hash, whether it was stored with its key or under
@@ -146,7 +146,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn get_hashed(&self, hash: u64) -> Result<Option<Value>> {
-        PointReader::at(&self.pinned).value(Target::Hash(hash))
+        PointReader::at(&self.pinned).get(Target::Hash(hash))
     }
 
     /// The value of `key`; if the key has no entry, the value stored under its hash alone.
@@ -155,7 +155,7 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn get_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        PointReader::at(&self.pinned).get_with_hashed(key.as_ref())
+        PointReader::at(&self.pinned).get(Target::KeyOrHash(key.as_ref()))
     }
 
     /// A reader of the value of `key` that verifies piece by piece.

@@ -127,7 +127,7 @@ impl RecordLogState {
         if length <= COPIED_BYTES_MAX {
             return Ok(Some(Bytes::copy_from_slice(payload)));
         }
-        Ok(Some(Value::new(map.clone(), layout.payload, length).into()))
+        Ok(Some(Value::new(&map, layout.payload, length).into()))
     }
 
     /// See [`RecordLog::cut_for`](super::RecordLog::cut_for).

@@ -13,6 +13,7 @@
     reason = "mapping memory cannot be expressed in safe Rust; the module is the safe interface"
 )]
 
+use std::fmt;
 use std::fs;
 use std::io;
 use std::ops::Range;
@@ -20,6 +21,7 @@ use std::ptr::NonNull;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use memmap2::{Advice, MmapOptions, MmapRaw};
 
 use super::copies::Copies;
@@ -194,23 +196,53 @@ fn raw_map(file: &fs::File, length: u64) -> io::Result<MmapRaw> {
 }
 
 /// A map of a file of the store that holds it. Reads are lent in place.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct StoreMap {
     map: Map,
+    /// The owner of the values that [`StoreMap::share`] cuts from the map. It spans bytes that are not written
+    /// yet, so nobody may read it as a whole.
+    whole: Bytes,
+}
+
+impl fmt::Debug for StoreMap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.map.fmt(f)
+    }
+}
+
+/// A part of a map, as the owner of a [`Bytes`].
+struct Part {
+    map: StoreMap,
+    start: u64,
+    length: u64,
+}
+
+impl AsRef<[u8]> for Part {
+    fn as_ref(&self) -> &[u8] {
+        self.map.slice(self.start, self.length).expect("a part lies within its map")
+    }
 }
 
 impl StoreMap {
     /// # Safety
     ///
     /// While a slice from [`StoreMap::slice`] lives, neither the creator of this map nor any holder of a
-    /// clone may write to the bytes of the slice in the file.
+    /// clone may write to the bytes of the slice in the file. The same holds for a result of
+    /// [`StoreMap::share`], and for the whole map during this call.
     pub(crate) unsafe fn new(map: Map) -> Self {
-        Self { map }
+        Self::with_owner(map)
+    }
+
+    /// `Bytes::from_owner` borrows the bytes once, reads none of them, and keeps only their address and length.
+    fn with_owner(map: Map) -> Self {
+        let length = map.lent as u64;
+        let part = Part { map: Self { map: map.clone(), whole: Bytes::new() }, start: 0, length };
+        Self { map, whole: if length == 0 { Bytes::new() } else { Bytes::from_owner(part) } }
     }
 
     /// Lends these bytes. Nobody can write to them any more.
     pub(crate) fn of_heap(bytes: Vec<u8>) -> Self {
-        Self { map: Map::new(Source::Heap(bytes)) }
+        Self::with_owner(Map::new(Source::Heap(bytes)))
     }
 
     /// See [`Map::prefetch`].
@@ -285,6 +317,24 @@ impl StoreMap {
         // nobody else changes them (otherwise `lent` is 0), and the caller of `StoreMap::new` that the store
         // does not. Bytes on the heap belong to `mapped`, which never changes them.
         Some(unsafe { std::slice::from_raw_parts(self.map.start.as_ptr().add(start), length) })
+    }
+
+    /// Like [`Self::slice`], but the result keeps the map alive. Allocates nothing if the bytes are in place.
+    ///
+    /// # Panics
+    ///
+    /// If the bytes are not all mapped.
+    #[inline]
+    pub(crate) fn share(&self, start: u64, length: u64) -> Bytes {
+        match (usize::try_from(start), usize::try_from(start.saturating_add(length))) {
+            (Ok(start), Ok(end)) if end <= self.whole.len() => self.whole.slice(start..end),
+            _ => self.share_copy(start, length),
+        }
+    }
+
+    #[cold]
+    fn share_copy(&self, start: u64, length: u64) -> Bytes {
+        Bytes::from_owner(Part { map: self.clone(), start, length })
     }
 
     /// See [`Map::downgrade`].
@@ -373,7 +423,7 @@ impl WeakStoreMap {
     /// The map, if somebody still holds it.
     pub(crate) fn upgrade(&self) -> Option<StoreMap> {
         // SAFETY: `StoreMap::new` requires a promise about writes. This map comes from a `StoreMap`, whose
-        // creator gave the promise for clones too.
+        // creator gave the promise for clones too. Only maps of finished files are kept weakly.
         self.map.upgrade().map(|map| unsafe { StoreMap::new(map) })
     }
 }

@@ -229,7 +229,7 @@ fn rewrite(
 /// Converts an entry in a map to its owned form, so that it can be written again.
 pub(crate) fn owned_entry_of(head: &EntryHead<'_>, layout: &Layout, map: &StoreMap) -> OwnedEntry {
     let subject = OwnedSubject::from(head.subject);
-    let stored = |length| PayloadBytes::Mapped(Value::new(map.clone(), layout.payload, length));
+    let stored = |length| PayloadBytes::Mapped(Value::new(map, layout.payload, length));
     let value = match head.place {
         Place::None => OwnedValue::Tombstone,
         Place::Inline { length, .. } => OwnedValue::Inline(stored(length)),

@@ -1,6 +1,7 @@
 //! The public interface of a store, one feature per file.
 
 mod basics;
+mod by_hash;
 mod cancellation;
 mod compression;
 mod concurrency;
