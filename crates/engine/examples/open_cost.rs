@@ -2,6 +2,7 @@
 //! (read-only) in another process.
 //!
 //! Entries have random 16-byte keys and 100-byte values. `tail N` writes N more and ends without closing.
+//! `overwrite N` overwrites random entries, prints a line after every N of them, and runs until it is killed.
 #![expect(clippy::disallowed_methods, reason = "what is measured is real time")]
 
 use std::time::Instant;
@@ -18,15 +19,35 @@ fn key(number: u64) -> [u8; 16] {
     key
 }
 
-fn put(store: &Store, numbers: std::ops::Range<u64>) {
+/// Puts the entries that `pick` chooses for these numbers.
+fn put(store: &Store, numbers: std::ops::Range<u64>, pick: impl Fn(u64) -> u64) {
     let value = vec![7_u8; 100];
     for first in numbers.clone().step_by(1000) {
         let mut batch = Batch::new();
         for number in first..(first + 1000).min(numbers.end) {
-            batch.put(key(number), value.clone());
+            batch.put(key(pick(number)), value.clone());
         }
         batch.durability(Durability::Os);
         store.commit(batch).expect("a commit");
+    }
+}
+
+fn overwrite(store: &Store, step: u64) -> ! {
+    let (begun, keys, seed) = (Instant::now(), store.len(), store.tail().0);
+    let random = |number| u64::try_from(u128::from_be_bytes(key(seed + number)) % u128::from(keys));
+    let mut done = 0;
+    loop {
+        put(store, done..done + step, |number| random(number).expect("below the number of keys"));
+        done += step;
+        let stats = store.stats();
+        println!(
+            "{done} overwrites in {:.2?}; {} compactions; {} bytes on disk; the next open reads {} + {}",
+            begun.elapsed(),
+            stats.compactions,
+            stats.disk_bytes,
+            stats.checkpoint_bytes,
+            stats.checkpoint_age_bytes
+        );
     }
 }
 
@@ -37,8 +58,7 @@ fn resident_kib() -> String {
 
 fn main() {
     let mut arguments = std::env::args().skip(1);
-    let (dir, what) =
-        (arguments.next().expect("a directory"), arguments.next().expect("load, open, read or tail"));
+    let (dir, what) = (arguments.next().expect("a directory"), arguments.next().expect("a verb"));
     let mut number = || arguments.next().and_then(|text| text.parse::<u64>().ok()).expect("a number");
     let begun = Instant::now();
     let options = Options::new();
@@ -48,9 +68,10 @@ fn main() {
     let found = store.len();
     println!("opened in {opened:?}: {found} keys; {}", resident_kib());
     match what.as_str() {
-        "load" => put(&store, 0..number()),
+        "load" => put(&store, 0..number(), |number| number),
+        "overwrite" => overwrite(&store, number()),
         "tail" => {
-            put(&store, found..found + number());
+            put(&store, found..found + number(), |number| number);
             std::process::abort();
         }
         _ => {
