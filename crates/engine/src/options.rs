@@ -228,9 +228,10 @@ impl Options {
     /// log. Default 64 MiB; 0 writes a checkpoint whenever something was written, and [`u64::MAX`] never
     /// writes one.
     ///
-    /// The store also writes a checkpoint after every compaction, and at close if the log has grown by 1/256
-    /// of this size. A checkpoint takes about 25 bytes of disk per key, and twice that while the next one is
-    /// written.
+    /// The inputs of a compaction stay on the disk until the next checkpoint. That one is due when they take
+    /// twice as many bytes, when the writes pause, and after a requested compaction. A close writes one if the
+    /// log has grown by 1/256 of this size. A checkpoint takes about 25 bytes of disk per key, and twice that
+    /// while the next one is written.
     pub fn checkpoint_bytes(mut self, bytes: u64) -> Self {
         self.checkpoint_bytes = bytes;
         self

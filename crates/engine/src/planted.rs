@@ -145,6 +145,10 @@ bugs! {
     SortLosesTombstones,
     /// Cuts synced frames off a segment of a record log, although a store has values in them.
     LinkedSegmentCut,
+    /// Removes the inputs of a pending compaction, which the catalog on disk still lists.
+    ObsoleteRemovedEarly,
+    /// Removes a range tombstone from the log although a crash can undo the compaction of its entries.
+    RangeRetiredWhilePending,
 }
 
 #[cfg(feature = "sim")]

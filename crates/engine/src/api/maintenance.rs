@@ -4,7 +4,7 @@ use super::store::Store;
 use crate::check::report::VerifyReport;
 use crate::check::verify::verify_open;
 use crate::error::Result;
-use crate::maintenance::compaction::CompactReport;
+use crate::maintenance::compaction::{CompactReport, GarbageLimit};
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::progress::{Answer, Progress};
 
@@ -67,6 +67,17 @@ impl Store {
     ///
     /// See [`Store::commit`].
     pub fn maintain(&self) -> Result<()> {
-        self.maintenance().maintain()
+        self.maintenance().maintain(GarbageLimit::Idle)
+    }
+
+    /// Like [`Store::maintain`], but as the threads do it while writes keep arriving. For crash tests.
+    ///
+    /// # Errors
+    ///
+    /// See [`Store::commit`].
+    #[cfg(feature = "sim")]
+    #[doc(hidden)]
+    pub fn maintain_while_busy(&self) -> Result<()> {
+        self.maintenance().maintain(GarbageLimit::Busy)
     }
 }

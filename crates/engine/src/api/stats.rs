@@ -41,6 +41,9 @@ pub struct Stats {
     /// Why the last checkpoint could not be written, or, before the first one is written, why the open could
     /// not read an existing one. `None` if neither failed. No data is missing: the log has everything.
     pub checkpoint_failure: Option<String>,
+    /// The part of `disk_bytes` in segments that compaction has replaced. The checkpoint still refers to them,
+    /// and the next checkpoint frees them.
+    pub obsolete_bytes: u64,
     /// The part of `disk_bytes` that readers can still reach, through older sequences too.
     pub live_bytes: u64,
     /// The part of `live_bytes` that belongs to replaced, deleted or expired entries.
@@ -98,6 +101,8 @@ pub struct Stats {
     pub compaction_progress: Option<Progress>,
     /// Bytes of an unfinished write that recovery dropped from the end of the log at open.
     pub recovered_tail_bytes: u64,
+    /// Bytes of the segments that the open replayed: those after the checkpoint, or all if it used none.
+    pub replayed_bytes: u64,
     /// Background work that failed at its last attempt, such as a compaction on a full disk. It is retried.
     pub upkeep_failures: Vec<String>,
     /// Progress and findings of the scrub; `None` unless [`Options::scrub`](crate::Options::scrub) is set.
@@ -152,6 +157,7 @@ impl Store {
             checkpoint_bytes: maintenance.checkpoints.current().map_or(0, |(bytes, _)| bytes),
             checkpoint_age_bytes: maintenance.uncovered_bytes(self.tail()),
             checkpoint_failure: maintenance.checkpoints.failure(),
+            obsolete_bytes: maintenance.obsolete_bytes.load(Ordering::Relaxed),
             live_bytes,
             held_bytes: state.index.held_bytes(),
             snapshot_bytes: state.snapshot_bytes(),
@@ -179,6 +185,7 @@ impl Store {
             compaction_reclaimed_bytes,
             compaction_progress: (running.total_bytes > 0).then_some(running),
             recovered_tail_bytes: state.counters.torn_bytes.load(Ordering::Relaxed),
+            replayed_bytes: state.counters.replayed_bytes.load(Ordering::Relaxed),
             upkeep_failures,
             scrub: maintenance.scrub.stats(),
             namespaces_fault: state.namespaces.fault().map(|fault| fault.to_string()),
@@ -194,6 +201,7 @@ impl Store {
         let segments: u64 = state.log.segments.all().iter().map(|segment| segment.end()).sum();
         let catalogs = names::CATALOGS.len() as u64 * state.log.catalog.current().encoded_length();
         let checkpoint = maintenance.checkpoints.current().map_or(0, |(bytes, _)| bytes);
-        segments + catalogs + checkpoint + identity::LENGTH as u64 + state.log.reserve.bytes()
+        let obsolete = maintenance.obsolete_bytes.load(Ordering::Relaxed);
+        segments + obsolete + catalogs + checkpoint + identity::LENGTH as u64 + state.log.reserve.bytes()
     }
 }

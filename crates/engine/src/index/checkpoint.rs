@@ -44,7 +44,7 @@ pub(crate) struct FrozenIndex {
     /// The range tombstones that still hide a version.
     pub(crate) ranges: Vec<RangeId>,
     /// By segment slot, the bytes that count as live but that only the views of that moment needed.
-    pub(crate) waiting_bytes: HashMap<usize, u64>,
+    pub(crate) waiting_bytes: Vec<u64>,
 }
 
 /// The pages of a hash index in a checkpoint.

@@ -1,8 +1,14 @@
 //! The two copies of the catalog on disk, each of which is replaced as a whole.
 //!
-//! Invariant: when an update returns, both copies are durable. So the caller may use files that it has added
-//! and remove files that it has dropped. The catalog in memory is never newer than the one on disk.
+//! Invariants:
+//! - When an update returns, both copies are durable. So the caller may use files that it has added and
+//!   remove files that it has dropped.
+//! - The catalog in memory is newer than the one on disk only by the pending compactions. Until their commit,
+//!   every generation lists their inputs and omits their outputs.
+//!
+//! Lock order: the catalog, then the pending compactions.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
@@ -10,8 +16,9 @@ use super::writer::WriteFailure;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, Result};
-use crate::format::catalog::Catalog;
+use crate::format::catalog::{Catalog, SegmentRecord};
 use crate::format::names;
+use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
 
 /// The catalog of an open store.
@@ -20,6 +27,25 @@ pub(crate) struct CatalogFile {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     current: Mutex<Catalog>,
+    pending: Mutex<Pending>,
+}
+
+/// The difference between the segments in use and the segments that the disk lists.
+#[derive(Debug, Default)]
+struct Pending {
+    /// Listed on disk, and no longer in use.
+    obsolete: Vec<SegmentRecord>,
+    /// In use, and not listed on disk yet.
+    unlisted: BTreeSet<SegmentId>,
+}
+
+impl Pending {
+    /// The catalog without the pending compactions.
+    fn undo(&self, mut catalog: Catalog) -> Catalog {
+        catalog.segments.retain(|record| !self.unlisted.contains(&record.id));
+        self.obsolete.iter().for_each(|record| catalog.add(record.clone()));
+        catalog
+    }
 }
 
 /// The result of reading both copies.
@@ -116,21 +142,63 @@ pub(crate) fn write_file(disk: &dyn Disk, path: &Path, bytes: &[u8], sync: bool)
 impl CatalogFile {
     /// The catalog that was loaded from `dir`.
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, catalog: Catalog) -> Self {
-        Self { disk, dir, current: Mutex::new(catalog) }
+        Self { disk, dir, current: Mutex::new(catalog), pending: Mutex::default() }
     }
 
-    /// The catalog as it is on disk.
+    /// The catalog of the segments in use.
     pub(crate) fn current(&self) -> MutexGuard<'_, Catalog> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes the next generation, changed by `change`, to both copies.
-    pub(crate) fn update(&self, change: impl FnOnce(&mut Catalog)) -> std::result::Result<(), WriteFailure> {
+    fn pending(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The segments that pending compactions have replaced. The disk still lists them, so their files must
+    /// stay. Empty if no compaction is pending.
+    pub(crate) fn obsolete(&self) -> Vec<SegmentRecord> {
+        self.pending().obsolete.clone()
+    }
+
+    /// Applies the `change` of a compaction in memory. Its segments stay pending until [`Self::commit`].
+    pub(crate) fn defer(&self, change: impl FnOnce(&mut Catalog)) {
         let mut current = self.current();
+        let mut pending = self.pending();
+        let mut listed = pending.undo(current.clone()).segments;
+        change(&mut current);
+        let ids = |records: &[SegmentRecord]| records.iter().map(|record| record.id).collect::<BTreeSet<_>>();
+        let in_use = ids(&current.segments);
+        pending.unlisted = &in_use - &ids(&listed);
+        listed.retain(|record| !in_use.contains(&record.id));
+        pending.obsolete = listed;
+    }
+
+    /// Like [`Self::update`], and includes the pending compactions. Returns their obsolete segments, which the
+    /// caller must remove.
+    pub(crate) fn commit(
+        &self,
+        change: impl FnOnce(&mut Catalog),
+    ) -> std::result::Result<Vec<SegmentRecord>, WriteFailure> {
+        let mut current = self.current();
+        self.write_next(&mut current, change, |next| next)?;
+        Ok(std::mem::take(&mut *self.pending()).obsolete)
+    }
+
+    /// Writes the next generation, changed by `change`, to both copies. Pending compactions stay pending.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Catalog)) -> std::result::Result<(), WriteFailure> {
+        self.write_next(&mut self.current(), change, |next| self.pending().undo(next))
+    }
+
+    fn write_next(
+        &self,
+        current: &mut Catalog,
+        change: impl FnOnce(&mut Catalog),
+        on_disk: impl FnOnce(Catalog) -> Catalog,
+    ) -> std::result::Result<(), WriteFailure> {
         let mut next = current.clone();
         change(&mut next);
         next.generation += 1;
-        replace(&*self.disk, &self.dir, &next)?;
+        replace(&*self.disk, &self.dir, &on_disk(next.clone()))?;
         *current = next;
         Ok(())
     }

@@ -33,7 +33,7 @@ const PART_BYTES_MAX: u64 = 256 << 10;
 /// The greatest size of a part when the disk has little free space.
 const SCARCE_PART_BYTES_MAX: u64 = 16 << 20;
 /// The disk has little free space when fewer than this many of the longest segments fit on it.
-const SEGMENTS_LEFT: u64 = 16;
+pub(crate) const SEGMENTS_LEFT: u64 = 16;
 /// The longest segment that is created from the reserve.
 const RESERVED_SEGMENT_BYTES_MAX: u64 = 1 << 20;
 /// A segment takes at most this fraction of the store and the free space together, but may always have the

@@ -6,8 +6,8 @@
 //!
 //! Invariants:
 //! - A checkpoint describes the state between two groups of commits.
-//! - The file gets its name only when it and all frames that it covers are durable. Only then is the previous
-//!   checkpoint removed.
+//! - The file gets its name only when it and all frames that it covers are durable. Then the catalog commits
+//!   the [pending compactions](super::pending), and only then is the previous checkpoint removed.
 //! - No compaction runs meanwhile, because the checkpoint contains addresses.
 //! - A failure changes nothing, and [`Stats`](crate::Stats) reports it.
 //!
@@ -26,9 +26,10 @@ use crate::index::FrozenIndex;
 use crate::log::checkpoint;
 use crate::log::checkpoint::reader::CheckpointFile;
 use crate::log::checkpoint::writer::{CheckpointWriter, discard_unfinished};
+use crate::log::create::discard;
 use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
-use crate::log::writer::LogWriter;
+use crate::log::writer::{LogWriter, WriteFailure};
 use crate::numbers::LogOffset;
 use crate::planted::{Bug, planted};
 use crate::write::job::Job;
@@ -39,6 +40,9 @@ const OPPORTUNE_DIVISOR: u64 = 256;
 /// In an idle store and at close, a checkpoint is also written when the ordered index has shrunk to half, if
 /// the last checkpoint had at least this many versions.
 const SHRINK_RECORDS_MIN: u64 = 1 << 15;
+/// A checkpoint is due when the obsolete segments take this many times the log that may follow a checkpoint.
+/// The inputs of a busy store are about half garbage, so both limits are reached at about the same time.
+const OBSOLETE_FACTOR: u64 = 2;
 
 /// The state of an open store's checkpoints.
 #[derive(Debug, Default)]
@@ -109,6 +113,11 @@ impl Checkpoints {
         self.state().current.map(|current| (current.bytes, current.tail))
     }
 
+    /// Notes that the catalog no longer lists all segments of the current checkpoint.
+    pub(super) fn set_unusable(&self) {
+        self.state().current = None;
+    }
+
     /// The path of the current checkpoint, until [`Self::set_mapped`].
     pub(super) fn unmapped(&self) -> Option<PathBuf> {
         let state = self.state();
@@ -152,13 +161,20 @@ impl Maintenance {
     /// Whether to write a checkpoint now.
     ///
     /// The log must have grown by `Options::checkpoint_bytes` and by the length of the last checkpoint, so
-    /// that checkpoints write no more than the log does. In an idle store, a checkpoint is also due if there
-    /// is none, or if it would be much shorter than the last one.
+    /// that checkpoints write no more than the log does. Obsolete segments count too; see
+    /// [`OBSOLETE_FACTOR`]. In an idle store, a checkpoint is also due if there is none, if a compaction is
+    /// pending, or if it would be much shorter than the last one.
     pub(super) fn checkpoint_is_due(&self, limit: GarbageLimit) -> bool {
         let tail = self.state.published.tail();
         let last = self.checkpoints.last_written();
         let wanted = self.state.options.checkpoint_bytes;
-        let has_grown = tail.0.saturating_sub(last.tail.0) >= wanted.max(last.bytes).max(1);
+        let interval = wanted.max(last.bytes).max(1);
+        if self.obsolete_bytes.load(Ordering::Relaxed) / OBSOLETE_FACTOR >= interval
+            || (limit == GarbageLimit::Idle && self.has_pending())
+        {
+            return true;
+        }
+        let has_grown = tail.0.saturating_sub(last.tail.0) >= interval;
         let is_missing = self.checkpoints.current().is_none();
         let is_worth_it =
             (has_grown || (limit == GarbageLimit::Idle && is_missing)) && self.checkpoint_pays(tail);
@@ -207,18 +223,18 @@ impl Maintenance {
         }
         // Otherwise the next open would find recently dead versions among the present ones.
         state.index.move_history(state.view());
-        if self.checkpoint_pays(writer.tail()) || self.index_has_shrunk() {
+        if self.has_pending() || self.checkpoint_pays(writer.tail()) || self.index_has_shrunk() {
             // The next open does not need the versions that only older views see.
             state.end_history();
             state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
-            // The store can be closed properly without a checkpoint. The statistics report the failure.
+            // The store can be closed properly without a checkpoint, and the next open then undoes the pending
+            // compactions. The statistics report the failure.
             drop(self.write_and_record(self.freeze(writer), false, || Ok(())));
         }
     }
 
-    /// Marks the current checkpoint as unusable after a compaction has removed segments.
-    pub(super) fn invalidate_checkpoint(&self) {
-        self.checkpoints.state().current = None;
+    /// Removes the checkpoints after the catalog has dropped some of their segments.
+    pub(super) fn remove_unusable_checkpoints(&self) {
         // The file only takes space, and the disk may be full. If it cannot be removed now, the next
         // checkpoint does it.
         if let Err(error) = self.remove_checkpoints(None) {
@@ -226,7 +242,8 @@ impl Maintenance {
         }
     }
 
-    /// Writes a new checkpoint after a requested compaction, if that pays. The statistics report a failure.
+    /// Writes a checkpoint after a requested compaction, if there is none and it pays. The statistics report a
+    /// failure.
     pub(super) fn checkpoint_after_compaction(&self) {
         if self.checkpoints.current().is_none() && self.checkpoint_pays(self.state.published.tail()) {
             drop(self.checkpoint_locked());
@@ -241,7 +258,7 @@ impl Maintenance {
         let covered = |segment: Arc<Segment>| {
             let is_active = segment.id == writer.active.segment.id;
             let slot = usize::try_from(segment.slot()).expect("20 bits");
-            let waiting = image.waiting_bytes.get(&slot).copied().unwrap_or(0);
+            let waiting = image.waiting_bytes.get(slot).copied().unwrap_or(0);
             let covered = CoveredSegment {
                 id: segment.id,
                 nonce: segment.nonce,
@@ -318,6 +335,15 @@ impl Maintenance {
             .and_then(|()| writer.finish(frozen.head.clone()))
             .inspect_err(|_| discard_unfinished(&**disk, &state.dir))?;
         let path = writer.name(&frozen.head)?;
+        if self.has_pending()
+            && let Err(failure) = self.commit_catalog(|_| {})
+        {
+            // After a partial failure, either checkpoint may fit the catalog that the next open finds.
+            if matches!(failure, WriteFailure::Refused(_)) {
+                discard(disk, &path);
+            }
+            return Err(self.committer.note_failure(failure));
+        }
         self.remove_checkpoints(Some(&path))?;
         Ok((path, written))
     }

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | [`compaction`] | frees the space of garbage, and restores key order |
 //! | [`checkpoint`] | writes the indexes to a file, so that the next open is fast |
+//! | [`pending`] | keeps that file usable while compactions run |
 //! | [`mapped_runs`] | replaces large runs of the index by maps of that file, to save memory |
 //! | [`sweep`] | removes dropped namespaces and deleted ranges from the index |
 //! | [`warm_up`] | loads and maps segments before readers need them |
@@ -17,6 +18,7 @@
 pub(crate) mod checkpoint;
 pub(crate) mod compaction;
 pub(crate) mod mapped_runs;
+mod pending;
 pub(crate) mod rate_limiter;
 mod sweep;
 pub(crate) mod tasks;

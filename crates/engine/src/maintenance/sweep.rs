@@ -3,7 +3,8 @@
 //! Invariants:
 //! - A sweep removes only entries that no view in use sees.
 //! - A range tombstone leaves the log only after every segment that may hold an entry which it covers. These
-//!   segments existed when the last covered entry left the index and its garbage queue.
+//!   segments existed when the last covered entry left the index and its garbage queue. Obsolete segments
+//!   count, because a crash brings them back.
 
 use std::sync::atomic::Ordering;
 
@@ -63,7 +64,10 @@ impl Maintenance {
         let tombstones = &self.committer.range_tombstones;
         let table = self.state.log.segments.held();
         let framed = table.all().filter(|segment| segment.kind.has_frames());
-        let Some(oldest) = framed.map(|segment| segment.id).min() else { return Ok(()) };
+        let mut listed = self.state.log.catalog.obsolete();
+        listed.retain(|record| record.kind.has_frames() && !planted(NewerBug::RangeRetiredWhilePending));
+        let ids = framed.map(|segment| segment.id).chain(listed.iter().map(|record| record.id));
+        let Some(oldest) = ids.min() else { return Ok(()) };
         let is_obsolete = |tombstone: &LiveRangeTombstone| {
             let is_clean =
                 matches!(tombstone.covered, CoveredEntries::BeforeSegment(clean) if clean <= oldest);

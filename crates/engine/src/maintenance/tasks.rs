@@ -4,7 +4,7 @@
 //!
 //! Invariant: a task that fails leaves the store unchanged or poisons it.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ pub(crate) struct Maintenance {
     pub(crate) state: Arc<StoreState>,
     pub(crate) committer: Arc<Committer>,
     pub(crate) checkpoints: Checkpoints,
+    /// The size of the segments that pending compactions have replaced.
+    pub(crate) obsolete_bytes: AtomicU64,
     pub(crate) scrub: Scrub,
     /// Taken only under the compaction lock.
     compaction_state: Mutex<CompactionState>,
@@ -37,6 +39,7 @@ impl Maintenance {
             state,
             committer,
             checkpoints,
+            obsolete_bytes: AtomicU64::new(0),
             compaction_state: Mutex::default(),
         }
     }
@@ -63,25 +66,27 @@ impl Maintenance {
         self.committer.with_log_writer(|writer| writer.check_not_removed())
     }
 
-    /// Does all background work that is due, once.
-    pub(crate) fn maintain(&self) -> Result<()> {
+    /// Does all background work that is due in a busy or an idle store, once.
+    pub(crate) fn maintain(&self, limit: GarbageLimit) -> Result<()> {
         let state = &self.state;
         state.lifecycle.check_writable()?;
         self.check_not_removed()?;
         state.background_errors.record(RECORDING, self.committer.record_settings());
         self.write_sync_marker_if_due(true)?;
-        while self.maintain_index(Duration::MAX) {}
+        let is_idle = limit == GarbageLimit::Idle;
+        while self.maintain_index(if is_idle { Duration::MAX } else { Duration::ZERO }) {}
         self.sweep_namespaces();
         self.try_sweep_ranges();
-        if state.options.auto_compact && self.compaction_is_due(GarbageLimit::Idle) {
-            state
-                .lifecycle
-                .poison_on_panic("compacting", || self.compact_garbage(GarbageLimit::Idle, None))?;
+        if state.options.auto_compact && self.compaction_is_due(limit) {
+            state.lifecycle.poison_on_panic("compacting", || self.compact_garbage(limit, None))?;
         }
-        state.lifecycle.poison_on_panic("sorting", || self.sort_if_due(None)).transpose()?;
-        if self.checkpoint_is_due(GarbageLimit::Idle) {
-            state.lifecycle.poison_on_panic("writing a checkpoint", || self.checkpoint())?;
+        if is_idle {
+            state.lifecycle.poison_on_panic("sorting", || self.sort_if_due(None)).transpose()?;
         }
+        state
+            .lifecycle
+            .poison_on_panic("writing a checkpoint", || self.checkpoint_if_due(limit))
+            .transpose()?;
         self.map_runs();
         self.scrub.run(None);
         Ok(())

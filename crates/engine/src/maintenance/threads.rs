@@ -254,8 +254,8 @@ fn compaction_loop(maintenance: &Maintenance, stop: &StopSignal) {
             state.background_errors.record("sorting", sorted);
             quiet_checks = 0;
         }
-        if maintenance.checkpoint_is_due(limit) {
-            state.background_errors.record("writing a checkpoint", maintenance.checkpoint());
+        if let Some(written) = maintenance.checkpoint_if_due(limit) {
+            state.background_errors.record("writing a checkpoint", written);
         }
         if is_quiet {
             maintenance.map_runs();

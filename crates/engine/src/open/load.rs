@@ -202,10 +202,11 @@ fn load(
     if let Some(index) = &checkpoint_index {
         ranges.restore(index, &segments)?;
     }
+    let counters = Counters::default();
+    counters.replayed_bytes.store(builder.replayed_bytes, std::sync::atomic::Ordering::Relaxed);
     let index = builder.finish(checkpoint_index, (oldest, now), &segments, identity.alignment.bytes());
     index.resume_after(log_state.last_sequence);
     let range_tombstones = ranges.finish(&dir, &index, &segments, log_state.last_sequence)?;
-    let counters = Counters::default();
     counters.torn_bytes.store(torn_bytes, std::sync::atomic::Ordering::Relaxed);
     counters.opened(tail);
     if fits_in_memory {

@@ -30,6 +30,8 @@ pub(super) struct IndexBuilder {
     entries: u32,
     /// The entries after the checkpoint on which the index will be based.
     tail: Option<Tail>,
+    /// The total length of the frames so far.
+    pub(super) replayed_bytes: u64,
 }
 
 impl IndexBuilder {
@@ -43,6 +45,7 @@ impl IndexBuilder {
             sequence: Sequence(0),
             entries: 0,
             tail: None,
+            replayed_bytes: 0,
         }
     }
 
@@ -92,6 +95,7 @@ impl Replay for IndexBuilder {
     fn frame(&mut self, segment: &Arc<Segment>, offset: u64, header: &FrameHeader) {
         (self.number, self.sequence) = (header.number, header.sequence);
         self.entries = 0;
+        self.replayed_bytes += header.frame_length();
         segment.frame_starts().note(offset);
         // The open has not read the pages of long values.
         if header.body_length <= u64::from(header.entries.max(1)) * PAGE

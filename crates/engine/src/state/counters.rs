@@ -22,6 +22,8 @@ pub(crate) struct Counters {
     compacted: [AtomicU64; 3],
     /// Bytes that recovery has dropped from the end of the log.
     pub(crate) torn_bytes: AtomicU64,
+    /// Bytes of the frames that the open has replayed.
+    pub(crate) replayed_bytes: AtomicU64,
 }
 
 impl Counters {

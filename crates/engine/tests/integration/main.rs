@@ -6,6 +6,7 @@
 
 mod api;
 mod backup;
+mod busy_recovery;
 mod cluster_backup;
 mod crash;
 mod found_by_fuzzing;

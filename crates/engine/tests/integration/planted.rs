@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, Once};
 
 use crate::harness::scenarios::{
-    backups, linked, namespace_corruption, namespaces, ranges, record_log_faults, sorting, system_entries,
-    transactions,
+    backups, busy, linked, namespace_corruption, namespaces, ranges, record_log_faults, sorting,
+    system_entries, transactions,
 };
 use crate::harness::{forged, record_logs, scenarios};
 use pentad_engine::planted::{Bug, names, with, with_named};
@@ -19,7 +19,7 @@ use pentad_engine::planted::{Bug, names, with, with_named};
 type Scenario = fn(u64);
 
 /// Every scenario, by name.
-const SCENARIOS: [(&str, Scenario); 23] = [
+const SCENARIOS: [(&str, Scenario); 25] = [
     ("power_cuts", scenarios::power_cuts),
     ("kills_and_power_cuts", scenarios::kills_and_power_cuts),
     ("failing_disk", scenarios::failing_disk),
@@ -43,6 +43,8 @@ const SCENARIOS: [(&str, Scenario); 23] = [
     ("ranges", ranges::ranges),
     ("sorting", sorting::sorting),
     ("linked", linked::cuts),
+    ("busy", busy::cuts),
+    ("busy_deleted_range", busy::deleted_range),
 ];
 
 /// How many seeds to try with each scenario before a bug counts as missed. `PENTAD_SIM_SEEDS` overrides it.
@@ -64,11 +66,13 @@ const MET_LATER: &[(&str, &str, u64)] = &[
     ("LinkedSegmentCut", "linked", 0),
     ("NamespaceNumberReused", "namespaces", 0),
     ("NamespaceSweptTooEarly", "namespaces", 0),
+    ("ObsoleteRemovedEarly", "busy", 0),
     ("PartLosesTombstones", "without_checkpoints", 7),
     ("PhantomMissed", "transactions", 0),
     ("PublishBeforeWrite", "failing_disk", 2),
     ("RangeForgotten", "ranges", 0),
     ("RangeRetiredTooEarly", "namespaces", 1),
+    ("RangeRetiredWhilePending", "busy_deleted_range", 0),
     ("RangeSweptTooEarly", "ranges", 0),
     ("RegistrationPassedOver", "namespace_corruption", 1),
     ("SmallLeftOut", "record_log_cuts", 79),

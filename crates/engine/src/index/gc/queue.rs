@@ -159,11 +159,16 @@ impl GarbageQueue {
     /// Summarizes the queue for a checkpoint, in linear time. Returns the queued bytes of each segment, by
     /// segment slot. Also returns the hashes and addresses of the tombstones that are still in the hash
     /// index.
-    pub(crate) fn summary(&self) -> (HashMap<usize, u64>, Vec<(u64, Address)>) {
-        let mut bytes = HashMap::new();
+    pub(crate) fn summary(&self) -> (Vec<u64>, Vec<(u64, Address)>) {
+        // Not a map: commits wait for this pass over the whole history.
+        let mut bytes = Vec::new();
         let older = self.older.iter().map(|words| extent(words));
         for extent in older.chain(self.tombstones.iter().map(|words| extent(words))) {
-            *bytes.entry(extent.address.segment_slot()).or_insert(0) += extent.bytes;
+            let slot = extent.address.segment_slot();
+            if slot >= bytes.len() {
+                bytes.resize(slot + 1, 0);
+            }
+            bytes[slot] += extent.bytes;
         }
         let tombstones = self.tombstones.iter().map(|words| (words[HASH], extent(words).address));
         (bytes, tombstones.collect())

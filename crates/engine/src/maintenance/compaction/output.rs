@@ -85,7 +85,7 @@ impl MovedEntry {
 #[derive(Debug)]
 pub(super) struct Output<'a> {
     committer: &'a Committer,
-    pub(super) context: &'a LogContext,
+    context: &'a LogContext,
     epoch: u32,
     base: LogOffset,
     /// Whether the output may use the disk reserve. It must fit as a whole, or the reserve would be spent in

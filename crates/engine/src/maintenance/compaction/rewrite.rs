@@ -108,6 +108,9 @@ impl Maintenance {
         self.sweep_ranges();
         let result = work();
         state.counters.compaction_ended();
+        // Only a busy store keeps compactions pending, so that many of them share a checkpoint.
+        let committed = if limit == Some(GarbageLimit::Busy) { Ok(()) } else { self.commit_pending() };
+        let result = result.and_then(|report| committed.map(|()| report));
         // Refill the reserve in any case: a success has freed space, and a failure has removed its output.
         if let Some(context) = &self.committer.context {
             context.reserve.replenish();
@@ -139,6 +142,9 @@ impl Maintenance {
                     break;
                 }
                 Err(_) if damaged.len() > found => {}
+                Err(error) if error.kind() == ErrorKind::DiskFull && self.has_pending() => {
+                    self.commit_without_checkpoint()?;
+                }
                 Err(error) if error.kind() == ErrorKind::DiskFull => {
                     // All inputs may fit once each segment has freed its own garbage.
                     let part = self.compact_one_by_one(&mut damaged, limiter)?;
@@ -176,6 +182,7 @@ impl Maintenance {
                 Err(error) if error.kind() == ErrorKind::DiskFull => break,
                 Err(error) => return Err(error),
             }
+            self.commit_without_checkpoint()?;
         }
         Ok(report)
     }
@@ -212,6 +219,9 @@ impl Maintenance {
                     }
                 }
                 Err(_) if damaged.len() > found => {}
+                Err(error) if error.kind() == ErrorKind::DiskFull && self.has_pending() => {
+                    self.commit_without_checkpoint()?;
+                }
                 // A full compaction can continue one segment at a time.
                 Err(error) if error.kind() == ErrorKind::DiskFull => {
                     report.add(&self.compact_whole(limiter)?);
@@ -219,6 +229,8 @@ impl Maintenance {
                 }
                 Err(error) => return Err(error),
             }
+            // Under constant writes this loop may never end. The statistics report a failed checkpoint.
+            drop(self.checkpoint_if_due_locked(GarbageLimit::Busy)?);
             self.release_old_versions();
         }
         Ok(CompactReport { damaged_segments: damaged.len() as u64, ..report })

@@ -73,9 +73,10 @@ impl Maintenance {
         let known = sorts.damaged.len();
         let sorted = self.sort(&inputs, true, &mut sorts.damaged, &RateLimiter::new(state, wait));
         state.counters.compaction_ended();
+        let sorted = sorted.and_then(|_| self.commit_pending());
         state.log.reserve.replenish();
         Some(match sorted {
-            Ok(_) => {
+            Ok(()) => {
                 state.background_errors.record("removing range tombstones", self.retire_ranges());
                 self.checkpoint_after_compaction();
                 Ok(())

@@ -1,13 +1,15 @@
 //! Ends a compaction: replaces the inputs by the output, in the catalog and in the index.
 //!
 //! Invariants:
-//! - The swap is one catalog generation.
+//! - The swap reaches the disk in one catalog generation: at once, or with the next checkpoint if it can stay
+//!   [pending](crate::maintenance::pending).
 //! - The log is synced first, because compaction drops a version only where a newer entry replaces it.
 //! - The index gets every new address before an input leaves the segment table.
-//! - No file is removed before both copies of the catalog are durable.
+//! - No file is removed while a copy of the catalog lists it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::output::Output;
 use super::rewrite::CompactReport;
@@ -19,6 +21,7 @@ use crate::log::writer::WriteFailure;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
+use crate::planted::{NewerBug, planted};
 use crate::write::job::Job;
 
 /// The rate limiter's cost for updating one address in the index. Reading this many bytes takes about as
@@ -62,17 +65,21 @@ impl Maintenance {
             catalog.retention_watermark = catalog.retention_watermark.max(retention_watermark);
             catalog.history = catalog.history.max(history);
         };
-        if let Err(failure) = output.context.reserve.run_with_reserve(|_| state.log.catalog.update(swapped)) {
+        let bytes_before = removed.iter().map(|segment| segment.end()).sum();
+        if self.may_defer(bytes_before) {
+            state.log.catalog.defer(swapped);
+        } else if let Err(failure) = self.commit_catalog(swapped) {
             if matches!(failure, WriteFailure::Refused(_)) {
                 output.discard();
             }
             return Err(self.committer.note_failure(failure));
+        } else {
+            self.remove_unusable_checkpoints();
         }
-        self.invalidate_checkpoint();
         let mut report = CompactReport {
             segments_before: inputs.len() as u64,
             segments_after: output.segments.len() as u64,
-            bytes_before: removed.iter().map(|segment| segment.end()).sum(),
+            bytes_before,
             bytes_after: output.segments.iter().map(|(_, segment)| segment.end()).sum(),
             ..CompactReport::default()
         };
@@ -103,8 +110,13 @@ impl Maintenance {
             state.index.drop_invisible();
         }
         state.log.segments.change([], &removed_ids);
+        let obsolete: BTreeSet<_> = state.log.catalog.obsolete().iter().map(|record| record.id).collect();
         for segment in removed {
-            discard(&state.environment.disk, &segment.path);
+            if obsolete.contains(&segment.id) && !planted(NewerBug::ObsoleteRemovedEarly) {
+                self.obsolete_bytes.fetch_add(segment.end(), Ordering::Relaxed);
+            } else {
+                discard(&state.environment.disk, &segment.path);
+            }
         }
         state.counters.compaction_swapped(report.bytes_before.saturating_sub(report.bytes_after));
         Ok(report)

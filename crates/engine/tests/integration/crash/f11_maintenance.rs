@@ -2,15 +2,15 @@
 //! Afterwards the store has either the old set of files or the new one. Nothing is lost, and leftovers are
 //! removed.
 
-use pentad_engine::Durability;
 use pentad_engine::env::sim::Rng;
+use pentad_engine::{Durability, Store};
 
 use super::seeds::each_seed;
 use crate::harness::program::{Mix, step};
 use crate::harness::request::Request;
 use crate::harness::scenarios::sorting::{scatter, sorting};
 use crate::harness::scenarios::{
-    MAINTENANCE, Maintenance, cut_everywhere, cuts_in_maintenance, without_checkpoints,
+    MAINTENANCE, Maintenance, busy, cut_everywhere, cuts_in_maintenance, without_checkpoints,
 };
 use crate::harness::small_programs::PROGRAMS;
 use crate::harness::world::{Cut, World};
@@ -74,6 +74,39 @@ fn f11_everything_with_checkpoints_cut_at_every_operation() {
         let operations = cut_everywhere(&base_with_checkpoints(), maintenance, seeds);
         assert!(operations > 3, "done after {operations} operations: nothing was rearranged");
     }
+}
+
+#[test]
+fn f11_pending_compactions_and_their_commit_cut_at_every_operation() {
+    let mut world = base_with_checkpoints();
+    (world.checkpoint_bytes, world.window) = (1 << 20, 1);
+    let compact_twice_and_commit = |world: &mut World| {
+        for round in 0..2 {
+            world.commit(&Request::put(Durability::Os, "a", &[round; 3000]))?;
+            world.commit(&Request::put(Durability::Os, "a", &[round; 3001]))?;
+            world.commit(&Request::delete(Durability::Os, format!("once {round}")))?;
+            world.rearrange("maintain while busy", Store::maintain_while_busy)?;
+        }
+        let stats = world.store().stats();
+        assert!(world.is_off() || (stats.compactions >= 2 && stats.obsolete_bytes > 0), "{stats:?}");
+        world.checkpoint()
+    };
+    cut_everywhere(&world, compact_twice_and_commit, |operations| vec![2 * operations, 2 * operations + 1]);
+}
+
+#[test]
+fn f11_a_busy_store_opens_from_a_checkpoint_after_any_cut() {
+    each_seed("f11_maintenance::f11_a_busy_store_opens_from_a_checkpoint_after_any_cut", 120, busy::cuts);
+}
+
+#[test]
+fn f11_a_busy_store_survives_a_failing_disk() {
+    each_seed("f11_maintenance::f11_a_busy_store_survives_a_failing_disk", 120, busy::failing_disk);
+}
+
+#[test]
+fn f11_an_undone_compaction_brings_no_deleted_range_back() {
+    (0..3).for_each(busy::deleted_range);
 }
 
 #[test]

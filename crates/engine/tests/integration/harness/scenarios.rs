@@ -2,6 +2,7 @@
 //! many seeds, and use them to find planted bugs.
 
 pub(crate) mod backups;
+pub(crate) mod busy;
 pub(crate) mod linked;
 pub(crate) mod namespace_corruption;
 pub(crate) mod namespaces;

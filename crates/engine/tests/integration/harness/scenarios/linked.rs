@@ -91,7 +91,7 @@ impl World {
     fn options(&mut self) -> Options {
         let retention = [Retention::Commits(0), Retention::Commits(5), Retention::Bytes(40_000)];
         let options = Options::new().durability(Durability::Os).segment_bytes(SEGMENT_BYTES);
-        let options = options.checkpoint_bytes([0, 2_000, u64::MAX][self.rng.index(3)]);
+        let options = options.checkpoint_bytes([0, 2_000, 200_000, u64::MAX][self.rng.index(4)]);
         options.retention(retention[self.rng.index(3)]).environment(self.environment())
     }
 
@@ -184,7 +184,8 @@ impl World {
                     }
                     3 => store.checkpoint()?,
                     4 => drop(store.compact()?),
-                    5 | 6 => store.maintain()?,
+                    5 => store.maintain()?,
+                    6 => store.maintain_while_busy()?,
                     7 => self.back_up(store)?,
                     8 => *log = log.close().and_then(|()| self.open_log())?,
                     9 => *store = store.close().and_then(|()| self.options().open("/store"))?,

@@ -98,7 +98,7 @@ fn options(disk: &SimDisk, seed: u64) -> Options {
     };
     Options::new()
         .segment_bytes(4096)
-        .checkpoint_bytes(if seed.is_multiple_of(3) { u64::MAX } else { 0 })
+        .checkpoint_bytes([u64::MAX, 0, 16_384][usize::try_from(seed % 3).expect("below three")])
         .retention(if seed.is_multiple_of(2) { Retention::Commits(3) } else { Retention::Commits(0) })
         .range_tombstone_keys(if seed.is_multiple_of(5) { 65_536 } else { 1 + (seed % 3) as usize })
         .environment(environment)
@@ -159,7 +159,8 @@ fn maintenance(store: &Store, rng: &mut Rng) -> Result<(), Error> {
     match rng.below(4) {
         0 => store.prune(store.sequence()).map(drop),
         1 => store.compact().map(drop),
-        2 => store.maintain(),
+        2 if store.sequence().0.is_multiple_of(2) => store.maintain(),
+        2 => store.maintain_while_busy(),
         _ => store.checkpoint(),
     }
 }

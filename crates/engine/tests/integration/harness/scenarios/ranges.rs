@@ -104,7 +104,7 @@ fn options(disk: &SimDisk, seed: u64) -> Options {
     };
     Options::new()
         .segment_bytes(4096)
-        .checkpoint_bytes(if seed.is_multiple_of(3) { u64::MAX } else { 0 })
+        .checkpoint_bytes([u64::MAX, 0, 16_384][usize::try_from(seed % 3).expect("below three")])
         .whole_history(seed.is_multiple_of(5))
         .retention(retention)
         .range_tombstone_keys(1 + usize::try_from(seed % 4).expect("below four"))
@@ -214,7 +214,8 @@ fn maintenance(store: &Store, rng: &mut Rng) -> Result<(), Error> {
     match rng.below(5) {
         0 => store.prune(Sequence(store.sequence().0.saturating_sub(rng.below(4)))).map(drop),
         1 => store.compact().map(drop),
-        2 | 3 => store.maintain(),
+        2 => store.maintain(),
+        3 => store.maintain_while_busy(),
         _ => store.checkpoint(),
     }
 }

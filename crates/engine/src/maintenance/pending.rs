@@ -1,0 +1,108 @@
+//! Keeps compactions pending until the next checkpoint, so that a crash finds a usable checkpoint.
+//!
+//! A checkpoint holds addresses, so it fits only a catalog that still lists its segments. A *pending*
+//! compaction has replaced its inputs in memory only. The catalog on disk still lists these *obsolete*
+//! segments. The next checkpoint covers the outputs, and one catalog generation then *commits* all pending
+//! compactions. A crash before that undoes them: the open removes their outputs like those of any
+//! interrupted compaction.
+//!
+//! Invariants:
+//! - A file stays for as long as the catalog on disk lists it.
+//! - No commit in the log relies on a pending compaction. So [`super::sweep`] keeps the range tombstones that
+//!   obsolete segments need.
+//! - Space comes first. If the disk has little of it, or a checkpoint fails, the store commits without a
+//!   checkpoint. That costs only time at the next open.
+//!
+//! The compaction lock guards every change of the pending compactions.
+
+use std::sync::atomic::Ordering;
+
+use super::compaction::GarbageLimit;
+use super::tasks::Maintenance;
+use crate::error::{ErrorKind, Result};
+use crate::format::catalog::Catalog;
+use crate::format::names;
+use crate::log::create::discard;
+use crate::log::reserve::SEGMENTS_LEFT;
+use crate::log::writer::WriteFailure;
+
+impl Maintenance {
+    /// Whether a compaction is pending.
+    pub(super) fn has_pending(&self) -> bool {
+        !self.state.log.catalog.obsolete().is_empty()
+    }
+
+    /// Whether compactions can stay pending with `more_bytes` of further obsolete segments. There must be a
+    /// checkpoint to preserve. The disk must have space for as many obsolete bytes again, for the next
+    /// checkpoint, and for the writes that arrive until the next check.
+    pub(super) fn may_defer(&self, more_bytes: u64) -> bool {
+        let state = &self.state;
+        let Some((checkpoint_bytes, _)) = self.checkpoints.current() else { return false };
+        let obsolete_bytes = self.obsolete_bytes.load(Ordering::Relaxed) + more_bytes;
+        let needed = obsolete_bytes + checkpoint_bytes + SEGMENTS_LEFT * state.options.segment_bytes;
+        state.options.checkpoint_bytes < u64::MAX
+            && state.log.reserve.free_bytes().is_none_or(|free| free >= needed)
+    }
+
+    /// Writes a catalog generation with `change` and all pending compactions, and removes the obsolete
+    /// segments. No checkpoint from before these compactions fits afterwards.
+    pub(super) fn commit_catalog(&self, change: impl Fn(&mut Catalog)) -> Result<(), WriteFailure> {
+        let state = &self.state;
+        let obsolete = state.log.reserve.run_with_reserve(|_| state.log.catalog.commit(&change))?;
+        self.checkpoints.set_unusable();
+        for record in obsolete {
+            discard(&state.environment.disk, &state.dir.join(names::segment(record.id, record.kind)));
+        }
+        self.obsolete_bytes.store(0, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Commits the pending compactions, and gives up the checkpoint for their space.
+    pub(super) fn commit_without_checkpoint(&self) -> Result<()> {
+        if self.has_pending() {
+            self.state.lifecycle.check_writable()?;
+            self.commit_catalog(|_| {}).map_err(|failure| self.committer.note_failure(failure))?;
+            self.remove_unusable_checkpoints();
+        }
+        Ok(())
+    }
+
+    /// Commits the pending compactions with a new checkpoint, or without one if that fails. The statistics
+    /// report a failed checkpoint.
+    pub(super) fn commit_pending(&self) -> Result<()> {
+        if self.has_pending() { self.checkpoint_or_give_way().map(drop) } else { Ok(()) }
+    }
+
+    /// Writes a checkpoint, and commits the pending compactions even if that fails. The outer error means that
+    /// the commit failed, the inner one that only the checkpoint did.
+    fn checkpoint_or_give_way(&self) -> Result<Result<()>> {
+        match self.checkpoint_locked() {
+            // The close commits them.
+            Err(error) if error.kind() == ErrorKind::Closed => Ok(Err(error)),
+            Err(error) if self.has_pending() && self.state.lifecycle.check_writable().is_err() => Err(error),
+            written => self.commit_without_checkpoint().map(|()| written),
+        }
+    }
+
+    /// Frees the obsolete segments if the disk needs their space, and writes a checkpoint if one is due. Returns
+    /// errors like [`Self::checkpoint_or_give_way`].
+    pub(super) fn checkpoint_if_due_locked(&self, limit: GarbageLimit) -> Result<Result<()>> {
+        let had_pending = self.has_pending();
+        if had_pending && !self.may_defer(0) {
+            self.commit_without_checkpoint()?;
+        }
+        let written = if self.checkpoint_is_due(limit) { self.checkpoint_or_give_way()? } else { Ok(()) };
+        if had_pending && !self.has_pending() {
+            self.state.background_errors.record("removing range tombstones", self.retire_ranges());
+        }
+        Ok(written)
+    }
+
+    /// Takes the compaction lock if there may be work, and runs [`Self::checkpoint_if_due_locked`].
+    pub(super) fn checkpoint_if_due(&self, limit: GarbageLimit) -> Option<Result<()>> {
+        (self.has_pending() || self.checkpoint_is_due(limit)).then(|| {
+            let _compacting = self.state.exclude_compaction();
+            self.checkpoint_if_due_locked(limit)?
+        })
+    }
+}
