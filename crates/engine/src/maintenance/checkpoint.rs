@@ -113,11 +113,6 @@ impl Checkpoints {
         self.state().current.map(|current| (current.bytes, current.tail))
     }
 
-    /// Notes that the catalog no longer lists all segments of the current checkpoint.
-    pub(super) fn set_unusable(&self) {
-        self.state().current = None;
-    }
-
     /// The path of the current checkpoint, until [`Self::set_mapped`].
     pub(super) fn unmapped(&self) -> Option<PathBuf> {
         let state = self.state();
@@ -197,14 +192,17 @@ impl Maintenance {
     /// Writes a checkpoint of the current state.
     pub(crate) fn checkpoint(&self) -> Result<()> {
         let _compacting = self.state.exclude_compaction();
-        self.checkpoint_locked()
+        self.checkpoint_locked(GarbageLimit::Idle)
     }
 
     /// Writes a checkpoint. The caller must hold the compaction lock.
-    pub(super) fn checkpoint_locked(&self) -> Result<()> {
+    pub(super) fn checkpoint_locked(&self, limit: GarbageLimit) -> Result<()> {
         let state = &self.state;
         state.lifecycle.check_writable()?;
-        state.index.move_history(state.view());
+        // A busy store leaves this merge to the thread of the index, because compactions would wait for it.
+        if limit == GarbageLimit::Idle {
+            state.index.move_history(state.view());
+        }
         let frozen = self.committer.with_log_writer(|writer| Ok(self.freeze(writer)))?;
         let durable = || {
             if !planted(Bug::CheckpointAboveMark) {
@@ -235,6 +233,7 @@ impl Maintenance {
 
     /// Removes the checkpoints after the catalog has dropped some of their segments.
     pub(super) fn remove_unusable_checkpoints(&self) {
+        self.checkpoints.state().current = None;
         // The file only takes space, and the disk may be full. If it cannot be removed now, the next
         // checkpoint does it.
         if let Err(error) = self.remove_checkpoints(None) {
@@ -246,7 +245,7 @@ impl Maintenance {
     /// failure.
     pub(super) fn checkpoint_after_compaction(&self) {
         if self.checkpoints.current().is_none() && self.checkpoint_pays(self.state.published.tail()) {
-            drop(self.checkpoint_locked());
+            drop(self.checkpoint_locked(GarbageLimit::Idle));
         }
     }
 
@@ -304,20 +303,17 @@ impl Maintenance {
     ) -> Result<()> {
         let written = self.write_checkpoint(&frozen, stops_at_close, durable);
         self.state.index.thaw();
-        let mut state = self.checkpoints.state();
-        match written {
-            Ok((path, bytes)) => {
-                let current = Some(Summary { bytes, tail: frozen.tail, records: frozen.image.records() });
-                *state = CheckpointState { current, last: current, unmapped: Some(path), failure: None };
-                Ok(())
+        let recorded = written.and_then(|(path, bytes)| {
+            let current = Some(Summary { bytes, tail: frozen.tail, records: frozen.image.records() });
+            *self.checkpoints.state() =
+                CheckpointState { current, last: current, unmapped: Some(path.clone()), failure: None };
+            self.remove_checkpoints(Some(&path))
+        });
+        recorded.inspect_err(|error| {
+            if error.kind() != ErrorKind::Closed {
+                self.checkpoints.state().failure = Some(error.clone());
             }
-            Err(error) => {
-                if error.kind() != ErrorKind::Closed {
-                    state.failure = Some(error.clone());
-                }
-                Err(error)
-            }
-        }
+        })
     }
 
     fn write_checkpoint(
@@ -344,7 +340,6 @@ impl Maintenance {
             }
             return Err(self.committer.note_failure(failure));
         }
-        self.remove_checkpoints(Some(&path))?;
         Ok((path, written))
     }
 

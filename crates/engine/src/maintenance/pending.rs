@@ -45,11 +45,10 @@ impl Maintenance {
     }
 
     /// Writes a catalog generation with `change` and all pending compactions, and removes the obsolete
-    /// segments. No checkpoint from before these compactions fits afterwards.
+    /// segments. The caller must then replace or remove the checkpoint, which no longer fits.
     pub(super) fn commit_catalog(&self, change: impl Fn(&mut Catalog)) -> Result<(), WriteFailure> {
         let state = &self.state;
         let obsolete = state.log.reserve.run_with_reserve(|_| state.log.catalog.commit(&change))?;
-        self.checkpoints.set_unusable();
         for record in obsolete {
             discard(&state.environment.disk, &state.dir.join(names::segment(record.id, record.kind)));
         }
@@ -70,13 +69,13 @@ impl Maintenance {
     /// Commits the pending compactions with a new checkpoint, or without one if that fails. The statistics
     /// report a failed checkpoint.
     pub(super) fn commit_pending(&self) -> Result<()> {
-        if self.has_pending() { self.checkpoint_or_give_way().map(drop) } else { Ok(()) }
+        if self.has_pending() { self.checkpoint_or_give_way(GarbageLimit::Idle).map(drop) } else { Ok(()) }
     }
 
     /// Writes a checkpoint, and commits the pending compactions even if that fails. The outer error means that
     /// the commit failed, the inner one that only the checkpoint did.
-    fn checkpoint_or_give_way(&self) -> Result<Result<()>> {
-        match self.checkpoint_locked() {
+    fn checkpoint_or_give_way(&self, limit: GarbageLimit) -> Result<Result<()>> {
+        match self.checkpoint_locked(limit) {
             // The close commits them.
             Err(error) if error.kind() == ErrorKind::Closed => Ok(Err(error)),
             Err(error) if self.has_pending() && self.state.lifecycle.check_writable().is_err() => Err(error),
@@ -91,7 +90,8 @@ impl Maintenance {
         if had_pending && !self.may_defer(0) {
             self.commit_without_checkpoint()?;
         }
-        let written = if self.checkpoint_is_due(limit) { self.checkpoint_or_give_way()? } else { Ok(()) };
+        let written =
+            if self.checkpoint_is_due(limit) { self.checkpoint_or_give_way(limit)? } else { Ok(()) };
         if had_pending && !self.has_pending() {
             self.state.background_errors.record("removing range tombstones", self.retire_ranges());
         }
