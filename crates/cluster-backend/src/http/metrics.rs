@@ -200,6 +200,11 @@ fn store(out: &mut Exposition, stats: &Stats) {
         ),
         ("pentad_store_held_bytes", "Bytes of older versions among the live bytes.", stats.held_bytes),
         ("pentad_store_dead_bytes", "Bytes that compaction can free.", stats.dead_bytes),
+        (
+            "pentad_store_obsolete_bytes",
+            "Bytes of compacted files that the next checkpoint frees.",
+            stats.obsolete_bytes,
+        ),
         ("pentad_store_index_bytes", "Memory of the indexes.", stats.index_bytes),
         (
             "pentad_store_checkpoint_age_bytes",
