@@ -2,14 +2,15 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{ArgGroup, Args, Parser, Subcommand};
 
 use crate::data::{DataSet, Shape, Size};
 use crate::engines::EngineKind;
 use crate::error::{Error, Result};
+use crate::headline::Group;
 use crate::workloads::{Stage, WORKLOADS};
 
-/// Runs the same workloads on several stores, each in a process of its own, and compares them.
+/// Measures Pentad beside other stores. Runs the headline, unless an option chooses long workloads.
 #[derive(Debug, Parser)]
 #[command(name = "pentad-bench", version, args_conflicts_with_subcommands = true)]
 pub(crate) struct Arguments {
@@ -24,6 +25,12 @@ pub(crate) enum Command {
     /// One stage of one engine; this is how the program starts itself
     #[command(hide = true)]
     Stage(StageArguments),
+    /// One group of the headline that times pairs of calls
+    #[command(hide = true)]
+    Pairs(PairsArguments),
+    /// The writer that the headline kills
+    #[command(hide = true)]
+    Overwrite(OverwriteArguments),
     /// Three nodes in three processes, beside what the machine allows and, where it is installed, etcd
     #[cfg(feature = "cluster")]
     Cluster(ClusterArguments),
@@ -56,9 +63,6 @@ pub(crate) struct ClusterArguments {
     /// Where cluster.json and cluster.md go [default: `report` in the directory of the data]
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
-    /// A Markdown page whose figures of the cluster, between two marks, are replaced by those of this run
-    #[arg(long, value_name = "PAGE")]
-    pub(crate) publish: Option<PathBuf>,
 }
 
 /// Arguments of the process of one node.
@@ -74,8 +78,16 @@ pub(crate) struct NodeArguments {
 
 /// Arguments of a run.
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("workloads_of_hours").multiple(true).args(["long", "workloads", "sizes", "shapes", "memory_part"]))]
 pub(crate) struct RunArguments {
-    /// A tenth of the entries, v100 and random16 alone unless named: minutes instead of hours
+    /// Only these groups of the headline: methods, simd-r-drive, exoware, zlayer, engines, snapshots, crash, node,
+    /// etcd, d-engine. In the first four, GROUP/TEXT chooses the rows whose names contain TEXT
+    #[arg(long, value_delimiter = ',', value_name = "GROUPS", conflicts_with = "workloads_of_hours")]
+    pub(crate) rows: Vec<String>,
+    /// Run the long workloads instead of the headline: hours. --workloads, --sizes, --shapes and --memory-part imply it
+    #[arg(long)]
+    pub(crate) long: bool,
+    /// A tenth of the entries. The headline then has one pass, and the long workloads one data set
     #[arg(long)]
     pub(crate) quick: bool,
     /// Only these engines, in any order; Pentad is added, because everything is compared with it
@@ -90,9 +102,9 @@ pub(crate) struct RunArguments {
     /// Only these shapes of keys; with sizes named as well, each size with each shape
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) shapes: Vec<Shape>,
-    /// How often everything is run; the figures are medians
-    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
-    pub(crate) passes: u32,
+    /// How often everything is run; 0 with --add only reports [default: 5, or 3 for the long workloads]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(..=99), requires_if("0", "add"))]
+    pub(crate) passes: Option<u32>,
     /// How long the session table runs; a tenth of it with --quick
     #[arg(long, default_value_t = 120, value_name = "N", value_parser = clap::value_parser!(u64).range(40..=86_400))]
     pub(crate) session_seconds: u64,
@@ -103,17 +115,39 @@ pub(crate) struct RunArguments {
     /// Where the data goes, in a temporary directory that is removed afterwards
     #[arg(long, default_value = "target/bench", value_name = "DIR")]
     pub(crate) dir: PathBuf,
-    /// Where results.json, tables.md and the charts go [default: `report` in the directory of the data]
+    /// Where the tables and the results as JSON go [default: `report` in the directory of the data]
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
-    /// Keep what `results.json` in the output directory has of other data sets, measured before on this machine at this commit, so
-    /// that a run of hours can be made in parts
+    /// Keep the other groups or data sets of the last run, which must be of this machine and commit
     #[arg(long)]
     pub(crate) add: bool,
-    /// A Markdown page whose tables, between two marks, are replaced by those of this run; the charts and the
-    /// tables of each data set go beside it
-    #[arg(long, value_name = "PAGE")]
+    /// Write the headline into docs/benchmarks.md and README.md of this repository
+    #[arg(long, value_name = "DIR", conflicts_with = "workloads_of_hours")]
     pub(crate) publish: Option<PathBuf>,
+    /// The program of bench/d-engine, for the headline
+    #[arg(long, value_name = "PROGRAM", conflicts_with = "workloads_of_hours")]
+    pub(crate) d_engine: Option<PathBuf>,
+}
+
+/// Arguments of the process that times pairs of calls.
+#[derive(Debug, Args)]
+pub(crate) struct PairsArguments {
+    #[arg(long)]
+    pub(crate) directory: PathBuf,
+    #[arg(long)]
+    pub(crate) quick: bool,
+    pub(crate) group: Group,
+    /// Only the rows whose names contain one of these texts
+    pub(crate) only: Vec<String>,
+}
+
+/// Arguments of the process that overwrites a store until it is killed.
+#[derive(Debug, Args)]
+pub(crate) struct OverwriteArguments {
+    #[arg(long)]
+    pub(crate) directory: PathBuf,
+    pub(crate) rows: u64,
+    pub(crate) pass: u32,
 }
 
 /// Arguments of the process that runs one stage.
@@ -141,6 +175,17 @@ pub(crate) struct StageArguments {
 }
 
 impl RunArguments {
+    /// Whether the run is of the long workloads.
+    pub(crate) fn is_long(&self) -> bool {
+        let names = self.workloads.len() + self.sizes.len() + self.shapes.len();
+        self.long || names > 0 || self.memory_part.is_some()
+    }
+
+    /// The directory of the report.
+    pub(crate) fn out(&self) -> PathBuf {
+        self.out.clone().unwrap_or_else(|| self.dir.join("report"))
+    }
+
     /// The engines of the run, in the order of the columns.
     pub(crate) fn engines(&self) -> Result<Vec<EngineKind>> {
         if let Some(kind) = self.engines.iter().find(|kind| !kind.is_built_in()) {
@@ -211,6 +256,15 @@ mod tests {
     #[test]
     fn the_command_line_is_well_formed() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn the_headline_is_the_default_and_the_only_run_that_is_published() {
+        assert!(!run("bench --quick --engines lmdb --publish .").is_long());
+        for long in ["--long", "--workloads W3", "--sizes v8", "--shapes path", "--memory-part 4"] {
+            assert!(run(&format!("bench {long}")).is_long());
+            assert!(Arguments::try_parse_from(format!("bench {long} --publish .").split(' ')).is_err());
+        }
     }
 
     #[test]

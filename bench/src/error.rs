@@ -33,8 +33,8 @@ pub(crate) enum Error {
     )]
     Space { path: PathBuf, free: u64, needed: u64 },
     /// The process of one engine ended without a result; its output appears above.
-    #[error("the process for {engine} ({stage}, {data}) ended with {status}")]
-    Child { engine: &'static str, stage: String, data: String, status: String },
+    #[error("the process for {work} ended with {status}")]
+    Child { work: String, status: String },
     /// A result that does not parse.
     #[error("{what}: {source}")]
     Json { what: String, source: serde_json::Error },

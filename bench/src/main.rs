@@ -1,7 +1,7 @@
-//! Runs the same workloads on Pentad, on other stores and on the bare limit, side by side.
+//! Measures Pentad beside other stores: the headline by default (`headline`), and long workloads on request
+//! (`session`, `cluster`).
 //!
-//! Invariant: no two stores ever share a process. The program starts itself once for each stage of each store
-//! (`stage.rs`), alternates their order, compares what they read, and reports medians (`session.rs`, `report`).
+//! Invariant: the stores alternate, and must read the same bytes. Only figures of one run are divided.
 #![deny(unsafe_code)]
 
 mod arguments;
@@ -10,6 +10,7 @@ mod cluster;
 mod data;
 mod engines;
 mod error;
+mod headline;
 mod machine;
 mod mapped;
 mod measure;
@@ -45,6 +46,9 @@ fn perform(arguments: &Arguments) -> Result<()> {
         Some(Command::ClusterNode(node)) => cluster::serve_node(node),
         #[cfg(feature = "cluster")]
         Some(Command::ClusterBare) => cluster::serve_bare(),
-        None => session::perform(&arguments.run),
+        Some(Command::Pairs(pairs)) => headline::run_pairs(pairs),
+        Some(Command::Overwrite(overwrite)) => headline::overwrite_until_killed(overwrite),
+        None if arguments.run.is_long() => session::perform(&arguments.run),
+        None => headline::perform(&arguments.run),
     }
 }

@@ -1,4 +1,4 @@
-//! A whole run: starts one process for each stage of each store, alternates their order, and hands the outcomes to the report.
+//! A run of the long workloads: starts one process for each stage of each store, alternates their order, and hands the outcomes to the report.
 //!
 //! Invariants: one store works at a time, and what was written before it starts is on the disk; the data is removed
 //! afterwards, also after a failure.
@@ -8,6 +8,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
+
+use serde::de::DeserializeOwned;
 
 use crate::arguments::RunArguments;
 use crate::data::DataSet;
@@ -29,7 +31,7 @@ const STREAM_BYTES: u64 = 3 << 30;
 /// Runs everything that the arguments ask for.
 pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
     let (engines, workloads) = (arguments.engines()?, arguments.workloads()?);
-    let data_sets = arguments.data_sets();
+    let (data_sets, passes) = (arguments.data_sets(), arguments.passes.unwrap_or(3));
     let plan: Vec<(DataSet, Vec<Stage>)> = data_sets
         .iter()
         .enumerate()
@@ -54,13 +56,8 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
         let limit =
             data.memory_part.map(|part| MemoryLimit::make(allowed_bytes(*data, part, stages))).transpose()?;
         let mut failed: Vec<EngineKind> = Vec::new();
-        for pass in 0..arguments.passes {
-            // The first engine of one pass runs last in the next, and no engine always follows the same one.
-            let mut order = engines.clone();
-            order.rotate_left(usize::try_from(pass / 2).unwrap_or(0) % engines.len());
-            if pass % 2 == 1 {
-                order.reverse();
-            }
+        for pass in 0..passes {
+            let order = order(&engines, pass);
             let steps: Vec<(EngineKind, Stage)> = if data.logical_bytes() <= TOGETHER_BYTES_MAX {
                 stages.iter().flat_map(|stage| order.iter().map(|kind| (*kind, *stage))).collect()
             } else {
@@ -88,7 +85,7 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
                     }
                     outcome => outcome?,
                 };
-                let (pass, passes) = (pass + 1, arguments.passes);
+                let pass = pass + 1;
                 let seconds = begun.elapsed().as_secs_f64();
                 eprintln!("{data}, pass {pass} of {passes}: {stage} on {} took {seconds:.1} s", kind.name());
                 collected.add(*data, *kind, &workloads, outcome)?;
@@ -118,8 +115,41 @@ fn allowed_bytes(data: DataSet, part: u64, stages: &[Stage]) -> u64 {
     data.logical_bytes() / part + PROGRAM_BYTES + if holds_keys { 2 * keys } else { 0 }
 }
 
+/// The order of the stores in a pass. The first one runs last in the next pass, and none always follows the same one.
+pub(crate) fn order(engines: &[EngineKind], pass: u32) -> Vec<EngineKind> {
+    let mut order = engines.to_vec();
+    order.rotate_left(usize::try_from(pass / 2).unwrap_or(0) % engines.len());
+    if pass % 2 == 1 {
+        order.reverse();
+    }
+    order
+}
+
+/// The command that starts this program again, with its data in `directory`.
+pub(crate) fn this_program(subcommand: &str, directory: &Path, quick: bool) -> Result<Command> {
+    let program = env::current_exe()
+        .map_err(|error| Error::System { what: "the path of this program", reason: error.to_string() })?;
+    let mut command = Command::new(program);
+    command.arg(subcommand).arg("--directory").arg(directory).args(quick.then_some("--quick"));
+    command.stdin(Stdio::null()).stderr(Stdio::inherit());
+    Ok(command)
+}
+
+/// Runs the process for `work`, and parses its answer.
+pub(crate) fn answer<T: DeserializeOwned>(command: &mut Command, work: &str) -> Result<T> {
+    let output = command.output().map_err(Error::file(command.get_program().as_ref()))?;
+    if !output.status.success() {
+        return Err(Error::Child { work: work.to_owned(), status: output.status.to_string() });
+    }
+    // A library may print something of its own; the answer is the last line.
+    let text = String::from_utf8_lossy(&output.stdout);
+    let line = text.lines().last().unwrap_or_default();
+    serde_json::from_str(line)
+        .map_err(|source| Error::Json { what: format!("the answer for {work}"), source })
+}
+
 /// Starts this program again for one stage.
-fn run_stage(
+pub(crate) fn run_stage(
     arguments: &RunArguments,
     kind: EngineKind,
     stage: Stage,
@@ -127,34 +157,14 @@ fn run_stage(
     directory: &Path,
     limit: Option<&MemoryLimit>,
 ) -> Result<Outcome> {
-    let program = env::current_exe()
-        .map_err(|error| Error::System { what: "the path of this program", reason: error.to_string() })?;
-    let mut command = Command::new(&program);
-    command.arg("stage").args(["--engine", kind.name()]).args(["--stage", &stage.to_string()]);
+    let mut command = this_program("stage", directory, data.quick)?;
+    command.args(["--engine", kind.name()]).args(["--stage", &stage.to_string()]);
     command.args(["--size", data.size.name()]).args(["--shape", data.shape.name()]);
-    command.arg("--directory").arg(directory);
     command.args(["--session-seconds", &arguments.session_seconds.to_string()]);
     if let Some((limit, part)) = limit.zip(data.memory_part) {
         command.arg("--group").arg(limit.directory()).args(["--memory-part", &part.to_string()]);
     }
-    if data.quick {
-        command.arg("--quick");
-    }
-    let output =
-        command.stdin(Stdio::null()).stderr(Stdio::inherit()).output().map_err(Error::file(&program))?;
-    if !output.status.success() {
-        return Err(Error::Child {
-            engine: kind.name(),
-            stage: stage.to_string(),
-            data: data.to_string(),
-            status: output.status.to_string(),
-        });
-    }
-    // A library may print something of its own; the outcome is the last line.
-    let text = String::from_utf8_lossy(&output.stdout);
-    let line = text.lines().last().unwrap_or_default();
-    let what = || format!("the outcome of {stage} on {}", kind.name());
-    serde_json::from_str(line).map_err(|source| Error::Json { what: what(), source })
+    answer(&mut command, &format!("{} ({stage}, {data})", kind.name()))
 }
 
 /// Whether the disk has room for the largest data set of the plan.

@@ -35,6 +35,7 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
         retention_off: matches!(
             arguments.stage,
             Stage::Overwrite
+                | Stage::Short
                 | Stage::Mixed
                 | Stage::Churn
                 | Stage::Queue

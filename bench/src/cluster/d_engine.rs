@@ -44,6 +44,11 @@ impl DEngine {
         serde_json::from_str(&line).map_err(json(&line))
     }
 
+    /// The process of the leader.
+    pub(super) fn process_id(&self) -> u32 {
+        self.programs[self.leader].id()
+    }
+
     pub(super) fn usage(&self) -> Result<Usage> {
         Usage::of(&self.programs)
     }

@@ -6,6 +6,7 @@
 //! | file | |
 //! | --- | --- |
 //! | `session` | a whole run: passes, order, what is collected |
+//! | `headline` | the rows of the headline |
 //! | `load` | the callers, and what they ask |
 //! | `program` | another process of this program or of another one, that ends with its handle |
 //! | `node` | the process of one node, which also drives the callers that are embedded in it |
@@ -18,6 +19,7 @@ mod bare;
 mod collected;
 mod d_engine;
 mod etcd;
+mod headline;
 mod load;
 mod node;
 mod page;
@@ -28,5 +30,6 @@ mod targets;
 mod trio;
 
 pub(crate) use bare::perform as serve_bare;
+pub(crate) use headline::perform as headline;
 pub(crate) use node::perform as serve_node;
 pub(crate) use session::perform;

@@ -7,10 +7,17 @@ use std::time::Duration;
 
 use pentad_client::ClientApi;
 use pentad_cluster_backend::Node;
+use pentad_redis::Redis;
 
 use super::load::{self, Load, Loaded, failed};
 use crate::arguments::NodeArguments;
 use crate::error::{Error, Result};
+use crate::measure::context_switches;
+
+/// The line that makes the node serve the Redis protocol. The answer is the address.
+pub(super) const REDIS: &str = "redis";
+/// The line that asks for the context switches of the process so far.
+pub(super) const SWITCHES: &str = "switches";
 
 /// How long a node may take until it belongs to a cluster that has a leader.
 const READY_MAX: Duration = Duration::from_secs(30);
@@ -26,9 +33,18 @@ pub(crate) fn perform(arguments: &NodeArguments) -> Result<()> {
     println!("{}", node.address().ok_or_else(|| failed("listen")("the node has no address"))?);
     for line in std::io::stdin().lock().lines() {
         let line = line.map_err(failed("read what to do"))?;
-        let load: Load = serde_json::from_str(&line).map_err(json(&line))?;
-        let loaded = runtime.block_on(embedded(&node, load))?;
-        println!("{}", serde_json::to_string(&loaded).map_err(json("a result"))?);
+        let answer = match line.as_str() {
+            REDIS => {
+                let serving = runtime.block_on(node.serve_protocol("127.0.0.1:0", Redis::default()));
+                serving.map_err(failed("serve Redis"))?.to_string()
+            }
+            SWITCHES => context_switches()?.to_string(),
+            _ => {
+                let load: Load = serde_json::from_str(&line).map_err(json(&line))?;
+                serde_json::to_string(&runtime.block_on(embedded(&node, load))?).map_err(json("a result"))?
+            }
+        };
+        println!("{answer}");
     }
     runtime.block_on(node.shutdown());
     Ok(())

@@ -1,4 +1,4 @@
-//! Writes what a run of the cluster found: to the terminal, to files, and between marks of its own into the page of the benchmarks.
+//! Writes what a run of the cluster found to the terminal and to files.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -11,10 +11,8 @@ use super::{table, targets};
 use crate::arguments::ClusterArguments;
 use crate::error::{Error, Result};
 use crate::machine::Machine;
-use crate::report::{machine_lines, replace_between};
+use crate::report::machine_lines;
 
-const BEGIN: &str = "<!-- cluster figures: begin, written by `cargo xtask bench --cluster --publish` -->";
-const END: &str = "<!-- cluster figures: end -->";
 const D_ENGINE: &str = "0.2.4 on RocksDB, three nodes in three processes, defaults with longer timeouts and no snapshots; it answers a put \
     before any sync, and a linearizable read from its lease";
 /// The figures for programs.
@@ -48,11 +46,6 @@ pub(super) fn write(
         fs::write(&path, text).map_err(Error::file(&path))?;
     }
     println!("Written to {}: {FILE}, cluster.md.", out.display());
-    let Some(page) = &arguments.publish else { return Ok(()) };
-    replace_between(page, BEGIN, END, &text)?;
-    let path = page.with_file_name(FILE);
-    fs::write(&path, &results).map_err(Error::file(&path))?;
-    println!("Published in {}.", page.display());
     Ok(())
 }
 

@@ -46,6 +46,10 @@ impl Program {
         Ok(Self { path: path.to_owned(), child, stdin, stdout, listens: false })
     }
 
+    pub(super) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Sends a line.
     pub(super) fn tell(&mut self, line: &str) -> Result<()> {
         let path = &self.path;

@@ -71,7 +71,7 @@ enum Step {
 }
 
 /// The baselines of the disk and the loopback interface, without other load.
-struct Limit {
+pub(super) struct Limit {
     bare: BareService,
     file: RawFile,
     each: Duration,
@@ -80,18 +80,18 @@ struct Limit {
 }
 
 impl Limit {
-    async fn new(directory: &Path, each: Duration) -> Result<Self> {
+    pub(super) async fn new(directory: &Path, each: Duration) -> Result<Self> {
         let (bare, file) = (BareService::start().await?, sync_file(directory)?);
         Ok(Self { bare, file, each, syncs: Latencies::default(), round_trips: Latencies::default() })
     }
 
-    fn look(&mut self) -> Result<()> {
+    pub(super) fn look(&mut self) -> Result<()> {
         self.syncs.append(syncs(&mut self.file, self.each)?);
         self.round_trips.append(self.bare.round_trips(self.each)?);
         Ok(())
     }
 
-    fn limits(mut self) -> Limits {
+    pub(super) fn limits(mut self) -> Limits {
         Limits {
             sync_p50_us: self.syncs.quantile_us(500),
             sync_p99_us: self.syncs.quantile_us(990),

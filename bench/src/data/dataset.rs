@@ -58,6 +58,10 @@ pub(crate) enum Size {
     V1k,
     /// 100,000 values of 4,096 bytes.
     V4k,
+    /// 500,000 values of 100 bytes, as in the headline.
+    #[value(name = "v100-500k")]
+    #[serde(rename = "v100-500k")]
+    V100Half,
     /// 10,000,000 values of 100 bytes.
     #[value(name = "v100-10m")]
     #[serde(rename = "v100-10m")]
@@ -76,6 +80,7 @@ impl Size {
             Self::V8 => "v8",
             Self::V1k => "v1k",
             Self::V4k => "v4k",
+            Self::V100Half => "v100-500k",
             Self::V100Ten => "v100-10m",
             Self::V100Hundred => "v100-100m",
         }
@@ -85,6 +90,7 @@ impl Size {
         match self {
             Self::V100 | Self::V8 | Self::V1k => 1_000_000,
             Self::V4k => 100_000,
+            Self::V100Half => 500_000,
             Self::V100Ten => 10_000_000,
             Self::V100Hundred => 100_000_000,
         }
@@ -92,7 +98,7 @@ impl Size {
 
     fn value_bytes(self) -> usize {
         match self {
-            Self::V100 | Self::V100Ten | Self::V100Hundred => 100,
+            Self::V100 | Self::V100Half | Self::V100Ten | Self::V100Hundred => 100,
             Self::V8 => 8,
             Self::V1k => 1000,
             Self::V4k => 4096,

@@ -62,8 +62,16 @@ impl EngineKind {
         let stanza =
             LOCK.split("[[package]]").find(|stanza| stanza.contains(&format!("\nname = \"{package}\"\n")))?;
         let version = stanza.lines().find_map(|line| line.strip_prefix("version = "))?;
-        Some(format!("{package} {}", version.trim_matches('"')))
+        let library = rocksdb_library("self").filter(|_| self == Self::RocksDb);
+        let library = library.map(|name| format!(" with {name}")).unwrap_or_default();
+        Some(format!("{package} {}{library}", version.trim_matches('"')))
     }
+}
+
+/// The file name of the shared RocksDB library that a process has loaded. `process` is an id or `self`.
+pub(crate) fn rocksdb_library(process: &str) -> Option<String> {
+    let maps = std::fs::read_to_string(format!("/proc/{process}/maps")).ok()?;
+    maps.split(['/', '\n']).find(|name| name.starts_with("librocksdb.so")).map(str::to_owned)
 }
 
 #[cfg(test)]

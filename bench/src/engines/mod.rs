@@ -17,6 +17,8 @@ mod tests;
 pub(crate) use engine::{Ability, Direction, Engine, Place, Reader};
 pub(crate) use fjall::Fjall;
 pub(crate) use kind::EngineKind;
+#[cfg(feature = "cluster")]
+pub(crate) use kind::rocksdb_library;
 pub(crate) use limit::Limit;
 pub(crate) use lmdb::Lmdb;
 pub(crate) use pentad::Pentad;

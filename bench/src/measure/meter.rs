@@ -69,14 +69,24 @@ pub(crate) fn page_faults() -> Result<i64> {
     usage().map(|usage| usage.minor_page_faults() + usage.major_page_faults())
 }
 
+/// The voluntary and involuntary context switches of all threads of this process so far.
+#[cfg(feature = "cluster")]
+pub(crate) fn context_switches() -> Result<i64> {
+    usage().map(|usage| usage.voluntary_context_switches() + usage.involuntary_context_switches())
+}
+
 /// Waits until the other threads have rested for four seconds. Returns how long they worked.
 pub(crate) fn wait_until_idle() -> Result<Duration> {
-    const LOOK: Duration = Duration::from_millis(500);
-    let (begun, mut worked) = (Instant::now(), Duration::ZERO);
-    while begun.elapsed() < worked + 8 * LOOK {
+    wait_for_rest(Duration::from_secs(4))
+}
+
+/// Waits until the other threads have rested for `rest`. Returns how long they worked.
+pub(crate) fn wait_for_rest(rest: Duration) -> Result<Duration> {
+    let (begun, look, mut worked) = (Instant::now(), rest / 8, Duration::ZERO);
+    while begun.elapsed() < worked + rest {
         let (traffic, meter) = (Traffic::so_far()?, Meter::start()?);
-        std::thread::sleep(LOOK);
-        if meter.stop()?.cpu > LOOK / 10 || Traffic::so_far()? != traffic || waits_for_disk()? {
+        std::thread::sleep(look);
+        if meter.stop()?.cpu > look / 10 || Traffic::so_far()? != traffic || waits_for_disk()? {
             worked = begun.elapsed();
         }
     }

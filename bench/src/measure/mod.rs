@@ -10,4 +10,6 @@ pub(crate) use disk::{allocated_bytes, evict, flush, free_bytes, warm};
 pub(crate) use latency::Latencies;
 pub(crate) use memory::{Memory, anonymous_bytes};
 pub(crate) use memory_limit::MemoryLimit;
-pub(crate) use meter::{Meter, Spent, Traffic, page_faults, wait_until_idle};
+#[cfg(feature = "cluster")]
+pub(crate) use meter::context_switches;
+pub(crate) use meter::{Meter, Spent, Traffic, page_faults, wait_for_rest, wait_until_idle};

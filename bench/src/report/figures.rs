@@ -19,7 +19,7 @@ pub(crate) fn show(value: f64, unit: Unit) -> String {
 }
 
 /// How many times better the first value is than the second; `None` when there is nothing to divide by.
-pub(super) fn advantage(ours: f64, theirs: f64, unit: Unit) -> Option<f64> {
+pub(crate) fn advantage(ours: f64, theirs: f64, unit: Unit) -> Option<f64> {
     let (above, below) = if unit.more_is_better() { (ours, theirs) } else { (theirs, ours) };
     (above > 0.0 && below > 0.0).then(|| above / below)
 }

@@ -1,17 +1,13 @@
-//! From outcomes to what people read: tables with ratios, the targets, charts, and JSON for programs.
+//! The report of the long workloads: tables with ratios, the targets, and JSON for programs.
 
-mod chart;
 mod collected;
 mod figures;
 mod page;
-mod set_pages;
-mod standings;
 mod tables;
 mod targets;
 
-pub(crate) use collected::Collected;
+pub(crate) use collected::{Collected, median};
+pub(crate) use figures::{advantage, digits, show};
 #[cfg(feature = "cluster")]
-pub(crate) use figures::{digits, show};
+pub(crate) use page::machine_lines;
 pub(crate) use page::{earlier, write_report, write_results};
-#[cfg(feature = "cluster")]
-pub(crate) use page::{machine_lines, replace_between};

@@ -17,26 +17,18 @@ for each operation; on a busy machine it is the steadier figure, but it does not
 pub(super) fn all(collected: &Collected, engines: &[EngineKind]) -> String {
     let mut text = String::new();
     for set in collected.sets() {
-        write!(text, "### {}\n\n{}", title(set), of_set(set, engines).concat()).expect("text");
+        write!(text, "### {}\n\n", title(set)).expect("text");
+        for workload in set.workloads() {
+            table(set, workload, engines, &mut text);
+        }
     }
     text
 }
 
 /// The data set and the number of its passes.
-pub(super) fn title(set: &Set) -> String {
+fn title(set: &Set) -> String {
     let passes = if set.passes() == 1 { "one pass".to_owned() } else { format!("{} passes", set.passes()) };
     format!("{}, {passes}", set.data)
-}
-
-/// The tables of a data set, one for each workload.
-pub(super) fn of_set(set: &Set, engines: &[EngineKind]) -> Vec<String> {
-    let mut tables = Vec::new();
-    for workload in set.workloads() {
-        let mut text = String::new();
-        table(set, workload, engines, &mut text);
-        tables.push(text);
-    }
-    tables
 }
 
 fn table(set: &Set, workload: &str, engines: &[EngineKind], text: &mut String) {

@@ -26,8 +26,7 @@ enum Bar {
 }
 
 /// The stores that keep an order.
-pub(super) const ORDERED: &[EngineKind] =
-    &[EngineKind::Lmdb, EngineKind::Redb, EngineKind::Fjall, EngineKind::RocksDb];
+const ORDERED: &[EngineKind] = &[EngineKind::Lmdb, EngineKind::Redb, EngineKind::Fjall, EngineKind::RocksDb];
 const LMDB: &[EngineKind] = &[EngineKind::Lmdb];
 const LIMIT: &[EngineKind] = &[EngineKind::Limit];
 const SIMD: &[EngineKind] = &[EngineKind::SimdRDrive];
@@ -139,7 +138,7 @@ fn line(target: &Target, collected: &Collected) -> Option<String> {
 }
 
 /// The store that we are the least ahead of, and by how much.
-pub(super) fn best(row: &Row, ours: f64, stores: &[EngineKind]) -> Option<(EngineKind, f64)> {
+fn best(row: &Row, ours: f64, stores: &[EngineKind]) -> Option<(EngineKind, f64)> {
     let ratio = |kind: &EngineKind| Some((*kind, advantage(ours, row.median(*kind)?, row.unit)?));
     stores.iter().filter_map(ratio).min_by(|a, b| a.1.total_cmp(&b.1))
 }

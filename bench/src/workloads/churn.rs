@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::basic::w03_get;
 use super::batches::BATCH_ROWS;
-use super::w03_get;
 use crate::data::{DataSet, Keys, Random, Sum, Values};
 use crate::engines::{Engine, Place, Reader};
 use crate::error::{Error, Result};

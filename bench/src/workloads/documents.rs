@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-use super::{batches, w03_get};
+use super::basic::w03_get;
+use super::batches;
 use crate::data::Random;
 use crate::engines::{Engine, Place};
 use crate::error::Result;

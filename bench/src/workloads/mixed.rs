@@ -7,11 +7,11 @@
 use std::sync::Barrier;
 use std::thread;
 
-use super::w03_get;
+use super::basic::w03_get;
 use crate::data::{DataSet, Random, Sum, Values};
 use crate::engines::{Engine, Place, Reader};
 use crate::error::Result;
-use crate::measure::Meter;
+use crate::measure::{Meter, Spent};
 use crate::outcome::Outcome;
 
 const THREADS: u64 = 2;
@@ -21,7 +21,6 @@ const OPERATIONS_MAX: u64 = 400_000;
 pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
     let data = place.data;
     let engine = E::open(place)?;
-    let values = data.values();
     // Faults in the pages, as in W3.
     w03_get::get_all(&engine, &data.keys(0..data.entries()))?;
     for (round, (row, reads_per_cent)) in
@@ -30,33 +29,45 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
             .enumerate()
     {
         let operations = data.entries().min(OPERATIONS_MAX) / THREADS;
-        let barrier = Barrier::new(usize::try_from(THREADS).expect("two") + 1);
-        let plans: Vec<Plan> = (0..THREADS)
-            .map(|thread| Plan::new(data, thread, operations, reads_per_cent, round as u64))
-            .collect();
-        let (spent, sums) = thread::scope(|scope| -> Result<_> {
-            let (barrier, engine, values) = (&barrier, &engine, &values);
-            let threads: Vec<_> = plans
-                .iter()
-                .map(|plan| {
-                    scope.spawn(move || {
-                        barrier.wait();
-                        plan.run(engine, values)
-                    })
-                })
-                .collect();
-            let meter = Meter::start()?;
-            barrier.wait();
-            let sums: Vec<_> = threads
-                .into_iter()
-                .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-                .collect();
-            Ok((meter.stop()?, sums))
-        })?;
-        let sums = sums.into_iter().collect::<Result<Vec<_>>>()?;
-        outcome.rate("mixed", row, operations * THREADS, spent, Some(Sum::join(&sums).number()));
+        let (spent, sum) = two_threads(&engine, data, operations, reads_per_cent, round as u64)?;
+        outcome.rate("mixed", row, operations * THREADS, spent, Some(sum.number()));
     }
     engine.close()
+}
+
+/// Each thread does `operations`. Returns their time, and the sum of their reads.
+pub(super) fn two_threads<E: Engine>(
+    engine: &E,
+    data: DataSet,
+    operations: u64,
+    reads_per_cent: u64,
+    round: u64,
+) -> Result<(Spent, Sum)> {
+    let values = data.values();
+    let barrier = Barrier::new(usize::try_from(THREADS).expect("two") + 1);
+    let plans: Vec<Plan> =
+        (0..THREADS).map(|thread| Plan::new(data, thread, operations, reads_per_cent, round)).collect();
+    let (spent, sums) = thread::scope(|scope| -> Result<_> {
+        let (barrier, values) = (&barrier, &values);
+        let threads: Vec<_> = plans
+            .iter()
+            .map(|plan| {
+                scope.spawn(move || {
+                    barrier.wait();
+                    plan.run(engine, values)
+                })
+            })
+            .collect();
+        let meter = Meter::start()?;
+        barrier.wait();
+        let sums: Vec<_> = threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect();
+        Ok((meter.stop()?, sums))
+    })?;
+    let sums = sums.into_iter().collect::<Result<Vec<_>>>()?;
+    Ok((spent, Sum::join(&sums)))
 }
 
 /// The operations of one thread, prepared before the clock starts.

@@ -2,7 +2,8 @@
 //!
 //! W1 to W6 use the fastest calls of each store, on warm caches, after reopening. Here the first pass counts too.
 
-use super::{batches, w03_get};
+use super::basic::w03_get;
+use super::batches;
 use crate::data::{Random, Sum};
 use crate::engines::{Ability, Direction, Engine, Place, Reader};
 use crate::error::Result;

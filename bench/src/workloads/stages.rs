@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use clap::ValueEnum;
 
-use super::{
-    churn, documents, large, mixed, ordinary, queue, sessions, stream, w01_load, w02_durable_puts, w03_get,
-    w04_absent, w05_ranges, w06_overwrite, w07_get_many, w08_open, ycsb,
+use super::basic::{
+    w01_load, w02_durable_puts, w03_get, w04_absent, w05_ranges, w06_overwrite, w07_get_many, w08_open,
 };
+use super::{churn, documents, large, mixed, ordinary, queue, sessions, short, stream, ycsb};
 use crate::data::{DataSet, Size};
 use crate::engines::{Engine, Place};
 use crate::error::Result;
@@ -88,6 +88,8 @@ pub(crate) enum Stage {
     Documents,
     /// The same with compression.
     Compressed,
+    /// The workload of the headline, which no long run has.
+    Short,
 }
 
 impl Stage {
@@ -136,6 +138,7 @@ impl Stage {
             Self::YcsbLoad | Self::Ycsb => &["ycsb"],
             Self::LargeLoad | Self::LargeFill | Self::LargeRead => &["large"],
             Self::Documents | Self::Compressed => &["documents"],
+            Self::Short => &[short::NAME],
         }
     }
 
@@ -191,6 +194,7 @@ impl Stage {
         }
         match self {
             Self::ColdRead => w03_get::cold::<E>(place, &mut outcome)?,
+            Self::Short => short::run::<E>(place, &mut outcome)?,
             Self::Load => w01_load::run::<E>(place, &mut outcome)?,
             Self::Open => w08_open::run::<E>(place, w08_open::After::Close, &mut outcome)?,
             Self::OpenKilled => w08_open::run::<E>(place, w08_open::After::Kill, &mut outcome)?,

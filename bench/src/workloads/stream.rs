@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::measure::{Meter, Spent};
 use crate::outcome::{Outcome, Unit};
 
-use super::w03_get;
+use super::basic::w03_get;
 
 const KEY: &[u8] = b"one large value";
 

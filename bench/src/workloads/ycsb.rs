@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use pentad_ycsb::{Operation, Operations, Workload};
 
-use super::{batches, w03_get};
+use super::basic::w03_get;
+use super::batches;
 use crate::data::{DataSet, Sum, Values};
 use crate::engines::{Ability, Direction, Engine, Place, Reader};
 use crate::error::{Error, Result};

@@ -14,15 +14,23 @@ use crate::error::{Error, Result};
 use crate::workspace::Workspace;
 use crate::workspaces::{EVERYTHING, Other};
 
-/// Left out unless it is named, because building it takes most of an hour.
+/// Left out unless it is named or built already, because building it takes most of an hour.
 const ROCKSDB: &str = "rocksdb";
-/// The feature for nodes and their client, which benchmarks of a single machine do not need.
 const CLUSTER: &str = "cluster";
+/// Every run has these features, so that a choice of rows costs no build.
+const FEATURES: &str = "cluster,origins";
 
 /// What to run. `cargo xtask bench -- --help` has more.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Use a tenth of the entries of one data set: minutes instead of hours
+    /// Only these groups of the headline, separated by commas: methods, simd-r-drive, exoware, zlayer, engines,
+    /// snapshots, crash, node, etcd, d-engine
+    #[arg(long, value_name = "GROUPS")]
+    rows: Option<String>,
+    /// Run the long workloads instead of the headline: hours. --workloads, --sizes and --shapes imply it
+    #[arg(long)]
+    long: bool,
+    /// Use a tenth of the entries
     #[arg(long)]
     quick: bool,
     /// Only these stores, separated by commas: limit, simd-r-drive, lmdb, redb, fjall, rocksdb; Pentad always
@@ -45,14 +53,14 @@ pub(crate) struct Arguments {
     /// The directory for the data during a run [default: target/bench]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Write the tables to docs/benchmarks, with the charts and the results as JSON
+    /// Write the headline into docs/benchmarks.md and README.md
     #[arg(long)]
     publish: bool,
-    /// Run three nodes instead of the stores of one machine, beside etcd if it is installed: minutes
-    #[arg(long, conflicts_with_all = ["quick", "engines", "workloads", "sizes", "shapes"])]
+    /// Run the long workloads of three nodes instead of the headline: minutes
+    #[arg(long, conflicts_with_all = ["quick", "rows", "long", "publish", "engines", "workloads", "sizes", "shapes"])]
     cluster: bool,
-    /// With --cluster: also run d-engine, which builds RocksDB
-    #[arg(long, requires = "cluster")]
+    /// Also run d-engine, which builds RocksDB unless ROCKSDB_LIB_DIR names a built one
+    #[arg(long)]
     d_engine: bool,
     /// Passed to the program unchanged
     #[arg(last = true, value_name = "ARGUMENTS")]
@@ -63,8 +71,8 @@ pub(crate) struct Arguments {
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     // Some tests measure the memory and the processor time of their whole process.
     let bench = Other::at(workspace, "bench")?.variable("RUST_TEST_THREADS", "1");
-    let tests = bench.lint_and_test(&["--workspace", "--features", CLUSTER])?;
-    bench.lint(&["--features", ROCKSDB])?;
+    let tests = bench.lint_and_test(&["--workspace", "--features", FEATURES])?;
+    bench.lint(&["--features", ROCKSDB, "--features", FEATURES])?;
     Other::at(workspace, "bench/d-engine")?
         .variable("PROTOC", &interop::protoc(workspace)?)
         .lint(EVERYTHING)?;
@@ -73,7 +81,8 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
 
 /// Builds and runs the benchmarks.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
-    let with_rocksdb = arguments.engines.iter().any(|name| name.eq_ignore_ascii_case(ROCKSDB));
+    let with_rocksdb = env::var_os("ROCKSDB_LIB_DIR").is_some()
+        || arguments.engines.iter().any(|name| name.eq_ignore_ascii_case(ROCKSDB));
     let missing = missing(with_rocksdb || arguments.d_engine, &|name| is_on_path(name), &has_libclang);
     if !missing.is_empty() {
         let remedy = "install it; this task installs nothing".to_owned();
@@ -85,7 +94,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()
     // follow them.
     let mut line: Vec<String> =
         ["run", "--quiet", "--release", "--manifest-path", manifest].map(str::to_owned).into();
-    for (is_wanted, feature) in [(with_rocksdb, ROCKSDB), (arguments.cluster, CLUSTER)] {
+    for (is_wanted, feature) in [(with_rocksdb, ROCKSDB), (true, FEATURES)] {
         if is_wanted {
             line.extend(["--features".to_owned(), feature.to_owned()]);
         }
@@ -97,6 +106,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()
         let (manifest, target) = (format!("{home}/Cargo.toml"), format!("{home}/target"));
         workspace
             .cargo(&["build", "--release", "--manifest-path", &manifest, "--target-dir", &target])
+            .variable("PROTOC", &interop::protoc(workspace)?)
             .run()?;
         line.extend(["--d-engine".to_owned(), format!("{target}/release/pentad-bench-d-engine")]);
     }
@@ -110,6 +120,7 @@ fn program_arguments(workspace: &Workspace, arguments: &Arguments) -> Result<Vec
             line.extend([format!("--{name}"), value]);
         }
     };
+    option("rows", arguments.rows.clone());
     option("engines", (!arguments.engines.is_empty()).then(|| arguments.engines.join(",")));
     option("workloads", arguments.workloads.clone());
     option("sizes", arguments.sizes.clone());
@@ -117,11 +128,9 @@ fn program_arguments(workspace: &Workspace, arguments: &Arguments) -> Result<Vec
     option("passes", arguments.passes.map(|passes| passes.to_string()));
     let directory = arguments.dir.clone().unwrap_or_else(|| workspace.target().join("bench"));
     option("dir", Some(text(&directory)?));
-    let page = if arguments.cluster { "docs/benchmarks/cluster.md" } else { "docs/benchmarks/figures.md" };
-    let page = arguments.publish.then(|| text(&workspace.root().join(page)));
-    option("publish", page.transpose()?);
-    if arguments.quick {
-        line.push("--quick".to_owned());
+    option("publish", arguments.publish.then(|| text(workspace.root())).transpose()?);
+    for (is_given, flag) in [(arguments.quick, "--quick"), (arguments.long, "--long")] {
+        line.extend(is_given.then(|| flag.to_owned()));
     }
     line.extend(arguments.others.iter().cloned());
     Ok(line)

@@ -6,7 +6,7 @@ use crate::measure::allocated_bytes;
 use crate::outcome::{Outcome, Unit};
 
 /// Adds the figures; `logical` is the bytes of the live keys and values.
-pub(super) fn closed<E: Engine>(
+pub(crate) fn closed<E: Engine>(
     place: &Place,
     when: &str,
     logical: u64,

@@ -27,7 +27,7 @@ fn puts(data: DataSet) -> (u64, u64) {
     if data.quick { (400, 100) } else { (2_000, 1_000) }
 }
 
-pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
+pub(crate) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
     let data = place.data;
     let (single, each) = puts(data);
     let lacks = E::lacks(Ability::DurablePut);

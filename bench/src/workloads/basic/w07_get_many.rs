@@ -10,7 +10,7 @@ const KEYS_PER_CALL: u64 = 100;
 /// More gets than this show nothing new.
 const GETS_MAX: u64 = 1_000_000;
 
-pub(super) fn run<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -> Result<()> {
+pub(crate) fn run<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -> Result<()> {
     let gets = data.entries().min(GETS_MAX) / KEYS_PER_CALL * KEYS_PER_CALL;
     let keys = data.keys(Random::new(7).draws(gets, data.entries()));
     let all: Vec<&[u8]> = keys.iter().collect();

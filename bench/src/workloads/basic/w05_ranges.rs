@@ -6,7 +6,7 @@
 use crate::data::{DataSet, Keys, Random, Sum};
 use crate::engines::{Ability, Direction, Engine, Reader};
 use crate::error::{Error, Result};
-use crate::measure::{Meter, page_faults};
+use crate::measure::{Meter, Spent, page_faults};
 use crate::outcome::{Outcome, Unit};
 
 const RANGE_ROWS: usize = 100;
@@ -20,7 +20,7 @@ const FORWARD: &str = "ranges of 100 rows, forward, rows";
 const BACKWARD: &str = "ranges of 100 rows, backward, rows";
 const AFTER_LOAD: &str = "ranges of 100 rows, forward, rows, by the process that loaded";
 
-pub(super) fn run<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -> Result<()> {
+pub(crate) fn run<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -> Result<()> {
     if let Some(reason) = E::lacks(Ability::Order) {
         for row in [WHOLE, FORWARD, BACKWARD] {
             outcome.skip("W5", row, reason);
@@ -40,37 +40,47 @@ pub(super) fn run<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -
 
     let ranges = (data.entries() / RANGE_ROWS as u64).min(RANGES_MAX);
     let keys = data.keys(Random::new(5).draws(ranges, data.entries()));
-    read_ranges(&mut reader, &keys, Direction::Forward, FORWARD, outcome)?;
-    read_ranges(&mut reader, &keys, Direction::Backward, BACKWARD, outcome)
+    add_ranges(&mut reader, &keys, Direction::Forward, FORWARD, outcome)?;
+    add_ranges(&mut reader, &keys, Direction::Backward, BACKWARD, outcome)
 }
 
 /// Adds the figures of the process that loaded the store.
-pub(super) fn after_load<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -> Result<()> {
+pub(crate) fn after_load<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -> Result<()> {
     if let Some(reason) = E::lacks(Ability::Order) {
         outcome.skip("W5", AFTER_LOAD, reason);
         return Ok(());
     }
     let keys = data.keys(Random::new(55).draws(RANGES_AFTER_LOAD, data.entries()));
     let before = page_faults()?;
-    read_ranges(&mut engine.reader()?, &keys, Direction::Forward, AFTER_LOAD, outcome)?;
+    add_ranges(&mut engine.reader()?, &keys, Direction::Forward, AFTER_LOAD, outcome)?;
     // A store that wrote its pages without reading them has to map them now.
     let faults = (page_faults()? - before) as f64 / RANGES_AFTER_LOAD as f64;
     outcome.figure("W5", "page faults for each of these ranges", Unit::ShareLessIsBetter, faults);
     Ok(())
 }
 
-fn read_ranges<R: Reader>(
+fn add_ranges<R: Reader>(
     reader: &mut R,
     keys: &Keys,
     direction: Direction,
     row: &str,
     outcome: &mut Outcome,
 ) -> Result<()> {
+    let (rows, spent, sum) = read_ranges(reader, keys, direction)?;
+    outcome.rate("W5", row, rows, spent, Some(sum.number()));
+    Ok(())
+}
+
+/// Reads a range from each key on. Returns the number of rows, their time and their sum.
+pub(crate) fn read_ranges<R: Reader>(
+    reader: &mut R,
+    keys: &Keys,
+    direction: Direction,
+) -> Result<(u64, Spent, Sum)> {
     let (mut sum, mut rows) = (Sum::default(), 0);
     let meter = Meter::start()?;
     for key in keys.iter() {
         rows += reader.scan(Some(key), direction, RANGE_ROWS, &mut sum)?;
     }
-    outcome.rate("W5", row, rows, meter.stop()?, Some(sum.number()));
-    Ok(())
+    Ok((rows, meter.stop()?, sum))
 }

@@ -2,17 +2,18 @@
 //!
 //! Afterwards the store has time to clean up, and W9 says what it then takes of the disk.
 
-use super::{batches, w03_get, w09_disk};
+use super::{w03_get, w09_disk};
 use crate::data::Random;
 use crate::engines::{Engine, Place};
 use crate::error::Result;
 use crate::measure::{Meter, wait_until_idle};
 use crate::outcome::Outcome;
+use crate::workloads::batches;
 
 /// The version of the values that this workload writes; the kill before it wrote version 1.
 const VERSION: u64 = 2;
 
-pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
+pub(crate) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
     let data = place.data;
     let order = Random::new(6).permutation(data.entries());
     let (keys, values) = (data.keys(order.iter().copied()), data.values());

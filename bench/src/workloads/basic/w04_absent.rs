@@ -9,7 +9,7 @@ use crate::outcome::Outcome;
 /// More gets than this show nothing new.
 const GETS_MAX: u64 = 1_000_000;
 
-pub(super) fn run<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -> Result<()> {
+pub(crate) fn run<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -> Result<()> {
     let gets = data.entries().min(GETS_MAX);
     let keys = data.absent_keys(Random::new(4).draws(gets, data.entries()));
     let mut sum = Sum::default();

@@ -17,7 +17,7 @@ use crate::outcome::{Outcome, Unit};
 const GETS_MAX: u64 = 1_000_000;
 
 /// `opening` is the time that the open of `engine` took.
-pub(super) fn run<E: Engine>(
+pub(crate) fn run<E: Engine>(
     engine: &E,
     data: DataSet,
     opening: Duration,
@@ -67,7 +67,7 @@ pub(super) fn run<E: Engine>(
 }
 
 /// The first seconds after a reboot. The open counts, because some stores read all their data in it.
-pub(super) fn cold<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
+pub(crate) fn cold<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
     let gets = place.data.entries().min(GETS_MAX) / 4;
     let keys = place.data.keys(Random::new(3).draws(gets, place.data.entries()));
     evict(&place.directory)?;
@@ -79,7 +79,7 @@ pub(super) fn cold<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()
 }
 
 /// Gets every key, all of which exist.
-pub(super) fn get_all<E: Engine>(engine: &E, keys: &Keys) -> Result<Sum> {
+pub(crate) fn get_all<E: Engine>(engine: &E, keys: &Keys) -> Result<Sum> {
     let mut reader = engine.reader()?;
     let mut sum = Sum::default();
     for key in keys.iter() {
@@ -91,6 +91,6 @@ pub(super) fn get_all<E: Engine>(engine: &E, keys: &Keys) -> Result<Sum> {
 }
 
 /// A key that was written is not there.
-pub(super) fn missing(key: &[u8]) -> Error {
+pub(crate) fn missing(key: &[u8]) -> Error {
     Error::WrongAnswer(format!("the key {} was written and is not there", key.escape_ascii()))
 }

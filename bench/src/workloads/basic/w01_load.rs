@@ -2,13 +2,14 @@
 //!
 //! This workload also measures the disk space (W9) and the memory (W10) of the loaded store.
 
-use super::{batches, w05_ranges, w09_disk, w10_memory};
+use super::{w05_ranges, w09_disk, w10_memory};
 use crate::engines::{Engine, Place};
 use crate::error::Result;
 use crate::measure::{Memory, Meter, wait_until_idle, warm};
 use crate::outcome::Outcome;
+use crate::workloads::batches;
 
-pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
+pub(crate) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()> {
     let data = place.data;
     let order = data.load_order();
     let (keys, values) = (data.keys(order.iter().copied()), data.values());

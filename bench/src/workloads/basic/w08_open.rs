@@ -1,26 +1,27 @@
 //! W8: the time from opening a full store to the first answered get, after a clean close and after an exit
 //! without a close. The files are in the page cache. W10 is the memory that the open store then holds.
 
-use super::{batches, w03_get, w10_memory};
+use super::{w03_get, w10_memory};
 use crate::data::Sum;
 use crate::engines::{Engine, Place, Reader};
 use crate::error::Result;
 use crate::measure::{Memory, Meter};
 use crate::outcome::{Outcome, Unit};
+use crate::workloads::batches;
 
 /// Rows that are overwritten before the process ends without closing the store.
 const LAST_ROWS: u64 = 10_000;
 
 /// How the store was left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum After {
+pub(crate) enum After {
     /// In order.
     Close,
     /// By the end of its process.
     Kill,
 }
 
-pub(super) fn run<E: Engine>(place: &Place, after: After, outcome: &mut Outcome) -> Result<()> {
+pub(crate) fn run<E: Engine>(place: &Place, after: After, outcome: &mut Outcome) -> Result<()> {
     let keys = place.data.keys([0]);
     let memory = (after == After::Close).then(Memory::watch).transpose()?;
     let meter = Meter::start()?;
@@ -48,7 +49,7 @@ pub(super) fn run<E: Engine>(place: &Place, after: After, outcome: &mut Outcome)
 }
 
 /// Overwrites the first rows and leaves the store open, so that the end of the process takes it down.
-pub(super) fn overwrite_and_leave<E: Engine>(place: &Place) -> Result<()> {
+pub(crate) fn overwrite_and_leave<E: Engine>(place: &Place) -> Result<()> {
     let count = place.data.entries().min(LAST_ROWS);
     let (keys, values) = (place.data.keys(0..count), place.data.values());
     let engine = E::open(place)?;

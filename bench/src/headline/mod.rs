@@ -1,0 +1,31 @@
+//! The headline: about twenty rows that users decide by, in about ten minutes.
+//!
+//! Invariant: a ratio divides two figures of the same pass. A row shows the median and the range of its ratios.
+//!
+//! | file | |
+//! | --- | --- |
+//! | `session` | the passes, the groups of rows, and their processes |
+//! | `results` | the samples of all passes |
+//! | `page` | the tables, and their places in the documentation |
+//! | `pairs`, `calls` | two calls that alternate in one task, and their arguments |
+//! | `methods`, `origins`, `snapshots` | the groups that use such pairs |
+//! | `engines`, `crash` | the groups that start a process for each store |
+
+mod calls;
+mod crash;
+mod engines;
+mod methods;
+mod origins;
+mod page;
+mod pairs;
+mod results;
+mod session;
+mod snapshots;
+
+pub(crate) use crash::perform as overwrite_until_killed;
+pub(crate) use pairs::perform as run_pairs;
+#[cfg(feature = "cluster")]
+pub(crate) use results::{Goal, Heading};
+#[cfg(feature = "cluster")]
+pub(crate) use session::Pass;
+pub(crate) use session::{Group, perform};

@@ -1,0 +1,201 @@
+//! Runs the passes of the headline. Each pass measures every chosen group once.
+//!
+//! Invariant: the results are on the disk after each group of each pass. A group that fails does not stop the
+//! others; the report names the failure, and the run ends with an error.
+
+use std::fs;
+use std::path::Path;
+use std::time::Instant;
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+use super::results::{Results, Sample};
+use super::{crash, engines, page};
+use crate::arguments::RunArguments;
+use crate::error::{Error, Result};
+use crate::machine::Machine;
+use crate::measure::{flush, free_bytes};
+use crate::session::{answer, this_program};
+
+/// The largest store, with its garbage.
+const SPACE_BYTES: u64 = 5 << 30;
+
+/// Rows that are measured together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Group {
+    Methods,
+    SimdRDrive,
+    Exoware,
+    Zlayer,
+    Engines,
+    Snapshots,
+    Crash,
+    Node,
+    Etcd,
+    DEngine,
+}
+
+impl Group {
+    /// As it stands on the command line.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Methods => "methods",
+            Self::SimdRDrive => "simd-r-drive",
+            Self::Exoware => "exoware",
+            Self::Zlayer => "zlayer",
+            Self::Engines => "engines",
+            Self::Snapshots => "snapshots",
+            Self::Crash => "crash",
+            Self::Node => "node",
+            Self::Etcd => "etcd",
+            Self::DEngine => "d-engine",
+        }
+    }
+}
+
+/// One group in one pass.
+#[derive(Debug)]
+pub(crate) struct Pass<'p> {
+    pub(crate) arguments: &'p RunArguments,
+    /// From 0.
+    pub(crate) number: u32,
+    /// Empty at the start, and removed at the end.
+    pub(crate) directory: &'p Path,
+    pub(crate) samples: Vec<Sample>,
+    pub(crate) notes: Vec<String>,
+}
+
+impl Pass<'_> {
+    /// Names rows or rivals that this run cannot measure.
+    pub(crate) fn missing(&mut self, reason: &str) {
+        self.notes.push(format!("**not measured**: {reason}"));
+    }
+
+    fn run(&mut self, group: Group, only: &[&str]) -> Result<()> {
+        match group {
+            Group::Exoware | Group::Zlayer if !cfg!(feature = "origins") => {
+                self.missing("the program was built without the feature `origins`");
+            }
+            Group::Exoware if !cfg!(feature = "rocksdb") => self.missing(engines::NO_ROCKSDB),
+            Group::Methods | Group::SimdRDrive | Group::Exoware | Group::Zlayer | Group::Snapshots => {
+                let mut command = this_program("pairs", self.directory, self.arguments.quick)?;
+                command.arg(group.name()).args(only);
+                self.samples = answer(&mut command, group.name())?;
+                self.notes.extend(version(group));
+            }
+            Group::Engines => engines::run(self)?,
+            Group::Crash => crash::run(self)?,
+            #[cfg(feature = "cluster")]
+            Group::Node | Group::Etcd | Group::DEngine => crate::cluster::headline(self, group)?,
+            #[cfg(not(feature = "cluster"))]
+            Group::Node | Group::Etcd | Group::DEngine => {
+                self.missing("the program was built without the feature `cluster`");
+            }
+        }
+        Ok(())
+    }
+}
+
+fn version(group: Group) -> Option<String> {
+    #[cfg(feature = "origins")]
+    use pentad_bench_origins as origins;
+
+    use crate::engines::EngineKind;
+    match group {
+        Group::SimdRDrive => EngineKind::SimdRDrive.version(),
+        #[cfg(all(feature = "origins", feature = "rocksdb"))]
+        Group::Exoware => {
+            let rocksdb = EngineKind::RocksDb.version()?;
+            Some(format!("`RocksStore` of exoware-simulator {}, on {rocksdb}", origins::ROCKS_VERSION))
+        }
+        #[cfg(feature = "origins")]
+        Group::Zlayer => Some(format!("`KvStore` of zlayer-agent {}", origins::KV_VERSION)),
+        _ => None,
+    }
+}
+
+/// The groups that `--rows` chooses, each with the texts that its rows must contain.
+fn chosen(rows: &[String]) -> Result<Vec<(Group, Vec<&str>)>> {
+    let mut groups: Vec<_> = Group::value_variants().iter().map(|group| (*group, Vec::new())).collect();
+    for row in rows {
+        let (name, text) = row.split_once('/').unwrap_or((row, ""));
+        let Some((_, texts)) = groups.iter_mut().find(|(group, _)| group.name() == name) else {
+            let names = Vec::from_iter(Group::value_variants().iter().map(|group| group.name())).join(", ");
+            return Err(Error::Usage(format!("there is no group of rows {name:?}; there are {names}")));
+        };
+        texts.push(text);
+    }
+    groups.retain(|(_, texts)| rows.is_empty() || !texts.is_empty());
+    Ok(groups)
+}
+
+/// Measures, reports, and publishes if the arguments ask for it.
+pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
+    let groups = chosen(&arguments.rows)?;
+    let (out, quick) = (arguments.out(), arguments.quick);
+    for directory in [&arguments.dir, &out] {
+        fs::create_dir_all(directory).map_err(Error::file(directory))?;
+    }
+    let (free, needed) = (free_bytes(&arguments.dir)?, if quick { SPACE_BYTES / 5 } else { SPACE_BYTES });
+    if free < needed {
+        return Err(Error::Space { path: arguments.dir.clone(), free: free >> 20, needed: needed >> 20 });
+    }
+    let machine = Machine::look(&arguments.dir, &[])?;
+    let mut results = Results { machine, quick, rows: Vec::new(), notes: Vec::new() };
+    let passes = arguments.passes.unwrap_or(if quick { 1 } else { 5 });
+    if arguments.add {
+        let earlier = page::load(&out)?;
+        // Without passes this only reports, so the earlier run may be of any commit.
+        if passes > 0 {
+            results.machine.join(earlier.machine.clone())?;
+        }
+        results = Results { quick: earlier.quick || quick, ..earlier };
+    }
+    let mut failures = 0;
+    for (number, (group, only)) in (0..passes).flat_map(|pass| groups.iter().map(move |it| (pass, it))) {
+        let begun = Instant::now();
+        let scratch = tempfile::Builder::new().prefix("run-").tempdir_in(&arguments.dir);
+        let scratch = scratch.map_err(Error::file(&arguments.dir))?;
+        flush(scratch.path())?;
+        let mut pass = Pass { arguments, number, directory: scratch.path(), samples: vec![], notes: vec![] };
+        if let Err(error) = pass.run(*group, only) {
+            eprintln!("error: {error}");
+            failures += 1;
+            pass.notes.push(format!("**a pass failed**: {error}"));
+        }
+        if number == 0 {
+            results.forget(*group);
+        }
+        pass.samples.into_iter().for_each(|sample| results.add(*group, sample));
+        pass.notes.into_iter().for_each(|note| results.note(*group, note));
+        results.machine.finish()?;
+        page::save(&out, &results)?;
+        scratch.close().map_err(Error::file(&arguments.dir))?;
+        let seconds = begun.elapsed().as_secs_f64();
+        eprintln!("pass {} of {passes}: {} took {seconds:.1} s", number + 1, group.name());
+    }
+    println!("{}\nThe figures are also in {}.", page::figures(&results), out.display());
+    if let Some(root) = &arguments.publish {
+        page::publish(root, &results)?;
+    }
+    match failures {
+        0 => Ok(()),
+        _ => Err(Error::System { what: "the headline", reason: format!("{failures} measurements failed") }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Group, chosen};
+
+    #[test]
+    fn rows_choose_groups_and_an_unknown_group_is_named() {
+        assert_eq!(chosen(&[]).unwrap().len(), 10);
+        let rows = ["etcd", "methods/read", "methods/set"].map(str::to_owned);
+        assert_eq!(chosen(&rows).unwrap(), [(Group::Methods, vec!["read", "set"]), (Group::Etcd, vec![""])]);
+        let error = chosen(&["lmdb".to_owned()]).unwrap_err().to_string();
+        assert!(error.contains("\"lmdb\"") && error.contains("simd-r-drive"), "{error}");
+    }
+}
