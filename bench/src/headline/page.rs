@@ -150,7 +150,7 @@ fn summary(results: &Results) -> String {
         let speed = |row: &Row| row.ratios().map_or(f64::INFINITY, |[_, median, _]| median);
         let cells = headings.iter().filter(|rows| rows[0].group == group).filter_map(|rows| {
             let row = rows.iter().copied().filter(is_speed).min_by(|a, b| speed(a).total_cmp(&speed(b)))?;
-            Some(format!("{} {}", row.first().heading, ratio(row, Some(speed(row)))))
+            Some(format!("{}: {}", row.first().heading, ratio(row, Some(speed(row)))))
         });
         let cells = Vec::from_iter(cells).join("; ");
         text += &format!("| {name} | {} |\n", if cells.is_empty() { "not measured" } else { &cells });
@@ -185,7 +185,7 @@ mod tests {
             "| put | a sync | 200 µs | 100 µs | 2.00 | 2.00–2.00 | ≤ 3 |",
             "| calls | etcd | 100 /s |  | **no figure** |",
             "- etcd: not installed.",
-            "| simd-r-drive | calls 1.05 |",
+            "| simd-r-drive | calls: 1.05 |",
             "`RocksStore` | not measured |",
         ] {
             assert!(text.contains(line), "{line}\n{text}");
