@@ -14,8 +14,7 @@ use bytes::Bytes;
 use super::open::RecordLogOptions;
 use super::operation::Callback;
 use super::share::SharedRecord;
-use super::state::RecordLogState;
-use super::state::RecordLogStats;
+use super::state::{RecordLogState, RecordLogStats, Urgency};
 use crate::env::lock::Mutex;
 use crate::error::{Error, Result};
 
@@ -24,8 +23,8 @@ use crate::error::{Error, Result};
 /// The effect of a call is visible to readers at once. All calls go into one queue. Waiting calls are written
 /// together and synced once, and then their callbacks run in order. So when a callback gets `Ok`, its call
 /// **and every earlier call** are on stable storage. Each callback runs exactly once, on the log's own
-/// thread, or before the call returns if there is no such thread. A callback should be short, and may call
-/// the log.
+/// thread or in [`RecordLog::write_now`], or before the call returns if there is no such thread. A callback
+/// should be short, and may call the log.
 ///
 /// The first failed write or sync is permanent: every later callback gets an error, and every later call
 /// fails with [`ErrorKind::Poisoned`](crate::ErrorKind::Poisoned). Existing records can still be read, but
@@ -55,15 +54,17 @@ struct Handle {
     state: Arc<RecordLogState>,
     thread: Mutex<Option<JoinHandle<()>>>,
     thread_id: Option<ThreadId>,
+    /// The thread that runs a group in [`RecordLog::write_now`].
+    helper: Mutex<Option<ThreadId>>,
 }
 
 impl Handle {
     fn close(&self) -> Result<()> {
         self.state.stop_accepting();
         self.state.queue.close();
-        // A callback that closes the log runs on the log's thread and cannot wait for it. The calls after it
-        // are refused.
-        if self.thread_id != Some(std::thread::current().id()) {
+        // A callback that closes the log cannot wait for its own group. The calls after it are refused.
+        let helper = *self.helper.lock().unwrap_or_else(PoisonError::into_inner);
+        if ![self.thread_id, helper].contains(&Some(std::thread::current().id())) {
             // The lock is held until the thread has finished, so that no concurrent close returns earlier.
             let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(thread) = thread.take() {
@@ -106,7 +107,14 @@ impl RecordLog {
             thread = Some(spawned);
         }
         let thread_id = thread.as_ref().map(|thread| thread.thread().id());
-        Ok(Self { handle: Arc::new(Handle { state, thread: Mutex::new(thread), thread_id }) })
+        Ok(Self {
+            handle: Arc::new(Handle {
+                state,
+                thread: Mutex::new(thread),
+                thread_id,
+                helper: Mutex::new(None),
+            }),
+        })
     }
 
     fn state(&self) -> &RecordLogState {
@@ -148,7 +156,33 @@ impl RecordLog {
         records: Vec<Bytes>,
         done: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<()> {
-        self.state().append(first, records, Callback::new(done))
+        self.state().append(first, records, Callback::new(done), Urgency::Now)
+    }
+
+    /// The same, but does not wake the log's thread. The records are written by [`RecordLog::write_now`], with
+    /// the next call, or within 100 ms.
+    ///
+    /// # Errors
+    ///
+    /// As [`RecordLog::append`].
+    pub fn append_later(
+        &self,
+        first: u64,
+        records: Vec<Bytes>,
+        done: impl FnOnce(Result<()>) + Send + 'static,
+    ) -> Result<()> {
+        self.state().append(first, records, Callback::new(done), Urgency::Later)
+    }
+
+    /// Writes the waiting calls and runs their callbacks on this thread, which saves two context switches. Blocks
+    /// for their sync. If the log has other work, returns at once, and the log's thread writes them next.
+    pub fn write_now(&self) {
+        let set_helper = |thread| *self.handle.helper.lock().unwrap_or_else(PoisonError::into_inner) = thread;
+        self.state().queue.help(|calls| {
+            set_helper(Some(std::thread::current().id()));
+            self.state().run_group(calls);
+            set_helper(None);
+        });
     }
 
     /// Calls `done` when every earlier call is on disk.
@@ -227,6 +261,11 @@ impl RecordLog {
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when a record fails its checksum.
     pub fn read(&self, range: Range<u64>, max_bytes: u64) -> Result<Vec<(u64, Bytes)>> {
         self.state().read(&range, max_bytes)
+    }
+
+    /// Whether a read from this record on needs no disk.
+    pub fn is_in_memory(&self, number: u64) -> bool {
+        self.state().queue.with(|index| number >= index.next || index.recent(number).is_some())
     }
 
     /// Whether the log holds this record, and has synced it.

@@ -27,6 +27,8 @@ struct Inner<S, T> {
     urgent: bool,
     /// The thread wakes up by itself after a tick, so only urgent work needs to wake it.
     ticking: bool,
+    /// `idle` was called after the last work.
+    settled: bool,
     /// A thread is working.
     busy: bool,
     /// How many groups hold back the waiting work, so that it is done together.
@@ -39,7 +41,13 @@ struct Busy<'q, S, T>(&'q Queue<S, T>);
 
 impl<S, T> Drop for Busy<'_, S, T> {
     fn drop(&mut self) {
-        self.0.lock().busy = false;
+        let mut inner = self.0.lock();
+        inner.busy = false;
+        // The queue's own thread may have waited for this one.
+        if inner.ticking && (inner.urgent || inner.closed) {
+            drop(inner);
+            self.0.changed.notify_one();
+        }
     }
 }
 
@@ -50,6 +58,7 @@ impl<S, T> Queue<S, T> {
             waiting: Vec::new(),
             urgent: false,
             ticking: false,
+            settled: false,
             busy: false,
             holders: 0,
             closed: false,
@@ -105,24 +114,40 @@ impl<S, T> Queue<S, T> {
         }
     }
 
+    /// Does the waiting work on this thread, once. If the queue has other or urgent work, leaves all of it to
+    /// [`Queue::serve`], as urgent work.
+    pub(super) fn help(&self, work: impl FnOnce(Vec<T>)) {
+        let mut guard = self.lock();
+        if guard.waiting.is_empty() || guard.urgent || guard.closed {
+            return;
+        }
+        if guard.busy || guard.holders > 0 {
+            guard.urgent = true;
+            drop(guard);
+            return self.changed.notify_one();
+        }
+        let taken = take(&mut guard);
+        drop(guard);
+        let _busy = Busy(self);
+        work(taken);
+    }
+
     /// Works until the queue is closed and empty. Calls `idle` when nothing has come for a tick after some
     /// work.
     pub(super) fn serve(&self, mut work: impl FnMut(Vec<T>), mut idle: impl FnMut()) {
-        let mut settled = false;
         let mut guard = self.lock();
         loop {
             let waits = !guard.waiting.is_empty() && (guard.holders == 0 || guard.closed);
-            if waits && (guard.urgent || guard.closed) {
+            if waits && !guard.busy && (guard.urgent || guard.closed) {
                 let taken = take(&mut guard);
                 drop(guard);
                 let busy = Busy(self);
                 work(taken);
                 drop(busy);
-                settled = false;
                 guard = self.lock();
-            } else if guard.closed {
+            } else if guard.closed && !guard.busy {
                 return;
-            } else if settled && guard.waiting.is_empty() {
+            } else if guard.settled && guard.waiting.is_empty() {
                 guard = self.changed.wait(guard).unwrap_or_else(PoisonError::into_inner);
             } else {
                 guard.ticking = true;
@@ -130,9 +155,9 @@ impl<S, T> Queue<S, T> {
                 let timeout;
                 (guard, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
                 guard.ticking = false;
-                if timeout.timed_out() {
+                if timeout.timed_out() && !guard.busy {
                     if guard.waiting.is_empty() {
-                        settled = true;
+                        guard.settled = true;
                         drop(guard);
                         idle();
                         guard = self.lock();
@@ -164,6 +189,7 @@ impl<S, T> Queue<S, T> {
 
 fn take<S, T>(inner: &mut Inner<S, T>) -> Vec<T> {
     inner.urgent = false;
+    inner.settled = false;
     inner.busy = true;
     std::mem::take(&mut inner.waiting)
 }

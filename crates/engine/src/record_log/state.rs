@@ -44,6 +44,16 @@ pub struct RecordLogStats {
     pub poisoned: bool,
 }
 
+/// The time at which the log's thread writes a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Urgency {
+    Now,
+    /// With the next call or tick.
+    Later,
+    /// The same, and the call needs no sync.
+    Lazy,
+}
+
 /// The state that the handles and the thread of a record log share.
 #[derive(Debug)]
 pub(super) struct RecordLogState {
@@ -62,9 +72,15 @@ pub(super) struct RecordLogState {
 }
 
 impl RecordLogState {
-    pub(super) fn append(&self, first: u64, records: Vec<Bytes>, callback: Callback) -> Result<()> {
+    pub(super) fn append(
+        &self,
+        first: u64,
+        records: Vec<Bytes>,
+        callback: Callback,
+        urgency: Urgency,
+    ) -> Result<()> {
         let lengths = check_records(first, &records);
-        self.submit(Some(callback), false, |index, calls| {
+        self.submit(Some(callback), urgency, |index, calls| {
             lengths?;
             index.check_next(first)?;
             if first > index.next {
@@ -83,13 +99,13 @@ impl RecordLogState {
     }
 
     pub(super) fn flush(&self, callback: Callback) -> Result<()> {
-        self.submit(Some(callback), false, |index, _| {
+        self.submit(Some(callback), Urgency::Now, |index, _| {
             Ok(Some(Operation::Append { first: index.next, records: Vec::new() }))
         })
     }
 
     pub(super) fn truncate_after(&self, last: Option<u64>) -> Result<()> {
-        self.submit(None, false, |index, _| {
+        self.submit(None, Urgency::Now, |index, _| {
             let first = last.map_or(index.first_retained, |last| last.saturating_add(1));
             if first < index.first_retained {
                 let text = format!(
@@ -107,7 +123,7 @@ impl RecordLogState {
     }
 
     pub(super) fn purge(&self, through: u64) -> Result<()> {
-        self.submit(None, false, |index, _| {
+        self.submit(None, Urgency::Now, |index, _| {
             let first_retained = through.saturating_add(1);
             if first_retained <= index.first_retained {
                 return Ok(None);
@@ -120,8 +136,8 @@ impl RecordLogState {
 
     pub(super) fn put_small(&self, key: Bytes, value: Bytes, callback: Option<Callback>) -> Result<()> {
         let lengths = check_small(&key, &value);
-        let lazy = callback.is_none();
-        self.submit(callback, lazy, |index, _| {
+        let urgency = if callback.is_none() { Urgency::Lazy } else { Urgency::Now };
+        self.submit(callback, urgency, |index, _| {
             lengths?;
             if index.small.len() >= SMALL_COUNT_MAX && !index.small.contains_key(&key) {
                 let text = format!("a record log has at most {SMALL_COUNT_MAX} small records");
@@ -136,10 +152,11 @@ impl RecordLogState {
     fn submit(
         &self,
         callback: Option<Callback>,
-        lazy: bool,
+        urgency: Urgency,
         decide: impl FnOnce(&mut Index, &mut Vec<Call>) -> Result<Option<Operation>>,
     ) -> Result<()> {
-        let refused = self.queue.submit(!lazy, |index, calls| {
+        let lazy = urgency == Urgency::Lazy;
+        let refused = self.queue.submit(urgency == Urgency::Now, |index, calls| {
             let decided = index.check().and_then(|()| decide(index, calls));
             match decided {
                 Ok(Some(operation)) => {

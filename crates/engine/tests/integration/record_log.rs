@@ -332,3 +332,48 @@ fn a_cut_keeps_less_than_so_many_bytes_across_segments() {
         [None, Some(29), None]
     );
 }
+
+#[test]
+fn write_now_syncs_on_the_calling_thread_and_the_log_makes_up_for_a_missing_call() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = RecordLog::open(dir.path()).unwrap();
+    let (sender, threads) = mpsc::channel();
+    let append_later = |number: u64| {
+        let sender = sender.clone();
+        let done = move |result: pentad_engine::Result<()>| {
+            sender.send(result.map(|()| std::thread::current().id())).unwrap();
+        };
+        log.append_later(number, records(number..number + 1), done).unwrap();
+    };
+    append_later(0);
+    assert_ne!(threads.recv().unwrap().unwrap(), std::thread::current().id());
+    // A tick of the log's thread may come first.
+    let is_written_here = (1..1_000).any(|number| {
+        append_later(number);
+        log.write_now();
+        let thread = threads.recv().unwrap().unwrap();
+        assert!(log.is_durable(number));
+        thread == std::thread::current().id()
+    });
+    assert!(is_written_here);
+}
+
+#[test]
+fn a_callback_in_write_now_can_close_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = RecordLog::open(dir.path()).unwrap();
+    let (closing, (sender, closed)) = (log.clone(), mpsc::channel());
+    log.append_later(0, records(0..1), move |_| sender.send(closing.close()).unwrap()).unwrap();
+    log.write_now();
+    closed.recv().unwrap().unwrap();
+    drop(log);
+    assert_eq!(numbers(&RecordLog::open(dir.path()).unwrap()), [0]);
+}
+
+#[test]
+fn only_the_newest_records_are_in_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = RecordLogOptions::new().recent_bytes(1_000).open(dir.path()).unwrap();
+    append(&log, 0..1_000);
+    assert_eq!([0, 999, 1_000].map(|number| log.is_in_memory(number)), [false, true, true]);
+}
