@@ -9,7 +9,7 @@ use pentad_client::wire::complete::cluster_client::ClusterClient;
 use pentad_client::wire::complete::peer_client::PeerClient;
 use tonic::transport::Endpoint;
 
-use crate::env::Channel;
+use crate::env::{Channel, TaskSet};
 
 /// Longest message between nodes in bytes. An append holds at least one entry, and an entry can be as large
 /// as the largest write.
@@ -30,7 +30,8 @@ pub(crate) fn check_address(address: &str) -> Result<(), String> {
 }
 
 /// A connection to `address`, established at the first request and again after a loss. It starts from the
-/// local address `from` if both have the same address family. The error describes the invalid address.
+/// local address `from` if both have the same address family. If a task of a [`TaskSet`] calls this, the
+/// connection runs in that set. The error describes the invalid address.
 pub(crate) fn channel(
     address: &str,
     from: Option<IpAddr>,
@@ -53,6 +54,10 @@ pub(crate) fn channel(
         .keep_alive_while_idle(true)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20);
+    let endpoint = match TaskSet::current() {
+        Some(tasks) => endpoint.executor(tasks),
+        None => endpoint,
+    };
     let channel = match credentials {
         None => endpoint.local_address(from).connect_timeout(CONNECT).connect_lazy(),
         Some(credentials) => {

@@ -33,6 +33,7 @@ impl Shared {
         self.check_not_removed().ok()?;
         let group = self.group().ok()?;
         if let Some(certainty) = certainty_of(consistency) {
+            group.note_read();
             let index = self.read_indexes.get()?.ask(certainty).await.ok()?;
             if !group.view().progress().has(index) {
                 return None;
@@ -82,6 +83,7 @@ impl Shared {
         deadline: Instant,
     ) -> Result<Arc<Store>> {
         let group = self.group()?;
+        group.note_read();
         if let Some(certainty) = certainty_of(consistency) {
             self.catch_up(&group, certainty, deadline).await?;
         }

@@ -5,9 +5,14 @@
 //! on its own thread.
 
 mod disk_path;
+mod disk_permit;
+pub(crate) mod raft_runtime;
 pub(crate) mod real;
+mod task_set;
 
 pub(crate) use disk_path::DiskPath;
+pub(crate) use disk_permit::DiskPermits;
+pub(crate) use task_set::TaskSet;
 
 #[cfg(not(test))]
 pub(crate) use real::{

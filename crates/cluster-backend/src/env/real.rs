@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-pub(crate) use openraft::impls::TokioRuntime as RaftRuntime;
 use pentad_engine::env::Environment;
 pub(crate) use tokio::task::{JoinHandle, spawn_blocking};
 pub(crate) use tokio::time::Interval;
@@ -10,6 +9,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 #[cfg(not(test))]
 pub(crate) use tokio::time::{sleep, timeout, timeout_at};
 pub(crate) use tonic::transport::Channel;
+
+pub(crate) use super::raft_runtime::RaftRuntime;
 
 /// Starts a task. It is boxed, so that all tasks with one result share the generic code of Tokio.
 pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {

@@ -8,7 +8,7 @@
 //! - The vote is on stable storage when `save_vote` returns.
 //! - After the first failure every later write fails.
 //!
-//! No call blocks its thread on the disk, except for reads of entries that are no longer in memory.
+//! No call blocks the tasks of a running group on the disk.
 
 use std::io;
 use std::path::Path;
@@ -27,7 +27,7 @@ use tokio::sync::oneshot;
 use super::convert::Wire;
 use super::network::commit_notices::CommitNotices;
 use super::types::{Entry, LogId, Payload, Types, Vote};
-use crate::env::DiskPath;
+use crate::env::{DiskPath, DiskPermits};
 use crate::planted::{Bug, planted};
 use crate::telemetry::Durations;
 
@@ -57,6 +57,8 @@ const CLUSTER_ID_BYTES: usize = 16;
 const READ_BYTES_MAX: u64 = 1 << 20;
 /// An append waits while more bytes than this are on their way to the disk.
 const UNWRITTEN_BYTES_MAX: u64 = 64 << 20;
+/// A worker writes an entry of up to this many bytes itself, if it gets a permit.
+const SHORT_BYTES_MAX: u64 = 64 << 10;
 
 /// The log of a Raft group. Clones share it.
 #[derive(Clone, Debug)]
@@ -66,6 +68,7 @@ pub(crate) struct LogStore {
     unwritten: Arc<AtomicU64>,
     /// The time from the request of an append until it is on stable storage.
     appends: Arc<Durations>,
+    permits: Option<DiskPermits>,
     pub(super) commit_notices: CommitNotices,
 }
 
@@ -95,6 +98,7 @@ impl LogStore {
             log: options.open(path)?,
             unwritten: Arc::default(),
             appends: Arc::default(),
+            permits: None,
             commit_notices: CommitNotices::default(),
         };
         // The id is written before the purge, so a power cut can separate the two.
@@ -107,6 +111,11 @@ impl LogStore {
     /// Records the durations of appends in `appends`.
     pub(crate) fn timed(self, appends: Arc<Durations>) -> Self {
         Self { appends, ..self }
+    }
+
+    /// Lets a worker write and sync a lone entry itself.
+    pub(crate) fn with_permits(self, permits: Option<DiskPermits>) -> Self {
+        Self { permits, ..self }
     }
 
     /// The last purged entry.
@@ -280,7 +289,9 @@ impl RaftLogStorage<Types> for LogStore {
         }
         self.wait_for_capacity().await?;
         let unwritten = Arc::clone(&self.unwritten);
-        unwritten.fetch_add(bytes, Ordering::Relaxed);
+        let is_idle = unwritten.fetch_add(bytes, Ordering::Relaxed) == 0;
+        let is_lone = is_idle && records.len() == 1 && bytes <= SHORT_BYTES_MAX;
+        let permit = self.permits.as_ref().filter(|_| is_lone).and_then(DiskPermits::try_take);
         let (appends, begun) = (Arc::clone(&self.appends), Instant::now());
         let done = move |result: pentad_engine::Result<()>| {
             appends.record(begun.elapsed());
@@ -290,6 +301,10 @@ impl RaftLogStorage<Types> for LogStore {
         let last = first.map(|first| first + records.len() as u64 - 1);
         let asked = match first {
             Some(first) if is_premature => self.queue().append(first, records, drop).map(|()| done(Ok(()))),
+            Some(first) if let Some(permit) = permit => {
+                let log = self.log.clone();
+                log.append_later(first, records, done).map(|()| permit.spawn(move || log.write_now()))
+            }
             Some(first) => self.queue().append(first, records, done),
             None => self.queue().flush(done),
         };

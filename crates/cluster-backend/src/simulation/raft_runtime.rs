@@ -18,8 +18,8 @@ use crate::random;
 pub(crate) struct RaftRuntime(Real);
 
 impl AsyncRuntime for RaftRuntime {
-    type JoinError = tasks::JoinError;
-    type JoinHandle<T: OptionalSend + 'static> = tasks::JoinHandle<T>;
+    type JoinError = <Real as AsyncRuntime>::JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = <Real as AsyncRuntime>::JoinHandle<T>;
     type Sleep = timers::Sleep;
     type Instant = Instant;
     type TimeoutError = timers::Elapsed;
@@ -35,7 +35,7 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        tasks::spawn(future)
+        if is_running() { Box::pin(tasks::spawn(future)) } else { Real::spawn(future) }
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -10,18 +10,13 @@ use tokio::sync::oneshot;
 use super::executor::{self, here, is_running};
 use super::process::Process;
 use super::storage::store_latency;
+use crate::env::raft_runtime::JoinError;
 use crate::env::real;
 
 /// The result of a task. The task continues if this is dropped.
 pub(crate) enum JoinHandle<T> {
     Real(real::JoinHandle<T>),
     Simulated(oneshot::Receiver<T>),
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("the task has ended without a result")]
-pub(crate) struct JoinError {
-    pub(super) is_panic: bool,
 }
 
 impl<T> JoinHandle<T> {

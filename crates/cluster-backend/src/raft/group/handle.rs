@@ -19,6 +19,7 @@ use super::membership::is_too_early;
 use super::proposal_queue::Proposals;
 use crate::clock::Sleep;
 use crate::disk::DiskSpace;
+use crate::env::{DiskPermits, TaskSet};
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::LocalNode;
 use crate::raft::log_store::LogStore;
@@ -56,6 +57,8 @@ impl Deref for Group {
 pub(crate) struct Parts {
     pub(in crate::raft) raft: RaftHandle,
     pub(super) proposals: Proposals<Command, Result<wire::CommandResult, Box<WriteError>>>,
+    pub(in crate::raft) tasks: Option<TaskSet>,
+    pub(super) permits: Option<DiskPermits>,
     pub(in crate::raft) log: LogStore,
     pub(super) log_settings: LogSettings,
     pub(in crate::raft) view: Arc<View>,
@@ -85,6 +88,11 @@ impl Group {
     /// The time of the cluster on the leader, for a new entry; on other nodes the time of the store.
     pub(crate) fn time_now(&self) -> u64 {
         if self.is_leader() { self.time.lead() } else { self.view.store().now().0 }
+    }
+
+    /// Notes that a client reads, so that no worker waits for the disk for a while.
+    pub(crate) fn note_read(&self) {
+        self.permits.iter().for_each(DiskPermits::note_read);
     }
 
     /// The disk space of this node.
@@ -156,6 +164,14 @@ impl Group {
             None => "no leader is known at the moment".to_owned(),
         };
         Error::new(ErrorKind::NotLeader, text).with_leader(leader)
+    }
+}
+
+/// Runs `start`. The tasks of openraft that it starts join `tasks`.
+pub(in crate::raft) fn within<T>(tasks: Option<&TaskSet>, start: impl FnOnce() -> T) -> T {
+    match tasks {
+        Some(tasks) => tasks.enter(start),
+        None => start(),
     }
 }
 

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use openraft::Raft;
 use openraft::errors::RaftError;
+use openraft::{AsyncRuntime as _, Raft};
 use pentad_client::wire::complete as wire;
 
-use super::handle::{Group, Parts, stopped};
+use super::handle::{Group, Parts, stopped, within};
 use super::proposal_queue::Proposals;
 use crate::clock::{Reading, Sleep};
-use crate::env;
+use crate::env::{self, DiskPermits, TaskSet};
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::LocalNode;
 use crate::planted::{Bug, planted};
@@ -60,6 +60,15 @@ fn follow_store(log: &LogStore, view: &View) -> io::Result<()> {
     log.restart_after(applied)
 }
 
+/// The set for the tasks of a group. The simulation has none, because it chooses the order of all tasks.
+fn task_set() -> Option<TaskSet> {
+    #[cfg(test)]
+    if crate::simulation::is_running() {
+        return None;
+    }
+    Some(TaskSet::start())
+}
+
 impl Group {
     /// Opens the log and the state machine, and joins the group.
     pub(crate) fn start(
@@ -77,14 +86,18 @@ impl Group {
                 true => LogStore::open_existing(&directory.log(), segment_bytes)?,
                 false => LogStore::open(&directory.log(), segment_bytes)?,
             };
-            let log = log.timed(appends);
+            let tasks = task_set();
+            let permits = tasks.clone().map(DiskPermits::start).transpose();
+            let permits = permits.map_err(|error| Error::io("start the watchdog of the node", &error))?;
+            let log = log.timed(appends).with_permits(permits.clone());
             let had_log = log.is_used();
             if must_have_log && !had_log {
                 log.close()?;
                 return Err(Error::new(ErrorKind::Damaged, "the Raft log is empty"));
             }
             let shared_log = log_settings.one_copy.then(|| log.clone());
-            let applier = Applier::start(Arc::clone(&directory))?.sharing(shared_log);
+            let applier =
+                Applier::start(Arc::clone(&directory))?.sharing(shared_log).with_permits(permits.clone());
             let (view, snapshotter) = (Arc::clone(applier.view()), Arc::clone(applier.snapshotter()));
             follow_store(&log, &view).map_err(|error| {
                 Error::new(kind_of(&error), format!("cannot continue the Raft log after the store: {error}"))
@@ -110,19 +123,29 @@ impl Group {
                 addresses: Arc::default(),
                 log: log.clone(),
             };
-            let raft = Raft::new(id, config, network.clone(), log, applier).await;
+            let starting = Raft::new(id, config, network.clone(), log, applier);
+            let raft = match &tasks {
+                Some(tasks) => tasks
+                    .enter(|| env::RaftRuntime::spawn(starting))
+                    .await
+                    .map_err(|error| stopped(&error))?,
+                None => starting.await,
+            };
             let Network { me, time, followers, lost_entries, warnings, addresses, log } = network;
             let raft = raft.map_err(|error| start_error(&error))?;
             let silent_until = if had_log { env::now() + timing.election_min } else { env::now() };
             let sleep = Sleep::new(Reading::now());
             let writer = raft.clone();
-            let proposals = Proposals::start(move |command| {
+            let write = move |command| {
                 let raft = writer.clone();
                 async move { Ok(raft.client_write(command).await?.data.0) }.boxed()
-            });
+            };
+            let proposals = within(tasks.as_ref(), || Proposals::start(write));
             Ok(Self(Arc::new(Parts {
                 raft,
                 proposals,
+                tasks,
+                permits,
                 log,
                 log_settings,
                 view,

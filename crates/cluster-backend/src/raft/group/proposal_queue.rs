@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use openraft::AsyncRuntime as _;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::env;
@@ -28,7 +29,7 @@ impl<C: Send + 'static, R: Send + 'static> Proposals<C, R> {
         write: impl Fn(C) -> F + Send + Sync + 'static,
     ) -> Self {
         let (sender, mut receiver) = mpsc::unbounded_channel();
-        env::spawn(async move {
+        let task = async move {
             let (mut batches, mut waiting) = (FuturesUnordered::new(), Vec::new());
             loop {
                 if batches.len() >= IN_FLIGHT {
@@ -46,7 +47,9 @@ impl<C: Send + 'static, R: Send + 'static> Proposals<C, R> {
                     waiting.drain(..).map(|(command, caller)| answer(write(command), caller)),
                 ));
             }
-        });
+        };
+        // The task runs beside the tasks of openraft.
+        drop(env::RaftRuntime::spawn(task));
         Self(sender)
     }
 

@@ -11,12 +11,22 @@ use futures_util::stream::{self, Stream, StreamExt as _};
 use openraft::{OptionalSend, RaftLogReader};
 
 use super::{LogStore, READ_BYTES_MAX, stored_entry};
+use crate::env::{self, TaskSet};
 use crate::raft::types::{Entry, Types, Vote};
 
 impl LogStore {
     /// The entries that exist in a range, or the first of them.
     pub(in crate::raft) fn entries(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         self.read(range, READ_BYTES_MAX)
+    }
+
+    /// As [`LogStore::entries`]. A task of a set leaves reads from the disk to another thread.
+    async fn fetch(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
+        if TaskSet::current().is_none() || self.log.is_in_memory(range.start) {
+            return self.entries(range);
+        }
+        let log = self.clone();
+        env::spawn_blocking(move || log.entries(range)).await.map_err(io::Error::other)?
     }
 
     /// The first entries that exist in a range, with up to `bytes` bytes, but at least one entry.
@@ -54,7 +64,7 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let entries = self.read(start..end.max(start), READ_BYTES_MAX)?;
+        let entries = self.fetch(start..end.max(start)).await?;
         // Replication sends these entries as the successors of `start - 1`. If a concurrent purge has removed
         // the first ones, the rest would leave a gap in the log of the other node. An empty result becomes a
         // heartbeat, and then a snapshot is sent.
@@ -69,9 +79,9 @@ impl RaftLogReader<Types> for LogStore {
         let log = self.clone();
         // The remaining range; `None` after an error.
         let pieces = stream::unfold(Some(bounded(&range)), move |rest| {
-            let piece = rest.and_then(|rest| log.piece(rest));
+            let log = log.clone();
             async move {
-                match piece? {
+                match log.piece(rest?).await? {
                     Ok((entries, rest)) => {
                         let entries = entries.into_iter().map(Ok).collect::<Vec<_>>();
                         Some((stream::iter(entries), Some(rest)))
@@ -93,11 +103,11 @@ impl LogStore {
     /// The next entries of a range, and the rest of the range. `None` at the end of the range or the log. The
     /// entries must start at the start of the range: the state machine would otherwise skip the missing ones
     /// for ever.
-    fn piece(&self, range: Range<u64>) -> Option<io::Result<(Vec<Entry>, Range<u64>)>> {
+    async fn piece(&self, range: Range<u64>) -> Option<io::Result<(Vec<Entry>, Range<u64>)>> {
         if range.is_empty() {
             return None;
         }
-        let entries = match self.read(range.clone(), READ_BYTES_MAX) {
+        let entries = match self.fetch(range.clone()).await {
             Ok(entries) => entries,
             Err(error) => return Some(Err(error)),
         };

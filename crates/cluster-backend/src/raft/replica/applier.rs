@@ -1,4 +1,5 @@
-//! The thread that applies entries and installs snapshots from other nodes.
+//! The thread that applies entries and installs snapshots from other nodes. A worker of an idle leader applies a
+//! lone entry itself.
 //!
 //! Invariants: jobs run one at a time, in the order in which openraft submits them. On a full disk a job
 //! waits for space, and all later ones wait behind it. After a failed job no other one runs: the node stops,
@@ -6,7 +7,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use super::machine::Machine;
 use super::snapshot::{SnapshotData, SnapshotFiles};
 use super::snapshotter::Snapshotter;
 use super::view::{Progress, View};
+use crate::env::DiskPermits;
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::cause::kind_of;
@@ -60,6 +62,8 @@ struct Replacement {
 /// The state machine for openraft. Dropping it ends the thread.
 pub(crate) struct Applier {
     jobs: mpsc::Sender<Job>,
+    worker: Weak<Mutex<Worker>>,
+    permits: Option<DiskPermits>,
     view: Arc<View>,
     snapshotter: Arc<Snapshotter>,
     /// The log to whose long values the store may refer.
@@ -88,13 +92,20 @@ impl Applier {
             has_failed: false,
             was_full: false,
         };
-        worker.start(receiver).map_err(|error| Error::io("start the thread that applies entries", &error))?;
-        Ok(Self { jobs, view, snapshotter, log: None })
+        let worker = worker
+            .start(receiver)
+            .map_err(|error| Error::io("start the thread that applies entries", &error))?;
+        Ok(Self { jobs, worker, permits: None, view, snapshotter, log: None })
     }
 
     /// Lets the store refer to long values in `log`, so that it need not write them again.
     pub(crate) fn sharing(self, log: Option<LogStore>) -> Self {
         Self { log, ..self }
+    }
+
+    /// Lets a worker of the leader apply a lone entry itself.
+    pub(crate) fn with_permits(self, permits: Option<DiskPermits>) -> Self {
+        Self { permits, ..self }
     }
 
     /// The view for readers.
@@ -110,6 +121,22 @@ impl Applier {
     /// Submits a job without blocking the runtime if the thread lags behind.
     async fn send(&self, job: Job) -> io::Result<()> {
         self.jobs.send(job).await.map_err(|_| stopped())
+    }
+
+    /// Runs a job on this worker if it gets a permit, and otherwise submits it. The thread must be idle, and no
+    /// job may follow before this one is done.
+    async fn run_or_send(&self, job: Job) -> io::Result<()> {
+        let Some(permit) = self.permits.as_ref().and_then(DiskPermits::try_take) else {
+            return self.send(job).await;
+        };
+        let (worker, jobs) = (self.worker.upgrade().ok_or_else(stopped)?, self.jobs.clone());
+        permit.run_when_idle(move || {
+            if let Some(rest) = Worker::perform_shared(&worker, job) {
+                // The thread waits for disk space. If it has ended, the dropped job reports that.
+                drop(jobs.try_send(rest));
+            }
+        });
+        Ok(())
     }
 
     async fn ask<T>(&self, job: impl FnOnce(Done<T>) -> Job) -> io::Result<T> {
@@ -139,8 +166,14 @@ impl RaftStateMachine<Types> for Applier {
                 log.share(chunk.iter_mut().map(|(entry, _)| entry)).await?;
             }
             let (done, answer) = oneshot::channel();
-            self.send(Job::Apply(chunk, done)).await?;
-            answers.push(answer);
+            // Only the entries of a leader have a responder.
+            if answers.is_empty() && matches!(chunk[..], [(_, Some(_))]) {
+                self.run_or_send(Job::Apply(chunk, done)).await?;
+                answer.await.map_err(|_| stopped())??;
+            } else {
+                self.send(Job::Apply(chunk, done)).await?;
+                answers.push(answer);
+            }
         }
         for answer in answers {
             answer.await.map_err(|_| stopped())??;
@@ -202,22 +235,29 @@ struct Worker {
 }
 
 impl Worker {
-    fn start(mut self, mut jobs: mpsc::Receiver<Job>) -> io::Result<()> {
+    fn start(self, mut jobs: mpsc::Receiver<Job>) -> io::Result<Weak<Mutex<Self>>> {
         #[cfg(test)]
         if crate::simulation::is_running() {
             crate::env::spawn(self.run_simulated(jobs));
-            return Ok(());
+            return Ok(Weak::new());
         }
+        let worker = Arc::new(Mutex::new(self));
+        let shared = Arc::downgrade(&worker);
         let run = move || {
             while let Some(mut job) = jobs.blocking_recv() {
-                while let Some(rest) = self.perform(job) {
+                while let Some(rest) = Self::perform_shared(&worker, job) {
                     thread::sleep(FULL_PAUSE);
                     job = rest;
                 }
             }
-            self.close();
+            worker.lock().unwrap_or_else(PoisonError::into_inner).close();
         };
-        thread::Builder::new().name("pentad-apply".into()).spawn(run).map(drop)
+        thread::Builder::new().name("pentad-apply".into()).spawn(run).map(|_| shared)
+    }
+
+    /// As [`Worker::perform`]. After a panic it drops every job, which stops the node.
+    fn perform_shared(worker: &Mutex<Self>, job: Job) -> Option<Job> {
+        worker.lock().ok()?.perform(job)
     }
 
     /// The loop of the thread as a task of the simulation.
@@ -279,7 +319,7 @@ impl Worker {
         None
     }
 
-    fn close(mut self) {
+    fn close(&mut self) {
         self.machine.uploads.drop_drafts();
         // This cancels a snapshot in progress, so that the store can be closed.
         self.view.fail();
