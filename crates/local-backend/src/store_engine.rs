@@ -65,6 +65,7 @@ impl StoreEngine for LocalBackend {
         self.commit_numbered(batch)
     }
 
+    #[inline]
     fn current_sequence(&self) -> u64 {
         self.store.sequence().0
     }
@@ -74,6 +75,7 @@ impl StoreEngine for LocalBackend {
         Ok(pairs.map(|pairs| pairs.into_iter().map(|(key, value)| (key, value.into())).collect()))
     }
 
+    #[inline]
     fn oldest_retained_batch(&self) -> Result<Option<u64>, String> {
         Ok(self.store.oldest_batch().map(|sequence| sequence.0))
     }

@@ -8,11 +8,13 @@ use bytes::Bytes;
 
 use super::deleted_keys::DeletedKeyLists;
 use crate::error::{Error, ErrorKind, Result};
+use crate::format::frame;
 use crate::format::keyspace::Keyspace;
 use crate::log::commit_search::CommitLocation;
 use crate::log::frame_reader::FrameReader;
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
+use crate::state::log_entries::plain_parts;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
 
@@ -24,7 +26,7 @@ pub struct CommitRecord {
     /// The store time of the commit.
     pub time: Timestamp,
     /// Its changes to keys of the requested keyspace, in the caller's order; `None` for a delete. Without
-    /// hash-only entries.
+    /// hash-only entries. The key of a value may be in place like the value.
     pub changes: Vec<(Bytes, Option<Value>)>,
 }
 
@@ -84,6 +86,13 @@ impl StoreState {
         let end = segment.end();
         let mut frames = FrameReader::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
         place.check(segment, self.log.identity.alignment.bytes())?;
+        let record =
+            |changes| CommitRecord { sequence: place.header.sequence, time: place.header.time, changes };
+        if keyspace.is_own()
+            && let Some(changes) = self.plain_changes(segment, place)
+        {
+            return Ok(record(changes));
+        }
         let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), DeletedKeyLists::default());
         frames
             .entries(place.offset, &place.header, &mut |head, layout| {
@@ -109,7 +118,25 @@ impl StoreState {
                 Ok((key, value))
             })
             .collect::<Result<_>>()?;
-        Ok(CommitRecord { sequence: place.header.sequence, time: place.header.time, changes })
+        Ok(record(changes))
+    }
+
+    /// The fast path: the keys and values in place, if every entry is a plain value that passes its checksum.
+    fn plain_changes(
+        &self,
+        segment: &Segment,
+        place: &CommitLocation,
+    ) -> Option<Vec<(Bytes, Option<Value>)>> {
+        let (mut at, mut changes) = (place.offset + frame::LENGTH, Vec::new());
+        for left in (1..=place.header.entries).rev() {
+            let (plain, _, _, value) = plain_parts(segment, at, self.log.identity.alignment.bytes())?;
+            value.verified(self.options.verify_reads)?;
+            changes.reserve(usize::try_from(left).ok()?);
+            let key = value.map.share(plain.key, plain.key_length);
+            changes.push((key, Some(Value::new(value.map, value.start, value.length))));
+            at = plain.end();
+        }
+        Some(changes)
     }
 }
 

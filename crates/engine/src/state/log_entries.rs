@@ -216,7 +216,7 @@ fn with_entry_in<R>(
 
 /// The layout, commit position, key and value of an entry without unusual flags.
 #[inline(always)]
-fn plain_parts(
+pub(crate) fn plain_parts(
     segment: &Segment,
     offset: u64,
     alignment: u64,
