@@ -88,6 +88,25 @@ impl<E: Entries> Index<E> {
         self.only_plain_at(first, hash, reader)
     }
 
+    /// The fast path of a test for existence, which prefetches no value. Without `key`, the result is the newest
+    /// entry of any key with this hash.
+    #[inline(always)]
+    pub(crate) fn any_plain<'l>(
+        &self,
+        key: Option<&[u8]>,
+        hash: u64,
+        reader: &'l impl LogReader,
+    ) -> Newest<'l> {
+        let first = self.slots.first(hash);
+        if let Probe::At(address) = first {
+            reader.reach_key(address);
+        }
+        match key {
+            Some(key) => self.plain_at(first, key, hash, reader),
+            None => self.plain_with_hash(first, hash, reader),
+        }
+    }
+
     /// Calls `see` with the entry of any kind that alone has this hash. Returns `None` if there is no such entry,
     /// or if that is uncertain.
     pub(crate) fn see_only<R>(&self, hash: u64, see: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
@@ -152,7 +171,13 @@ impl<E: Entries> Index<E> {
 
     #[inline(always)]
     fn only_plain_at<'l>(&self, first: Probe, hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
-        match if let Probe::At(_) = first { self.only_candidate(hash) } else { first } {
+        let only = if let Probe::At(_) = first { self.only_candidate(hash) } else { first };
+        self.plain_with_hash(only, hash, reader)
+    }
+
+    #[inline(always)]
+    fn plain_with_hash<'l>(&self, candidate: Probe, hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
+        match candidate {
             Probe::At(address) => match reader.plain(address) {
                 Some(entry) if key_hash(entry.key) == hash => Newest::Plain(address, entry),
                 _ => Newest::Unsure,

@@ -90,7 +90,12 @@ impl<'a> PointReader<'a> {
     pub(crate) fn contains(self, target: Target<'_>) -> Result<bool> {
         let (index, hash, before) = (&self.state.index, target.hash(), self.sequence_for(target));
         let (range_deletes, log) = (index.range_tombstones(), index.one_shot_reader());
-        let exists = match self.newest_plain(target, hash, &log, |_| ()) {
+        let newest = match target {
+            _ if !self.keyspace.is_own() => Newest::Unsure,
+            Target::Key(key) | Target::KeyOrHash(key) => index.any_plain(Some(key), hash, &log),
+            Target::Hash(_) => index.any_plain(None, hash, &log),
+        };
+        let exists = match newest {
             Newest::Absent => Some(false),
             Newest::Plain(_, entry) => self.key_exists(&entry, &range_deletes),
             Newest::Unsure => self.with_newest(target, hash, |_, exists| exists).unwrap_or(Some(false)),

@@ -151,6 +151,14 @@ impl LogReader for OneShotReader<'_> {
         reach_in(self.table(), address);
     }
 
+    #[inline]
+    fn reach_key(&self, address: Address) {
+        if let Some(map) = self.table().in_slot(address.segment_slot()).and_then(|segment| segment.kept_map())
+        {
+            map.prefetch::<1>(address.offset() + SHORT_HEAD_BYTES - 1);
+        }
+    }
+
     fn fetch(&mut self, address: Address) {
         reach_in(self.table(), address);
     }
@@ -176,6 +184,9 @@ fn plain_in(table: &Table, address: Address, alignment: u64) -> Option<Entry<'_>
 fn revision_in(table: &Table, address: Address) -> Option<KeyRevision> {
     Some(implied_revision(table.in_slot(address.segment_slot())?, address.offset()))
 }
+
+/// The head and the key of a typical entry end within this many bytes, in its first or second cache line.
+const SHORT_HEAD_BYTES: u64 = 48;
 
 /// Cache lines to prefetch per entry: enough for all of a short entry, wherever it begins in its first line.
 const LINES_AHEAD: usize = 3;
