@@ -130,8 +130,9 @@ async fn other_writes(p: &mut Pairs, b: &LocalBackend, s: &Store) -> Fallible {
     pair!(p, "`put`", p.rows.fresh(WRITES, 1), |c| b.put(c.key(), c.value()).await, s.put(c.key(), c.value()).map(drop));
     pair!(p, "`put_with_ttl`", p.rows.fresh(WRITES, 1),
         |c| b.put_with_ttl(c.key(), c.value(), HOUR.as_secs()).await, expiring(c.key(), c.value()));
+    // The method takes owned keys and values, so both sides clone them.
     pair!(p, "`batch` of 1,000", p.rows.fresh(200, 1_000), |c| b.batch(c.shared_pairs().iter().map(insert).collect()).await,
-        commit(s, |it| it.put_all(c.shared_pairs())).map(drop));
+        commit(s, |it| it.put_all(&Vec::from(c.shared_pairs()))).map(drop));
     pair!(p, "`ClientApi::compare_and_swap`", p.rows.stored(WRITES, 1),
         |c| ClientApi::compare_and_swap(b, c.key(), Some(c.value()), &c.value()[1..]).await, swapped(c.key(), c.value()));
     pair!(p, "`ClientApi::delete`", p.rows.stored(WRITES, 1),
@@ -185,7 +186,7 @@ async fn durable_writes(p: &mut Pairs, b: &LocalBackend, s: &Store) -> Fallible 
     pair!(p, "`transfer`", p.rows.stored(SYNCS, 1),
         |c| b.transfer(c.key(), &disk).await.map(drop), transfer(s, c.key(), t));
     pair!(p, "`prune_batch_log`", p.rows.fresh(400, 1),
-        |_| b.prune_batch_log(cutoff(0)).map(drop), s.prune(Sequence(cutoff(1))).map(drop));
+        |_| disk.prune_batch_log(cutoff(0)).map(drop), t.prune(Sequence(cutoff(1))).map(drop));
     pair!(p, "`write_stream`", p.rows.fresh(100, 1), |c| b.write_stream(c.key(), &mut c.value()).await.map(drop),
         staged(s, c.value()).and_then(|stream| Ok(s.put(c.key(), stream).map(drop)?)));
     pair!(p, "`write_stream_with_key_hash`", p.rows.fresh(100, 1),
