@@ -60,6 +60,26 @@ fn loom_without_a_thread_the_callers_do_all_and_one_at_a_time() {
 }
 
 #[test]
+fn loom_a_helper_and_the_thread_work_one_at_a_time_and_a_close_waits_for_both() {
+    loom::model(|| {
+        let queue = Arc::new(Numbers::new(0));
+        let done = Arc::new(Mutex::new(Vec::new()));
+        let work =
+            |done: &Mutex<Vec<u64>>, numbers| done.try_lock().expect("two work at a time").extend(numbers);
+        submit_next(&queue, false);
+        let helper = {
+            let (queue, done) = (Arc::clone(&queue), Arc::clone(&done));
+            thread::spawn(move || queue.help(|numbers| work(&done, numbers)))
+        };
+        submit_next(&queue, true);
+        queue.close();
+        queue.serve(|numbers| work(&done, numbers), || {});
+        assert_eq!(*done.lock().unwrap(), [0, 1]);
+        helper.join().unwrap();
+    });
+}
+
+#[test]
 fn loom_held_work_runs_after_its_release() {
     loom::model(|| {
         let queue = Arc::new(Numbers::new(0));
