@@ -1,4 +1,4 @@
-//! The headline: about twenty rows that users decide by, in about ten minutes.
+//! The headline: about twenty rows that users decide by, in about 13 minutes.
 //!
 //! Invariant: a ratio divides two figures of the same pass. A row shows the median and the range of its ratios.
 //!
