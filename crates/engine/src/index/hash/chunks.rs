@@ -41,9 +41,9 @@ mod off_heap {
     /// 2 MiB, the usual size of a huge page.
     const CHUNK_BYTES: usize = 2 << 20;
     const CHUNK_BLOCKS: usize = CHUNK_BYTES / size_of::<Block>();
-    /// This many blocks are on the heap, about 1 MiB, which the TLB covers. Whole chunks fill the remainder of
-    /// the first leaf.
-    const HEAP_BLOCKS: usize = LEAF_BLOCKS % CHUNK_BLOCKS;
+    /// This many blocks are on the heap, 5 MiB, so that the unused rest of a chunk is a small part of the
+    /// table. Whole chunks fill the remainder of the first leaf.
+    const HEAP_BLOCKS: usize = LEAF_BLOCKS % CHUNK_BLOCKS + 2 * CHUNK_BLOCKS;
 
     /// The chunks of a leaf of the directory. If the system refused a chunk, it is `None`, and its blocks are
     /// on the heap.

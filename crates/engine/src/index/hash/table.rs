@@ -297,8 +297,7 @@ impl SlotTable {
         self.len.0.load(Ordering::Relaxed)
     }
 
-    /// The size in memory: 9 to 23 bytes for each entry, from some ten thousand entries on. Below a quarter
-    /// of a million entries, the unused part of a huge page can double that.
+    /// The size in memory: 9 to 23 bytes for each entry, from some ten thousand entries on.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.directory.memory_bytes()
     }

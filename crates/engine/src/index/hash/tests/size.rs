@@ -26,12 +26,8 @@ fn a_million_insertions_need_little_memory_and_few_reads_of_the_log() {
         assert_eq!(set, Set::Inserted);
         asked_at_once = asked_at_once.max(asked - before);
         if number >= 100_000 && number % 1000 == 0 {
-            // The last huge page may be nearly unused.
-            let bytes = table.memory_bytes();
-            assert!(
-                (9 * number..=18 * number + (2 << 20)).contains(&bytes),
-                "{bytes} bytes at {number} keys"
-            );
+            let each = table.memory_bytes() / number;
+            assert!((9..=23).contains(&each), "{each} bytes a key at {number}");
         }
     }
     assert!(asked < KEYS / 200, "{asked} hashes were asked for");
