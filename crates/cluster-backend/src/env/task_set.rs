@@ -100,7 +100,13 @@ impl TaskSet {
     /// Runs `job` on this worker as soon as all tasks wait. Other workers can poll the tasks meanwhile. Only
     /// the tasks of the set call this, and only for one job at a time.
     pub(super) fn when_idle(&self, job: Box<dyn FnOnce() + Send>) {
-        let earlier = self.state().job.replace(job);
+        let mut state = self.state();
+        if state.has_ended {
+            // No turn would take the job, and it would keep the store open through the set that it owns.
+            return drop(state);
+        }
+        let earlier = state.job.replace(job);
+        drop(state);
         debug_assert!(earlier.is_none(), "there is one job at a time");
     }
 
