@@ -38,11 +38,17 @@ fn write() -> Image {
 #[test]
 fn an_image_with_a_linked_segment_opens_and_agrees_with_the_format_page() {
     if is_regenerating() {
-        regenerate(TODAY, "linked", &write());
+        regenerate(TODAY, "linked-buffered", &write());
     }
-    let image = committed(TODAY, "linked");
+    let image = committed(TODAY, "linked-buffered");
     assert!(image == write(), "the same history gives other bytes");
-    let (store, _) = open(&image);
+    check(&image);
+    // The checkpoint of this older image has a run for each commit.
+    check(&committed(TODAY, "linked"));
+}
+
+fn check(image: &Image) {
+    let (store, _) = open(image);
     assert!(rows().all(|(_, key, value)| store.get(key).unwrap().unwrap() == value));
     assert!(store.verify(&mut |_| {}).unwrap().damage.is_empty());
 
