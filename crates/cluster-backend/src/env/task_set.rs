@@ -213,6 +213,18 @@ mod tests {
 
     use super::*;
 
+    /// A turn may still poll a task when the runtime ends the set. The job of that task owns the set and the store.
+    #[test]
+    fn a_job_that_comes_after_the_end_is_dropped() {
+        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
+        let tasks = runtime.block_on(async { TaskSet::start() });
+        drop(runtime);
+        let (held, dropped) = mpsc::channel::<()>();
+        let owned = (held, tasks.clone());
+        tasks.when_idle(Box::new(move || drop(owned)));
+        assert_eq!(dropped.try_recv(), Err(mpsc::TryRecvError::Disconnected));
+    }
+
     #[test]
     fn tasks_that_wake_each_other_outlive_a_panic_and_end_with_the_runtime() {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();

@@ -168,7 +168,7 @@ impl Group {
 }
 
 /// Runs `start`. The tasks of openraft that it starts join `tasks`.
-pub(in crate::raft) fn within<T>(tasks: Option<&TaskSet>, start: impl FnOnce() -> T) -> T {
+pub(in crate::raft) fn in_task_set<T>(tasks: Option<&TaskSet>, start: impl FnOnce() -> T) -> T {
     match tasks {
         Some(tasks) => tasks.enter(start),
         None => start(),

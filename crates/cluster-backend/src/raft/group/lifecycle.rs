@@ -14,7 +14,7 @@ use openraft::errors::RaftError;
 use openraft::{AsyncRuntime as _, Raft};
 use pentad_client::wire::complete as wire;
 
-use super::handle::{Group, Parts, stopped, within};
+use super::handle::{Group, Parts, in_task_set, stopped};
 use super::proposal_queue::Proposals;
 use crate::clock::{Reading, Sleep};
 use crate::env::{self, DiskPermits, TaskSet};
@@ -140,7 +140,7 @@ impl Group {
                 let raft = writer.clone();
                 async move { Ok(raft.client_write(command).await?.data.0) }.boxed()
             };
-            let proposals = within(tasks.as_ref(), || Proposals::start(write));
+            let proposals = in_task_set(tasks.as_ref(), || Proposals::start(write));
             Ok(Self(Arc::new(Parts {
                 raft,
                 proposals,

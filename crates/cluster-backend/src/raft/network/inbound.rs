@@ -25,7 +25,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::identity::removed;
 use crate::planted::{Bug, planted};
 use crate::raft::convert::{Malformed, Wire};
-use crate::raft::group::handle::{Group, VERSION, stopped, within};
+use crate::raft::group::handle::{Group, VERSION, in_task_set, stopped};
 use crate::raft::lost_entries::{contradict, shows_loss};
 use crate::raft::types::{Entry, LogId, NodeId, Types, Vote};
 
@@ -143,7 +143,7 @@ impl Group {
                 futures_util::future::ready(request)
             });
         let (group, mut version) = (self.clone(), VERSION.to_owned());
-        let answers = within(self.tasks.as_ref(), || self.raft.stream_append(Box::pin(requests)));
+        let answers = in_task_set(self.tasks.as_ref(), || self.raft.stream_append(Box::pin(requests)));
         let answers = answers.map(move |answer| {
             if let Ok(Err(StreamAppendError::Conflict(at))) = &answer
                 && let Some(&(leader, Some(acknowledged))) = opened.get()
