@@ -224,8 +224,8 @@ impl Options {
     }
 
     /// Writes a checkpoint of the indexes in the background after this many bytes of log, or after as many
-    /// bytes as the last checkpoint has if that is more. An open then reads at most about that much of the
-    /// log. Default 64 MiB; 0 writes a checkpoint whenever something was written, and [`u64::MAX`] never
+    /// bytes as the last checkpoint has if that is more. An open then reads about that much of the log, plus
+    /// the writes during one compaction and one checkpoint. Default 64 MiB; 0 writes a checkpoint whenever something was written, and [`u64::MAX`] never
     /// writes one.
     ///
     /// The inputs of a compaction stay on the disk until the next checkpoint. That one is due when they take

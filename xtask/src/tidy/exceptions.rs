@@ -17,6 +17,11 @@ pub(crate) struct Exception {
 pub(crate) const EXCEPTIONS: &[Exception] = &[
     Exception {
         rule: "unsafe",
+        path: "crates/engine/src/env/memory/prefetch.rs",
+        reason: "the instruction that prefetches a cache line is an intrinsic",
+    },
+    Exception {
+        rule: "unsafe",
         path: "crates/engine/src/env/memory/mapping.rs",
         reason: "maps files into memory; every block is behind the safe interface of this one file",
     },

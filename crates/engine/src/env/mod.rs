@@ -25,11 +25,10 @@ pub use fs::real_disk::RealDisk;
 pub use memory::allocator::give_back_freed_memory;
 pub use memory::bus_error::report_bus_errors;
 pub(crate) use memory::limit::memory_limit;
-pub(crate) use memory::mapping::{
-    BURST, StoreMap, WeakStoreMap, prefetch, prefetch_all, prefetch_bytes, zeroed_words,
-};
 pub use memory::mapping::{Map, WeakMap};
+pub(crate) use memory::mapping::{StoreMap, WeakStoreMap, zeroed_words};
 pub(crate) use memory::page_cache::{EXTENT_BYTES, Pages, blocks_read, extents};
+pub(crate) use memory::prefetch::{BURST, prefetch, prefetch_all, prefetch_bytes};
 pub use memory::private_map::PrivateMap;
 pub(crate) use memory::private_map::Slab;
 #[cfg(not(loom))]

@@ -63,11 +63,7 @@ impl<E: Entries> Index<E> {
         reader: &'l impl LogReader,
         on_address: impl FnOnce(Address),
     ) -> Newest<'l> {
-        let first = self.slots.first(hash);
-        if let Probe::At(address) = first {
-            on_address(address);
-            reader.reach(address);
-        }
+        let first = self.first_reached(hash, reader, on_address);
         self.plain_at(first, key, hash, reader)
     }
 
@@ -80,12 +76,19 @@ impl<E: Entries> Index<E> {
         reader: &'l impl LogReader,
         on_address: impl FnOnce(Address),
     ) -> Newest<'l> {
+        let first = self.first_reached(hash, reader, on_address);
+        self.only_plain_at(first, hash, reader)
+    }
+
+    /// The first candidate of a hash, with its entry prefetched.
+    #[inline(always)]
+    fn first_reached(&self, hash: u64, reader: &impl LogReader, on_address: impl FnOnce(Address)) -> Probe {
         let first = self.slots.first(hash);
         if let Probe::At(address) = first {
             on_address(address);
             reader.reach(address);
         }
-        self.only_plain_at(first, hash, reader)
+        first
     }
 
     /// The fast path of a test for existence, which prefetches no value. Without `key`, the result is the newest

@@ -127,11 +127,11 @@ impl StoreState {
         segment: &Segment,
         place: &CommitLocation,
     ) -> Option<Vec<(Bytes, Option<Value>)>> {
-        let (mut at, mut changes) = (place.offset + frame::LENGTH, Vec::new());
-        for left in (1..=place.header.entries).rev() {
+        let entries = usize::try_from(place.header.entries).ok()?;
+        let (mut at, mut changes) = (place.offset + frame::LENGTH, Vec::with_capacity(entries));
+        for _ in 0..entries {
             let (plain, _, _, value) = plain_parts(segment, at, self.log.identity.alignment.bytes())?;
             value.verified(self.options.verify_reads)?;
-            changes.reserve(usize::try_from(left).ok()?);
             let key = value.map.share(plain.key, plain.key_length);
             changes.push((key, Some(Value::new(value.map, value.start, value.length))));
             at = plain.end();

@@ -8,9 +8,11 @@
 
 pub(crate) mod current_state;
 mod keyspaces;
+mod plan;
 mod ranges;
 mod system;
 
+use std::cell::Cell;
 use std::collections::HashMap;
 
 use bytes::Bytes;
@@ -19,16 +21,16 @@ use super::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span};
 use super::item::{Item, ItemKey, ItemValue};
 use super::overlay::{Overlay, PendingKey};
 use super::stream::StagedStream;
-use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::{Keyspace, key_hash};
-use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use crate::format::range::KeySpan;
 use crate::index::{IndexKey, View};
-use crate::log::frame_writer::{FrameEntry, FrameValue, PayloadBytes};
+use crate::log::frame_writer::PayloadBytes;
 use crate::numbers::{Sequence, Timestamp};
 use crate::state::store_state::StoreState;
 
+pub(crate) use self::plan::Plan;
+use self::plan::check_entries;
 pub(crate) use self::ranges::RangeDelete;
 
 /// The evaluation of one group.
@@ -57,101 +59,9 @@ pub(crate) struct Evaluation<'g> {
     is_alone: bool,
     /// The ranges that this commit has deleted in that way.
     ranges: Vec<KeySpan>,
-}
-
-/// The result of evaluating a batch.
-#[derive(Debug, Default)]
-pub(crate) struct Plan<'g> {
-    pub(crate) applied: bool,
-    /// The store time of the commit.
-    pub(crate) time: Timestamp,
-    /// `None` if the commit changes no user key.
-    pub(crate) sequence: Option<Sequence>,
-    pub(crate) items: Vec<Item<'g>>,
-    /// Bytes of the keys and values in the frame.
-    pub(crate) bytes: u64,
-    /// The most bytes that the items can take in the frame.
-    pub(crate) bytes_max: u64,
-    /// Whether a value is compressed.
-    pub(crate) is_compressed: bool,
-    /// Whether a value may be part of a shared record.
-    pub(crate) has_shared: bool,
-    pub(crate) deleted: u64,
-    pub(crate) counter: Option<i64>,
-    /// The namespaces that the batch drops, with the keys of the system entries that registered them.
-    pub(crate) dropped: Vec<(Keyspace, Vec<u8>)>,
-    pub(crate) renewed: u64,
-    pub(crate) previous: Vec<Option<Bytes>>,
-    /// The ranges that are deleted with one entry each, the number of keys in them, and the length of the
-    /// lists of these keys.
-    pub(crate) ranges: Vec<RangeDelete>,
-    pub(crate) range_keys: u64,
-    pub(crate) range_bytes: u64,
-}
-
-impl<'g> Plan<'g> {
-    #[inline]
-    fn take(&mut self, item: Item<'g>, alignment: u64) {
-        let entry = item.entry();
-        self.bytes += entry.content_bytes();
-        self.bytes_max += entry.bytes_max(alignment);
-        self.items.push(item);
-    }
-
-    /// The fast path for plain puts into the store's own keyspace. They write no more than the batch holds,
-    /// so the limits were checked before it was queued.
-    fn take_plain(&mut self, rows: impl Iterator<Item = (&'g [u8], &'g [u8])>, alignment: u64) {
-        self.items.extend(rows.map(|(key, value)| {
-            let entry = FrameEntry::plain(key, value);
-            self.bytes += entry.content_bytes();
-            self.bytes_max += entry.bytes_max(alignment);
-            let hash = key_hash(key);
-            Item { key: ItemKey::Key(key), hash, value: ItemValue::Borrowed(value), deadline: None }
-        }));
-    }
-
-    /// Compresses the values. The limits count their original lengths, so all replicas refuse the same
-    /// commits.
-    fn compress(&mut self, compression: Compression) {
-        if compression == Compression::None {
-            return;
-        }
-        for item in &mut self.items {
-            if let FrameValue::Inline(value) = item.entry().value
-                && let Some(stored) = compression.apply(value)
-            {
-                item.value = ItemValue::Compressed(PayloadBytes::Owned(stored.into()));
-                self.is_compressed = true;
-            }
-        }
-    }
-
-    /// Whether the batch is written to the log, with a sequence or as system entries alone.
-    pub(crate) fn is_written(&self) -> bool {
-        self.sequence.is_some() || !self.items.is_empty()
-    }
-}
-
-/// Refuses a commit that has grown beyond the limits of a frame during evaluation. A rename writes two
-/// entries, one of them with a stored value of any length, and a delete by hash writes one entry per matching
-/// key.
-fn check_entries(plan: &Plan<'_>, batch: &Batch) -> Result<()> {
-    let limit_error = |what: &str, actual: u64, limit: u64| {
-        let text = format!("{what} is {actual} or more, and the limit is {limit}; nothing was written");
-        Err(Error::new(ErrorKind::InvalidInput, text))
-    };
-    let (in_ranges, range_bytes) =
-        if batch.limits_ranges { (plan.range_keys, plan.range_bytes) } else { (0, 0) };
-    let (entries, limit) = (plan.items.len() as u64 + in_ranges, BATCH_OPERATIONS_MAX as u64);
-    if entries > limit {
-        return limit_error("the number of entries that the batch writes", entries, limit);
-    }
-    // A single value of the greatest length is allowed, whatever the length of its key.
-    let bytes = plan.bytes + range_bytes;
-    if batch.contents.entries() > 1 && bytes > BATCH_BYTES_MAX {
-        return limit_error("the length in bytes of what the batch writes", bytes, BATCH_BYTES_MAX);
-    }
-    Ok(())
+    /// The bytes of stored values that the group has asked for, and the limit on them.
+    read_bytes: Cell<u64>,
+    read_bytes_max: u64,
 }
 
 impl<'g> Evaluation<'g> {
@@ -183,7 +93,19 @@ impl<'g> Evaluation<'g> {
             dropped: Vec::new(),
             is_alone,
             ranges: Vec::new(),
+            read_bytes: Cell::new(0),
+            read_bytes_max: u64::MAX,
         }
+    }
+
+    /// Fails a batch before it reads more than this many bytes of stored values.
+    pub(crate) fn limit_reads(&mut self, bytes: u64) {
+        self.read_bytes_max = bytes;
+    }
+
+    /// Whether a batch has failed at that limit.
+    pub(crate) fn exceeds_read_limit(&self) -> bool {
+        self.read_bytes.get() > self.read_bytes_max
     }
 
     /// The staged streams to which the commits of the group refer.
@@ -493,6 +415,30 @@ mod tests {
     use crate::format::entry::Subject;
     use crate::format::keyspace::key_hash;
     use crate::options::{Options, Retention};
+
+    #[test]
+    fn a_limit_on_reads_stops_every_operation_that_would_read_a_long_value() {
+        let store = crate::Store::in_memory().unwrap();
+        store.put("long", vec![b'0'; 2_000]).unwrap();
+        store.put("short", "0").unwrap();
+        let operations: [fn(&mut crate::Batch, &str); 4] = [
+            |batch, key| _ = batch.rename(key, "other"),
+            |batch, key| _ = batch.set_expiry(key, std::time::Duration::from_secs(1)),
+            |batch, key| _ = batch.increment(key, 1),
+            |batch, key| _ = batch.delete(key).with_previous(),
+        ];
+        for (number, operation) in operations.into_iter().enumerate() {
+            for (key, is_long) in [("long", true), ("short", false)] {
+                let mut batch = crate::Batch::new();
+                operation(&mut batch, key);
+                let mut evaluation =
+                    Evaluation::new(store.state(), store.now(), store.sequence(), [&batch].into_iter());
+                evaluation.limit_reads(1_000);
+                let has_failed = evaluation.plan(&batch).is_err();
+                assert_eq!([has_failed, evaluation.exceeds_read_limit()], [is_long; 2], "{number}, {key}");
+            }
+        }
+    }
 
     /// A condition finds the entry of its key. Then compaction moves the entry and removes the segment, and
     /// the condition reads the value. The commit once failed here and reported a damaged store.

@@ -26,11 +26,11 @@ thread_local! {
 
 /// The future of a commit. It needs no runtime.
 ///
-/// Nothing happens before the first poll, and polling never waits for the disk. If the store is not busy with
-/// another commit, the first poll writes a short commit that needs no sync and no new disk space. The store's
-/// commit thread does all other commits. In a store without threads of its own
-/// ([`Environment::background`](crate::env::Environment)), the poll does all the work. After a dropped future
-/// the outcome is unknown, but the commit takes place completely or not at all.
+/// Nothing happens before the first poll, and polling never waits for a sync. If the store is not busy with
+/// another commit, the first poll writes a short commit that needs no sync and no new disk space. Like a get,
+/// it may then read a few pages from the disk. The store's commit thread does all other commits. In a store
+/// without threads of its own ([`Environment::background`](crate::env::Environment)), the poll does all the
+/// work. After a dropped future the outcome is unknown, but the commit takes place completely or not at all.
 #[must_use = "a commit starts when its future is polled"]
 pub struct CommitFuture {
     state: State,

@@ -7,7 +7,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::batch::{Batch, Operation, Span};
+use super::batch::{Batch, Operation, Span, SystemValue};
 use super::committer::Committer;
 use super::evaluate::{Evaluation, Plan};
 use super::item::Item;
@@ -27,7 +27,7 @@ use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::options::Durability;
 
-/// A quick commit has at most this many bytes, in the queue and in the log. It takes about a millisecond.
+/// A quick commit has at most this many bytes, in the queue, in its reads and in the log. It takes about a millisecond.
 const QUICK_BYTES_MAX: u64 = 256 << 10;
 
 /// Whether a commit needs a feature flag.
@@ -71,8 +71,7 @@ impl Leader<Job, JobResult> for Committer {
     }
 
     fn try_lead(&self, job: &Job) -> Option<JobResult> {
-        self.commit_group_if(&[job], |writer, steps| self.needs_only_a_write(writer, steps, job.purpose()))?
-            .pop()
+        self.try_commit_group(&[job], true)?.pop()
     }
 
     fn is_quick(&self, job: &Job) -> bool {
@@ -83,7 +82,10 @@ impl Leader<Job, JobResult> for Committer {
             || batch.reads.is_some()
             || (batch.keys_max.is_some() && !batch.keyspace.is_own());
         let adds_files = summary.has_stream || summary.has_shared;
-        !self.waits_for_disk(job) && !scans && !adds_files && job.bytes() <= QUICK_BYTES_MAX
+        // A declined job is evaluated again, and the caller's function must not run twice for that.
+        let calls_back =
+            batch.contents.system.iter().any(|entry| matches!(entry.value, SystemValue::Computed(_)));
+        !self.waits_for_disk(job) && !scans && !adds_files && !calls_back && job.bytes() <= QUICK_BYTES_MAX
     }
 
     fn group_finished(&self) {
@@ -107,15 +109,11 @@ impl Leader<Job, JobResult> for Committer {
 impl Committer {
     /// Evaluates and writes jobs as one group. Returns their results in order.
     fn commit_group(&self, jobs: &[&Job]) -> Vec<JobResult> {
-        self.commit_group_if(jobs, |_, _| true).expect("the group is accepted")
+        self.try_commit_group(jobs, false).expect("only a quick group is declined")
     }
 
-    /// Like the previous method, but changes nothing and returns `None` unless it `accepts` the evaluated jobs.
-    fn commit_group_if<'g>(
-        &'g self,
-        jobs: &[&'g Job],
-        accepts: impl FnOnce(&LogWriter, &[Step<'_>]) -> bool,
-    ) -> Option<Vec<JobResult>> {
+    /// Like the previous method. If the group `must_be_quick` and is not, changes nothing and returns `None`.
+    fn try_commit_group<'g>(&'g self, jobs: &[&'g Job], must_be_quick: bool) -> Option<Vec<JobResult>> {
         let state = &*self.state;
         let mut guard = self.writer();
         let ready = state
@@ -132,6 +130,9 @@ impl Committer {
             Job::Sync | Job::Prune(_) => None,
         });
         let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches);
+        if must_be_quick {
+            evaluation.limit_reads(QUICK_BYTES_MAX);
+        }
         let mut last_sequence = writer.state.last_sequence;
         let mut retention_watermark = state.batches.oldest_or_next();
         let mut recorded = writer.state.retention_watermark;
@@ -162,12 +163,14 @@ impl Committer {
                 }
             })
             .collect();
-        if !accepts(writer, &steps) {
+        // The job with the weakest claim on the disk reserve decides for the whole group.
+        let purpose = jobs.iter().map(|job| job.purpose()).min().unwrap_or(WritePurpose::Maintenance);
+        if must_be_quick
+            && (evaluation.exceeds_read_limit() || !self.needs_only_a_write(writer, &steps, purpose))
+        {
             return None;
         }
         let streams = evaluation.into_streams();
-        // The job with the weakest claim on the disk reserve decides for the whole group.
-        let purpose = jobs.iter().map(|job| job.purpose()).min().unwrap_or(WritePurpose::Maintenance);
         let mut tail = state.published.tail();
         match self.write_group(writer, &steps, &streams, time, needs_sync, purpose) {
             Ok(tails) => {

@@ -14,15 +14,14 @@
 //! not by a leader: foreign code in them may poll again at once, or drop the last handle of the store and so
 //! close it.
 
+mod commit_thread;
 mod condvar;
-mod linger;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll, Waker};
 
 use self::condvar::CountedCondvar;
-use self::linger::Linger;
 use crate::env::sync::{Arc, Mutex, MutexGuard, spin, yield_now};
 use crate::state::lifecycle::panic_message;
 use crate::state::wakeups::wake_all;
@@ -38,9 +37,6 @@ const IDLE_YIELDS_MAX: usize = 2;
 /// A caller that needs no sync checks the queue this often before it sleeps, with a pause of a few
 /// microseconds. A short commit takes less time than a wakeup.
 const SPIN_ROUNDS_MAX: usize = if cfg!(loom) { 2 } else { 12 };
-/// After a sync for a future, the commit thread checks the queue this often before it sleeps. That is longer
-/// than the wakeup of the future's task.
-const LINGER_ROUNDS_MAX: usize = if cfg!(loom) { 1 } else { 64 };
 const SPINS_PER_ROUND: usize = if cfg!(loom) { 0 } else { 96 };
 
 /// Executes groups of jobs `J` and returns a result `R` for each job.
@@ -323,49 +319,6 @@ impl<J, R> Queue<J, R> {
         }
     }
 
-    /// Serves futures until [`Queue::stop`]. This is the main loop of the commit thread.
-    pub(crate) fn serve(&self, leader: &dyn Leader<J, R>) {
-        let _guard = ServeGuard { queue: self };
-        let mut state = lock(&self.state);
-        state.has_commit_thread = true;
-        let mut linger = Linger::default();
-        loop {
-            if !state.waiting.is_empty() && state.may_lead() {
-                let syncs_for_future =
-                    state.waiting.iter().any(|ticket| ticket.waits_for_disk && !ticket.blocking);
-                state = self.lead_group(state, leader);
-                if syncs_for_future && state.waiting.is_empty() {
-                    drop(state);
-                    linger.after_group(|| self.spin_for_job());
-                    state = lock(&self.state);
-                }
-            } else if state.stopping {
-                return;
-            } else {
-                state = self.thread.wait(state);
-            }
-        }
-    }
-
-    /// Spins until a job waits, for a limited time. Returns whether one came.
-    fn spin_for_job(&self) -> bool {
-        (0..LINGER_ROUNDS_MAX).any(|_| {
-            pause();
-            !lock(&self.state).waiting.is_empty()
-        })
-    }
-
-    /// Registers a commit thread, so that no future leads before the thread has started.
-    pub(crate) fn expect_thread(&self) {
-        lock(&self.state).has_commit_thread = true;
-    }
-
-    /// Ends [`Queue::serve`] once the queue is empty.
-    pub(crate) fn stop(&self) {
-        lock(&self.state).stopping = true;
-        self.thread.notify_all();
-    }
-
     /// Runs `work` while nobody leads. It goes before waiting jobs.
     pub(crate) fn exclusive<T>(&self, work: impl FnOnce() -> T) -> T {
         let mut state = lock(&self.state);
@@ -553,22 +506,6 @@ struct StepDownGuard<'a, J, R> {
 impl<J, R> Drop for StepDownGuard<'_, J, R> {
     fn drop(&mut self) {
         self.queue.step_down(lock(&self.queue.state), Vec::new());
-    }
-}
-
-/// Ends the service of the commit thread. From then on, waiting futures lead themselves.
-struct ServeGuard<'a, J, R> {
-    queue: &'a Queue<J, R>,
-}
-
-impl<J, R> Drop for ServeGuard<'_, J, R> {
-    fn drop(&mut self) {
-        let mut state = lock(&self.queue.state);
-        state.has_commit_thread = false;
-        let mut wakers = state.take_space_waiters();
-        self.queue.notify_next_leader(&state, &mut wakers);
-        drop(state);
-        wake_all(wakers);
     }
 }
 

@@ -11,6 +11,8 @@
 //! before its published end, and the writer appends after it. All other segments and all checkpoints are
 //! complete before they are mapped. An open reads the end of the last segment before there is a writer. Files
 //! are truncated only beyond the published end. Mapped files may be removed, which does not affect a map.
+//! A new map borrows all its bytes for a moment. No thread writes the file then: it is new, complete, or being
+//! opened.
 #![expect(unsafe_code, reason = "the promises of `mapping.rs` and `private_map.rs` are given here")]
 
 use std::fs;

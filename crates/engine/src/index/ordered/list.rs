@@ -17,6 +17,8 @@
 //! **Locks**, in order: `merger` for a whole background merge; then `writer` for a push with its small
 //! merges, for a relocation, and for the start and the end of a background merge; then `buffer`.
 
+mod picker;
+
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,20 +27,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use arc_swap::{ArcSwap, Guard};
 
 use super::buffer::WriteBuffer;
-use super::merge::{Abort, MergeFilter, Merged, Scope, merge, schedule};
+use super::merge::{Abort, MergeFilter, Merged, Scope, merge};
 use super::run::{Keys, RecordKind, Run, build};
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::format::address::Address;
 use crate::index::version::View;
 
 const POISONED: &str = "no thread panicked while changing the list of runs";
-
-/// A push merges at most this many records itself, unless the list grows too long. This bounds the delay of a
-/// commit.
-const INLINE_MAX: usize = 2048;
-
-/// The largest number of runs. A few more may arrive while all of them are being merged.
-const RUNS_MAX: usize = 48;
 
 /// At most this many logged relocations are replayed under the `writer` lock.
 const REPLAYED_UNDER_LOCK_MAX: usize = 64;
@@ -399,64 +394,6 @@ impl Writer {
             list.pop();
         }
         list.len() < before
-    }
-
-    /// The runs that a push merges inline: a few records, or more if the list has grown too long.
-    fn range_to_merge_at_once(&self, list: &List) -> Option<Range<usize>> {
-        let current = count_of_current(list);
-        [0..current, current..list.len()].into_iter().find_map(|part| {
-            let (first, runs) = (part.start, &list[part]);
-            if runs.len() <= RUNS_MAX
-                && schedule::due(runs.iter().map(|run| run.len()).take_while(|length| *length <= INLINE_MAX))
-                    .is_none()
-            {
-                return None;
-            }
-            let free = runs.iter().take_while(|run| !self.is_fixed(run)).count();
-            let lengths = runs[..free].iter().map(|run| run.len()).collect::<Vec<_>>();
-            let small = schedule::due(lengths.iter().copied())
-                .filter(|range| lengths[range.clone()].iter().sum::<usize>() <= INLINE_MAX);
-            let range = small.or_else(|| {
-                let is_too_long = runs.len() > RUNS_MAX && (free == runs.len() || free >= RUNS_MAX / 4);
-                if is_too_long { schedule::forced(&lengths) } else { None }
-            })?;
-            Some(first + range.start..first + range.end)
-        })
-    }
-
-    /// The runs to merge next: adjacent runs, none of them fixed.
-    fn range_to_merge(&self, list: &List, effort: Effort) -> Option<Range<usize>> {
-        let current = count_of_current(list);
-        let lengths =
-            |part: &Range<usize>| list[part.clone()].iter().map(|run| run.len()).collect::<Vec<_>>();
-        let due = |part: Range<usize>| {
-            let range = schedule::due(lengths(&part))?;
-            Some(part.start + range.start..part.start + range.end)
-        };
-        match effort {
-            Effort::Rewrite => self.free(list, 0..list.len()).find(|part| !part.is_empty()),
-            Effort::MoveHistory => self.free(list, 0..current).last().filter(|part| !part.is_empty()),
-            Effort::Budget(budget) => self
-                .range_to_merge(list, Effort::Due)
-                .or_else(|| schedule::within_budget(&lengths(&self.free(list, 0..current).next()?), budget)),
-            Effort::Full | Effort::Due => {
-                let is_settled = |part: &Range<usize>| effort == Effort::Due || part.len() < 2;
-                let merged =
-                    |part: Range<usize>| due(part.clone()).or_else(|| (!is_settled(&part)).then_some(part));
-                let history = || self.free(list, current..list.len()).find_map(due);
-                self.free(list, 0..current).find_map(merged).or_else(history)
-            }
-        }
-    }
-
-    /// The parts of a range of the list between the fixed runs.
-    fn free(&self, list: &List, part: Range<usize>) -> impl Iterator<Item = Range<usize>> {
-        let mut start = part.start;
-        list[part].split(|run| self.is_fixed(run)).map(move |runs| {
-            let first = start;
-            start += runs.len() + 1;
-            first..first + runs.len()
-        })
     }
 }
 

@@ -124,11 +124,22 @@ impl<'g> Evaluation<'g> {
         }
     }
 
+    /// Counts the bytes of a stored value before they are read; see [`Evaluation::limit_reads`].
+    fn count_read(&self, bytes: u64) -> Result<()> {
+        self.read_bytes.set(self.read_bytes.get().saturating_add(bytes));
+        if self.exceeds_read_limit() {
+            let text = format!("the batch reads more than {} bytes of values", self.read_bytes_max);
+            return Err(Error::new(ErrorKind::LimitExceeded, text));
+        }
+        Ok(())
+    }
+
     /// The value of an entry, ready to be written under another key.
     pub(super) fn value_to_move(&self, key: &[u8], at: &EntryPlace<'g>) -> Result<ItemValue<'g>> {
         match at {
             EntryPlace::Group(value, _) => Ok(value.clone()),
             EntryPlace::Index(version) => self.read_with_retry(version, key, |version, subject| {
+                self.count_read(version.bytes)?;
                 Ok(self.state.owned_value_at(version, subject)?.into())
             }),
         }
@@ -177,6 +188,7 @@ impl<'g> Evaluation<'g> {
         if let EntryPlace::Index(version) = &found.at {
             let payload = self
                 .read_with_retry(version, key, |version, subject| self.state.payload_at(version, subject))?;
+            self.count_read(payload.length())?;
             return Ok(Some(payload.value()?.into()));
         }
         self.with_bytes(key, &found, Bytes::copy_from_slice).map(Some)
@@ -204,6 +216,7 @@ impl<'g> Evaluation<'g> {
                 let payload = self.read_with_retry(version, key, |version, subject| {
                     self.state.payload_at(version, subject)
                 })?;
+                self.count_read(payload.length())?;
                 read(&payload.value()?)
             }
         })
@@ -218,6 +231,7 @@ impl<'g> Evaluation<'g> {
                 let text = "a batch cannot look at the value of a stream that it puts itself";
                 Error::new(ErrorKind::InvalidInput, text)
             })?;
+        self.count_read(length)?;
         payload.value()
     }
 }

@@ -1,6 +1,7 @@
 //! The future of `Store::submit`: which commits finish in the first poll, and what a poll never does.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
@@ -109,4 +110,17 @@ fn the_commit_thread_does_syncs_long_writes_and_scans() {
     elsewhere("a long value", observed.submit(|batch| batch.put("other", vec![7; 1 << 20])));
     elsewhere("the rename of a long value", observed.submit(|batch| batch.rename("long", "moved")));
     elsewhere("a range", observed.submit(|batch| batch.delete_prefix("k")));
+}
+
+#[test]
+fn the_function_of_a_system_entry_runs_once_even_if_the_commit_needs_a_segment() {
+    let observed = Observed::open(Options::new().segment_bytes(64 << 10));
+    let calls = Arc::new(AtomicUsize::new(0));
+    for commits in 1..=200 {
+        let counted = Arc::clone(&calls);
+        let make = move |_: &Outcome| counted.fetch_add(1, Ordering::Relaxed).to_string().into_bytes();
+        observed.submit(|batch| batch.put("key", &[7; 1_000]).put_system_with("name", make));
+        assert_eq!(calls.load(Ordering::Relaxed), commits);
+    }
+    assert!(observed.store.stats().segments > 2);
 }

@@ -1,0 +1,45 @@
+//! Asks the processor to load cache lines ahead of their use.
+//!
+//! Invariant: a prefetch is only a hint. It changes nothing and never faults.
+#![cfg_attr(
+    all(target_arch = "x86_64", target_feature = "sse"),
+    expect(unsafe_code, reason = "the instruction is an intrinsic; the module is the safe interface")
+)]
+
+/// Items that are prefetched together. A prefetch waits for its page table entry, and only neighbouring
+/// instructions wait at the same time. In much longer bursts the processor drops prefetches.
+pub(crate) const BURST: usize = 4;
+
+/// The size of a cache line in bytes.
+pub(super) const CACHE_LINE_BYTES: usize = 64;
+
+/// Prefetches the cache line at the beginning of an item, if the processor supports it. Does not wait.
+#[inline]
+pub(crate) fn prefetch<T>(item: &T) {
+    prefetch_at(std::ptr::from_ref(item).cast());
+}
+
+/// Prefetches a few words.
+#[inline]
+pub(crate) fn prefetch_all<T>(words: &[T]) {
+    words.iter().step_by(CACHE_LINE_BYTES / size_of::<T>()).for_each(prefetch);
+}
+
+/// Prefetches at most `LINES` cache lines at the beginning of `bytes`.
+#[inline]
+pub(crate) fn prefetch_bytes<const LINES: usize>(bytes: &[u8]) {
+    bytes.chunks(CACHE_LINE_BYTES).take(LINES).for_each(|line| prefetch_at(line.as_ptr()));
+}
+
+#[inline]
+pub(super) fn prefetch_at(place: *const u8) {
+    #[cfg(all(target_arch = "x86_64", target_feature = "sse"))]
+    {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        // SAFETY: an intrinsic may be called only if the target supports it, which the `cfg` above ensures.
+        // The instruction accepts any address, because it is only a hint and never faults.
+        unsafe { _mm_prefetch::<_MM_HINT_T0>(place.cast()) };
+    }
+    #[cfg(not(all(target_arch = "x86_64", target_feature = "sse")))]
+    let _ = place;
+}

@@ -1,0 +1,110 @@
+//! [`Plan`]: the entries that an evaluated batch writes, and its outcome.
+//!
+//! Invariant: a plan that passes [`check_entries`] fits into one frame.
+
+use bytes::Bytes;
+
+use super::ranges::RangeDelete;
+use crate::compression::Compression;
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::keyspace::{Keyspace, key_hash};
+use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
+use crate::log::frame_writer::{FrameEntry, FrameValue, PayloadBytes};
+use crate::numbers::{Sequence, Timestamp};
+use crate::write::batch::Batch;
+use crate::write::item::{Item, ItemKey, ItemValue};
+
+/// The result of evaluating a batch.
+#[derive(Debug, Default)]
+pub(crate) struct Plan<'g> {
+    pub(crate) applied: bool,
+    /// The store time of the commit.
+    pub(crate) time: Timestamp,
+    /// `None` if the commit changes no user key.
+    pub(crate) sequence: Option<Sequence>,
+    pub(crate) items: Vec<Item<'g>>,
+    /// Bytes of the keys and values in the frame.
+    pub(crate) bytes: u64,
+    /// The most bytes that the items can take in the frame.
+    pub(crate) bytes_max: u64,
+    /// Whether a value is compressed.
+    pub(crate) is_compressed: bool,
+    /// Whether a value may be part of a shared record.
+    pub(crate) has_shared: bool,
+    pub(crate) deleted: u64,
+    pub(crate) counter: Option<i64>,
+    /// The namespaces that the batch drops, with the keys of the system entries that registered them.
+    pub(crate) dropped: Vec<(Keyspace, Vec<u8>)>,
+    pub(crate) renewed: u64,
+    pub(crate) previous: Vec<Option<Bytes>>,
+    /// The ranges that are deleted with one entry each, the number of keys in them, and the length of the
+    /// lists of these keys.
+    pub(crate) ranges: Vec<RangeDelete>,
+    pub(crate) range_keys: u64,
+    pub(crate) range_bytes: u64,
+}
+
+impl<'g> Plan<'g> {
+    #[inline]
+    pub(super) fn take(&mut self, item: Item<'g>, alignment: u64) {
+        let entry = item.entry();
+        self.bytes += entry.content_bytes();
+        self.bytes_max += entry.bytes_max(alignment);
+        self.items.push(item);
+    }
+
+    /// The fast path for plain puts into the store's own keyspace. They write no more than the batch holds,
+    /// so the limits were checked before it was queued.
+    pub(super) fn take_plain(&mut self, rows: impl Iterator<Item = (&'g [u8], &'g [u8])>, alignment: u64) {
+        self.items.extend(rows.map(|(key, value)| {
+            let entry = FrameEntry::plain(key, value);
+            self.bytes += entry.content_bytes();
+            self.bytes_max += entry.bytes_max(alignment);
+            let hash = key_hash(key);
+            Item { key: ItemKey::Key(key), hash, value: ItemValue::Borrowed(value), deadline: None }
+        }));
+    }
+
+    /// Compresses the values. The limits count their original lengths, so all replicas refuse the same
+    /// commits.
+    pub(super) fn compress(&mut self, compression: Compression) {
+        if compression == Compression::None {
+            return;
+        }
+        for item in &mut self.items {
+            if let FrameValue::Inline(value) = item.entry().value
+                && let Some(stored) = compression.apply(value)
+            {
+                item.value = ItemValue::Compressed(PayloadBytes::Owned(stored.into()));
+                self.is_compressed = true;
+            }
+        }
+    }
+
+    /// Whether the batch is written to the log, with a sequence or as system entries alone.
+    pub(crate) fn is_written(&self) -> bool {
+        self.sequence.is_some() || !self.items.is_empty()
+    }
+}
+
+/// Refuses a commit that has grown beyond the limits of a frame during evaluation. A rename writes two
+/// entries, one of them with a stored value of any length, and a delete by hash writes one entry per matching
+/// key.
+pub(super) fn check_entries(plan: &Plan<'_>, batch: &Batch) -> Result<()> {
+    let limit_error = |what: &str, actual: u64, limit: u64| {
+        let text = format!("{what} is {actual} or more, and the limit is {limit}; nothing was written");
+        Err(Error::new(ErrorKind::InvalidInput, text))
+    };
+    let (in_ranges, range_bytes) =
+        if batch.limits_ranges { (plan.range_keys, plan.range_bytes) } else { (0, 0) };
+    let (entries, limit) = (plan.items.len() as u64 + in_ranges, BATCH_OPERATIONS_MAX as u64);
+    if entries > limit {
+        return limit_error("the number of entries that the batch writes", entries, limit);
+    }
+    // A single value of the greatest length is allowed, whatever the length of its key.
+    let bytes = plan.bytes + range_bytes;
+    if batch.contents.entries() > 1 && bytes > BATCH_BYTES_MAX {
+        return limit_error("the length in bytes of what the batch writes", bytes, BATCH_BYTES_MAX);
+    }
+    Ok(())
+}
